@@ -129,7 +129,7 @@ def run_folder(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str, Path]
     return put
 
 
-CLUSTERS = {"cluster", "byzantine_cluster", "core_runs", "gossip_cluster", "vote_cluster"}
+CLUSTERS = {"cluster", "byzantine_cluster", "gossip_cluster", "vote_cluster"}
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -102,14 +102,15 @@ class Hunt:
         return f"{self.boards} / {self.faults} / {self.operations}" if self.found else ""
 
 
+def read_mutant(name: str, folder: Path = CATALOGUE) -> Mutant:
+    document = tomllib.loads((folder / f"{name}.toml").read_text(encoding="utf-8"))
+    lists = {key: tuple(document.pop(key, ())) for key in ("expected", "weights")}
+    return Mutant(**document, **lists)
+
+
 def read_catalogue(folder: Path = CATALOGUE) -> list[Mutant]:
     """Every mutant of a folder, by name."""
-    mutants = []
-    for file in sorted(folder.glob("*.toml")):
-        document = tomllib.loads(file.read_text(encoding="utf-8"))
-        lists = {key: tuple(document.pop(key, ())) for key in ("expected", "weights")}
-        mutants.append(Mutant(**document, **lists))
-    return mutants
+    return [read_mutant(file.stem, folder) for file in sorted(folder.glob("*.toml"))]
 
 
 def mutated(mutant: Mutant, source: str) -> str:
@@ -324,7 +325,7 @@ def main() -> int:
 
 def hunter(name: str, firmware: str, first: str, last: str, time_limit_s: str, shrink_s: str) -> int:
     """The main function of a hunt's own process: prints the result as one line of JSON."""
-    mutant = next(mutant for mutant in read_catalogue() if mutant.name == name)
+    mutant = read_mutant(name)
     seeds = range(int(first), int(last) + 1)
     result = hunt(mutant, seeds, float(time_limit_s), float(shrink_s), Path(firmware))
     print(json.dumps(asdict(result)))

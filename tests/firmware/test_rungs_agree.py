@@ -10,7 +10,6 @@ from __future__ import annotations
 import struct
 import subprocess
 import sys
-import tomllib
 from collections.abc import Callable, Iterator
 from functools import cache
 from itertools import pairwise
@@ -24,7 +23,7 @@ from brownout.labs.simulated.runs import simulate
 from brownout.labs.simulated.transcript import CUT, Recorder
 from brownout.rig.file import load_rig
 from brownout.search.explore import planned
-from changed_firmware import as_on_boards, changed_firmware
+from changed_firmware import as_on_boards, changed_firmware, with_bug
 from thorough import LONG
 
 REPLAY = Path(__file__).with_name("rungs_replay.py")
@@ -192,8 +191,7 @@ def test_what_was_done_and_not_recorded_is_told(board: tuple[str, bytes, list[It
 def test_firmware_that_does_something_else_is_told(
     board: tuple[str, bytes, list[Item]], replay: Replay, tmp_path: Path
 ) -> None:
-    mutant = tomllib.loads((FIRMWARE.parent / "tests" / "mutants" / "votes-sent-once.toml").read_text(encoding="utf-8"))
-    other = changed_firmware(tmp_path / "firmware", mutant["file"], mutant["old"], mutant["new"])
+    other = with_bug(tmp_path / "firmware", "votes-sent-once")
     name, data, _ = board
     code, lines = replay({name: data}, firmware=other)
     assert code == 1 and "the output differs" in lines[0]

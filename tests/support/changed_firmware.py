@@ -6,6 +6,7 @@ import shutil
 from pathlib import Path
 
 from brownout import resources
+from mutants import read_mutant
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -20,6 +21,12 @@ def changed_firmware(folder: Path, file: str = "", old: str = "", new: str = "")
         assert text.count(old) == 1
         path.write_text(text.replace(old, new), encoding="utf-8")
     return folder
+
+
+def with_bug(folder: Path, name: str) -> Path:
+    """The same with a known bug of tests/mutants."""
+    bug = read_mutant(name)
+    return changed_firmware(folder, bug.file, bug.old, bug.new)
 
 
 def as_on_boards(folder: Path) -> Path:

@@ -6,7 +6,6 @@ import json
 import os
 import subprocess
 import sys
-import tomllib
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +16,6 @@ from brownout_node.core import codec, schema
 from brownout_node.core.config import Config
 from brownout_node.core.node import Node
 from brownout_node.core.step import step
-from changed_firmware import ROOT, changed_firmware
 from cluster import MemoryJournal
 
 COMMAND = "import sys; from brownout.cli import main; sys.exit(main())"
@@ -36,12 +34,6 @@ def explore(firmware: Path | None, *arguments: str, hash_seed: str = "0") -> tup
     )
     assert done.stdout, done.stderr
     return done.returncode, json.loads(done.stdout)
-
-
-def mutant(folder: Path, name: str) -> Path:
-    """The firmware with a known bug of the catalogue."""
-    bug = tomllib.loads((ROOT / "tests" / "mutants" / f"{name}.toml").read_text(encoding="utf-8"))
-    return changed_firmware(folder / "firmware", bug["file"], bug["old"], bug["new"])
 
 
 class Live:

@@ -13,32 +13,35 @@ import pytest
 from brownout import runner
 from brownout.campaign import file
 from brownout.rig.file import load_rig
-from bugs import BUGS, Bug, patched_firmware
+from changed_firmware import with_bug
+from mutants import read_mutant
 
 SEEDS = (1, 2, 3)
 BOARDS = {"b1", "b2", "b3", "b4", "b5"}
 
 
-def counter_examples(document: dict[str, Any], bug: Bug) -> list[dict[str, Any]]:
-    """The checks that found that bug."""
-    return [check for check in document["checks"] if check["name"] in bug.checks and check["verdict"] == "invalid"]
-
-
 @pytest.mark.long
 @pytest.mark.system
-@pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name.replace(" ", "-"))
-def test_a_campaign_finds_the_bug_within_three_runs(bug: Bug, tmp_path: Path, root: Path) -> None:
-    firmware = patched_firmware(bug, root / "firmware", tmp_path / "firmware")
+@pytest.mark.parametrize(
+    "name",
+    ["promises-stored-in-batches", "quorum-of-the-living", "lock-forgotten-at-boot", "tombstone-outvoted",
+     "wiped-board-votes"],
+)  # fmt: skip
+def test_a_campaign_finds_the_bug_within_three_runs(name: str, tmp_path: Path) -> None:
+    bug = read_mutant(name)
+    firmware = with_bug(tmp_path / "firmware", name)
     plan = file.load_campaign(bug.campaign)
     found: list[dict[str, Any]] = []
     verdicts = []
     for seed in SEEDS:
         result = runner.run(plan, load_rig("virtual"), seed, tmp_path / "runs", firmware=firmware)
         verdicts.append(result.verdict)
-        found = counter_examples(result.document, bug)
+        found = [
+            one for one in result.document["checks"] if one["name"] in bug.expected and one["verdict"] == "invalid"
+        ]
         if found:
             break
-    assert found, f"{bug.campaign} ended {verdicts} with firmware that {bug.name}"
+    assert found, f"{bug.campaign} ended {verdicts} with {name}"
     assert verdicts[-1] == "invalid"
     for check in found:
         named = [step for step in check["evidence"] if step.get("board") in BOARDS]

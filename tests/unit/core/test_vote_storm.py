@@ -13,6 +13,7 @@ from types import ModuleType
 import pytest
 from brownout_node.core import schema, vote
 from cluster import Cluster, send_before_persist
+from mutants import mutated, read_mutant
 from nor_journal import NorJournal
 from thorough import many
 from vote_checks import Clients, Promises, Violation, check_liveness, check_safety
@@ -122,13 +123,10 @@ def test_the_same_seed_gives_the_same_run() -> None:
 # Replicas that are broken on purpose: the checks above must notice each of them.
 
 
-def broken(name: str, replacements: list[tuple[str, str]]) -> str:
-    """Load vote.py with pieces of its source replaced, as a protocol of its own name."""
-    source = Path(vote.__file__).read_text(encoding="utf-8")
-    for old, new in replacements:
-        assert source.count(old) == 1, f"vote.py no longer holds, once, what {name} breaks: {old!r}"
-        source = source.replace(old, new)
-    protocol = f"broken_{name}"
+def broken(name: str) -> str:
+    """Loads vote.py with a known bug, as a protocol of its own name."""
+    source = mutated(read_mutant(name), Path(vote.__file__).read_text(encoding="utf-8"))
+    protocol = f"broken_{name.replace('-', '_')}"
     module = ModuleType(f"brownout_node.core.{protocol}")
     module.__package__ = "brownout_node.core"
     exec(compile(source, f"{protocol}.py", "exec"), module.__dict__)
@@ -147,18 +145,13 @@ def persist_never(node, journal, send, emit, after=None) -> bool:
     return True
 
 
-BROKEN = {
-    "quorum_one_short": [("return 2 * weight > ", "return 2 * (weight + 1) > ")],
-    "forgets_lock": [("_, self.locked_round, self.locked, self.valid_round, self.valid = row", "pass")],
-    "forgets_votes": [("if row[0] != height:\n            return", "return")],
-    "wiped_votes": [
-        (
-            "self.voting = has_standing(node.config, stored, self.register.next_height)",
-            "self.voting = node.config.is_voter",
-        )
-    ],
-    "ignores_lock": [("if self.locked is None or self.locked == value_id or", "if True or")],
-}
+BROKEN = [
+    "quorum-off-by-one",
+    "lock-forgotten-at-boot",
+    "prevote-twice-after-reboot",
+    "wiped-board-votes",
+    "lock-ignored",
+]
 
 
 def first_seed_that_tells(run: Callable[[int], Cluster], seeds: int) -> tuple[int, str]:
@@ -172,7 +165,7 @@ def first_seed_that_tells(run: Callable[[int], Cluster], seeds: int) -> tuple[in
 
 @pytest.mark.parametrize("name", BROKEN)
 def test_a_broken_replica_is_noticed(name: str) -> None:
-    protocol = broken(name, BROKEN[name])
+    protocol = broken(name)
     seed, what = first_seed_that_tells(lambda seed: storm(seed, voters=5, wipes=True, protocol=protocol), 60)
     print(f"{name}: seed {seed}: {what}")
 

@@ -1,21 +1,19 @@
 """The catalogue of known bugs fits the firmware of today: each patch applies, changes one place, and compiles.
 
-That the swarm finds them is the work of tools/mutants.py; one that is found at once is hunted here.
+That the swarm finds them is the work of tools/mutants.py; a few that are found soon are hunted here.
 """
 
 from __future__ import annotations
 
 import ast
 import functools
-import importlib.util
 import re
 import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from types import ModuleType
 
 import mpy_cross
+import mutants
 import pytest
 from brownout import checkers, resources
 from brownout.campaign.file import Campaign, load_campaign
@@ -24,19 +22,8 @@ LEAST = 30
 ROOT = Path(__file__).resolve().parents[3]
 
 
-def load_tool() -> ModuleType:
-    """tools/mutants.py as a module; the tools are no package."""
-    spec = importlib.util.spec_from_file_location("mutants", ROOT / "tools" / "mutants.py")
-    assert spec is not None and spec.loader is not None
-    module = importlib.util.module_from_spec(spec)
-    sys.modules["mutants"] = module
-    spec.loader.exec_module(module)
-    return module
-
-
-tool = load_tool()
-CATALOGUE = tool.read_catalogue()
-UNFOUND = tool.read_catalogue(tool.CATALOGUE / "unfound")  # known bugs that no search has shown yet
+CATALOGUE = mutants.read_catalogue()
+UNFOUND = mutants.read_catalogue(mutants.CATALOGUE / "unfound")  # known bugs that no search has shown yet
 each = pytest.mark.parametrize("mutant", CATALOGUE, ids=[mutant.name for mutant in CATALOGUE])
 
 
@@ -53,7 +40,7 @@ def tree_of(source: str) -> str:
 
 
 def campaign_of(mutant) -> Campaign:
-    own = tool.CAMPAIGNS / f"{mutant.campaign}.toml"
+    own = mutants.CAMPAIGNS / f"{mutant.campaign}.toml"
     return load_campaign(str(own) if own.is_file() else mutant.campaign)
 
 
@@ -79,7 +66,7 @@ def test_most_have_a_published_model() -> None:
 
 @each
 def test_its_description_is_complete(mutant) -> None:
-    assert (tool.CATALOGUE / f"{mutant.name}.toml").is_file()
+    assert (mutants.CATALOGUE / f"{mutant.name}.toml").is_file()
     assert mutant.summary.endswith(".") and len(mutant.summary) > 30
     assert len(mutant.inspired_by) >= len("none known")
     assert mutant.expected and set(mutant.expected) <= check_names()
@@ -90,7 +77,7 @@ def test_its_description_is_complete(mutant) -> None:
 @each
 def test_its_patch_changes_exactly_one_place(mutant) -> None:
     source = source_of(mutant)
-    changed = tool.mutated(mutant, source)
+    changed = mutants.mutated(mutant, source)
     at = source.index(mutant.old)
     assert changed == source[:at] + mutant.new + source[at + len(mutant.old) :]
     assert ast.dump(ast.parse(changed)) != tree_of(source), "no change of behaviour"
@@ -99,7 +86,7 @@ def test_its_patch_changes_exactly_one_place(mutant) -> None:
 def test_every_patch_compiles_for_boards(tmp_path: Path) -> None:
     def compiled(mutant) -> str:
         file = tmp_path / f"{mutant.name}.py"
-        file.write_text(tool.mutated(mutant, source_of(mutant)), encoding="utf-8")
+        file.write_text(mutants.mutated(mutant, source_of(mutant)), encoding="utf-8")
         command = [mpy_cross.mpy_cross, "-o", str(file.with_suffix(".mpy")), str(file)]
         done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
         return f"{mutant.name}: {done.stderr}" if done.returncode else ""
@@ -111,38 +98,40 @@ def test_every_patch_compiles_for_boards(tmp_path: Path) -> None:
 def test_a_patch_for_other_firmware_is_refused() -> None:
     mutant = CATALOGUE[0]
     with pytest.raises(ValueError, match="moved on"):
-        tool.mutated(mutant, source_of(mutant) + mutant.old)
+        mutants.mutated(mutant, source_of(mutant) + mutant.old)
     with pytest.raises(ValueError, match="moved on"):
-        tool.mutated(mutant, "")
+        mutants.mutated(mutant, "")
 
 
 def test_every_campaign_beside_the_shipped_ones_is_used_and_shadows_none() -> None:
-    own = {file.stem for file in tool.CAMPAIGNS.glob("*.toml")}
+    own = {file.stem for file in mutants.CAMPAIGNS.glob("*.toml")}
     assert own <= {mutant.campaign for mutant in CATALOGUE}
     assert not own & set(resources.campaigns())
 
 
-@pytest.mark.long
-def test_the_hunt_finds_a_bug_and_nothing_in_the_firmware_as_it_is() -> None:
-    mutant = next(mutant for mutant in CATALOGUE if mutant.name == "quorum-off-by-one")
-    found = tool.hunt_until_sure(mutant, 20, 60.0)
-    assert found.found and not found.error, found
-    assert set(found.found_by) <= set(mutant.expected), found
+@pytest.mark.parametrize(
+    "name",
+    ["quorum-off-by-one", "lock-forgotten-at-boot", "prevote-twice-after-reboot", "wiped-board-votes",
+     "tombstone-outvoted", "promises-stored-in-batches", "weights-ignored"],
+)  # fmt: skip
+@pytest.mark.rest
+def test_the_checks_find_a_known_bug_and_nothing_in_the_same_run_without_it(name: str) -> None:
+    found = mutants.hunt_until_sure(mutants.read_mutant(name), 200, 60.0)
+    assert found.found and not found.error and not found.alarms, found
     assert found.operations > 0 and found.boards >= 3
-    assert not tool.hunt_elsewhere(mutant, False, range(1, 2), 60.0).found
 
 
 def test_bugs_that_no_search_has_found_fit_the_firmware_and_have_a_test() -> None:
     files = [*ROOT.glob("tests/unit/**/test_*.py"), *ROOT.glob("firmware/protocols/*/test_*.py")]
     tests = "".join(file.read_text(encoding="utf-8") for file in files)
     for mutant in UNFOUND:
-        ast.parse(tool.mutated(mutant, source_of(mutant)))
+        ast.parse(mutants.mutated(mutant, source_of(mutant)))
         assert f'@pytest.mark.bug("{mutant.name}")' in tests
 
 
 def test_every_mutant_is_in_the_page() -> None:
     """As it is in the catalogue, and found; `make mutants` writes the page."""
-    rows = tool.rows_of(tool.PAGE.read_text(encoding="utf-8"))
+    rows = mutants.rows_of(mutants.PAGE.read_text(encoding="utf-8"))
     assert sorted(rows) == sorted(mutant.name for mutant in CATALOGUE)
     for mutant in CATALOGUE:
         assert f"| {mutant.summary} | {mutant.campaign} |" in rows[mutant.name], f"{mutant.name}: make mutants"
@@ -150,5 +139,5 @@ def test_every_mutant_is_in_the_page() -> None:
 
 
 def test_a_hunt_that_hangs_costs_its_own_row_alone() -> None:
-    hunt = tool.hunt_elsewhere(CATALOGUE[0], True, range(1, 2), 0.0, slack_s=0.01)
+    hunt = mutants.hunt_elsewhere(CATALOGUE[0], True, range(1, 2), 0.0, slack_s=0.01)
     assert (hunt.error, hunt.found) == ("the hunt hung", False)

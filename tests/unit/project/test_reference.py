@@ -2,24 +2,12 @@
 
 from __future__ import annotations
 
-import importlib.util
 import json
 import subprocess
 import sys
 from pathlib import Path
-from types import ModuleType
 
-import pytest
-
-
-@pytest.fixture(scope="module")
-def reference(root: Path) -> ModuleType:
-    """tools/reference.py as a module; the tools are no package."""
-    spec = importlib.util.spec_from_file_location("reference", root / "tools" / "reference.py")
-    assert spec is not None and spec.loader is not None
-    module = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(module)
-    return module
+import reference
 
 
 def fresh(root: Path, *words: str) -> str:
@@ -49,5 +37,5 @@ def test_every_row_of_the_schema_is_on_its_page(root: Path) -> None:
         assert f"| {number} | `{name}` | `{fields}`" in page
 
 
-def test_an_unknown_argument_is_a_usage_error(reference: ModuleType) -> None:
+def test_an_unknown_argument_is_a_usage_error() -> None:
     assert reference.main(["--chek"]) == 2

@@ -13,8 +13,8 @@ from brownout.search.exhaustive.board import COMMAND, TIME_OUT, Board
 from brownout.search.exhaustive.search import Search, search
 from brownout.search.exhaustive.words import Messages, Scope
 from brownout_node.core import schema
-from changed_firmware import changed_firmware
-from exhaustive_runs import Live, explore, mutant
+from changed_firmware import changed_firmware, with_bug
+from exhaustive_runs import Live, explore
 from thorough import many
 
 Seen = tuple[tuple[frozenset[int], tuple[tuple[int, bytes], ...]], ...]
@@ -194,7 +194,7 @@ CAUGHT = [
 def test_known_bugs_are_found_by_their_shortest_course(
     name: str, bounds: tuple[str, ...], promise: str, steps: int, detail: str, tmp_path: Path
 ) -> None:
-    code, found = explore(mutant(tmp_path, name), *bounds)
+    code, found = explore(with_bug(tmp_path / "firmware", name), *bounds)
     assert code == 1
     assert found["ended"] == "violation" and found["completed"] == steps - 1
     assert found["broken"]["promise"] == promise

@@ -11,7 +11,8 @@ from brownout.search.exhaustive.search import Search, search
 from brownout.search.exhaustive.steps import IN_TICKS
 from brownout.search.exhaustive.words import Scope
 from brownout_node.core import schema
-from exhaustive_runs import Live, explore, mutant
+from changed_firmware import with_bug
+from exhaustive_runs import Live, explore
 
 
 def test_without_a_loss_boards_do_what_they_do_by_themselves() -> None:
@@ -71,7 +72,7 @@ LOCKS_NOW = [pytest.param(*row, id=row[0], marks=pytest.mark.long if row in LOCK
 def test_bugs_of_locks_are_found_from_the_start(
     name: str, bounds: tuple[str, ...], promise: str, detail: str, tmp_path: Path
 ) -> None:
-    code, found = explore(mutant(tmp_path, name), *bounds)
+    code, found = explore(with_bug(tmp_path / "firmware", name), *bounds)
     assert (code, found["ended"], found["broken"]["promise"]) == (1, "violation", promise)
     assert detail in found["broken"]["detail"]
     assert found["completed"] == int(bounds[1]) - 1
@@ -98,7 +99,7 @@ def test_a_bug_of_the_third_round_is_found_from_a_known_course(tmp_path: Path) -
     course = tmp_path / "course.txt"
     course.write_text(PREFIX, encoding="utf-8")
     bounds = ("--losses", "1", "--commands", "2", "--lost", str(course))
-    code, found = explore(mutant(tmp_path, "any-majority-unlocks"), *bounds)
+    code, found = explore(with_bug(tmp_path / "firmware", "any-majority-unlocks"), *bounds)
     assert (code, found["broken"]["promise"]) == (1, "voting")
     assert "at h1 r1 and prevotes" in found["broken"]["detail"] and "at r2" in found["broken"]["detail"]
     code, found = explore(None, *bounds)

@@ -34,7 +34,7 @@ from brownout.search.explicit import Recorded, explicit, message_faults, read_ru
 from brownout.search.shrink import Oracle, Shrinker, shrink, size
 from brownout.search.smaller import unhurried
 from brownout.search.swarm import draw
-from bugs import BUGS, patched_firmware
+from changed_firmware import with_bug
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from thorough import many
@@ -327,9 +327,8 @@ def test_a_run_whose_plan_was_edited_writes_nothing_outside_the_folder_that_was_
 
 
 @pytest.mark.long
-def test_a_violating_run_is_shrunk_to_a_campaign_that_violates_the_same(root: Path, tmp_path: Path) -> None:
-    bug = next(bug for bug in BUGS if bug.name == "forgets its lock after a reboot")
-    environment = {**os.environ, "PYTHONPATH": str(patched_firmware(bug, root / "firmware", tmp_path / "firmware"))}
+def test_a_violating_run_is_shrunk_to_a_campaign_that_violates_the_same(tmp_path: Path) -> None:
+    environment = {**os.environ, "PYTHONPATH": str(with_bug(tmp_path / "firmware", "lock-forgotten-at-boot"))}
 
     def command(*arguments: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
