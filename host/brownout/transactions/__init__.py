@@ -1,1 +1,1 @@
-"""Judges transactions that append to lists and read them, as jepsen-io/elle does: by circles of what came first."""
+"""Judges transactions on lists or registers as jepsen-io/elle does: by cycles of dependencies between them."""

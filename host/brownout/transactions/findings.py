@@ -139,6 +139,10 @@ def _lost_updates(transactions: Sequence[Transaction]) -> Iterator[Finding]:
     for (key, length, last), numbers in those.items():
         if len(numbers) > 1:
             seen = f"up to {written(last)}" if length else "empty"
-            told = tuple(numbers[:MOST_SHOWN])
-            names = " and ".join(f"T{place}" for place, _ in enumerate(told, 1))
-            yield Finding("lost-update", told, (f"{names} read {written(key)} {seen}, and appended to it",))
+            yield lost_update(numbers, f"read {written(key)} {seen}, and appended to it")
+
+
+def lost_update(numbers: Sequence[int], did: str) -> Finding:
+    told = tuple(numbers[:MOST_SHOWN])
+    names = " and ".join(f"T{place}" for place, _ in enumerate(told, 1))
+    return Finding("lost-update", told, (f"{names} {did}",))

@@ -6,9 +6,12 @@ transactions to a junction, and ON from there to many others. Must not look for 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from itertools import pairwise, product
 from typing import Any
 
+from ..linearizability.edn import written
+from .findings import Finding
 from .recorded import APPEND, READ, Transaction
 from .versions import NOTHING, Versions
 
@@ -18,12 +21,19 @@ OVERWROTE, SAW, PROCESS, TIME, MISSED, ON = (1 << bit for bit in range(6))
 DATA = OVERWROTE | SAW | MISSED
 
 Graph = dict[int, dict[int, int]]  # from -> to -> reasons
+Name = Callable[[int], str]  # what a finding calls a transaction: T1, T2, ...
 
 
-class _Builder:
-    def __init__(self, transactions: Sequence[Transaction]) -> None:
+class Builder:
+    """Begins with the order within processes and in time, as far as forbidden anomalies depend on them."""
+
+    def __init__(self, transactions: Sequence[Transaction], forbidden: frozenset[str]) -> None:
         self.graph: Graph = {number: {} for number in range(len(transactions))}
         self.junctions = 0
+        if "G0-process" in forbidden:
+            _join_processes(self, transactions)
+        if "G0-realtime" in forbidden:
+            _join_times(self, transactions)
 
     def join(self, first: int, second: int, reason: int) -> None:
         if first != second:
@@ -35,20 +45,34 @@ class _Builder:
         self.graph[self.junctions] = {}
         return self.junctions
 
+    def missed(self, readers: Sequence[int], writers: Sequence[int]) -> None:
+        """Puts each reader before each writer but itself.
 
-def graph_of(transactions: Sequence[Transaction], lists: Mapping[Any, Versions], reasons: int) -> Graph:
-    """reasons: DATA, with PROCESS and TIME where the order within processes and in time counts."""
-    builder = _Builder(transactions)
+        Two chains of junctions keep the edges few: one leads to the first writer, the first two, ...; the other to the
+        last, the last two, ...
+        """
+        if len(readers) * len(writers) <= len(readers) + 4 * len(writers):
+            for reader, writer in product(readers, writers):
+                self.join(reader, writer, MISSED)
+            return
+        up_to, down_to = _chain(self, writers), _chain(self, writers[::-1])
+        places = {writer: place for place, writer in enumerate(writers)}
+        for reader in readers:
+            place = places.get(reader, len(writers))
+            if place:
+                self.join(reader, up_to[place - 1], MISSED)
+            if place < len(writers) - 1:
+                self.join(reader, down_to[len(writers) - place - 2], MISSED)
+
+
+def graph_of(transactions: Sequence[Transaction], lists: Mapping[Any, Versions], forbidden: frozenset[str]) -> Graph:
+    builder = Builder(transactions, forbidden)
     for versions in lists.values():
         _join_list(builder, versions)
-    if reasons & PROCESS:
-        _join_processes(builder, transactions)
-    if reasons & TIME:
-        _join_times(builder, transactions)
     return builder.graph
 
 
-def _join_list(builder: _Builder, versions: Versions) -> None:
+def _join_list(builder: Builder, versions: Versions) -> None:
     writers, readers = versions.appended, versions.readers
     for element, former in versions.previous.items():
         writer = writers[element]
@@ -64,34 +88,18 @@ def _join_list(builder: _Builder, versions: Versions) -> None:
         _join_unseen(builder, versions)
 
 
-def _join_unseen(builder: _Builder, versions: Versions) -> None:
-    """Puts appends that nobody saw after the last one that was seen, and after whoever saw that one last.
-
-    Each of these readers goes before each such append but its own. So two chains of junctions lead to the appends: one
-    to the first, the first two, ...; the other to the last, the last two, ...
-    """
+def _join_unseen(builder: Builder, versions: Versions) -> None:
+    """Puts appends that nobody saw after the last one that was seen, and after whoever saw that one last."""
     writers = list(dict.fromkeys(versions.unseen.values()))
     last = versions.last
     if last is not NOTHING:
         for writer in writers:
             builder.join(versions.appended[last], writer, OVERWROTE)
     readers = [reader for reader in versions.readers.get(last, ()) if reader != versions.appended.get(last)]
-    if not readers:
-        return
-    up_to, down_to = _chain(builder, writers), _chain(builder, writers[::-1])
-    places = {writer: place for place, writer in enumerate(writers)}
-    for reader in readers:
-        place = places.get(reader)
-        if place is None:
-            builder.join(reader, up_to[-1], MISSED)
-            continue
-        if place:
-            builder.join(reader, up_to[place - 1], MISSED)
-        if place < len(writers) - 1:
-            builder.join(reader, down_to[len(writers) - place - 2], MISSED)
+    builder.missed(readers, writers)
 
 
-def _chain(builder: _Builder, writers: list[int]) -> list[int]:
+def _chain(builder: Builder, writers: Sequence[int]) -> list[int]:
     """Junctions, of which each leads to as many of the writers as its place says, and one more."""
     chain: list[int] = []
     for writer in writers:
@@ -103,7 +111,7 @@ def _chain(builder: _Builder, writers: list[int]) -> list[int]:
     return chain
 
 
-def _join_processes(builder: _Builder, transactions: Sequence[Transaction]) -> None:
+def _join_processes(builder: Builder, transactions: Sequence[Transaction]) -> None:
     """One whose end nobody knows may take effect after the next one of its process."""
     latest: dict[Any, int] = {}
     for number, transaction in enumerate(transactions):
@@ -115,7 +123,7 @@ def _join_processes(builder: _Builder, transactions: Sequence[Transaction]) -> N
             latest[transaction.process] = number
 
 
-def _join_times(builder: _Builder, transactions: Sequence[Transaction]) -> None:
+def _join_times(builder: Builder, transactions: Sequence[Transaction]) -> None:
     """Joins what ended to what began later, through one junction for all that ended between two beginnings."""
     moments = [(one.began, False, number) for number, one in enumerate(transactions) if one.outcome != "fail"]
     moments += [(one.ended, True, number) for number, one in enumerate(transactions) if one.ended is not None]
@@ -134,18 +142,40 @@ def _join_times(builder: _Builder, transactions: Sequence[Transaction]) -> None:
 
 
 def why(
-    transactions: Sequence[Transaction], lists: Mapping[Any, Versions], reason: int, first: int, second: int
-) -> tuple[Any, Any, Any]:
-    """(key, element of the second, element of the first) for one of the reasons in DATA that joins the two."""
+    transactions: Sequence[Transaction], lists: Mapping[Any, Versions], reason: int, first: int, second: int, name: Name
+) -> str:
+    """Explains an edge between transactions on lists that has one of the reasons in DATA."""
+    one, two = name(first), name(second)
     for function, key, value in transactions[second].steps:
-        versions = lists[key]
+        versions, where = lists[key], written(key)
         if reason == SAW:
             if function is READ and value and versions.appended.get(value[-1]) == first:
-                return key, value[-1], value[-1]
+                return f"{two} read {written(value[-1])} in {where}, which {one} appended"
         elif function is APPEND:
             former = versions.before(value)
             if reason == OVERWROTE and versions.appended.get(former) == first:
-                return key, value, former
+                return f"{two} appended {written(value)} to {where} after {one} appended {written(former)}"
             if reason == MISSED and first in versions.readers.get(former, ()):
-                return key, value, former
+                return f"{one} did not see {written(value)}, which {two} appended to {where}"
     raise ValueError(f"nothing joins {first} to {second}")
+
+
+def explained(
+    anomaly: str,
+    steps: Sequence[tuple[int, int]],
+    transactions: Sequence[Transaction],
+    because: Callable[[int, int, int, Name], str],
+) -> Finding:
+    """A cycle with a sentence for each step of it. `because` may name transactions that are not part of the cycle."""
+    names = {number: f"T{place}" for place, (number, _reason) in enumerate(steps, 1)}
+    words = []
+    for (first, reason), (second, _next) in pairwise([*steps, steps[0]]):
+        one, two = names[first], names[second]
+        if reason == PROCESS:
+            told = f"process {written(transactions[first].process)} began {two} after it"
+        elif reason == TIME:
+            told = f"{one} ended before {two} began"
+        else:
+            told = because(reason, first, second, lambda number: names.setdefault(number, f"T{len(names) + 1}"))
+        words.append(f"{one} was before {two}: {told}")
+    return Finding(anomaly, tuple(names), tuple(words))

@@ -1,4 +1,4 @@
-"""Judges a history of transactions on lists by a consistency level, and tells its anomalies."""
+"""Judges a history of transactions on lists or registers by a consistency level, and tells its anomalies."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import Any
@@ -15,12 +16,14 @@ from ..linearizability.edn import plain, written
 from ..linearizability.formats import FormatError
 from ..linearizability.histories import by_lines_or_times, form_of, in_columns, text_of
 from ..linearizability.recorded import clients_events
-from .circles import Circle, circles_in
+from . import registers
+from .circles import circles_in
 from .findings import MOST_SHOWN, Finding, findings_in, listed
-from .graph import DATA, MISSED, OVERWROTE, PROCESS, SAW, TIME, graph_of, why
+from .graph import Graph, explained, graph_of, why
 from .names import LEVELS, STRICTEST, broken_by, rank
-from .recorded import APPEND, Transaction, transactions_of
-from .versions import Versions, versions_of
+from .overwrites import cycles_in
+from .recorded import LISTS, READ, Transaction, transactions_of
+from .versions import versions_of
 
 MOST_KEPT = 10  # findings of each anomaly
 
@@ -37,6 +40,7 @@ class Judgement:
     is_ordered: bool  # at least one transaction came before another
     took_s: float = 0.0
     form: str = ""
+    model: str = LISTS
 
     @property
     def broken(self) -> tuple[list[str], list[str]]:
@@ -49,8 +53,18 @@ class Judgement:
 
 
 @without_collector()
-def judge(path: Path, form: str | None, level: str = STRICTEST, order: str | None = None) -> Judgement:
-    """Judges one file. FormatError, which names file and line, if it cannot be read. order: as in histories.judge."""
+def judge(
+    path: Path,
+    form: str | None,
+    level: str = STRICTEST,
+    order: str | None = None,
+    model: str = LISTS,
+    initial: Any = None,
+) -> Judgement:
+    """Judges one file. FormatError, which names file and line, if it cannot be read.
+
+    order: as in histories.judge. initial: the value that every register begins with.
+    """
     began = time.perf_counter()
     try:
         text = text_of(path)
@@ -58,7 +72,8 @@ def judge(path: Path, form: str | None, level: str = STRICTEST, order: str | Non
         events = clients_events(text, form)
 
         def found(by_time: bool) -> tuple[Judgement, str]:
-            judgement = judged(transactions_of(events, by_time=by_time), level)
+            made = transactions_of(events, model, by_time=by_time)
+            judgement = judged(made if initial is None else [_from_nothing(one, initial) for one in made], level, model)
             return judgement, judgement.verdict
 
         judgement: Judgement = by_lines_or_times(events, order, found)
@@ -68,47 +83,41 @@ def judge(path: Path, form: str | None, level: str = STRICTEST, order: str | Non
     return judgement
 
 
-def judged(transactions: Sequence[Transaction], level: str = STRICTEST) -> Judgement:
+def _from_nothing(transaction: Transaction, initial: Any) -> Transaction:
+    """The transaction as it would be if registers were initially nil."""
+    steps = tuple((function, key, None if value == initial else value) for function, key, value in transaction.steps)
+    return transaction._replace(steps=steps)
+
+
+def judged(transactions: Sequence[Transaction], level: str = STRICTEST, model: str = LISTS) -> Judgement:
     forbidden = LEVELS[level]
-    lists = versions_of(transactions)
-    reasons = DATA
-    for order, reason in (("-process", PROCESS), ("-realtime", TIME)):
-        reasons |= reason if any(anomaly.endswith(order) for anomaly in forbidden) else 0
-    graph = graph_of(transactions, lists, reasons)
+    keys, graph, found = (_of_lists if model == LISTS else _of_registers)(transactions, forbidden)
     findings: dict[str, list[Finding]] = {}
     counts: Counter[str] = Counter()
-    found: Iterator[Finding | Circle] = chain(circles_in(graph, forbidden), findings_in(transactions, lists))
     for finding in found:
         if finding.anomaly in forbidden:
             counts[finding.anomaly] += 1
-            kept = findings.setdefault(finding.anomaly, [])
-            if len(kept) < MOST_KEPT:
-                kept.append(_explained(finding, transactions, lists) if isinstance(finding, Circle) else finding)
+            if counts[finding.anomaly] <= MOST_KEPT:
+                findings.setdefault(finding.anomaly, []).append(finding)
     ranked = {anomaly: findings[anomaly] for anomaly in sorted(findings, key=rank)}
     is_ordered = any(node >= 0 for following in graph.values() for node in following)
-    return Judgement(transactions, level, len(lists), ranked, counts, is_ordered)
+    return Judgement(transactions, level, keys, ranked, counts, is_ordered, model=model)
 
 
-def _explained(circle: Circle, transactions: Sequence[Transaction], lists: Mapping[Any, Versions]) -> Finding:
-    """The circle with a sentence for each step of it."""
-    numbers = tuple(number for number, _reason in circle.steps)
-    names = {number: f"T{place}" for place, number in enumerate(numbers, 1)}
-    words = []
-    for (first, reason), second in zip(circle.steps, (*numbers[1:], numbers[0]), strict=True):
-        one, two = names[first], names[second]
-        if reason == PROCESS:
-            told = f"process {written(transactions[first].process)} began {two} after it"
-        elif reason == TIME:
-            told = f"{one} ended before {two} began"
-        else:
-            key, later, former = (written(part) for part in why(transactions, lists, reason, first, second))
-            told = {
-                OVERWROTE: f"{two} appended {later} to {key} after {one} appended {former}",
-                SAW: f"{two} read {later} in {key}, which {one} appended",
-                MISSED: f"{one} did not see {later}, which {two} appended to {key}",
-            }[reason]
-        words.append(f"{one} was before {two}: {told}")
-    return Finding(circle.anomaly, numbers, tuple(words))
+def _of_lists(transactions: Sequence[Transaction], forbidden: frozenset[str]) -> tuple[int, Graph, Iterator[Finding]]:
+    lists = versions_of(transactions)
+    graph = graph_of(transactions, lists, forbidden)
+    because = partial(why, transactions, lists)
+    cycles = (explained(anomaly, steps, transactions, because) for anomaly, steps in circles_in(graph, forbidden))
+    return len(lists), graph, chain(cycles, findings_in(transactions, lists))
+
+
+def _of_registers(
+    transactions: Sequence[Transaction], forbidden: frozenset[str]
+) -> tuple[int, Graph, Iterator[Finding]]:
+    keys = registers.registers_of(transactions)
+    graph, cycles = cycles_in(transactions, keys, forbidden)
+    return len(keys), graph, chain(cycles, registers.findings_in(transactions, keys))
 
 
 def told(judgement: Judgement, finding: Finding) -> Iterator[str]:
@@ -118,14 +127,15 @@ def told(judgement: Judgement, finding: Finding) -> Iterator[str]:
         transaction = judgement.transactions[number]
         lines = "-".join(map(str, transaction.lines))
         process = "" if transaction.process is None else f"process {written(transaction.process)}"
-        rows.append((f"T{place}", f"line{'s' * ('-' in lines)} {lines}", process, _steps(transaction)))
+        rows.append((f"T{place}", f"line{'s' * ('-' in lines)} {lines}", process, _steps(transaction, judgement.model)))
     yield from in_columns(rows)
     yield from (f"  {sentence}" for sentence in finding.words)
 
 
-def _steps(transaction: Transaction) -> str:
+def _steps(transaction: Transaction, model: str) -> str:
+    read = listed if model == LISTS else written
     steps = [
-        f"append {written(value)} to {written(key)}" if function is APPEND else f"read {written(key)} {listed(value)}"
+        f"read {written(key)} {read(value)}" if function is READ else f"{function} {written(value)} to {written(key)}"
         for function, key, value in transaction.steps[:MOST_SHOWN]
     ]
     more = len(transaction.steps) - len(steps)

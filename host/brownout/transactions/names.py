@@ -9,19 +9,19 @@ ORDERS = ("", "-process", "-realtime")  # what else a circle needs: the order wi
 # What one read shows by itself comes first, since it often is the cause of a circle as well.
 MEANINGS = {
     "duplicate-elements": "a read returned an element twice",
-    "garbage-read": "a read returned an element that nobody appended",
+    "garbage-read": "a read returned a value that nobody wrote",
     "incompatible-order": "two reads of a list returned different orders",
-    "internal": "a transaction did not see its own steps",
-    "future-read": "a transaction read what it appended only afterwards",
-    "G1a": "a read returned what a failed transaction appended",
+    "internal": "a read contradicts an earlier step of its own transaction",
+    "future-read": "a transaction read what it wrote only afterwards",
+    "G1a": "a read returned what a failed transaction wrote",
     "dirty-update": "a transaction appended to what a failed one had left",
-    "G1b": "a read returned a list in the middle of a transaction",
-    G0: "transactions overwrote each other in a circle",
-    G1C: "transactions saw or overwrote each other in a circle",
-    "lost-update": "transactions that read the same list all appended to it",
-    SINGLE: "a circle in which one transaction missed what another appended",
-    NONADJACENT: "a circle in which transactions, no two in a row, missed what the next appended",
-    G2: "a circle in which transactions missed what the next appended",
+    "G1b": "a read returned an intermediate state of another transaction",
+    G0: "a cycle of transactions that overwrote each other",
+    G1C: "a cycle of transactions that saw or overwrote each other",
+    "lost-update": "transactions read the same version of a key, and all updated it",
+    SINGLE: "a cycle in which one transaction missed what another wrote",
+    NONADJACENT: "a cycle in which transactions, no two in a row, missed what the next one wrote",
+    G2: "a cycle in which transactions missed what the next one wrote",
 }
 
 OF_PREDICATES, OF_CURSORS = "G-single", "G-cursor"  # no transaction on lists shows these; they tell levels apart
@@ -58,17 +58,21 @@ def _levels() -> dict[str, frozenset[str]]:
 LEVELS = _levels()  # level -> the anomalies that it forbids
 
 
+def parts(anomaly: str) -> tuple[str, str]:
+    """(its kind, which of ORDERS it needs)."""
+    order = next(order for order in reversed(ORDERS) if anomaly.endswith(order))
+    return anomaly.removesuffix(order), order
+
+
 def meaning(anomaly: str) -> str:
-    for order, more in (("-process", ", with the order within a process"), ("-realtime", ", with the order in time")):
-        if anomaly.endswith(order):
-            return MEANINGS[anomaly.removesuffix(order)] + more
-    return MEANINGS[anomaly]
+    kind, order = parts(anomaly)
+    return MEANINGS[kind] + ("", ", with the order within a process", ", with the order in time")[ORDERS.index(order)]
 
 
 def rank(anomaly: str) -> tuple[int, int]:
     """What to sort anomalies by: those that need no order of processes or of time come first."""
-    order = next(place for place in (2, 1, 0) if anomaly.endswith(ORDERS[place]))
-    return order, list(MEANINGS).index(anomaly.removesuffix(ORDERS[order]))
+    kind, order = parts(anomaly)
+    return ORDERS.index(order), list(MEANINGS).index(kind)
 
 
 def implied(circle: str, order: str) -> set[str]:

@@ -8,10 +8,10 @@ from collections.abc import Iterator, Sequence
 
 from ..history.types import Operation, Outcome
 from .judge import judged
-from .recorded import APPEND, READ, Step, Transaction
+from .recorded import FUNCTIONS, LISTS, READ, Step, Transaction
 
 
-def transaction_of(item: Operation, place: int) -> Transaction:
+def transaction_of(item: Operation, place: int, model: str = LISTS) -> Transaction:
     """ValueError or TypeError where the answer is none to what was asked."""
     asked = json.loads(item.value or "")
     is_known = item.outcome is Outcome.OK
@@ -20,25 +20,28 @@ def transaction_of(item: Operation, place: int) -> Transaction:
         raise ValueError("other steps")
     steps: list[Step] = []
     for (function, key, value), (*_same, answer) in zip(asked, told, strict=True):
-        if function == "append":
-            steps.append((APPEND, key, value))
+        if function != "r":
+            steps.append((FUNCTIONS[model][function], key, value))
         elif is_known:
-            steps.append((READ, key, tuple(answer or ())))
+            steps.append((READ, key, tuple(answer or ()) if model == LISTS else answer))
+    hash(tuple(steps))  # TypeError if a read returned an array or an object where a value belongs
     ended = item.finished_ns if is_known else None
     return Transaction(item.process, str(item.outcome), tuple(steps), item.invoked_ns, ended, (place,))
 
 
-def problems(operations: Sequence[Operation], level: str) -> Iterator[tuple[str, tuple[Operation, ...]]]:
+def problems(
+    operations: Sequence[Operation], level: str, model: str = LISTS
+) -> Iterator[tuple[str, tuple[Operation, ...]]]:
     """One for each anomaly: a sentence, and the transactions that show it. They are called c1003-7: client, request."""
     asked = sorted(operations, key=lambda item: (item.finished_ns or item.invoked_ns, item.invoked_ns))
     made = []
     for place, item in enumerate(asked):
         try:
-            made.append(transaction_of(item, place))
+            made.append(transaction_of(item, place, model))
         except (ValueError, TypeError):
             yield f"{item.board} answered {item.value} with {item.result}", (item,)
             return
-    for anomaly, findings in judged(made, level).findings.items():
+    for anomaly, findings in judged(made, level, model).findings.items():
         those = tuple(asked[number] for number in findings[0].transactions)
         words = "; ".join(findings[0].words)
         for place, item in reversed([*enumerate(those, 1)]):

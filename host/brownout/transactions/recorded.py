@@ -1,4 +1,4 @@
-"""Makes transactions of the events of a recorded history, in which each value is a list of appends and reads.
+"""Makes transactions of the events of a recorded history, in which each value is a list of writes and reads.
 
 docs/checkers.md describes the events. An event that contradicts another, or that cannot be read, is a FormatError that
 names its line. Must not judge anything.
@@ -13,11 +13,15 @@ from ..linearizability.formats import TYPES, Event, FormatError, short
 from ..linearizability.models import UNTOLD
 from ..linearizability.recorded import placed
 
-APPEND, READ = "append", "read"
-FUNCTIONS: dict[Any, str] = {"append": APPEND, ":append": APPEND, "r": READ, ":r": READ}
-FUNCTIONS |= {Atom(KEYWORD, "append"): APPEND, Atom(KEYWORD, "r"): READ}
+LISTS, REGISTERS = "list-append", "rw-register"
+APPEND, WRITE, READ = "append", "write", "read"
+EXAMPLES = {LISTS: "[[:append :x 1] [:r :y [1 2]]]", REGISTERS: "[[:w :x 1] [:r :y 2]]"}
+FUNCTIONS: dict[str, dict[Any, str]] = {
+    model: {form: function for word, function in words for form in (word, f":{word}", Atom(KEYWORD, word))}
+    for model, words in ((LISTS, [("append", APPEND), ("r", READ)]), (REGISTERS, [("w", WRITE), ("r", READ)]))
+}
 
-Step = tuple[str, Any, Any]  # (APPEND, key, element), or (READ, key, the elements that it returned)
+Step = tuple[str, Any, Any]  # (APPEND or WRITE, key, value), or (READ, key, what it returned: of a list, a tuple)
 
 
 class Transaction(NamedTuple):
@@ -35,11 +39,11 @@ class Transaction(NamedTuple):
     lines: tuple[int, ...] = ()
 
 
-def transactions_of(events: list[Event], *, by_time: bool = False) -> list[Transaction]:
+def transactions_of(events: list[Event], model: str = LISTS, *, by_time: bool = False) -> list[Transaction]:
     """In the order of their ends. A history without any invocation says nothing about what was at the same time."""
     ordered = placed(events, by_time=by_time)
     if not any(event.type == "invoke" for event in events):
-        return [_ended(None, event, None, event) for _place, event in ordered]
+        return [_ended(None, event, None, event, model) for _place, event in ordered]
     made: list[Transaction] = []
     going_on: dict[Any, tuple[Any, Event]] = {}
     for place, event in ordered:
@@ -54,53 +58,52 @@ def transactions_of(events: list[Event], *, by_time: bool = False) -> list[Trans
         elif before is None:
             raise FormatError(f"line {event.line}: its process has begun nothing that could end here")
         else:
-            made.append(_ended(*before, place, event))
-    return made + [_ended(place, began, None, None) for place, began in going_on.values()]
+            made.append(_ended(*before, place, event, model))
+    return made + [_ended(place, began, None, None, model) for place, began in going_on.values()]
 
 
-def _ended(began_at: Any, began: Event, ended_at: Any, ended: Event | None) -> Transaction:
+def _ended(began_at: Any, began: Event, ended_at: Any, ended: Event | None, model: str) -> Transaction:
     """The transaction of these two events, which are one if nobody told its beginning."""
     outcome = "info" if ended is None else ended.type
     if outcome not in TYPES[1:]:
         raise FormatError(f"line {began.line}: unknown type {outcome!r}; allowed: {', '.join(TYPES)}")
-    steps = _steps(began if ended is None or outcome != "ok" else ended)
+    steps = steps_of(began if ended is None or outcome != "ok" else ended, model)
     if outcome != "ok":
-        steps = tuple(step for step in steps if step[0] is APPEND)
+        steps = tuple(step for step in steps if step[0] is not READ)
     elif ended is not None and ended is not began:
-        _same_steps(began, ended, steps)
+        _same_steps(began, ended, steps_of(began, model), steps)
     process = None if began.process is UNTOLD else began.process
     lines = (began.line,) if ended is None or ended is began else (began.line, ended.line)
     return Transaction(process, outcome, steps, began_at, ended_at if outcome == "ok" else None, lines)
 
 
-def _steps(event: Event) -> tuple[Step, ...]:
+def steps_of(event: Event, model: str) -> tuple[Step, ...]:
+    def refused(value: Any, problem: str) -> FormatError:
+        return FormatError(f"line {event.line}: {_told(value)} {problem}; allowed is `{EXAMPLES[model]}`")
+
     if type(event.value) is not tuple:
-        raise FormatError(f"line {event.line}: {_told(event.value)} is no transaction; {ALLOWED}")
-    steps = []
+        raise refused(event.value, "is no transaction")
+    steps, functions = [], FUNCTIONS[model]
     for step in event.value:
-        function = FUNCTIONS.get(step[0]) if type(step) is tuple and 2 <= len(step) <= 3 else None
-        value = step[2] if function is not None and len(step) == 3 else None
-        if function is READ:
+        function = functions.get(step[0]) if type(step) is tuple and 2 <= len(step) <= 3 else None
+        if function is None or (function is not READ and len(step) != 3):
+            raise refused(step, f"is neither {'an append' if model == LISTS else 'a write'} nor a read")
+        value = step[2] if len(step) == 3 else None
+        if function is READ and model == LISTS:
             value = () if value is None else value
             if type(value) is not tuple:
-                raise FormatError(f"line {event.line}: {_told(step)} read no list; {ALLOWED}")
-        elif function is None or len(step) != 3:
-            raise FormatError(f"line {event.line}: {_told(step)} is neither an append nor a read; {ALLOWED}")
+                raise refused(step, "read no list")
         steps.append((function, step[1], value))
     return tuple(steps)
-
-
-ALLOWED = "allowed is `[[:append :x 1] [:r :y [1 2]]]`"
 
 
 def _told(value: Any) -> str:
     return "nothing" if value is UNTOLD else short(written(value))
 
 
-def _same_steps(began: Event, ended: Event, steps: tuple[Step, ...]) -> None:
+def _same_steps(began: Event, ended: Event, asked: tuple[Step, ...], steps: tuple[Step, ...]) -> None:
     """FormatError where a transaction ends with other steps than it began with."""
-    asked = _steps(began)
     if len(asked) != len(steps) or any(
-        old[:2] != new[:2] or (old[0] is APPEND and old[2] != new[2]) for old, new in zip(asked, steps, strict=True)
+        old[:2] != new[:2] or (old[0] is not READ and old[2] != new[2]) for old, new in zip(asked, steps, strict=True)
     ):
         raise FormatError(f"line {ended.line}: its steps are not those with which line {began.line} began it")
