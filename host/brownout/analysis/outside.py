@@ -5,6 +5,7 @@ Reads the events that outage/seen.py makes. Judges nothing.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -128,7 +129,8 @@ def bad_networks(run: Run, board: str) -> list[Outage]:
 
 
 def _first(signs: Sequence[int], from_ns: int, until_ns: int) -> int | None:
-    return next((at_ns for at_ns in signs if from_ns < at_ns <= until_ns), None)
+    place = bisect_right(signs, from_ns)
+    return signs[place] if place < len(signs) and signs[place] <= until_ns else None
 
 
 def _kinds(run: Run, board: str, from_ns: int, until_ns: int) -> tuple[str, ...]:

@@ -97,7 +97,8 @@ def described(history: History, checks: list[Check]) -> dict[str, Any]:
     """The document of verdict.json, from what `checked` came to."""
     manifest = history.manifest
     moments = Moments(history)
-    found = moments.told([document_of(check) for check in checks])
+    is_outage = bool(history.plan.get("under_test"))
+    found = moments.told([document_of(check, listed=is_outage) for check in checks])
     document: dict[str, Any] = {
         "verdict": str(overall(checks)),
         "campaign": manifest.get("campaign"),
@@ -109,14 +110,15 @@ def described(history: History, checks: list[Check]) -> dict[str, Any]:
         "coverage": coverage(history),
         CLOCK: CAMPAIGN,
     }
-    if history.plan.get("under_test"):
+    if is_outage:
         document["provisions"] = provisions.table(checks)
     if manifest.get("trace_hash") is not None:
         document["trace_hash"] = manifest["trace_hash"]
     return document
 
 
-def document_of(check: Check) -> dict[str, Any]:
+def document_of(check: Check, *, listed: bool = False) -> dict[str, Any]:
+    """listed: with each finding. Those of a night of outages are separate incidents; others follow from the first."""
     return {
         "name": check.name,
         "verdict": str(check.verdict),
@@ -124,6 +126,7 @@ def document_of(check: Check) -> dict[str, Any]:
         "evidence": [dict(entry) for entry in check.evidence],
         "metrics": dict(check.metrics),
         **({} if check.first is None else {"first": dict(check.first)}),
+        **({"findings": list(check.findings)} if listed and check.findings else {}),
     }
 
 

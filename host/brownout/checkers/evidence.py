@@ -13,6 +13,7 @@ from ..analysis.run import Run
 from ..history.types import BoardEvent, Check, FaultRecord, Operation, Verdict
 
 EVIDENCE_AT_MOST = 40  # entries of one check; the first counter-examples say it all
+FINDINGS_AT_MOST = 1000  # of one check that are listed one by one
 
 
 def step(event: BoardEvent, note: str | None = None) -> dict[str, Any]:
@@ -128,8 +129,15 @@ class Findings:
             if found:
                 evidence = [entry for _, entries in found for entry in entries]
                 detail = found[0][0] + (f" (and {len(found) - 1} more)" if len(found) > 1 else "")
-                return Check(self.name, verdict, detail, evidence[:EVIDENCE_AT_MOST], self.metrics, _first(found))
+                listed = [_listed(*one) for one in found[:FINDINGS_AT_MOST]]
+                shown = evidence[:EVIDENCE_AT_MOST]
+                return Check(self.name, verdict, detail, shown, self.metrics, _first(found), listed)
         return Check(self.name, Verdict.VALID, fine, [], self.metrics)
+
+
+def _listed(detail: str, evidence: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+    places = [{name: one[name] for name in ("board", "at_s") if name in one} for one in evidence[:EVIDENCE_AT_MOST]]
+    return {"detail": detail, "evidence": places}
 
 
 def _first(found: Iterable[Found]) -> dict[str, Any] | None:

@@ -247,6 +247,7 @@ class Seen(Telemetry):
             if isinstance(panic, Panic):
                 life.crash, life.behind = len(self.crashes), AROUND
                 self.crashes.append(Crash(board, now_ns, panic.what, "\n".join(life.around)))
+                self._tell(board, "crash", {"error": panic.what}, CABLE)  # the manifest has it only at the end
         if any(isinstance(one, Start) for one in findings):
             kinds = {reason.kind for reason in reasons}
             if (life.has_started or now_ns - life.began_ns > SETTLES_NS) and "usb" not in kinds:  # a host did that

@@ -50,6 +50,7 @@ def check(run: Run) -> Check:
     _unplanned(run, findings)
     slowest_s = max((back.took_s for back in judged), default=0.0)
     findings.metrics["outages"] = len(judged)
+    findings.metrics["survived"] = sum(back.took_s <= bound_s for back in judged)
     findings.metrics["not_judged"] = len(cut_short)
     findings.metrics["slowest_s"] = round(slowest_s, 3)
     findings.metrics["by_fault"] = _by_fault(judged)
@@ -102,7 +103,7 @@ def _judge(run: Run, back: Return, bound_s: float, findings: Findings) -> bool:
     lines = events_of(run, back.board, "line")
     said = [event for event in lines if back.at_ns < event.received_ns <= (back.works_ns or back.until_ns)][:3]
     before = [event for event in lines if event.received_ns <= back.at_ns][-1:]
-    evidence: Sequence[Shown] = said or before or [{"board": back.board}]
+    evidence: Sequence[Shown] = said or before or [{"board": back.board, "at_s": back.at_ns / 1e9}]
     if run.fair_ns(back.at_ns, back.works_ns or back.until_ns) < bound_s * 1e9:
         findings.open(f"{what}; the machine was too slow to say", *evidence)
     else:
@@ -123,14 +124,15 @@ def _calm(run: Run, board: str, findings: Findings) -> None:
     excuses = [bad.span() for bad in bad_networks(run, board)]
     excuses += [(spell.from_ns, spell.from_ns) for spell in spells(run, board)][1:]
     for before_ns, after_ns in pairwise([*signs, run.ended_ns] if signs else []):
+        if after_ns - before_ns <= most_ns or before_ns < run.zero_ns:
+            continue
         since_ns = before_ns - most_ns
-        met = any(from_ns <= after_ns and (until_ns or after_ns) >= since_ns for from_ns, until_ns in excuses)
-        if after_ns - before_ns <= most_ns or met or before_ns < run.zero_ns:
+        if any(from_ns <= after_ns and (until_ns or after_ns) >= since_ns for from_ns, until_ns in excuses):
             continue
         times = f"from {run.moment(before_ns)} to {run.moment(after_ns)}"
         what = f"{board} did not work {times}, and no fault explains that"
         said = [event for event in events_of(run, board, "line") if before_ns < event.received_ns < after_ns]
-        evidence: Sequence[Shown] = said[:3] or [{"board": board}]
+        evidence: Sequence[Shown] = said[:3] or [{"board": board, "at_s": before_ns / 1e9}]
         if run.fair_ns(before_ns, after_ns) <= most_ns or not run.finished:
             findings.open(what, *evidence)
         else:

@@ -41,7 +41,7 @@ def check(run: Run) -> Check | None:
     events = {board: events_of(run, board, *LOOKED_AT) for board in run.boards}
     about = habits(events.values())
     moments = [Moment(within_s) for within_s in (*MOMENTS_S, None)]
-    promised = looked = 0
+    promised = looked = kept = 0
     for board, told in events.items():
         made = [event for event in told if event.kind == "promised"]
         found = [look for look in looks(told, about) if _counts(look, about, wanted)]
@@ -50,6 +50,7 @@ def check(run: Run) -> Check | None:
             if look.last.kind == "promised":
                 _count(moments, (look.went_ns - look.last.received_ns) / 1e9, look.lost)
         promised, looked = promised + len(made), looked + len(found)
+        kept += sum(not (look.lost or look.unsure) for look in found)
         if made and not found:
             _silent(board, made, told, findings)
     if promised and not (looked or findings.unknown):
@@ -59,7 +60,7 @@ def check(run: Run) -> Check | None:
     if not (promised or looked or findings.unknown):
         return None
     by_moment = [asdict(moment) for moment in moments if moment.cuts]
-    findings.metrics |= {"promises": promised, "looked_at": looked, "by_moment": by_moment}
+    findings.metrics |= {"promises": promised, "looked_at": looked, "kept": kept, "by_moment": by_moment}
     if not promised:
         return findings.check(f"nothing was promised; all {looked} values that starts had found were found again")
     return findings.check(f"{promised} promises; all that were looked at after a start, {looked}, were kept")

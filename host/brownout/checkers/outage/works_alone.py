@@ -57,5 +57,5 @@ def _accuse(run: Run, board: str, from_ns: int, until_ns: int, findings: Finding
     """excused: the machine was too slow for boards to show anything."""
     what = f"{board} did nothing from {run.moment(from_ns)} to {run.moment(until_ns)}, while it had no network"
     said = [event for event in events_of(run, board, "line") if from_ns <= event.received_ns <= until_ns]
-    evidence: Sequence[Shown] = said[:3] or [{"board": board}]
+    evidence: Sequence[Shown] = said[:3] or [{"board": board, "at_s": from_ns / 1e9}]
     (findings.open if excused else findings.wrong)(what, *evidence)
