@@ -6,7 +6,7 @@ FormatError, which names its line. Must not judge anything.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from datetime import datetime
 from decimal import Decimal
 from fractions import Fraction
@@ -64,7 +64,9 @@ def calls_of(
     mine: list[Event], model: str, *, cas_mismatch: bool = False, by_time: bool = False
 ) -> dict[Any, list[Call]]:
     """Key -> calls. by_time: orders events by their times, not by their lines."""
-    return _calls(placed(mine, by_time=by_time), model, cas_mismatch)
+    for event in mine:
+        _allowed(event, model)
+    return _calls(placed(mine, by_time=by_time), cas_mismatch)
 
 
 def placed(mine: list[Event], *, by_time: bool) -> Iterable[tuple[Any, Event]]:
@@ -123,7 +125,7 @@ def _all_or_none_with_key(mine: list[Event]) -> None:
 # Independent keys: Jepsen puts the key before each value, as `[key value]`.
 
 
-def _is_pair(value: Any) -> bool:
+def is_pair(value: Any) -> bool:
     return type(value) is tuple and len(value) == 2
 
 
@@ -136,10 +138,10 @@ def _has_pairs(mine: list[Event]) -> bool:
         if event.key is not UNTOLD:
             return False
         if event.action in LOOKS:
-            has_key = _is_pair(event.value) and event.value[1] is None
+            has_key = is_pair(event.value) and event.value[1] is None
         elif event.action == "cas":
-            has_key = _is_pair(event.value) and _is_pair(event.value[1])
-        elif _is_pair(event.value):
+            has_key = is_pair(event.value) and is_pair(event.value[1])
+        elif is_pair(event.value):
             continue  # a register may hold a pair
         else:
             has_key = False
@@ -156,38 +158,43 @@ def _has_pairs(mine: list[Event]) -> bool:
 def _by_key(mine: list[Event]) -> list[Event]:
     apart = []
     for event in mine:
-        key, value = event.value if _is_pair(event.value) else (UNTOLD, UNTOLD)
+        key, value = event.value if is_pair(event.value) else (UNTOLD, UNTOLD)
         if key is UNTOLD and event.type in ("invoke", "ok"):
             told = "nothing" if event.value is UNTOLD else written(event.value)
             raise FormatError(f"line {event.line}: the value is {told}; the others are pairs [key value]")
-        apart.append(Event(event.line, event.process, event.type, event.action, key, value, event.found))
+        apart.append(Event(event.line, event.process, event.type, event.action, key, value, event.found, event.time))
     return apart
 
 
-def _calls(mine: Iterable[tuple[Any, Event]], model: str, cas_mismatch: bool) -> dict[Any, list[Call]]:
-    """mine: (when it was, event), the earliest first."""
-    keys: dict[Any, list[Call]] = {}
+def paired(mine: Iterable[tuple[Any, Event]]) -> Iterator[tuple[Any, Event, Any, Event | None]]:
+    """(when, invocation, when, completion) of each operation, in the order of their ends; those without one come last.
+
+    mine: (when it was, event), the earliest first.
+    """
     going_on: dict[Any, tuple[Any, Event]] = {}
     for at, event in mine:
-        _allowed(event, model)
         before = going_on.pop(event.process, None)
-        if event.type == "invoke":
-            if before is not None:
-                raise FormatError(
-                    f"line {event.line}: process {event.process} begins an operation, and the one of line"
-                    f" {before[1].line} has not ended; a process has one at a time"
-                )
+        if event.type == "invoke" and before is None:
             going_on[event.process] = at, event
-            continue
-        if before is None:
-            raise FormatError(f"line {event.line}: process {event.process} has begun nothing that could end here")
-        start, began = before
-        _same_operation(began, event)
-        call = _call(start, began, at, event, cas_mismatch)
-        if call is not None:
-            keys.setdefault(_key(began), []).append(call)
-    for start, began in going_on.values():
-        call = _call(start, began, None, None, cas_mismatch)
+        elif event.type != "invoke" and before is not None:
+            yield *before, at, event
+        else:
+            who = f"line {event.line}: " + ("its process" if event.process is UNTOLD else f"process {event.process}")
+            if before is None:
+                raise FormatError(f"{who} has begun nothing that could end here")
+            raise FormatError(
+                f"{who} begins an operation, and the one of line {before[1].line} has not ended; a process has one at a"
+                " time"
+            )
+    yield from ((start, began, None, None) for start, began in going_on.values())
+
+
+def _calls(mine: Iterable[tuple[Any, Event]], cas_mismatch: bool) -> dict[Any, list[Call]]:
+    keys: dict[Any, list[Call]] = {}
+    for start, began, end, ended in paired(mine):
+        if ended is not None:
+            _same_operation(began, ended)
+        call = _call(start, began, end, ended, cas_mismatch)
         if call is not None:
             keys.setdefault(_key(began), []).append(call)
     return keys
@@ -217,7 +224,7 @@ def _allowed(event: Event, model: str) -> None:
     if type(value) not in PLAIN:
         _readable(line, "value", value)
     if action == "cas":
-        if not _is_pair(value):
+        if not is_pair(value):
             raise FormatError(f"line {line}: the value of cas is a pair [expected, new], not {written(value)}")
     elif model == "kv-append" and not (isinstance(value, str) or (value is None and action == "get")):
         raise FormatError(f"line {line}: the value of {action} is a text, not {written(value)}")

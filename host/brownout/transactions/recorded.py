@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from ..linearizability.edn import KEYWORD, Atom, written
 from ..linearizability.formats import TYPES, Event, FormatError, short
 from ..linearizability.models import UNTOLD
-from ..linearizability.recorded import placed
+from ..linearizability.recorded import paired, placed
 
 LISTS, REGISTERS = "list-append", "rw-register"
 APPEND, WRITE, READ = "append", "write", "read"
@@ -44,22 +44,7 @@ def transactions_of(events: list[Event], model: str = LISTS, *, by_time: bool = 
     ordered = placed(events, by_time=by_time)
     if not any(event.type == "invoke" for event in events):
         return [_ended(None, event, None, event, model) for _place, event in ordered]
-    made: list[Transaction] = []
-    going_on: dict[Any, tuple[Any, Event]] = {}
-    for place, event in ordered:
-        before = going_on.pop(event.process, None)
-        if event.type == "invoke":
-            if before is not None:
-                raise FormatError(
-                    f"line {event.line}: a process begins a transaction, and its transaction of line {before[1].line}"
-                    " has not ended; a process has one at a time"
-                )
-            going_on[event.process] = place, event
-        elif before is None:
-            raise FormatError(f"line {event.line}: its process has begun nothing that could end here")
-        else:
-            made.append(_ended(*before, place, event, model))
-    return made + [_ended(place, began, None, None, model) for place, began in going_on.values()]
+    return [_ended(*pair, model) for pair in paired(ordered)]
 
 
 def _ended(began_at: Any, began: Event, ended_at: Any, ended: Event | None, model: str) -> Transaction:

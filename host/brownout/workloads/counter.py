@@ -1,18 +1,20 @@
 """A counter that clients add to. Boards may learn of each other's additions late, but lose none and count none twice.
 
-An addition without an answer may have happened once, or not at all.
+An addition without an answer may have happened once, or not at all. At the level `strong` a read must also include
+every addition that was acknowledged before it began.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from collections.abc import Collection, Iterator, Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from itertools import accumulate
 
 from ..history.types import Operation
 from ..protocols.operations import ClientOperation, Turn
-from .model import Model, Problem, answered, closing, differing, of_kind, only
+from .model import EVENTUAL, STRONG, Model, Problem, answered, closing, differing, of_kind, only
 
 AMOUNTS = (1, 1, 2, 3, 5)
 MOST_SUMS = 100_000
@@ -34,21 +36,35 @@ def number(item: Operation) -> int | None:
         return None
 
 
-def judge(operations: Sequence[Operation]) -> Iterator[Problem]:
+class _Sums:
+    """What the negative and the positive amounts come to, up to any moment."""
+
+    def __init__(self, amounts: Iterable[tuple[int, int]]) -> None:
+        """amounts: (moment, amount)."""
+        in_order = sorted(amounts)
+        self.moments = [moment for moment, _ in in_order]
+        self.downs = list(accumulate((min(0, amount) for _, amount in in_order), initial=0))
+        self.ups = list(accumulate((max(0, amount) for _, amount in in_order), initial=0))
+
+
+def judge(operations: Sequence[Operation], level: str = EVENTUAL) -> Iterator[Problem]:
     adds = [(item, int(str(item.value))) for item in of_kind(operations, "add")]
-    in_order = sorted(adds, key=lambda add: add[0].invoked_ns)
-    begun = [item.invoked_ns for item, _ in in_order]
-    downs = list(accumulate((min(0, amount) for _, amount in in_order), initial=0))
-    ups = list(accumulate((max(0, amount) for _, amount in in_order), initial=0))
+    begun = _Sums((item.invoked_ns, amount) for item, amount in adds)
+    sure = _Sums(
+        (item.finished_ns, amount) for item, amount in adds if item.finished_ns is not None and level == STRONG
+    )
+    wrong = []
     for read in answered(operations, "read"):
         count = number(read)
-        by_then = bisect_right(begun, read.finished_ns or 0)
-        least, most = downs[by_then], ups[by_then]
+        by_then, before = bisect_right(begun.moments, read.finished_ns or 0), bisect_left(sure.moments, read.invoked_ns)
+        least, most = begun.downs[by_then] + sure.ups[before], begun.ups[by_then] + sure.downs[before]
         if count is None:
-            yield Problem(f"{read.board} answered {read.result!r}, which is no number", (read,))
+            wrong.append(Problem(f"{read.board} answered {read.result!r}, which is no number", (read,)))
         elif not least <= count <= most:
-            yield Problem(f"{read.board} counts {count}; what was asked by then comes to {least} to {most}", (read,))
-    yield from _at_the_end(operations, adds)
+            told = f"{read.board} counts {count}; what was asked by then comes to {least} to {most}"
+            wrong.append(Problem(told, (read,)))
+    yield from wrong
+    yield from (late for late in _at_the_end(operations, adds) if all(late.evidence != one.evidence for one in wrong))
 
 
 def _at_the_end(operations: Sequence[Operation], adds: list[tuple[Operation, int]]) -> Iterator[Problem]:
@@ -78,9 +94,9 @@ def _sums(amounts: list[int]) -> Collection[int]:
 
 _read = ClientOperation("read", key=only, value=None, closing=True)
 _add = partial(ClientOperation, "add", key=only, again=False, weight=2, form=r"-?\d{1,9}")
-COUNTER = Model("counter", (_add(value=_more), _read), judge, settles=True)
+COUNTER = Model("counter", (_add(value=_more), _read), judge, settles=True, levels=(EVENTUAL, STRONG))
 MODELS = {
     "counter": COUNTER,
     "g-counter": COUNTER,
-    "pn-counter": Model("counter", (_add(value=_more_or_less), _read), judge, settles=True),
+    "pn-counter": replace(COUNTER, operations=(_add(value=_more_or_less), _read)),
 }

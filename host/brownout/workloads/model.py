@@ -9,6 +9,7 @@ from ..history.types import Operation, Outcome
 from ..protocols.operations import ClientOperation, Turn
 
 ONLY = "all"  # the key of models that have no keys
+EVENTUAL, STRONG = "eventual", "strong"  # whether a read may miss what was acknowledged before it began
 
 
 def only(_turn: Turn) -> str:

@@ -1,46 +1,119 @@
 """A set that grows. Boards may learn of each other's elements late, but lose none, and hold none that nobody added.
 
-Elements are whole numbers from 0 on. A board answers a read with `[0,1,2,5]`, or shorter: `0-2 5`.
+Elements are whole numbers from 0 on. A board answers a read with `[0,1,2,5]`, or shorter: `0-2 5`. At the level
+`strong` a read must also have every element that was known to be there before it began.
 """
 
 from __future__ import annotations
 
 import re
 from collections import Counter, deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import chain, islice
+from typing import NamedTuple
 
-from ..history.types import Operation, Outcome
+from ..history.types import Operation
 from ..protocols.operations import ClientOperation
-from .model import Model, Problem, answered, closing, differing, of_kind, only
+from .model import EVENTUAL, STRONG, Model, Problem, answered, closing, differing, ended_ns, of_kind, only
 
 ELEMENTS = re.compile(r"(\d+)(?:-(\d+))?")
 MOST = 1_000_000  # elements of a range that somebody may claim to hold
 
+Name = Callable[[int], str]  # what a message calls an element
+Missed = dict[int, tuple[Operation, Operation]]  # element -> what made it known, and the last read that missed it
+
+
+def _ranges(item: Operation) -> Iterator[range]:
+    for first, last in ELEMENTS.findall(item.result or ""):
+        yield range(int(first), min(int(last or first), int(first) + MOST) + 1)
+
 
 def elements(item: Operation) -> Counter[int]:
     """The elements of an answer, each with how often it is there."""
-    found: Counter[int] = Counter()
-    for first, last in ELEMENTS.findall(item.result or ""):
-        found.update(range(int(first), min(int(last or first), int(first) + MOST) + 1))
-    return found
+    return Counter(chain.from_iterable(_ranges(item)))
 
 
-def judge(operations: Sequence[Operation]) -> Iterator[Problem]:
-    adds = {int(str(item.value)): item for item in of_kind(operations, "add")}
-    yield from _wrong_answers(adds, list(answered(operations, "read")))
+def judge(operations: Sequence[Operation], level: str = EVENTUAL, name: Name = str) -> Iterator[Problem]:
+    yield from _wrong_answers(_first_adds(operations), answered(operations, "read"), name)
+    if level == STRONG:
+        yield from _missed(fates_of(operations).missed, "a later read", name)
+    acknowledged = {int(str(item.value)): item for item in answered(operations, "add")}
     last = {board: reads[-1] for board, reads in closing(operations, "add", "read").items()}
     for board, read in sorted(last.items()):
         held = elements(read)
-        lost = [element for element, add in adds.items() if add.outcome is Outcome.OK and element not in held]
-        if lost:
-            more = f" and {len(lost) - 1} more" if len(lost) > 1 else ""
-            told = f"{board} does not hold {lost[0]}{more} at the end, which were acknowledged"
-            yield Problem(told, (adds[lost[0]], read), late=True)
+        if lost := [element for element in acknowledged if element not in held]:
+            told = f"{board} does not hold {_some(lost, name)} at the end, which were acknowledged"
+            yield Problem(told, (acknowledged[lost[0]], read), late=True)
             return
     yield from differing(last, elements)
 
 
-def _wrong_answers(adds: Mapping[int, Operation], reads: Sequence[Operation]) -> Iterator[Problem]:
+def _first_adds(operations: Sequence[Operation]) -> dict[int, Operation]:
+    latest_first = sorted(of_kind(operations, "add"), key=lambda item: -item.invoked_ns)
+    return {int(str(item.value)): item for item in latest_first}
+
+
+def _some(some: Sequence[int], name: Name) -> str:
+    return name(some[0]) + (f" and {len(some) - 1} more" if len(some) > 1 else "")
+
+
+class Fates(NamedTuple):
+    """What became of the elements, in the terms of Jepsen's set-full.
+
+    An element is known once its add was acknowledged or a read returned it. It is stable if the last read has it, lost
+    if that read began later and misses it, and otherwise unread. A stable one is stale if an earlier read missed it.
+    """
+
+    stable: int
+    unread: int
+    lost: Missed
+    stale: Missed
+
+    @property
+    def missed(self) -> Missed:
+        return self.lost | self.stale
+
+
+def fates_of(operations: Sequence[Operation]) -> Fates:
+    adds = _first_adds(operations)
+    reads = sorted(answered(operations, "read"), key=lambda read: read.invoked_ns)
+    known: dict[int, Operation] = {}
+    for item in sorted(answered(operations, "add", "read"), key=ended_ns):
+        shown = _held(item) if item.operation == "read" else {int(str(item.value))}
+        known.update((element, item) for element in sorted(shown.difference(known)) if element in adds)
+    waiting = deque(known)
+    due: set[int] = set()
+    missed: Missed = {}
+    for read in reads:
+        while waiting and ended_ns(known[waiting[0]]) < read.invoked_ns:
+            due.add(waiting.popleft())
+        missed.update((element, (known[element], read)) for element in sorted(due - _held(read)))
+    stable = _held(reads[-1]).intersection(adds) if reads else set()
+    lost = {element: shown_by for element, shown_by in missed.items() if element not in stable}
+    stale = {element: shown_by for element, shown_by in missed.items() if element in stable}
+    return Fates(len(stable), len(adds) - len(stable) - len(lost), lost, stale)
+
+
+def _held(read: Operation) -> set[int]:
+    return set(chain.from_iterable(_ranges(read)))
+
+
+def judge_fates(operations: Sequence[Operation], fates: Fates, level: str, name: Name) -> Iterator[Problem]:
+    """Judges a set whose reads need not come after the last add."""
+    yield from _wrong_answers(_first_adds(operations), answered(operations, "read"), name)
+    yield from _missed(fates.lost, "the last read", name)
+    if level == STRONG:
+        yield from _missed(fates.stale, "a later read", name)
+
+
+def _missed(missed: Missed, which: str, name: Name) -> Iterator[Problem]:
+    for known, read in islice(missed.values(), 1):
+        yield Problem(
+            f"{read.board} lacks {_some(list(missed), name)} in {which}, although added or read before", (known, read)
+        )
+
+
+def _wrong_answers(adds: Mapping[int, Operation], reads: Sequence[Operation], name: Name = str) -> Iterator[Problem]:
     """One problem for each answer with an element that is there twice, or that nobody had added by then.
 
     Long runs answer in ranges. Whether a range is complete is asked of `following`, which leaps over what is there:
@@ -58,10 +131,10 @@ def _wrong_answers(adds: Mapping[int, Operation], reads: Sequence[Operation]) ->
         for first, last in sorted(spans):
             if first <= held_to:
                 times = sum(begin <= first <= end for begin, end in spans)
-                found[place] = Problem(f"{read.board} holds {first} {times} times", (adds[first], read))
+                found[place] = Problem(f"{read.board} holds {name(first)} {times} times", (adds[first], read))
                 break
             if (missing := _first_missing(first, following)) <= last:
-                found[place] = Problem(f"{read.board} holds {missing}, which nobody had added", (read,))
+                found[place] = Problem(f"{read.board} holds {name(missing)}, which nobody had added", (read,))
                 break
             held_to = max(held_to, last)
     yield from (found[place] for place in sorted(found))
@@ -85,5 +158,6 @@ SET = Model(
     ),
     judge,
     settles=True,
+    levels=(EVENTUAL, STRONG),
 )
 MODELS = {"set": SET, "g-set": SET, "broadcast": SET}

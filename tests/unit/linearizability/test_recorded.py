@@ -166,7 +166,7 @@ def test_options_of_a_history_do_not_go_with_the_folder_of_a_run(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["check", str(tmp_path), "--format", "edn"]) == 2
-    assert "--format and --steps are for a file with a history" in capsys.readouterr().err
+    assert "is for a file with a history" in capsys.readouterr().err
     assert main(["check", str(tmp_path), "--model", "kv-append"]) == 2
     assert main(["check", str(tmp_path / "none.edn"), "--model", "kv-append"]) == 2
 

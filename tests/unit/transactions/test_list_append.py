@@ -274,8 +274,8 @@ def test_what_proves_nothing_is_unknown(tmp_path: Path) -> None:
         ("{:process 0, :value [[:r 1 nil]]}", "line 1: no 'type'"),
         (EDN + EDN.replace(":process 0", ":process 5"), "line 6: appends 1 to :x, as line 1 does"),
         (EDN.replace("ok, :f :txn, :value [[:r :x [1]]", "ok, :f :txn, :value [[:r :z [1]]"), "line 4: its steps"),
-        (EDN + EDN.splitlines()[4], "line 6: its process has begun nothing"),
-        (EDN.splitlines()[0] + "\n" + EDN, "line 2: a process begins a transaction"),
+        (EDN + EDN.splitlines()[4], "line 6: process 0 has begun nothing"),
+        (EDN.splitlines()[0] + "\n" + EDN, "line 2: process 0 begins an operation"),
     ],
 )
 def test_what_cannot_be_read_is_named(
