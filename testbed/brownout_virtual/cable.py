@@ -218,6 +218,11 @@ class Cable:
         """Pass one piece on, the oldest ones dropped that nobody reads; False where there is none."""
         assert self._board is not None
         data = self._board.read(self.bytes_per_s)
+        self.tell_host(data)
+        return bool(data)
+
+    def tell_host(self, data: bytes) -> None:
+        """Send these bytes as if the board had."""
         if self._port is None:
             self.dropped_bytes += len(data)
         elif data:
@@ -226,7 +231,6 @@ class Cable:
             excess = max(0, len(self._port.waiting) - MAX_TO_HOST)
             del self._port.waiting[:excess]
             self.dropped_bytes += excess
-        return bool(data)
 
     def _from_host(self) -> None:
         assert self._port is not None

@@ -15,6 +15,7 @@ from brownout.on_gateway.links.proxy import Proxy
 
 from .broker import Broker
 from .chip import Chip
+from .command.board import CommandBoard
 from .flash_image import BLOCK_BYTES, WAYS
 from .process import CommandError, LabError
 from .sites import VirtualSites
@@ -54,7 +55,7 @@ shutdown                                     end the lab
 class Lab(Protocol):
     """What commands work on."""
 
-    chips: dict[str, Chip]
+    chips: dict[str, Chip | CommandBoard]
     proxy: Proxy
     broker: Broker
     sites: VirtualSites | None
@@ -95,7 +96,7 @@ class Commands:
             raise CommandError(f"no command {' '.join(words[:1])!r}; there are:\n{HELP}")
         return await self._handlers[words[0]](words[1:])
 
-    def _boards(self, names: Sequence[str]) -> list[Chip]:
+    def _boards(self, names: Sequence[str]) -> list[Chip | CommandBoard]:
         chips = self._lab.chips
         if list(names) == ["all"]:
             return list(chips.values())
@@ -108,12 +109,19 @@ class Commands:
     def _read(
         self, command: str, words: Sequence[str], actions: Mapping[str, str]
     ) -> tuple[str, Sequence[str], list[Chip]]:
-        """The action, its values, and the boards behind them. actions: what each one's values are called."""
+        """The action, its values, and the chips behind them. actions: what each one's values are called.
+
+        Of a board that is a command, nothing is known inside: `all` leaves it out.
+        """
         action = _choose(command, words, tuple(actions))
         count = len(actions[action].split())
         if count and len(words) < count + 2:
             raise CommandError(f"{command} {action} takes {actions[action]} BOARD...")
-        return action, words[1 : count + 1], self._boards(words[count + 1 :])
+        boards = self._boards(words[count + 1 :])
+        chips = [board for board in boards if isinstance(board, Chip)]
+        if len(chips) < len(boards) and words[-1] != "all":
+            raise CommandError(f"{command} {action} needs boards that run MicroPython; these run a command")
+        return action, words[1 : count + 1], chips
 
     async def _power(self, words: Sequence[str]) -> Any:
         action = _choose("power", words, ("off", "on", "cycle", "state", "cut-mid-write"))
@@ -231,7 +239,8 @@ class Commands:
         return {board: {"whole": self._lab.proxy.whole(board, site)} for board in boards}
 
     async def _cable(self, words: Sequence[str]) -> Any:
-        action, _values, boards = self._read("cable", words, {"unplug": "", "plug": "", "state": ""})
+        action = _choose("cable", words, ("unplug", "plug", "state"))
+        boards = self._boards(words[1:])
         for chip in boards:
             if action == "unplug":
                 chip.cable.unplug()
@@ -332,9 +341,9 @@ def _signed(word: str) -> int:
     return -_number(word[1:]) if word.startswith("-") else _number(word)
 
 
-def _states(boards: Sequence[Chip]) -> dict[str, Any]:
+def _states(boards: Sequence[Chip | CommandBoard]) -> dict[str, Any]:
     return {chip.name: chip.state() for chip in boards}
 
 
-def _cable_state(chip: Chip) -> dict[str, Any]:
+def _cable_state(chip: Chip | CommandBoard) -> dict[str, Any]:
     return {"plugged": chip.cable.plugged, "port": chip.cable.link.is_symlink(), "dropped": chip.cable.dropped_bytes}

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 # One start has several of these, in this order: of the chip, its boot loader, the system, and what runs on it.
 ROM, LOADER, SYSTEM, APPLICATION = range(4)
 AGAIN = -1  # a program that starts anew by itself, without the chip
+LAB = -2  # the virtual lab runs a board's command again, before the chip says anything
 
 TIME = r"(?:\[[^\]]{1,40}\] ?){0,3}"  # [00:00:09.038,299] or [  372.381000] [CPU0] or [ALERT]
 ESP_TIME = r"\([\d:. -]+\)"  # since the start, or of the day
@@ -269,6 +270,11 @@ SYSTEMS = (
             r"terminate called (?:after throwing|without an active)",
             r"pure virtual method called",
         ),
+    ),
+    System(
+        "A board that is a command",  # brownout_virtual/command/board.py
+        starts=((LAB, r"brownout: the command starts again$"),),
+        crashes=(r"brownout: the command ended with (?:signal|exit) [1-9]",),
     ),
 )
 

@@ -12,6 +12,7 @@ from ..errors import UsageError
 from ..labs.bench import BenchSpec
 from ..labs.emulated import ChipSpec
 from ..labs.kinds import kind_of
+from ..labs.virtual import VirtualSpec
 from ..rig.file import Rig
 
 
@@ -25,8 +26,8 @@ def check(plan: Plan, rig: Rig, *, trusted: bool) -> None:
         if plan.under_test.works[0] in BY_NETWORK:
             raise UsageError("emulated chips have no network: `works` in [under_test] has to be a line of the console")
         return
-    if rig.place.made and not Path(plan.under_test.program, "main.py").is_file():
-        raise UsageError("virtual boards need firmware: `program` in [under_test], a folder with a main.py")
+    if rig.place.made and not isinstance(rig.place, VirtualSpec):
+        raise UsageError("simulated boards cannot run the firmware of [under_test]; use --rig virtual")
     if plan.under_test.certificate and isinstance(rig.place, BenchSpec):
         raise UsageError(
             "boards of a bench have its own broker: `certificate` and `key` in [under_test] are not for it"

@@ -1,0 +1,107 @@
+"""Reads `run` and `flash` of a rig's [virtual] table: boards that are an emulator or any other program.
+
+    [virtual]
+    run = "qemu-system-xtensa -M esp32 -display none -serial stdio -drive if=mtd,format=raw,file={flash}"
+    flash = "firmware.bin"      # each board gets a copy; or a size of erased flash, such as "64k"
+
+Must not start anything: brownout_virtual/command does.
+"""
+
+from __future__ import annotations
+
+import difflib
+import re
+import shlex
+from dataclasses import dataclass
+from pathlib import Path
+
+from ...campaign.under_test import FAULTS
+from ...contracts import Support
+from ...document import Table, shown
+from ...faults.kinds import KINDS, LINKS
+from ...programs.command import Program
+
+PLACEHOLDERS = ("flash", "host", "port", "name", "board", "number", "free")
+SIZE = re.compile(r"([1-9][0-9]{0,8})([kKmM]?)")
+UNITS = {"": 1, "k": 1 << 10, "m": 1 << 20}
+MOST_BYTES = 256 << 20
+SHELL_WORD = re.compile(r"[|;]|&&?|\|\||[12]?>.*|<")
+QCOW = b"QFI\xfb"
+
+
+@dataclass(frozen=True)
+class Command:
+    """What each board runs. words: with their placeholders. folder: where it is started.
+
+    flash: the file that each board gets a copy of. erased_bytes: the size of its flash, if that begins empty.
+    """
+
+    words: tuple[str, ...]
+    folder: str
+    flash: str = ""
+    erased_bytes: int = 0
+
+    @property
+    def has_flash(self) -> bool:
+        return any("{flash}" in word for word in self.words)
+
+    @property
+    def support(self) -> dict[str, Support]:
+        """The faults that need nothing of a board but its process, its console, its flash and its connection."""
+        possible = set(FAULTS) - {"sag"} - (set() if self.has_flash else {"cut_mid_write"})
+        how = {name: Support.INJECTED if KINDS[name].carried_out_by == LINKS else Support.PHYSICAL for name in possible}
+        return {name: how.get(name, Support.ABSENT) for name in KINDS}
+
+    @property
+    def obstacle(self) -> str | None:
+        """Why it cannot be started; None if it can, as far as files tell."""
+        return None if "{" in self.words[0] else Program(self.words, self.folder).obstacle
+
+
+def read_command(table: Table) -> Command:
+    folder = Path(table.source).absolute().parent
+    words = _words(table)
+    if "flash" not in table:
+        return Command(words, str(folder))
+    if not Command(words, "").has_flash:
+        raise table.error("run", "does not use the board's copy of `flash`", "a command with {flash} for its path")
+    text: str = table.text("flash", most=1024)
+    if size := SIZE.fullmatch(text):
+        count = int(size[1]) * UNITS[size[2].lower()]
+        if count > MOST_BYTES:
+            raise table.error("flash", shown(text), f"a size of at most {MOST_BYTES >> 20}m")
+        return Command(words, str(folder), erased_bytes=count)
+    path = folder / Path(text).expanduser()
+    _check_image(table, Path(re.sub(r"\{(name|board)\}", "b1", str(path)).replace("{number}", "1")))
+    return Command(words, str(folder), str(path))
+
+
+def _words(table: Table) -> tuple[str, ...]:
+    text: str = table.text("run", most=4096)
+    try:
+        words = shlex.split(text.replace("\\\n", " "))
+    except ValueError as error:
+        raise table.error("run", str(error).lower(), "a command, quoted as for a shell") from None
+    if not words or not words[0] or "\0" in text:
+        raise table.error("run", shown(text), "a command")
+    for word in words:
+        if SHELL_WORD.fullmatch(word):
+            raise table.error("run", f"{shown(word)} needs a shell", "a script, or sh -c '...'")
+        if word in ("-snapshot", "--snapshot") or ("{flash}" in word and re.search("snapshot=on|qcow", word)):
+            why = f"with {shown(word)}, a power cut loses writes that the firmware has completed"
+            raise table.error("run", why, "a raw file without a snapshot: format=raw,file={flash}")
+    for name in re.findall(r"(?<!\$)\{(\w+)\}", text):
+        if name not in PLACEHOLDERS and difflib.get_close_matches(name.lower(), PLACEHOLDERS, cutoff=0.75):
+            raise table.error("run", f"unknown placeholder {{{name}}}", ", ".join(f"{{{one}}}" for one in PLACEHOLDERS))
+    return tuple(words)
+
+
+def _check_image(table: Table, path: Path) -> None:
+    try:
+        with path.open("rb") as file:
+            magic = file.read(len(QCOW))
+    except OSError as error:
+        raise table.error("flash", f"{path}: {error.strerror}", 'a file, or a size such as "64k"') from None
+    if magic == QCOW:
+        why = f"{path} is a qcow2 image, which loses completed writes when QEMU is killed"
+        raise table.error("flash", why, f"a raw image: qemu-img convert -O raw {shlex.quote(str(path))} flash.bin")

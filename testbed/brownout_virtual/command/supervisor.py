@@ -1,0 +1,125 @@
+"""Runs a board's command once, and kills all that it has started when the power goes.
+
+    python -m brownout_virtual.command.supervisor SOCKET FLASH SEED COMMAND...
+
+The power is on while the other end of the socket is open, so nothing survives the lab, even if that is killed. A
+message [operation, byte] arms a cut inside a write and is answered; the last message says how the command has ended.
+Processes that detach themselves are adopted (PR_SET_CHILD_SUBREAPER). Starts with each boot, so must import little.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import select
+import signal
+import socket
+import sys
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from .tracer import Tracer, libc
+
+PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
+ALL_THREADS = 0x40000000  # __WALL of waitpid(2)
+STOPS_AT_ONCE = 50  # between two looks at the socket
+
+
+def descendants() -> list[int]:
+    children: dict[int, list[int]] = {}
+    for folder in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError, IndexError):  # it has ended meanwhile
+            parent = (folder / "stat").read_bytes().rpartition(b")")[2].split()[1]
+            children.setdefault(int(parent), []).append(int(folder.name))
+    found = [os.getpid()]
+    for pid in found:
+        found += children.pop(pid, [])
+    return found[1:]
+
+
+def start(words: list[str]) -> int:
+    """Starts the command in a process group of its own."""
+    if pid := os.fork():
+        with suppress(OSError):  # it has done so itself
+            os.setpgid(pid, pid)
+        return pid
+    try:
+        os.setpgid(0, 0)
+        libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+        for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them
+            signal.signal(number, signal.SIG_DFL)
+        os.execvp(words[0], words)  # noqa: S606 - the rig's own command
+    except OSError as error:
+        print(f"{words[0]}: {error.strerror}", flush=True)
+    finally:
+        os._exit(127)
+
+
+def kill_all(group: int) -> None:
+    """Returns when all are gone. They are stopped first, so that none sees another end and saves its state."""
+    with suppress(ProcessLookupError):
+        os.killpg(group, signal.SIGSTOP)
+    while found := descendants():
+        for number in (signal.SIGSTOP, signal.SIGKILL):
+            for pid in reversed(found):
+                with suppress(ProcessLookupError):
+                    os.kill(pid, number)
+        with suppress(ChildProcessError):
+            os.waitpid(-1, ALL_THREADS)
+            while os.waitpid(-1, ALL_THREADS | os.WNOHANG)[0]:
+                continue
+            continue
+        return
+
+
+def supervise(lab: socket.socket, child: int, tracer: Tracer, woken: int) -> dict[str, Any]:
+    """Returns when the power goes ({}), the command ends ({"exit": code}) or an armed cut is due ({"cut": True})."""
+    while True:
+        for _ in range(STOPS_AT_ONCE):
+            pid, status = os.waitpid(-1, ALL_THREADS | os.WNOHANG)
+            if not pid:
+                break
+            if os.WIFSTOPPED(status):
+                if tracer.stopped(pid, status):
+                    return {"cut": True}
+            elif pid == child:
+                return {"exit": os.waitstatus_to_exitcode(status)}
+            else:
+                tracer.ended(pid)
+        ready = select.select([lab, woken], [], [], 0 if pid else None)[0]
+        if woken in ready:
+            os.read(woken, 4096)
+        if lab in ready:
+            if not (order := lab.recv(4096)):
+                return {}
+            try:
+                tracer.arm(*json.loads(order))
+                lab.send(b"{}")
+            except OSError as error:
+                lab.send(json.dumps({"error": error.strerror}).encode())
+
+
+def main() -> None:
+    descriptor, flash, seed, *words = sys.argv[1:]
+    libc.prctl(PR_SET_PDEATHSIG, 0)  # it outlives a killed lab for long enough to end the command
+    libc.prctl(PR_SET_CHILD_SUBREAPER, 1)
+    lab = socket.socket(fileno=int(descriptor))
+    lab.set_inheritable(False)
+    woken, wake = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+    signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
+    signal.signal(signal.SIGCHLD, lambda _number, _frame: None)
+    tracer = Tracer(Path(flash).resolve(), descendants)
+    child = start(words)
+    with suppress(ConnectionError):  # the lab is gone
+        try:
+            end = supervise(lab, child, tracer, woken)
+        finally:
+            kill_all(child)
+        if "cut" in end:
+            end["cut"] = tracer.cut(int(seed))
+        lab.send(json.dumps(end).encode())
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,162 @@
+"""Stops a running command at the N-th change of its flash file, before it can tell anybody that the write is done.
+
+Emulated flash takes no time, so a process that only watches the file comes too late: the firmware has printed its
+promise by then, and tearing the write would blame it wrongly. So while a cut is armed, ptrace(2) stops each thread on
+entry to and exit from each system call, and the file is checked there. Nothing leaves a process without a system call.
+Must not depend on the processor or on the numbers of system calls.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+import signal
+import time
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from .tear import tear
+
+DETACH, SYSCALL, SEIZE, INTERRUPT = 17, 24, 0x4206, 0x4207
+OPTIONS = 0x0F  # PTRACE_O_TRACESYSGOOD, and follow fork, vfork and clone
+AT_SYSCALL = signal.SIGTRAP | 0x80
+IN_MODIFY, IN_MOVED_TO = 0x02, 0x80
+SMALL_BYTES = 256 << 10  # a file that is cheap enough to compare at each stop, mapped or not
+MAPS_EVERY_S = 0.1
+
+libc = ctypes.CDLL(None, use_errno=True)
+
+
+def _ptrace(request: int, thread: int, data: int = 0) -> int:
+    """Returns 0 or the error's number."""
+    return ctypes.get_errno() if libc.ptrace(request, thread, None, ctypes.c_void_p(data)) else 0
+
+
+def _proc(thread: int, name: str) -> str:
+    """A file of /proc; empty if the thread has ended."""
+    try:
+        return Path(f"/proc/{thread}/{name}").read_text(encoding="utf-8", errors="replace")
+    except OSError:
+        return ""
+
+
+def _threads(processes: Iterable[int]) -> set[int]:
+    return {int(task.name) for pid in processes for task in Path(f"/proc/{pid}/task").glob("*")}
+
+
+class Tracer:
+    """flash: the file, in a folder of its own. processes: lists all processes of the command."""
+
+    def __init__(self, flash: Path, processes: Callable[[], list[int]]) -> None:
+        self._flash = flash
+        self._processes = processes
+        self._traced: set[int] = set()
+        self._left = self._byte = 0  # changes until the cut, and how far into the last one it comes
+        self._inode, self._content = 0, b""
+        self._is_mapped = False
+        self._maps_read_s: dict[int, float] = {}
+        self._is_one_write = False
+        self._events = -1
+
+    def arm(self, operation: int, byte: int) -> None:
+        """Stop at the `operation`-th change from now; 0 disarms. OSError where the system does not allow tracing."""
+        self._left, self._byte = 0, byte
+        if not operation:
+            return  # each thread is let go at its next stop
+        if self._events < 0:
+            self._events = libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
+            if libc.inotify_add_watch(self._events, bytes(self._flash.parent), IN_MODIFY | IN_MOVED_TO) < 0:
+                self._events = -1
+                raise OSError(errno.EMFILE, "inotify: this user has too many watches")
+        tried = set(self._traced)
+        while fresh := _threads(self._processes()) - tried:
+            tried |= fresh
+            for thread in fresh:
+                self._seize(thread)
+        self._is_mapped = any(self._mappings(pid) for pid in self._processes())
+        self._was_written()
+        self._inode, self._content = self._read()
+        self._left = operation
+
+    def _seize(self, thread: int) -> None:
+        refused = _ptrace(SEIZE, thread, OPTIONS)
+        if not _ptrace(INTERRUPT, thread):  # it is ours, perhaps as the child of one that was seized before
+            self._traced.add(thread)
+        elif refused != errno.ESRCH and "\nVmSize:" in _proc(thread, "status"):  # a zombie has no memory
+            raise OSError(refused, f"ptrace: {os.strerror(refused)}")
+
+    def ended(self, thread: int) -> None:
+        self._traced.discard(thread)
+        self._maps_read_s.pop(thread, None)
+
+    def stopped(self, thread: int, status: int) -> bool:
+        """A thread has stopped. Returns True if power has to fail now; otherwise the thread goes on."""
+        number = os.WSTOPSIG(status)
+        passed = 0 if number == AT_SYSCALL or status >> 16 else number  # a signal that is meant for the thread
+        if not self._left:
+            _ptrace(DETACH, thread, passed)
+            self.ended(thread)
+            return False
+        self._traced.add(thread)
+        if self._is_last_change(thread):
+            return True
+        _ptrace(SYSCALL, thread, passed)
+        return False
+
+    def _is_last_change(self, thread: int) -> bool:
+        is_written = self._was_written()
+        if not (is_written or len(self._content) <= SMALL_BYTES or self._has_mapping(thread)):
+            return False
+        inode, content = self._read()
+        if content == self._content:
+            self._inode = inode
+            return False
+        self._left -= 1
+        if self._left:
+            self._inode, self._content = inode, content
+            return False
+        self._is_one_write = is_written or self._syncs_mapping(thread)
+        return True
+
+    def cut(self, seed: int) -> dict[str, Any]:
+        """Tears the last change, once all processes are dead. Returns the evidence."""
+        inode, content = self._read()
+        if not inode or self._inode not in (0, inode):
+            return {"operation": "rename" if inode else "remove", "torn": False}
+        is_one_write = self._is_one_write or self._was_written()
+        cells, evidence = tear(self._content, content, self._byte, seed, is_one_write=is_one_write)
+        self._flash.write_bytes(cells)
+        return evidence
+
+    def _read(self) -> tuple[int, bytes]:
+        with suppress(FileNotFoundError), self._flash.open("rb", buffering=0) as file:
+            return os.fstat(file.fileno()).st_ino, file.read()
+        return 0, b""
+
+    def _was_written(self) -> bool:
+        """Whether a system call has changed a file of the folder since the last look."""
+        try:
+            return bool(os.read(self._events, 1 << 16))
+        except BlockingIOError:
+            return False
+
+    def _has_mapping(self, thread: int) -> bool:
+        """Whether the file is known to be mapped. Stores to a mapping cause no event, so it has to be compared."""
+        if not self._is_mapped and time.monotonic() - self._maps_read_s.get(thread, 0.0) > MAPS_EVERY_S:
+            self._maps_read_s[thread] = time.monotonic()
+            if self._mappings(thread):
+                self._is_mapped = True
+                self._inode, self._content = self._read()  # what has changed so far may have been promised
+        return self._is_mapped
+
+    def _mappings(self, thread: int) -> list[range]:
+        lines = [line for line in _proc(thread, "maps").splitlines() if line.endswith(f" {self._flash}")]
+        return [range(*(int(address, 16) for address in line.split()[0].split("-"))) for line in lines]
+
+    def _syncs_mapping(self, thread: int) -> bool:
+        """Whether the thread's system call is about the mapping, as msync is. Its stores are then one write."""
+        call = _proc(thread, "syscall").split()
+        return len(call) > 3 and any(int(call[1], 16) in mapping for mapping in self._mappings(thread))
