@@ -107,7 +107,9 @@ def test_the_command_offers_every_model() -> None:
 def test_independent_keys_can_be_ordered_by_time(tmp_path: Path, model: str, update: str) -> None:
     rows = [(0, "invoke", update, 1, 5), (0, "ok", update, 1, 6), (1, "invoke", "read", None, 1)]
     rows.append((1, "ok", "read", 0 if model == "counter" else None, 2))
-    events = [{"process": who, "type": kind, "f": f, "value": ["k", value], "time": at} for who, kind, f, value, at in rows]
+    events = [
+        {"process": who, "type": kind, "f": f, "value": ["k", value], "time": at} for who, kind, f, value, at in rows
+    ]
     (tmp_path / "a.json").write_text(json.dumps(events))
     command = ["check", str(tmp_path / "a.json"), "--model", model]
     assert [main(command + more) for more in ([], ["--order", "times"], ["--order", "lines"])] == [2, 0, 1]
@@ -141,7 +143,9 @@ def test_a_lock_is_judged_as_the_search_judges_a_register_of_two_values() -> Non
 def possible(events: list[Event], read: Event) -> Iterator[list[int]]:
     """Each choice of adds that a read may see: all that were acknowledged before it, and any that had begun."""
     begun = {event.process: event.line for event in events if event.type == "invoke"}
-    adds = [one for one in events if one.action == "add" and one.type in ("ok", "info") and begun[one.process] < read.line]
+    adds = [
+        one for one in events if one.action == "add" and one.type in ("ok", "info") and begun[one.process] < read.line
+    ]
     sure = [one.value for one in adds if one.type == "ok" and one.line < begun[read.process]]
     others = [one.value for one in adds if one.value not in sure]
     return (sure + list(some) for count in range(len(others) + 1) for some in combinations(others, count))
