@@ -12,10 +12,10 @@ from brownout import load_rig, plan, read_campaign, simulate
 from brownout.cli import main
 from brownout.cli.new import LANGUAGES
 from brownout.programs import begin
-from brownout.programs.lines import EFFECTS
 
 RIG = load_rig("sim")
-TOOLS = {"micropython": "python3", "python": "python3", "javascript": "node", "rust": "rustc", "c": "cc"}
+TOOLS = {"micropython": "python3", "python": "python3", "javascript": "node", "rust": "rustc", "c": "cc", "go": "go"}
+SLOW = {"rust": [pytest.mark.long], "go": [pytest.mark.rest]}
 
 
 def test_the_command_offers_the_languages_that_there_are() -> None:
@@ -25,7 +25,7 @@ def test_the_command_offers_the_languages_that_there_are() -> None:
 @pytest.mark.parametrize(
     "language",
     [
-        pytest.param(name, marks=(pytest.mark.needs(tool), *([pytest.mark.long] if name == "rust" else [])))
+        pytest.param(name, marks=(pytest.mark.needs(tool), *SLOW.get(name, ())))
         for name, tool in TOOLS.items()  # the one in Rust is in test_known_bugs.py too, built in a fifth of the time
     ],
 )
@@ -40,18 +40,6 @@ def test_a_new_program_is_valid_under_its_campaign(
     run = simulate(plan(read_campaign(folder / "mine.toml"), RIG, 1), RIG)
     assert run.verdict == "valid", run.checks
     assert {"linearizability", "durability"} <= {check["name"] for check in run.checks}
-
-
-def test_the_one_in_go_speaks_as_the_others_do(tmp_path: Path) -> None:
-    """Few machines have its compiler."""
-    assert main(["new", "protocol", "mine", "--language", "go", "--out", str(tmp_path / "mine")]) == 0
-    text = (tmp_path / "mine" / "mine.go").read_text()
-    code = re.sub(r'"(\\.|[^"\\])*"|//.*', "", text)
-    assert [code.count(sign) for sign in "({["] == [code.count(sign) for sign in ")}]"]
-    assert set(re.findall(r'say\(effect\{"(\w+)"', text)) == {"wake_ms", "send", "store", "reply"} <= set(EFFECTS)
-    assert {'"boot"', '"request"', '"message"'} <= set(re.findall(r'given\.Input == ("\w+")', text))
-    for name in re.findall(r'^\t"(\w+/)?(\w+)"$', text, re.M):
-        assert f"{name[1]}." in code, f"{name[1]} is imported and not used"
 
 
 def test_a_search_ends_with_a_verdict_and_the_command_that_repeats_it(

@@ -113,8 +113,15 @@ func change(register Register, asked Input) (Register, Answer) {
 	return register, answer
 }
 
+// notice keeps top at the highest number of any ballot seen.
+func notice(ballot Ballot) {
+	if ballot.Number > top {
+		top = ballot.Number
+	}
+}
+
 func hear(source string, body Body) {
-	top = max(top, body.Ballot.Number)
+	notice(body.Ballot)
 	majority := len(boards)/2 + 1
 	if body.Kind == "ask" || body.Kind == "take" {
 		mine := kept[body.Key]
@@ -168,7 +175,7 @@ func boot(given Input) {
 	me, boards, kept, top, tries = given.Board, given.Boards, given.Stored, 0, map[int]*Try{}
 	sort.Strings(boards)
 	for _, mine := range kept {
-		top = max(top, mine.Promised.Number)
+		notice(mine.Promised)
 	}
 }
 
