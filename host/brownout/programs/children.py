@@ -21,12 +21,12 @@ from time import monotonic, sleep
 from typing import Protocol
 
 from .command import Program
-from .lines import DONE, MOST_ANSWER_BYTES, Effect, ProgramError, effects_in
+from .last_words import SEARCHED_BYTES, last_words, told
+from .lines import DONE, HANGS, MOST_ANSWER_BYTES, Effect, ProgramError, effects_in
 
 START_WITHIN_S = 30.0  # of real time, for the first answer
 ANSWER_WITHIN_S = 10.0  # for each other
 LOOK_S = 0.5  # between looks for programs that hang
-TOLD_BYTES = 2000  # of what a program wrote last
 MOST_ERROR_BYTES = 1 << 20  # kept of its standard error
 _END = b"\n" + DONE + b"\n"
 
@@ -99,7 +99,7 @@ class Child:
             return effects_in(answer[: -len(_END)])
         except BrokenPipeError:
             if self.hangs:
-                why = f"did not write {DONE.decode()} within {self._within_s:g} s"
+                why = f"{HANGS} within {self._within_s:g} s"
                 if self._has_answered:
                     raise self.refuse(why, answer, hangs=True) from None
                 error = self.refuse(f"{why}; it may have to flush its output", answer, hangs=True)
@@ -116,11 +116,10 @@ class Child:
         """What to raise where the program does not do as it should. Ends the process."""
         self.end()
         size = self._errors.seek(0, os.SEEK_END)
-        self._errors.seek(max(0, size - TOLD_BYTES))
-        told = self._errors.read().decode(errors="replace").strip()
-        last = f"; its last line: {told.splitlines()[-1]}" if told else ""
-        told = told or answer[-TOLD_BYTES:].decode(errors="replace")
-        return ProgramError(f"`{self.name}` {why}{last}", told, hangs=hangs)
+        self._errors.seek(max(0, size - SEARCHED_BYTES))
+        errors = self._errors.read().decode(errors="replace").strip()
+        last = f"; its last words: {last_words(errors)}" if errors else ""
+        return ProgramError(f"`{self.name}` {why}{last}", told(errors or answer.decode(errors="replace")), hangs=hangs)
 
     def forget_errors(self) -> None:
         """Keep its standard error from filling the disk."""

@@ -18,6 +18,7 @@ from typing import Any
 
 MOST_ANSWER_BYTES = 4 << 20  # of all effects of one input
 DONE = b'"done"'
+HANGS = f"did not write {DONE.decode()}"
 MOST_STORED_BYTES = 40_000  # of all values with their names; a journal holds 53 KB
 LONGEST_NAME = 64  # of a stored value
 MOST_SENT_BYTES = 25_600

@@ -64,8 +64,8 @@ def crash_of(folder: Path, program: str) -> dict[str, str]:
         ("print(json.dumps({'send': 'all', 'body': 30000 * 'x'}))", "sends 30002 bytes; 25600 are allowed"),
         ("print(json.dumps({'store': {'a': 50000 * 'x'}}))", "stores 50004 bytes; 40000 are allowed"),
         ("print(json.dumps({'tell': 'decided'}))", "one of Brownout's own events"),
-        ("sys.exit('no term')", "ended with exit code 1; its last line: no term"),
-        ("[][1]", "its last line: IndexError: list index out of range"),
+        ("sys.exit('no term')", "ended with exit code 1; its last words: no term"),
+        ("[][1]", "its last words: IndexError: list index out of range"),
         ("while True: print(2000 * ' ')", "answered one input with more than 4 MiB"),
     ],
 )  # fmt: skip

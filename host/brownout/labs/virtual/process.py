@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
 import shutil
 import signal
 import subprocess
@@ -17,13 +16,12 @@ from functools import cache
 from pathlib import Path
 from selectors import EVENT_READ, EVENT_WRITE
 
+from ...programs.last_words import SEARCHED_BYTES, last_words, told
 from .real_time import RealTime
 
 PIECE_BYTES = 1 << 16
 MOST_WAITING_BYTES = 64 << 20  # that a program has not read, or of a line without an end
 MOST_LOG_BYTES = 16 << 20
-AN_ERROR = re.compile("error|exception|panic", re.IGNORECASE)
-TOLD_BYTES = 2000  # of what it wrote last to its standard error
 
 
 class Disk:
@@ -54,7 +52,7 @@ class Log:
         self._tail = b""
 
     def write(self, data: bytes) -> None:
-        self._tail = (self._tail + data)[-TOLD_BYTES:]
+        self._tail = (self._tail + data)[-SEARCHED_BYTES:]
         if self._left > 0:
             self._file.write(data[: self._left])
             self._left -= len(data)
@@ -63,13 +61,11 @@ class Log:
 
     @property
     def told(self) -> str:
-        return self._tail.decode(errors="replace").strip()
+        return told(self._tail.decode(errors="replace"))
 
     @property
     def last_words(self) -> str:
-        """The last line that tells an error, or is no piece of a traceback."""
-        lines = [line for line in self.told.splitlines() if line.strip() and not line[0].isspace()]
-        return next((line for line in reversed(lines) if AN_ERROR.search(line)), lines[-1] if lines else "")
+        return last_words(self._tail.decode(errors="replace"))
 
     def close(self) -> None:
         self._file.close()
