@@ -10,6 +10,7 @@ from collections import Counter
 
 from ..analysis.run import Run
 from ..history.types import Check
+from ..programs.protocol import PROGRAM
 from ..workloads.model import ended_ns
 from .evidence import Findings
 
@@ -22,13 +23,17 @@ def check(run: Run) -> Check:
     told = []
     for protocol, held in run.history.manifest["digests"].items():
         digests = held["boards"]
+        if not digests:
+            findings.open("no board gave a digest, so their states cannot be compared")
+            continue
+        state = "state" if protocol == PROGRAM else f"state of {protocol}"
         (common, _), *_ = Counter(digests.values()).most_common(1)
         like, *alike = (board for board in sorted(digests) if digests[board] == common)
         odd = [board for board in sorted(digests) if digests[board] != common]
         if not odd:
-            told.append(f"{1 + len(alike)} boards hold the same {protocol}")
+            told.append(f"{1 + len(alike)} boards hold the same {state}")
             continue
-        detail = f"{', '.join(odd)} hold another {protocol} than {like}"
+        detail = f"{', '.join(odd)} hold{'s' * (len(odd) == 1)} another {state} than {like}"
         if held["same"]:
             shown = [{"board": board, "protocol": protocol, "digest": digests[board]} for board in (like, *odd)]
             findings.overdue(run, quiet_ns, run.converge_ns, detail, *shown)

@@ -77,4 +77,4 @@ def test_boards_that_hold_different_things_in_the_end_are_found(tmp_path: Path, 
     (tmp_path / "tally.py").write_text((tmp_path / "tally.py").read_text() + about)
     run = simulate(plan(read_campaign(path), RIG, 1), RIG)
     (check,) = (check for check in run.checks if check["name"] == "digests")
-    assert (check["verdict"], check["detail"].partition(",")[0]) == (verdict, "b2 hold another tally than b1")
+    assert (check["verdict"], check["detail"].partition(",")[0]) == (verdict, "b2 holds another state of tally than b1")
