@@ -156,6 +156,7 @@ def show_found(found: Found, campaign: str, rig: str, image: Path | None = None)
         console.print(
             coloured("unknown", "yellow"), f" {count} by {name}, such as seed {example.seed}: {example.detail}"
         )
+    warn_of_chance(found)
     if found.unproven:
         console.print(f"in {found.unproven} of {found.tried} seeds a fault met nothing, such as no message to hold")
     if found.acted:
@@ -170,6 +171,16 @@ def show_found(found: Found, campaign: str, rig: str, image: Path | None = None)
         for line in curve(found.novelty.curve, "seeds", "states"):
             console.print(line)
         console.print(found.novelty.told())
+
+
+def warn_of_chance(found: Found) -> None:
+    if found.unrepeatable is not None:
+        out().print(
+            coloured("warning", "yellow"),
+            f" the program is not deterministic: seed {found.unrepeatable} gave two different runs, so a violation may"
+            " not replay or shrink. Draw random numbers from `seed`, read no clock, sort maps before iterating over"
+            " them, and reset all state at `boot`",
+        )
 
 
 def replay_seed(campaign: Campaign, rig: Rig, seed: int, folder: Path, as_json: bool) -> int:

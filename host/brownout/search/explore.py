@@ -34,6 +34,7 @@ from ..labs.emulated import ChipSpec
 from ..labs.simulated import spec_of
 from ..labs.simulated.network import Weather
 from ..labs.simulated.runs import Simulated, simulate
+from ..programs.lines import HANGS
 from ..protocols.registry import blamed
 from ..rig.file import Rig
 from .coverage import states
@@ -88,6 +89,7 @@ class Found:
     processor_seconds: float = 0.0
     calls: int = 0
     ended: str = "all seeds"
+    unrepeatable: int | None = None  # a seed that gave two different runs of a program
     novelty: Novelty = field(default_factory=Novelty)
 
     @property
@@ -218,7 +220,7 @@ def explore(
     """Try seeds until they or the time are over, or (stop_at_first) one violates. UsageError before anything starts.
 
     jobs: processes, all cores if None; 1 is this very process. On KeyboardInterrupt what was found so far is returned,
-    with `ended` saying so.
+    with `ended` saying so. Of a program, one seed is run twice more, to see whether seeds can be replayed.
     """
     spec = spec_of(rig, "only simulated boards can be explored", chips=True)
     if isinstance(spec, ChipSpec):
@@ -228,6 +230,7 @@ def explore(
         jobs = jobs or 1  # chips of one run work on all cores already
     check_support(campaign, rig)
     found = Found(campaign.name)
+    judged: list[int] = []  # the first seeds that ran to their end
     began = time.monotonic()
     order = Order(campaign, rig, stop_at_first, None if time_limit_s is None else began + time_limit_s)
     try:
@@ -236,10 +239,15 @@ def explore(
                 found.seconds = time.monotonic() - began
                 for tried in portion:
                     found.add(tried)
+                judged = judged or [tried.seed for tried in portion if tried.met]
                 progress(found)
                 if stop_at_first and (found.violations or found.errors):
                     found.ended = "first violation" if found.violations else "error"
                     break
+        hangs = any(HANGS in tried.detail for tried in found.violations)  # each run of it waits for many seconds
+        if campaign.program is not None and judged and not hangs:
+            seed = found.violations[0].seed if found.violations else judged[0]
+            found.unrepeatable = None if _repeats(campaign, rig, seed) else seed
     except KeyboardInterrupt:
         found.ended = "interrupted"
     if found.ended == "all seeds" and order.until is not None and time.monotonic() >= order.until:
@@ -247,6 +255,13 @@ def explore(
     found.seconds = time.monotonic() - began
     found.violations.sort(key=lambda tried: tried.seed)
     return found
+
+
+def _repeats(campaign: Campaign, rig: Rig, seed: int) -> bool:
+    """Whether two runs of that seed are the same in every message and event."""
+    the_plan, weather = planned(campaign, rig, seed)
+    first, second = (simulate(the_plan, rig, weather=weather).trace_hash for _ in range(2))
+    return first == second
 
 
 def _tasks(seeds: Iterable[int], order: Order) -> Iterator[list[int]]:

@@ -20,6 +20,8 @@ from ... import resources
 from ...flashing.next_release import as_next
 from ...history.events import MQTT, SERIAL
 from ...on_gateway.links.rules import HOST
+from ...programs.bodies import Bodies, Body
+from ...programs.protocol import PROGRAM
 from ...protocols.registry import keys_of
 from ...rig.file import PlannedBoard
 from ...rig.sites import Sites, routes_of
@@ -98,6 +100,7 @@ class SimWorld:
         self._unacknowledged = dict.fromkeys(names, 0)
         self._asked: dict[str, tuple[int, int] | None] = {}
         self._clients: list[Handler] = []
+        self._bodies = Bodies() if PROGRAM in configuration["protocols"] else None
         about = (f"sim of {len(firmware_hashes())} files", firmware_hash())
         roster = [[board.board, board.name, board.weight] for board in boards]
         self.boards: dict[str, SimBoard] = {}
@@ -165,6 +168,11 @@ class SimWorld:
             ear(board.name)
         if board.release > 1:
             data = as_next(data)
+        if self._bodies is not None:
+            whole = self._bodies.whole(board.name, data)
+            if whole is None:
+                return
+            data = whole
         if serial:
             depart_ns += self._serial_ns
         targets = self._targets[board.name].get(to, ())
@@ -196,7 +204,8 @@ class SimWorld:
         if board.uplink.connected:
             if self.traced:
                 self._note(source, board.number, data)
-            board.receive(source, data)
+            for piece in data.pieces if type(data) is Body else (data,):
+                board.receive(source, piece)
 
     def _hear_later_by_cable(self, board: SimBoard, source: int, data: bytes) -> None:
         self.engine.at(self.engine.now_ns + self._serial_ns, self._hear_by_cable, board, source, data)
@@ -204,7 +213,8 @@ class SimWorld:
     def _hear_by_cable(self, board: SimBoard, source: int, data: bytes) -> None:
         if board.plugged:
             self._note(source, board.number, data)
-            board.receive(source, data)
+            for piece in data.pieces if type(data) is Body else (data,):
+                board.receive(source, piece)
 
     # Clients and the controller.
 
