@@ -94,7 +94,7 @@ def locked_up(process):
     """True if its only thread waits for a lock, as after an interrupt in the middle of an allocation."""
     try:
         with open("/proc/%d/wchan" % process, encoding="utf-8") as file:
-            return len(os.listdir("/proc/%d/task" % process)) == 1 and file.read().startswith("futex")
+            return len(os.listdir("/proc/%d/task" % process)) == 1 and "futex" in file.read()
     except OSError:
         return False
 
