@@ -764,7 +764,7 @@ def test_a_split_is_unproven_since_a_board_was_still_starting() -> None:
         world.fault("f02", "reset", "healed", "b2")
         world.fault("f03", "split", "healed", "b1", "b2", "b3")
         check = unsure(faults.check, world, "fault f03 (split) could not be proven")
-        told = "b2 was still starting after f02 (reset), which took it 9.4 s; leave more time between the two"
+        told = "b2 was still starting after f02 (reset), which took it 9.4 s; leave more time between the faults"
         assert (told in check.detail) == is_late
 
 
