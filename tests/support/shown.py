@@ -83,6 +83,7 @@ class Shown:
         manifest = {
             "roster": [[number, name, 1] for number, name in enumerate(self.names, 1)],
             "protocols": [],
+            "under_test": asdict(self.under_test),
             "began_ns": 0,
             "healed_ns": ended_ns,
             "ended_ns": ended_ns,
@@ -90,5 +91,5 @@ class Shown:
             "checks": {"operations_at_least": 0},
             "crashes": [vars(crash) for crash in self.seen.crashes],
         }
-        plan = {"under_test": asdict(self.under_test), "faults": []}
+        plan = {"under_test": asdict(self.under_test), "protocols": [], "faults": []}
         return History([], order_events(self.events), self.faults, [], manifest, plan)

@@ -22,13 +22,16 @@ from urllib.parse import urlsplit
 
 import pytest
 from brownout import resources
+from brownout.checkers import check_run
 from brownout.labs.simulated.runs import Simulated
 from brownout.labs.virtual.lab import LabOptions, VirtualLab
 from brownout.live.serve import RELOAD_S
+from brownout.report import write_report
 from browser import Browser
 from eventful_runs import eventful, save
 from history_builder import World
 from live_runs import LiveRun
+from outage_nights import BACKTRACE, night
 
 pytestmark = pytest.mark.system
 
@@ -333,3 +336,30 @@ def test_pages_leave_a_browsers_six_lines_to_others(browser: Browser, tmp_path: 
             browser.run(f"Object.defineProperty(document, 'hidden', {{value: {hidden}, configurable: true}}); 1")
             browser.run("document.dispatchEvent(new Event('visibilitychange'))")
             browser.wait(f"source.readyState === EventSource.{state}")
+
+
+@pytest.mark.needs("chromium")
+@pytest.mark.rest
+def test_the_pages_of_somebody_elses_firmware_fit_a_phone(browser: Browser, tmp_path: Path) -> None:
+    folder = save(night(44).history(), tmp_path)
+    check_run(folder)
+    report = write_report(folder)
+    browser.ask("Emulation.setDeviceMetricsOverride", width=390, height=900, deviceScaleFactor=1, mobile=True)
+    scrolls = "[document.documentElement, ...document.querySelectorAll('.wide')]"
+    scrolls += ".filter((box) => box.scrollWidth > Math.min(390, box.clientWidth)).map((box) => box.ariaLabel)"
+    with served(tmp_path) as told:
+        browser.open(told["runs"])
+        assert browser.run("document.querySelector('h2').textContent") == "By campaign and firmware"
+        assert browser.run(scrolls) == []
+        browser.open(f"{told['runs']}run/{folder.name}")
+        browser.wait("document.querySelectorAll('#broken p').length === 3")
+        text = browser.run("document.body.innerText")
+        assert "41 of 44" in text and not re.search("height|vote|weight|digest", text, re.IGNORECASE)
+        assert browser.run(scrolls) == []
+    browser.open(report.as_uri())
+    assert BACKTRACE in browser.run("document.body.innerText") and browser.run(scrolls) == []
+    red = browser.run("[...document.querySelectorAll('nav a.invalid')].map((link) => link.textContent)")
+    assert sorted(red) == ["comes back", "crashes", "remembers"]
+    browser.run("location.hash = document.querySelector('details.other').id")  # as a click on its ring does
+    browser.wait("document.querySelector('details.other table').checkVisibility()")
+    assert browser.errors == []

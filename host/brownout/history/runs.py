@@ -17,6 +17,7 @@ from .folder import MANIFEST, REPORT, VERDICT, read_document
 RUNS = Path("runs")
 LATEST = "latest"
 SHIPPED = "shipped"  # the firmware of a run that named none
+AS_FOUND = "preinstalled"  # that of boards to which nothing was written
 
 
 def folders(base: Path) -> list[Path]:
@@ -52,7 +53,9 @@ def is_process(number: Any) -> bool:
 
 
 def firmware_of(manifest: Mapping[str, Any]) -> str:
-    """The name of the folder that --firmware named, or `shipped`."""
+    """The name of the folder that --firmware named, or `shipped`; of somebody else's firmware, that of its program."""
+    if isinstance(wanted := manifest.get("under_test"), Mapping):
+        return Path(wanted.get("program") or "").name or AS_FOUND
     named = manifest.get("firmware")
     return Path(named).name if isinstance(named, str) and named else SHIPPED
 
@@ -139,6 +142,7 @@ def _history(campaign: str, firmware: str, runs: Sequence[Mapping[str, Any]]) ->
     return {
         "campaign": campaign,
         "firmware": firmware,
+        "latest": runs[0]["verdict"],
         "runs": len(runs),
         "invalid": sum(one["verdict"] == "invalid" for one in runs),
         "unknown": sum(one["verdict"] == "unknown" for one in runs),

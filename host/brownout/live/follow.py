@@ -20,9 +20,12 @@ from ..errors import UsageError
 from ..history.folder import EVENTS, EVENTS_LIVE, FAULTS, GAPS, MANIFEST, OPERATIONS, PLAN, REPORT, VERDICT, load
 from ..history.runs import is_process, runs_now
 from .clients import Client
+from .firmware import so_far
 from .picture import Picture
 
 LOOK_S = 0.05
+JUDGE_S = 2.0  # at least, between two looks at what broke so far
+JUDGE_SHARE = 0.05  # of a processor that these may take
 MOST_BYTES = 1 << 20  # of one file in one look, so that a long record shows while it is read
 QUIET_BEFORE_CLOCK_NS = 300_000_000  # lines may come this late, so only seconds before that are over
 
@@ -97,6 +100,7 @@ class Follower:
         self.folder = folder
         self.picture = Picture(folder.name)
         self.ended = False
+        self.is_watched = False  # in a terminal
         self.lag_s = 0.0  # of the last batch: from the host's receipt of its newest event until it was read here
         self.worst_lag_s = 0.0
         self._clock = clock
@@ -117,6 +121,29 @@ class Follower:
     def start(self) -> None:
         self._thread = threading.Thread(target=self._follow, name=f"follow {self.folder.name}", daemon=True)
         self._thread.start()
+        threading.Thread(target=self._judge_at_times, name=f"judge {self.folder.name}", daemon=True).start()
+
+    def _judge_at_times(self) -> None:
+        """Only while somebody looks on, and less often as the record grows."""
+        wait_s = LOOK_S
+        while not self._stop.wait(wait_s) and not self.ended:
+            began_s, wait_s = time.thread_time(), 5 * LOOK_S
+            if (self.looked_at() or self.is_watched) and self.judge():
+                wait_s = max(JUDGE_S, (time.thread_time() - began_s) / JUDGE_SHARE)
+
+    def judge(self) -> bool:
+        """Finds what broke so far, of somebody else's firmware. False if there is nothing to judge."""
+        signs, run = self.picture.signs, self.picture.run
+        if signs is None or "began_ns" not in run or run["verdict"]:
+            return False
+        try:
+            checks = so_far(self.folder, signs.now_ns)
+        except (UsageError, OSError, duckdb.Error):  # the run has just ended, and rewrites its files
+            return True
+        with self._lock:
+            if not run["verdict"]:
+                self.picture.judged(checks)
+        return True
 
     def _follow(self) -> None:
         while not self._stop.is_set() and not self.ended:

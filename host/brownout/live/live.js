@@ -4,9 +4,11 @@ const main = document.querySelector("main");
 const seen = (id) => document.getElementById(id);
 let picture = null, drawing = false, paused = false, arrived = [], over = false, source = null;
 const dirty = new Set();
-const PARTS = ["run", "totals", "boards", "links", "votes", "faults", "conflicts", "curves", "lines"];
+const PARTS = ["run", "firmware", "totals", "boards", "links", "votes", "faults", "conflicts", "curves", "lines"];
 const CURVES_EVERY_MS = 400; // the costliest to draw, and told by the second
-let curvesDrawn = 0;
+const MOST_FAULTS = 24; // of more, only the latest and the next are shown
+const MARKS = { working: "up", "not working": "off", "not heard": "unheard" };
+let curvesDrawn = 0, brokenDrawn = "";
 
 // Small tools.
 function cell(row, text, style, title) {
@@ -25,6 +27,7 @@ const seconds = (ns) => ns === null || ns === undefined || !begun() ? "–" : si
 const natural = (a, b) => a.localeCompare(b, "en", { numeric: true });
 const names = () => Object.keys(picture.boards).sort(natural);
 const inForce = () => Object.values(picture.faults).filter((fault) => ["applied", "proven", "unproven"].includes(fault.stage));
+const hasBegun = (fault) => fault.stage !== "to come";
 function fill(id, rows, empty) {
   const body = seen(id).querySelector("tbody");
   if (!rows.length) {
@@ -142,9 +145,10 @@ const drawers = {
     seen("state").className = "verdict " + state;
     seen("verdict").textContent = run.verdict || run.state;
     const broken = run.checks.filter((check) => check.verdict !== "valid");
+    const brief = (check) => picture.firmware && check.verdict === "invalid" ? `${check.name}: broken, see below` : `${check.name}: ${check.detail}`;
     seen("summary").textContent = run.verdict
-      ? broken.length ? broken.map((check) => `${check.name}: ${check.detail}`).join("\n") : `all ${run.checks.length} checks are valid`
-      : run.reason ? run.reason : { starting: "the boards are being flashed and started", running: "faults and load are at work", judging: "the checkers read the record", abandoned: "its host is gone; brownout heal puts the rig right", interrupted: "stopped before its end", ended: "" }[run.state];
+      ? broken.length ? broken.map(brief).join("\n") : `all ${run.checks.length} checks are valid`
+      : run.reason ? run.reason : { starting: "the boards are being started", running: picture.firmware ? "faults are being injected" : "faults and load are at work", judging: "the checkers read the record", abandoned: "its host is gone; brownout heal puts the rig right", interrupted: "stopped before its end", ended: "" }[run.state];
     seen("title").textContent = `Brownout: ${run.campaign || "run"}, seed ${run.seed ?? "–"}, on the ${run.rung || "–"} rung`;
     document.title = `${run.verdict || run.state}: ${run.campaign || "run"}, seed ${run.seed ?? ""}`;
     seen("name").textContent = run.name;
@@ -153,6 +157,34 @@ const drawers = {
     seen("finished").hidden = !run.report;
     seen("report").href = `/run/${encodeURIComponent(run.name)}/report`;
     seen("kept").textContent = `${main.dataset.base}/${run.name}/report.html`;
+  },
+  // Of somebody else's firmware; live/firmware.py says what there is.
+  firmware() {
+    const { firmware, run } = picture;
+    main.dataset.subject = firmware ? "firmware" : "replicas";
+    if (!firmware) return;
+    const going = ["starting", "running"].includes(run.state), faults = Object.values(picture.faults);
+    const element = (name, style, ...parts) => { const made = document.createElement(name); made.className = style; made.append(...parts); return made; };
+    const figures = [...firmware.figures, { value: `${faults.filter(hasBegun).length} of ${faults.length}`, words: "faults injected" }];
+    if (going) figures.push({ value: firmware.left, words: "left, at least" });
+    seen("figures").replaceChildren(...figures.map((one) => element("div", one.style || "", element("b", "", one.value), element("span", "", one.words))));
+    seen("so-far").textContent = going ? "What broke so far" : "What broke";
+    seen("unbroken").textContent = !firmware.figures.length ? "Not checked yet." : firmware.broken.length ? "A first impression; the verdict comes at the end." : "Nothing.";
+    seen("unbroken").hidden = Boolean(run.verdict) && firmware.broken.length > 0;
+    const said = JSON.stringify(firmware.broken); // text that stays can be selected, and is not read aloud again
+    if (said !== brokenDrawn) seen("broken").replaceChildren(...firmware.broken.map((one) => element("p", "broken", element("span", "badge invalid", one.check), " ",
+      ...(one.count === "1" ? [] : [element("strong", "", `${one.count} times, on ${one.boards.join(", ")}.`), " Last: "]), one.detail)));
+    brokenDrawn = said;
+    fill("signs", names().map((name) => {
+      const board = firmware.boards[name] || { state: "not heard", sign: "never", starts: 0, said: "" }, row = document.createElement("tr");
+      row.dataset.board = name;
+      cell(row, name, "tight");
+      cell(row, element("i", MARKS[board.state] || "away"), "state" + (board.state === "not working" ? " conflict" : "")).append(board.state);
+      cell(row, board.sign, "number tight");
+      cell(row, board.starts, "number");
+      cell(row, board.said, "rest mono");
+      return row;
+    }), "No board has been heard yet.");
   },
   totals() {
     const { totals } = picture, boards = Object.values(picture.boards);
@@ -228,7 +260,11 @@ const drawers = {
     fit();
   },
   faults() {
-    const order = ["id"], faults = Object.values(picture.faults).sort((a, b) => natural(a[order[0]], b[order[0]]));
+    const every = Object.values(picture.faults).sort((a, b) => natural(a.id, b.id)), latest = every.filter(hasBegun).slice(-5);
+    const next = every.filter((fault) => !hasBegun(fault)).slice(0, 3), active = inForce();
+    const faults = every.filter((fault) => every.length <= MOST_FAULTS || [latest, next, active].some((some) => some.includes(fault)));
+    seen("some-faults").hidden = faults.length === every.length;
+    seen("some-faults").textContent = `The latest and the next of ${every.length}; the report lists them all.`;
     fill("faults", faults.map((fault) => {
       const row = document.createElement("tr");
       row.dataset.fault = fault.id;
@@ -252,6 +288,7 @@ const drawers = {
     }), "");
   },
   curves() {
+    if (picture.firmware) return;
     const points = [...picture.curves.values()].sort((a, b) => a.second - b.second);
     while (points.length > 1800) picture.curves.delete(points.shift().second);
     const now = points.length ? points.at(-1).second + 1 : 0;
@@ -269,7 +306,7 @@ const drawers = {
   lines() {
     fill("lines", picture.lines.slice().reverse().map((line) => {
       const row = document.createElement("tr");
-      row.className = line.what === "conflict" || line.what === "gap" ? "conflict" : "";
+      row.className = ["conflict", "gap", "crash"].includes(line.what) ? "conflict" : "";
       cell(row, seconds(line.at_ns), "number tight");
       cell(row, line.who, "tight");
       cell(row, line.what, "tight");

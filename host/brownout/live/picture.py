@@ -7,7 +7,7 @@ grow with the run. Must not judge: that two boards decided differently is shown,
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from brownout_node.core import schema
@@ -19,6 +19,7 @@ from ..history.types import FaultStage
 from ..protocols.registry import DEFAULT, PROTOCOLS, protocols_that
 from ..protocols.votes import Step
 from .curves import Curves, Histogram
+from .firmware import Signs
 from .votes import Votes
 
 KEPT_HEIGHTS = 512  # whose states are compared with what boards tell late
@@ -82,6 +83,7 @@ class Picture:
         self.boards: dict[str, dict[str, Any]] = {}
         self.faults: dict[str, dict[str, Any]] = {}
         self.votes = Votes()
+        self.signs: Signs | None = None  # where boards run somebody else's firmware
         self.links: list[dict[str, Any]] = []
         self.conflicts: list[dict[str, Any]] = []  # the first ones; the lines that told them scroll away
         self.digests: dict[str, dict[str, str | None]] = {}
@@ -123,6 +125,8 @@ class Picture:
     def plan(self, document: Mapping[str, Any]) -> None:
         self.run["duration_s"] = document.get("duration_s")
         protocols = document.get("protocols", DEFAULT)
+        if document.get("under_test") and self.signs is None:
+            self.signs = Signs(document)
         self._voted_log = bool(protocols_that(lambda row: row.acts_as == "vote", protocols))
         telling = protocols_that(lambda row: row.told, protocols)
         self._told = {*TOLD, *(event for name in telling for event in PROTOCOLS[name].told.split())}
@@ -155,6 +159,12 @@ class Picture:
             for check in document.get("checks", ())
         ]
         self._dirty.add("run")
+        self.judged(document.get("checks", ()))
+
+    def judged(self, checks: Sequence[Mapping[str, Any]]) -> None:
+        if self.signs is not None:
+            self.signs.judged(checks)
+            self._dirty.add("firmware")
 
     def reported(self) -> None:
         if not self.run["report"]:
@@ -185,6 +195,13 @@ class Picture:
         board["last"], board["last_ns"] = kind, max(at_ns, board["last_ns"] or 0)
         self._dirty_boards.add(name)
         fields = line["fields"]
+        if self.signs is not None:
+            self.signs.take(line)
+            if kind == "boot":
+                self._on_boot(board, line, fields)
+            if kind in ("boot", "crash"):
+                self._tell(at_ns, name, kind, fields.get("error") or fields["reset_cause"])
+            return
         step = self.votes.steps.get(kind)
         if step is not None:
             self._vote(board, line, step)
@@ -296,6 +313,8 @@ class Picture:
         entry["planned_ns"] = line["planned_ns"]
         entry["times"] = {**entry["times"], stage: at_ns}
         self._dirty_faults.add(number)
+        if self.signs is not None and stage == FaultStage.APPLIED and "planned_s" in entry:
+            self.signs.delay_s = (at_ns - self.run.get("began_ns", 0)) / 1e9 - entry["planned_s"]
         self.curves.advance(at_ns)
         kind = FAULT_KINDS.get(line["kind"])
         entry["group"] = "" if kind is None else kind.group
@@ -305,7 +324,8 @@ class Picture:
                 self._power(self._board(name), line)
         self.links = self._links()
         self._dirty.add("links")
-        self._tell(at_ns, ", ".join(line["boards"]) or "rig", f"fault {stage}", f"{number} {line['kind']}")
+        if self.signs is None or stage in (FaultStage.APPLIED, FaultStage.UNPROVEN):  # a night has hundreds
+            self._tell(at_ns, ", ".join(line["boards"]) or "rig", f"fault {stage}", f"{number} {line['kind']}")
 
     def _power(self, board: dict[str, Any], line: Mapping[str, Any]) -> None:
         """Sets a board's power by a stage of a power fault."""
@@ -385,6 +405,8 @@ class Picture:
     def advance(self, at_ns: int) -> None:
         """The host's clock, of a run that goes on."""
         self.curves.advance(at_ns)
+        if self.signs is not None:
+            self.signs.now_ns = max(self.signs.now_ns, at_ns)
 
     def snapshot(self) -> dict[str, Any]:
         self.totals["missing"] = self._forgotten_missing + sum(seen.missing() for seen in self._seen.values())
@@ -393,6 +415,7 @@ class Picture:
             "boards": self.boards,
             "faults": self.faults,
             "votes": self.votes.document(),
+            "firmware": self.signs and self.signs.document(self.run.get("began_ns")),
             "links": self.links,
             "digests": self.digests,
             "lines": list(self.lines),
@@ -409,6 +432,8 @@ class Picture:
             return None
         whole = self.snapshot()
         changed = {name: whole[name] for name in self._dirty}
+        if self.signs is not None:
+            changed["firmware"] = whole["firmware"]
         if self._dirty_boards:
             changed["boards"] = {name: self.boards[name] for name in self._dirty_boards}
         if self._dirty_faults:

@@ -21,6 +21,7 @@ LINES = 8
 WIDE = 110  # columns
 HEIGHTS = 6
 MOST_BOARDS = 40
+MOST_FAULTS = 24  # of more, only the latest and the next are shown
 COLOURS = {"valid": "green", "invalid": "red", "unknown": "yellow"}
 STAGES = {"applied": "yellow", "proven": "yellow", "unproven": "red", "healed": "green"}
 
@@ -29,11 +30,13 @@ def watch(follower: Follower, console: Console, *, once: bool = False) -> None:
     """Show the run until it ends. Where nobody looks, what happens is printed line by line."""
     if once:
         _read_all(follower)
+        follower.judge()
         console.print(follower.see(partial(render, console.width)))
         return
     if not console.is_terminal:
         _lines(follower, console)
         return
+    follower.is_watched = True
     follower.start()
     with Live(console=console, auto_refresh=False, transient=True) as live:
         while not follower.ended:
@@ -71,6 +74,10 @@ def _told(picture: Picture) -> tuple[list[tuple[str, dict[str, Any]]], int]:
 
 def render(width: int, picture: Picture) -> RenderableType:
     """The whole picture, in columns that so wide a terminal has room for."""
+    if picture.signs is not None:
+        return Group(
+            _heading(picture), *_firmware(picture.snapshot()["firmware"]), _faults(picture), _happened(picture)
+        )
     return Group(
         _heading(picture),
         _totals(picture),
@@ -103,6 +110,21 @@ def _totals(picture: Picture) -> Text:
     text.append(f"{totals['received']} events, {totals['missing'] + totals['lost']} lost or late   ")
     text.append(f"{totals['ok']} of {totals['operations']} operations done")
     return text
+
+
+def _firmware(shown: Mapping[str, Any]) -> list[RenderableType]:
+    """Figures, what broke so far, and the boards of somebody else's firmware."""
+    figures = [f"{one['value']} {one['words']}" for one in shown["figures"]]
+    broken = [Text(f"{one['check']} ({one['count']}): {one['detail']}", style="red") for one in shown["broken"]]
+    table = _table("Boards", "board", "state", "last sign", "starts", "last line")
+    for column, least in zip(table.columns, (5, 11, 9, 6), strict=False):
+        column.min_width = least
+    for name, board in sorted(shown["boards"].items())[:MOST_BOARDS]:
+        state = Text(
+            board["state"], style={"working": "green", "not working": "bold red"}.get(board["state"], "yellow")
+        )
+        table.add_row(name, state, board["sign"], str(board["starts"]), Text(board["said"]))
+    return [Text("   ".join([*figures, f"{shown['left']} left"])), *broken, table]
 
 
 def _table(title: str, *columns: str) -> Table:
@@ -144,7 +166,9 @@ def _votes(ballot: Mapping[str, Any]) -> Table:
 
 def _faults(picture: Picture) -> Table:
     table = _table("Faults", "fault", "kind", "boards", "stage", "applied", "healed")
-    for fault in picture.faults.values():
+    faults = list(picture.faults.values())
+    begun = sum(fault["stage"] != "to come" for fault in faults)
+    for fault in faults if len(faults) <= MOST_FAULTS else faults[max(0, begun - 5) : begun + 3]:
         stage = Text(fault["stage"], style=STAGES.get(fault["stage"], ""))
         times = [_since(picture, fault["times"].get(name)) for name in ("applied", "healed")]
         boards = " ".join(fault["boards"]) or fault["select"] or ""

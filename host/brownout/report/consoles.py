@@ -1,4 +1,4 @@
-"""What boards' consoles said around the findings, each stretch once, for both kinds of reports."""
+"""What boards' consoles said around the findings, each stretch once."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def consoles(run: Run, evidence: Sequence[Mapping[str, Any]], folder: Path) -> l
             wanted.setdefault(entry["board"], []).append(float(entry["at_s"]))
     shown = []
     for board, moments in wanted.items():
-        lines = [((at_ns - run.zero_ns) / 1e9, text) for at_ns, text in _lines(run, board, folder)]
+        lines = [((at_ns - run.zero_ns) / 1e9, text) for at_ns, text in _lines(board, folder)]
         near = [(at_s, text) for at_s, text in lines if any(abs(at_s - one) <= AROUND_S for one in moments)]
         rows: list[dict[str, Any]] = []
         before_s = near[0][0] if near else 0.0
@@ -37,11 +37,9 @@ def consoles(run: Run, evidence: Sequence[Mapping[str, Any]], folder: Path) -> l
     return shown[:MOST_CONSOLES]
 
 
-def _lines(run: Run, board: str, folder: Path) -> list[tuple[int, str]]:
-    """(when, text): of firmware that is not ours these are events, of ours they are in a file."""
+def _lines(board: str, folder: Path) -> list[tuple[int, str]]:
+    """(when, text) of each line of its console."""
     path = folder / "serial" / f"{board}.log"
-    if told := run.lines(board):
-        return told
     if not path.is_file():
         return []
     found = map(LINE.fullmatch, path.read_text(encoding="utf-8", errors="replace").splitlines())

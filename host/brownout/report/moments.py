@@ -32,3 +32,11 @@ def moments_of(run: Run) -> Moments:
 def told(at_s: float) -> str:
     """Formats a time of verdict.json."""
     return f"{at_s + 0.0:.3f}"
+
+
+def lasted(seconds: float) -> str:
+    """A duration as one says it: 4.2 s, 44 s, 17 min 5 s, 8 h 2 min."""
+    if seconds < 120:
+        return f"{round(seconds, 1 if seconds < 10 else None):g} s"
+    minutes, rest_s = divmod(round(seconds), 60)
+    return f"{minutes} min {rest_s} s" if minutes < 60 else f"{minutes // 60} h {minutes % 60} min"

@@ -8,10 +8,17 @@
     const link = document.createElement("a");
     link.href = "#" + heading.id;
     link.textContent = heading.id === "timeline" ? "Timeline" : (heading.querySelector("h3 .name") ?? heading).textContent;
-    if (heading.matches(".finding")) link.className = "found";
+    if (heading.matches(".finding")) link.className = "found " + heading.querySelector(".badge").textContent;
     list.append(link);
   }
   document.querySelector("header").after(list);
+
+  // A link may lead into something that is folded.
+  addEventListener("hashchange", () => {
+    const target = document.getElementById(location.hash.slice(1));
+    for (let part = target; part; part = part.parentElement) if (part.matches("details")) part.open = true;
+    target?.scrollIntoView();
+  });
 
   const find = document.querySelector("[name=find]");
   find?.addEventListener("input", () => {

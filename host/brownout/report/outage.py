@@ -5,20 +5,26 @@ Reads a run's folder and its verdict, as the report of other runs does. Must not
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 from markupsafe import Markup
 
-from ..analysis.outside import POWER, events_of, spells, under_test
+from ..analysis.outside import POWER, events_of, returns, spells, under_test
 from ..analysis.run import Run
 from ..campaign.under_test import SIGNS
 from ..history.folder import load
-from . import figures, page, svg
-from .moments import moments_of
+from . import figures, incidents, page, svg
+from .last_words import Said
+from .moments import lasted, moments_of
 
 PITCH = 30.0
+NIGHT_PITCH = 46.0
+FEW_FAULTS = 12  # get a row each
+MANY_FAULTS = 40  # the shades of more would cover the lanes
+MOST_EXCERPTS = 50  # of one check
 
 
 def render(folder: Path, verdict: Mapping[str, Any]) -> str:
@@ -26,13 +32,23 @@ def render(folder: Path, verdict: Mapping[str, Any]) -> str:
     run = Run(load(folder))
     checks = page.checks(_without_traces(verdict))
     found = {check["name"]: check for check in checks}
+    groups = _groups(run, checks)
+    is_night = len(run.outages) > MANY_FAULTS
+    rows = figures.faults_figure(run) if len(run.outages) <= FEW_FAULTS else None
     return page.render(
         "outage.html",
         run,
         folder,
         verdict,
         checks,
-        drawings={"faults": figures.faults_figure(run), "lanes": _lanes(run, page.of_broken(checks))},
+        stopped=page.stopped(run),
+        is_night=is_night,
+        bound_s=under_test(run).back_within_s,
+        strip=incidents.figures(checks),
+        groups=groups,
+        counted=incidents.counted,
+        lasted=lasted,
+        drawings={"faults": rows, "lanes": _lanes(run, groups, is_night)},
         by_fault=found.get("comes back", {}).get("metrics", {}).get("by_fault", {}),
         by_moment=found.get("remembers", {}).get("metrics", {}).get("by_moment", ()),
         facts=_facts(run),
@@ -40,12 +56,29 @@ def render(folder: Path, verdict: Mapping[str, Any]) -> str:
 
 
 def _without_traces(verdict: Mapping[str, Any]) -> dict[str, Any]:
-    """The verdict without what consoles said around crashes: the page has that in one place for all findings."""
+    """The verdict without what consoles said around crashes: the page has that below each finding."""
     checks = [
         {**check, "evidence": [{key: entry[key] for key in entry if key != "trace"} for entry in check["evidence"]]}
         for check in verdict["checks"]
     ]
     return {**verdict, "checks": checks}
+
+
+def _groups(run: Run, checks: Sequence[Mapping[str, Any]]) -> dict[str, list[dict[str, Any]]]:
+    """Check -> its groups of findings that are alike; each finding with an anchor and what its board said."""
+    said = cache(lambda board: Said(run, board))
+    groups = {}
+    for number, check in enumerate(checks):
+        found = incidents.findings(check)
+        for place, one in enumerate(found):
+            one |= {"id": f"incident-{number}-{place}", "rows": [], "crashed": False}
+            if one["board"] in run.boards and one["times_s"]:
+                one |= said(one["board"]).around(check["name"], one["times_s"])
+        groups[check["name"]] = incidents.alike(found, run.boards)
+        firsts = {group["findings"][0]["id"] for group in groups[check["name"]][:MOST_EXCERPTS]}
+        for one in found[MOST_EXCERPTS:]:
+            one["rows"] = one["rows"] if one["id"] in firsts else []
+    return groups
 
 
 def _facts(run: Run) -> list[tuple[str, str]]:
@@ -65,36 +98,53 @@ def _facts(run: Run) -> list[tuple[str, str]]:
     ]
 
 
-def _lanes(run: Run, evidence: Sequence[Mapping[str, Any]]) -> Markup | None:
-    """A lane for each board: signs of work, starts and crashes, shaded while it had no power or no network."""
-    scale, times = figures.time_scale(run), moments_of(run)
-    top = 6.0
-    bottom = top + PITCH * len(run.boards)
-    parts = []
+def _lanes(run: Run, groups: Mapping[str, Sequence[Mapping[str, Any]]], is_night: bool) -> Markup:
+    """A lane for each board, with a ring for each finding that leads to it."""
+    scale = figures.time_scale(run)
+    top, pitch = 6.0, NIGHT_PITCH if is_night else PITCH
+    bottom = top + pitch * len(run.boards)
+    found = [(name, one) for name in groups for group in groups[name] for one in group["findings"] if one["times_s"]]
+    parts = [svg.time_axis(scale, top, bottom)]
     for place, board in enumerate(run.boards):
-        y = top + PITCH * place
-        for spell in spells(run, board):
-            for gone, style in ((not spell.power, "power"), (not spell.network, "link")):
-                if gone and spell.until_ns > spell.from_ns:
-                    left, right = scale(spell.from_ns / 1e9), scale(spell.until_ns / 1e9)
-                    title = (
-                        f"{board} without {POWER if style == 'power' else 'network'} from {times.said(spell.from_ns)}"
-                    )
-                    parts.append(svg.box(left, y + 1, right - left, PITCH - 2, f"shade {style}", title))
-    parts.append(svg.time_axis(scale, top, bottom))
-    for place, board in enumerate(run.boards):
-        y = top + PITCH * place
-        works = [scale(event.received_ns / 1e9) for event in events_of(run, board, "works")]
-        starts = [scale(event.received_ns / 1e9) for event in events_of(run, board, "boot")]
+        y = top + pitch * place
         parts += [
-            svg.line(svg.GUTTER, y + PITCH, svg.WIDTH - svg.RIGHT, y + PITCH, "rule"),
-            svg.text(svg.GUTTER - 10, y + PITCH / 2 + 4, board, "name", "end"),
-            svg.dots(works, y + PITCH * 0.6, 2.2, "decision"),
-            *(Markup('<path d="M{} {}v{}" class="boot"/>').format(x, y + 3, PITCH - 6) for x in starts),
+            *(_recoveries if is_night else _course)(run, board, scale, y),
+            svg.line(svg.GUTTER, y + pitch, svg.WIDTH - svg.RIGHT, y + pitch, "rule"),
+            svg.text(svg.GUTTER - 10, y + pitch / 2 + 4, board, "name", "end"),
         ]
-        for entry in evidence:
-            if entry.get("board") == board and "at_s" in entry:
-                x = scale(float(entry["at_s"]) + run.zero_ns / 1e9)
-                ring = '<circle cx="{}" cy="{}" r="{}" class="ring"/>'
-                parts.append(Markup(ring).format(x, y + PITCH / 2, PITCH * 0.4))
-    return svg.figure(bottom + 24, "One lane per board: signs of work, starts, and what it had to do without", parts)
+        ring = Markup('<a href="#{}"><circle cx="{}" cy="{}" r="7" class="ring"><title>{}: {}</title></circle></a>')
+        for name, one in found:
+            if one["board"] == board:
+                x = scale(one["times_s"][-1] + run.zero_ns / 1e9)
+                parts.append(ring.format(one["id"], x, y + pitch / 2, name, one["detail"]))
+    return svg.figure(bottom + 24, "One lane per board: its outages, and when it worked again", parts, role="group")
+
+
+def _course(run: Run, board: str, scale: svg.Scale, y: float) -> Iterator[Markup]:
+    """Signs of work and starts, shaded while the board had no power or no network."""
+    times = moments_of(run)
+    for spell in spells(run, board):
+        for gone, style, what in ((not spell.power, "power", "power"), (not spell.network, "link", "network")):
+            if gone and spell.until_ns > spell.from_ns:
+                left, right = scale(spell.from_ns / 1e9), scale(spell.until_ns / 1e9)
+                title = f"{board} without {what} from {times.said(spell.from_ns)}"
+                yield svg.box(left, y + 1, right - left, PITCH - 2, f"shade {style}", title)
+    works, starts = (
+        [scale(one.received_ns / 1e9) for one in events_of(run, board, kind)] for kind in ("works", "boot")
+    )
+    yield svg.dots(works, y + PITCH * 0.6, 2.2, "decision")
+    yield svg.ticks_path(starts, y + 3, PITCH - 6, "boot")
+
+
+def _recoveries(run: Run, board: str, scale: svg.Scale, y: float) -> Iterator[Markup]:
+    """A stem for each outage, as high as the share of the allowed time that the board took to work again."""
+    bound_s = under_test(run).back_within_s
+    stems: dict[str, list[str]] = {"link": [], "power": [], "late": []}
+    for back in returns(run, board):
+        style = "late" if back.took_s > bound_s else "power" if POWER in back.what else "link"
+        if style == "late" or back.works_ns is not None:
+            height = 3 + (NIGHT_PITCH - 8) * min(1.0, back.took_s / bound_s)
+            stems[style].append(f"M{scale(back.at_ns / 1e9):g} {y + NIGHT_PITCH:g}v-{height:.1f}")
+    for style, paths in stems.items():
+        if paths:
+            yield Markup('<path d="{}" class="stem {}"/>').format("".join(paths), style)

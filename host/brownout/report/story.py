@@ -8,7 +8,7 @@ from typing import Any
 
 from ..analysis.run import Run
 from ..history.types import Outcome
-from .moments import Moments
+from .moments import Moments, lasted
 
 MOST_KINDS = 4  # of faults, named
 
@@ -20,7 +20,7 @@ def story(run: Run, times: Moments, lives: Sequence[Mapping[str, Any]], decided:
     began = f"{who} went through {_faults(met)}" if met else f"{who} ran without a fault"
     operations = run.history.operations
     answered = sum(operation.outcome is not Outcome.INFO for operation in operations)
-    parts = [f"{began} in {times.since(run.ended_ns):.0f} s"]
+    parts = [f"{began} in {lasted(round(times.since(run.ended_ns)))}"]
     if pace := run.history.manifest.get("pace"):
         parts.append(f"the campaign was {pace}")
     results = []
@@ -36,8 +36,8 @@ def story(run: Run, times: Moments, lives: Sequence[Mapping[str, Any]], decided:
 def _faults(kinds: Sequence[str]) -> str:
     """A cut, 4 splits: by how often, and no more names than a sentence bears."""
     counts = Counter(kinds).most_common()
-    named = [kind if count == 1 else f"{kind} {count} times" for kind, count in counts[:MOST_KINDS]]
-    if len(counts) > MOST_KINDS:
-        named.append(f"{len(counts) - MOST_KINDS} other kinds")
+    named = [kind if count == 1 else f"{kind} {count} times" for kind, count in counts]
+    if len(counts) > MOST_KINDS + 1:
+        named[MOST_KINDS:] = [f"{len(counts) - MOST_KINDS} other kinds"]
     faults = "one fault" if len(kinds) == 1 else f"{len(kinds)} faults"
     return f"{faults} ({', '.join(named)})"

@@ -15,6 +15,7 @@ from markupsafe import Markup
 WIDTH = 1040  # of every figure, in user units; the page scales it
 GUTTER = 132  # on the left, for names
 RIGHT = 16
+UNITS = (("h", 3600, 14_400), ("min", 60, 600))  # of a time axis: name, seconds, and the span above which it is used
 
 
 def nice_step(span: float, at_most: int) -> float:
@@ -148,11 +149,14 @@ def levels(up: Scale, ticks: Iterable[float], label: Callable[[float], str]) -> 
 
 
 def time_axis(scale: Scale, top: float, bottom: float) -> Markup:
-    return grid(scale, top, bottom, "s", 12)
+    """In seconds; of a long run in minutes or hours."""
+    unit, size = next(((unit, size) for unit, size, above in UNITS if scale.high - scale.low > above), ("s", 1))
+    sized = replace(scale, low=scale.low / size, high=scale.high / size, zero=scale.zero / size)
+    return grid(sized, top, bottom, unit, 12)
 
 
-def figure(height: float, title: str, parts: Iterable[Markup]) -> Markup:
-    """One drawing; the title is what a screen reader says."""
+def figure(height: float, title: str, parts: Iterable[Markup], role: str = "img") -> Markup:
+    """One drawing; the title is what a screen reader says. role: `group` if it has links."""
     return Markup(
-        '<svg viewBox="0 0 {} {}" role="img" aria-label="{}" xmlns="http://www.w3.org/2000/svg">{}</svg>'
-    ).format(WIDTH, round(height), title, Markup("").join(parts))
+        '<svg viewBox="0 0 {} {}" role="{}" aria-label="{}" xmlns="http://www.w3.org/2000/svg">{}</svg>'
+    ).format(WIDTH, round(height), role, title, Markup("").join(parts))
