@@ -2,8 +2,8 @@
 # What a build of MicroPython freezes for a board, as `make FROZEN_MANIFEST=.../firmware/manifest.py` wants it.
 # Frozen code runs from flash: it costs none of the heap (about 75 KB) that the same files cost from the file system.
 # This one is for ESP32 boards; RP2 boards take frozen/rp2/manifest.py, Linux computers frozen/unix/manifest.py.
-# What comes from micropython-lib is required by name; asyncio is part of the board's own manifest. umqtt and a CBOR
-# package are not here: transport/mqtt.py and core/codec.py say why.
+# What comes from micropython-lib is required by name. umqtt and a CBOR package are not here: transport/mqtt.py and
+# core/codec.py say why.
 import os
 import runpy
 

@@ -18,7 +18,7 @@ FIRMWARE = Path(__file__).resolve().parent.parent.parent / "firmware"
 
 # A board that answers on `out/...` what it is told on `in/...`, and prints what happens to it.
 PROGRAM = """
-import asyncio, json, sys, time
+import json, select, sys, time
 sys.path.insert(0, sys.argv[1])
 from brownout_node.transport.mqtt import MqttClient
 
@@ -51,29 +51,24 @@ def starved_ms():  # how long this process had to wait for a processor, which is
     with open("/proc/self/schedstat") as file:
         return int(file.read().split()[1]) // 1000000
 
-async def heartbeat():
+def main():
+    poll = select.poll()
+    error = None
     last, starved = time.ticks_ms(), starved_ms()
-    while True:
-        await asyncio.sleep_ms(10)
+    for wait_ms in client.keep(poll):
         now, starved_now = time.ticks_ms(), starved_ms()
         took_ms = time.ticks_diff(now, last) - (starved_now - starved)
         if took_ms > 300:
             print("blocked", took_ms)
-        last, starved = now, starved_now
-
-async def main():
-    beat = asyncio.create_task(heartbeat())
-    runner = asyncio.create_task(client.run())
-    error = None
-    while True:
-        await asyncio.sleep_ms(20)
         if client.error is not error:
             error = client.error
             print("error", repr(error))
+        poll.poll(min(wait_ms, 5) if client.unsent else wait_ms)
+        last, starved = time.ticks_ms(), starved_ms()
 
 topics = (("in/#", 1), ("zero", 0))
 client = MqttClient(options, "b1", ("up/b1", b"0"), topics, on_message, lambda: None, on_connected, below)
-asyncio.run(main())
+main()
 """
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 # A console that tells what is asked of it: `takes` bytes go out at a time, `arrives` is read in pieces.
 HEAD = """
-import asyncio
 from brownout_node.transport import serial
 
 class Console:
@@ -16,12 +15,6 @@ class Console:
         self.out = b""
         self.takes = 0
         self.arrives = []
-        self.more = asyncio.Event()
-
-    async def read(self):
-        await self.more.wait()
-        self.more.clear()
-        return self.take()
 
     def take(self):
         return self.arrives.pop(0) if self.arrives else b""
@@ -43,27 +36,22 @@ def heard():
 
 def test_frames_that_arrived_together_are_one_step(run_micropython):
     printed = run_micropython(
-        HEAD + "async def main():\n"
-        "    asyncio.create_task(link.run())\n"
-        "    stream = b''.join([serial.encode_to_board(b'%d' % number) for number in range(6)])\n"
-        "    console.arrives = [stream[:20], stream[20:21], stream[21:]]\n"
-        "    console.more.set()\n"
-        "    await asyncio.sleep_ms(1)\n"
-        "    console.arrives = [serial.encode_to_board(b'last')]\n"
-        "    console.more.set()\n"
-        "    await asyncio.sleep_ms(1)\n"
-        "asyncio.run(main())\nprint(log)\n"
+        HEAD + "stream = b''.join([serial.encode_to_board(b'%d' % number) for number in range(6)])\n"
+        "console.arrives = [stream[20:21], stream[21:]]\n"
+        "link.take(stream[:20])\n"
+        "link.take(serial.encode_to_board(b'last'))\n"
+        "print(log)\n"
     )
     assert printed == "[b'0', b'1', b'2', b'3', b'4', b'5', b'step', b'last', b'step']\n"
 
 
 def test_an_endless_stream_is_worked_on_in_between(run_micropython):
+    """By way of run(), which programs with asyncio use."""
     printed = run_micropython(
-        HEAD + "async def main():\n"
+        HEAD + "import asyncio\nasync def main():\n"
         "    asyncio.create_task(link.run())\n"
         "    console.arrives = [serial.encode_to_board(bytes(400))] * 40\n"
         "    while console.arrives:\n"
-        "        console.more.set()\n"
         "        await asyncio.sleep_ms(1)\n"
         "asyncio.run(main())\n"
         "print(len(log) - log.count(b'step'), log.count(b'step'), log.index(b'step'))\n"
@@ -86,12 +74,9 @@ def test_a_cable_that_is_behind_drops_the_oldest_messages_to_boards_and_nothing_
         "    assert link.send(serial.mesh_payload('b2', b'%03d' % number + b'x' * 90))\n"
         "link.say('some text')\n"
         "print(link.dropped)\n"
-        "async def main():\n"
-        "    asyncio.create_task(link.run())\n"
-        "    while link.frames:\n"
-        "        console.takes = 500\n"
-        "        await asyncio.sleep_ms(1)\n"
-        "asyncio.run(main())\n"
+        "while link.frames:\n"
+        "    console.takes = 500\n"
+        "    link.push()\n"
         "first, *others = heard()\n"
         "assert first == serial.mesh_payload('b2', b'begun' + bytes(100))\n"
         "assert others[:2] == [serial.events_payload(0, b'events'), serial.reply_payload(1001, b'reply')]\n"

@@ -33,7 +33,7 @@ at_s = 1.0
 for_s = 0.3
 select = ["b1"]
 """
-TICK = "            self._work(True)\n"
+TICK = "            self._step(True)\n"
 FLIP = """            if self.config.board == 2 and self.now() >= 3000 and not hasattr(self, "_flipped"):
                 self._flipped = True
                 self.node.protocol("gossip")._mix ^= 1 << 37

@@ -11,32 +11,17 @@ import gc
 import sys
 
 sys.path.insert(0, ".")
-gc.collect()
-before = gc.mem_alloc()
-import clock  # noqa: E402
-
-sys.modules["time"] = clock
-import asyncio  # noqa: E402
-
 import surroundings  # noqa: E402
 
-gc.collect()
-before = gc.mem_alloc()
 LOOK_MS = 100
 most = 0
-
-
-async def look(for_ms):
-    global most
-    for _ in range(for_ms // LOOK_MS):
-        await asyncio.sleep_ms(LOOK_MS)
-        gc.collect()
-        most = max(most, gc.mem_alloc() - before)
-    print((gc.mem_alloc() + gc.mem_free() - before, most, surroundings.socket.packets))
-    sys.exit()
-
-
+gc.collect()
+before = gc.mem_alloc()
 for module in sys.argv[2:]:
     __import__(module)
-asyncio.create_task(look(int(sys.argv[1])))
 surroundings.start()
+for until_ms in range(LOOK_MS, int(sys.argv[1]), LOOK_MS):
+    surroundings.work(until_ms)
+    gc.collect()
+    most = max(most, gc.mem_alloc() - before)
+print((gc.mem_alloc() + gc.mem_free() - before, most, surroundings.socket.packets))

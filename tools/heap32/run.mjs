@@ -17,19 +17,6 @@ const LOOK_MS = 100;
 
 const [folder, forMs, ...modules] = process.argv.slice(2);
 
-// MicroPython's clock is Date.now, and its asyncio asks for one timer at a time.
-let nowMs = Date.now();
-const beganMs = nowMs;
-let timer = null;
-Date.now = () => nowMs;
-globalThis.setTimeout = (callback, delayMs) => {
-    timer = { callback, dueMs: nowMs + delayMs };
-    return 1;
-};
-globalThis.clearTimeout = () => {
-    timer = null;
-};
-
 const said = [];
 const say = (line) => said.push(line);
 const board = await loadMicroPython({ heapsize: HEAP_BYTES, stdout: say, stderr: say });
@@ -56,32 +43,20 @@ function names() {
 
 function run() {
     copy(folder, "/board");
-    for (const name of ["machine", "select"]) board.registerJsModule(name, {});
-    board.runPython("import asyncio, gc, micropython, os, sys\nos.chdir('/board')\nsys.path.insert(0, '')");
+    board.runPython("import gc, micropython, os, sys\nos.chdir('/board')\nsys.path.insert(0, '')");
     python("import binascii, surroundings"); // the first fills this port's table of names with single characters
     const others = value("gc.mem_alloc()");
     const otherNames = names();
     const used = () => value("gc.mem_alloc()") - others;
     for (const name of modules) python(`import ${name}`);
     const result = { loaded: used() };
-    // asyncio.run would not return on a chip; here it leaves the board's job to the timers. What the shell then forgets,
-    // since it takes the job for done, is put back.
-    python("jobs, held = [], {}\ndef run(job):\n    jobs.append(job)\n    held.update(sys.modules)\nasyncio.run = run");
-    python("surroundings.start()\nsys.modules.update(held)\nheld = None\nasyncio.create_task(jobs.pop())");
+    python("surroundings.start()");
     result.started = result.most = used();
     result.names = names() - otherNames;
-    let lookMs = LOOK_MS;
-    while (timer !== null && timer.dueMs - beganMs < forMs && said.length === 0) {
-        const { callback, dueMs } = timer;
-        nowMs = Math.max(nowMs, dueMs);
-        timer = null;
-        callback();
-        if (nowMs - beganMs >= lookMs) {
-            lookMs += LOOK_MS;
-            result.most = Math.max(result.most, used());
-        }
+    for (let untilMs = LOOK_MS; untilMs <= forMs && said.length === 0; untilMs += LOOK_MS) {
+        board.runPython(`surroundings.work(${untilMs})`);
+        result.most = Math.max(result.most, used());
     }
-    if (timer === null) say("the board has nothing left to do");
     result.packets = value("surroundings.socket.packets");
     result.modules = value("' '.join(sys.modules)").split(" ");
     return result;

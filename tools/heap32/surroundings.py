@@ -2,26 +2,21 @@
 # ruff: noqa: PTH123, SIM115 - runs on MicroPython
 """Simulates what is around a board, for firmware on MicroPython's unix and WebAssembly ports, in virtual time.
 
-These are a broker behind a socket, a flash in a file, and a cable that accepts everything and never speaks. The broker
-sends the packets of the file `traffic`, each at its time: due_ms (4 bytes), size (2), the packet; and acknowledges the
-board's. The firmware imports this module as `socket`, too. Its own heap is subtracted from results. Must not know what
-the firmware does.
+These are a flash in a file, and a broker behind a socket. The broker sends the packets of the file `traffic`, each at
+its time: due_ms (4 bytes), size (2), the packet; and acknowledges the board's. The firmware imports this module as
+`socket` and `select`, too. Its own heap is subtracted from results. Must not know what the firmware does.
 """
 
-import asyncio
 import json
 import struct
 import sys
-import time
 
-SOCK_STREAM = 1
+import clock
+
+SOCK_STREAM = POLLIN = 1
+POLLOUT = 4
 _BLOCK = 4096
-_core = asyncio.core
-_began_ms = time.ticks_ms()
-
-
-def now_ms():
-    return time.ticks_diff(time.ticks_ms(), _began_ms)
+now_ms = clock.ticks_ms
 
 
 class Region:
@@ -46,22 +41,13 @@ class Region:
 
 
 class Port:
-    """As ports/__init__.py wants it; also the console."""
+    """As ports/__init__.py wants it, of a board without a cable."""
 
     name = "esp32"
     memory = None
 
     def ticks_ms(self):
-        return time.ticks_ms()
-
-    def console(self):
-        return self
-
-    async def read(self):
-        await asyncio.Event().wait()
-
-    def write(self, data):
-        return len(data)
+        return now_ms()
 
     def flash_region(self):
         return Region()
@@ -75,8 +61,8 @@ class Port:
     def prepare(self, document):
         pass
 
-    async def connect_network(self, config):
-        pass
+    def join(self, config):
+        return ()
 
     def watchdog(self, timeout_ms):
         return self.release
@@ -102,7 +88,6 @@ class socket:
     def __init__(self, *_):
         self._traffic = None
         self._answers = []
-        self._reader = None
         self._head = bytearray(6)
 
     def close(self, *_):
@@ -115,7 +100,7 @@ class socket:
         kind = data[0] >> 4
         at = 2 if data[1] < 128 else 3
         if kind == 1:
-            self._answer(b"\x20\x02\0\0")
+            self._answers.append(b"\x20\x02\0\0")
         elif kind == 8:
             number = data[at : at + 2]
             at += 2
@@ -123,22 +108,15 @@ class socket:
             while at < len(data):
                 topics += 1
                 at += 3 + (data[at] << 8 | data[at + 1])
-            self._answer(struct.pack("BB", 0x90, 2 + topics) + number + bytes(topics))
+            self._answers.append(struct.pack("BB", 0x90, 2 + topics) + number + bytes(topics))
             self._traffic = open("traffic", "rb")
             self._look()
         elif kind == 12:
-            self._answer(b"\xd0\0")
+            self._answers.append(b"\xd0\0")
         elif data[0] & 6:
             at += 2 + (data[at] << 8 | data[at + 1])
-            self._answer(b"\x40\x02" + data[at : at + 2])
+            self._answers.append(b"\x40\x02" + data[at : at + 2])
         return len(data)
-
-    def _answer(self, data):
-        self._answers.append(data)
-        if self._reader is not None:
-            _core._task_queue.remove(self._reader)
-            _core._task_queue.push(self._reader)
-            self._reader = None
 
     def _look(self):
         # At the head of the next packet; with none left it is due in an hour.
@@ -146,7 +124,6 @@ class socket:
             self._head[:] = struct.pack("<IH", 3600000, 0)
 
     def readinto(self, buf):
-        self._reader = None
         if self._answers:
             data = self._answers.pop(0)
             buf[: len(data)] = data
@@ -169,37 +146,43 @@ class socket:
         return max(1, struct.unpack("<I", self._head)[0] - now_ms())
 
 
-class Waiting:
-    """Stands in for asyncio's queue of streams: whoever reads is woken when the next packet is due.
+class poll:
+    """Lets the time pass until the socket has a packet: at least a millisecond, so that the clock always goes on."""
 
-    At the soonest that is a millisecond later, so that no task can keep all others, and the clock, from going on.
-    """
+    stream = None
 
-    map = (None,)  # there is always something to wait for
+    def register(self, stream, events):
+        self.stream = stream
+        self.events = events
 
-    def queue_write(self, stream):
-        _core._task_queue.push(_core.cur_task, time.ticks_add(time.ticks_ms(), 1))
+    modify = register
 
-    def queue_read(self, stream):
-        stream._reader = _core.cur_task
-        _core._task_queue.push(_core.cur_task, time.ticks_add(time.ticks_ms(), stream.wait_ms()))
+    def unregister(self, stream):
+        self.stream = None
 
-    def wait_io_event(self, delay_ms):
-        """The unix port's asyncio waits here for the next task; there `time` is clock.py."""
-        time.pass_ms(delay_ms)
+    def ipoll(self, wait_ms):
+        stream = self.stream
+        due_ms = wait_ms + 1 if stream is None else 0 if self.events == POLLOUT else stream.wait_ms()
+        clock.sleep_ms(max(1, min(wait_ms, due_ms)))
+        return ((stream, self.events),) if due_ms <= wait_ms else ()
 
 
 def start():
-    """Run the board that config.json describes."""
+    """Starts the board that config.json describes."""
+    global board
     from brownout_node import shell
 
     with open("config.json", encoding="utf-8") as file:
         document = json.load(file)
-    _core._io_queue = Waiting()
-    asyncio.new_event_loop = lambda: None  # the shell makes one for the prompt, when it is done
-    shell.run(document, Port())
+    board = shell.load(document, Port())
+    board.start()
 
 
-sys.modules["socket"] = sys.modules["surroundings"]
-for name in ("_thread", "esp32", "network"):
-    sys.modules.setdefault(name, sys.modules["surroundings"])
+def work(until_ms):
+    while now_ms() < until_ms:
+        board.poll()
+
+
+sys.modules["time"] = clock
+for name in ("_thread", "esp32", "machine", "network", "select", "socket"):
+    sys.modules[name] = sys.modules["surroundings"]

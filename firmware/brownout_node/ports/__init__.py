@@ -7,8 +7,8 @@
     port.unique_id()                  bytes that no other board has
     port.entropy()                    24 random bits
     port.prepare(document)            before anything large is loaded: starts drivers that take memory beside the heap
-    await port.connect_network(c)     returns once the network of config `c` is there; OSError: it did not come;
-                                      may be asked again and again
+    port.join(config)                 a job (see shell.py) that ends once the network is there; OSError: it did not
+                                      come. May be asked again and again
     port.watchdog(timeout_ms)         starts it (0: none); returns the function that feeds it
     port.console()                    bytes in and out of the cable without waiting; see common.Console
     port.firmware_files()             names of the firmware's files on this board's file system, sorted

@@ -15,9 +15,9 @@ class Port(chip.Port):
     name = "esp32"
     memory = esp_memory
 
-    async def connect_network(self, config):
+    def join(self, config):
         """As of any chip; and OSError where the system has no memory: packets are then lost without a word."""
-        await super().connect_network(config)
+        yield from super().join(config)
         if esp_memory.is_short():
             raise OSError(12)
 

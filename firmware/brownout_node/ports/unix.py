@@ -85,7 +85,7 @@ class Terminal(common.Console):
         termios.tcsetattr(0, termios.TCSANOW, settings)
 
     def take(self):
-        return bytes(self._buffer[: self._input.readinto(self._buffer) or 0])
+        return bytes(self._buffer[: self.stream.readinto(self._buffer) or 0])
 
     def close(self):
         self._set(self._settings)
@@ -120,10 +120,15 @@ class Port:
     def prepare(self, document):
         """Nothing of it takes from the heap."""
 
-    async def connect_network(self, config):
+    def join(self, config):
         """The host's network is there already."""
         if self.memory is not None and self.memory.is_short():
             raise OSError(12)
+        return ()
+
+    async def connect_network(self, config):
+        """join() for programs with asyncio."""
+        self.join(config)
 
     def watchdog(self, timeout_ms):
         return lambda: None  # the process has a supervisor

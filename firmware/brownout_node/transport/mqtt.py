@@ -1,14 +1,14 @@
-"""An MQTT 3.1.1 client for boards, on asyncio: QoS 0 and 1 both ways, last will, keep-alive, reconnects, TLS.
+"""An MQTT 3.1.1 client for boards that never waits: QoS 0 and 1 both ways, last will, keep-alive, reconnects, TLS.
 
 Ours, because umqtt.simple writes a packet in several pieces (44 ms for a QoS-1 publish, Nagle against delayed ACK), and
-blocks. Here a packet is one write, made at once by `publish`, which never waits: what the socket does not take is
+blocks. Here a packet is one write, made at once by `publish`: what the socket does not take is
 kept up to a bound, then QoS-0 messages are dropped and counted. QoS-1 messages are kept, a window of them, until they
 are acknowledged, over reconnects too; they may arrive twice. Bytes from the broker that are not MQTT cost the
 connection, never more; so does a broker without a certificate of the bench's own authority, and it hears no password.
 This file must not know what a topic or a payload means.
 """
 
-import asyncio
+import select
 import socket
 import struct
 import time
@@ -25,6 +25,7 @@ _CONNECT_MS = const(5000)
 _FIRST_DELAY_MS = const(100)  # before a new attempt; doubles up to the last, and a random part of it is taken
 _LAST_DELAY_MS = const(2000)
 _LASTED_MS = const(1000)  # a connection that lasted so long was a good one: the next attempt follows soon
+_WATCH_MS = const(250)  # between two looks at the keep-alive and at what was not acknowledged
 
 
 def _text(data):
@@ -41,13 +42,32 @@ def _packet(head, *parts):
     return struct.pack("BBB", head, size & 127 | 128, size >> 7) + body
 
 
-def _writable(stream):
-    # A coroutine as asyncio's own: MicroPython makes them of generators.
-    yield asyncio.core._io_queue.queue_write(stream)  # type: ignore[attr-defined]  # not in the stubs
+def pause(wait_ms):
+    """A job that lasts so long, however often it is resumed."""
+    end = time.ticks_add(time.ticks_ms(), wait_ms)
+    while wait_ms > 0:
+        yield wait_ms
+        wait_ms = time.ticks_diff(end, time.ticks_ms())
 
 
-def _readable(stream):
-    yield asyncio.core._io_queue.queue_read(stream)  # type: ignore[attr-defined]  # not in the stubs
+def _dial(options):
+    # A socket that has begun to connect.
+    address = socket.getaddrinfo(options["host"], options["port"], 0, socket.SOCK_STREAM)[0]
+    plain = socket.socket(address[0], address[1])
+    plain.setblocking(False)
+    try:
+        # IPPROTO_TCP, TCP_NODELAY (64 on a Pico): without it a message waits for the ACK of the last. Before
+        # connecting, for lwIP writes through a null pointer where the other side has refused meanwhile.
+        plain.setsockopt(6, getattr(socket, "TCP_NODELAY", 1), 1)
+    except OSError:
+        pass  # some ports have no such option; then it is slower, not wrong
+    try:
+        plain.connect(address[-1])
+    except OSError as error:
+        if error.errno != EINPROGRESS:
+            plain.close()
+            raise
+    return plain
 
 
 class MqttClient:
@@ -55,7 +75,7 @@ class MqttClient:
 
     on_message(topic, payload) takes each message, on_batch() is called when all that had arrived was handed on, and
     on_connected() after each (re)connect, when the subscriptions stand. below(n): a random number below n.
-    None of them may raise.
+    Only on_batch may raise.
     """
 
     def __init__(self, options, name, will, subscriptions, on_message, on_batch, on_connected, below):
@@ -83,10 +103,9 @@ class MqttClient:
         self._filled = 0
         self._skip = 0
         self._pending = []
-        self._pending_bytes = 0
+        self.unsent = 0  # bytes of those
         self._stage = 0  # 1: connected, 2: subscribed
-        self._waits = asyncio.Event()
-        self._over = asyncio.Event()
+        self._over = False
 
     # Sending.
 
@@ -122,7 +141,7 @@ class MqttClient:
 
     def _send(self, packet):
         if self._pending:
-            if self._pending_bytes + len(packet) > _MOST_PENDING:
+            if self.unsent + len(packet) > _MOST_PENDING:
                 return False
             taken = 0
         else:
@@ -141,27 +160,18 @@ class MqttClient:
                 return False
         # Whole packets, not one buffer: TLS wants a write that it did not take repeated with the same bytes.
         self._pending.append(packet)
-        self._pending_bytes += len(packet)
-        self._waits.set()
+        self.unsent += len(packet)
         return True
 
-    async def _flush(self):
-        while True:
-            await self._waits.wait()
-            self._waits.clear()
-            while self._pending:
-                await _writable(self._socket)
-                packet = self._pending[0]
-                try:
-                    taken = self._socket.write(packet) or 0
-                except (OSError, ValueError) as error:
-                    self._end(error)
-                    return
-                self._pending_bytes -= taken
-                if taken < len(packet):
-                    self._pending[0] = packet[taken:]
-                else:
-                    self._pending.pop(0)
+    def _flush(self):
+        while self._pending:
+            packet = self._pending[0]
+            taken = self._socket.write(packet) or 0
+            self.unsent -= taken
+            if taken < len(packet):
+                self._pending[0] = packet[taken:]
+                return
+            self._pending.pop(0)
 
     def _resend(self, age_ms):
         now = time.ticks_ms()
@@ -173,30 +183,20 @@ class MqttClient:
 
     # Receiving.
 
-    async def _read(self):
+    def _read(self):
+        # Whether bytes came.
         view = memoryview(self._buffer)
-        plain = self._plain
-        count = None
-        try:
-            while True:
-                # MicroPython asks a TLS object every millisecond whether it is readable; of a socket the system tells.
-                if count is None or self._socket is plain:
-                    await _readable(plain)
-                else:
-                    await asyncio.sleep_ms(0)  # what TLS has taken off the socket already
-                count = self._socket.readinto(view[self._filled :])
-                if count == 0:
-                    raise OSError("closed by the broker")
-                if count:
-                    self._heard_ms = time.ticks_ms()
-                    self._filled += count
-                    used = self._take(view)
-                    self._filled -= used
-                    if used and self._filled:
-                        self._buffer[: self._filled] = bytes(view[used : used + self._filled])
-                    self._on_batch()
-        except (OSError, ValueError, MessageError) as error:
-            self._end(error)
+        count = self._socket.readinto(view[self._filled :])
+        if count == 0:
+            raise OSError("closed by the broker")
+        if count:
+            self._heard_ms = time.ticks_ms()
+            self._filled += count
+            used = self._take(view)
+            self._filled -= used
+            if used and self._filled:
+                self._buffer[: self._filled] = bytes(view[used : used + self._filled])
+        return count
 
     def _take(self, view):
         # Handle the whole packets of the buffer; return how many bytes they were.
@@ -276,85 +276,87 @@ class MqttClient:
     # Connections.
 
     async def run(self):
-        """Stay connected, for ever."""
+        """keep() for programs with asyncio."""
+        from asyncio import sleep_ms
+
+        for wait_ms in self.keep(select.poll()):
+            await sleep_ms(min(wait_ms, 5))
+
+    def keep(self, poll):
+        """A job that stays connected for ever: it yields the milliseconds after which it has to be resumed.
+
+        It registers its socket with `poll`, a select.poll(), and has to be resumed sooner when that is ready, and
+        every few milliseconds while bytes are `unsent`.
+        """
+        self._poll = poll
         delay_ms = _FIRST_DELAY_MS
         while True:
-            self.attempts += 1
             began = time.ticks_ms()
-            try:
-                await self._connect()
-                await self._converse()
-            except OSError as error:
-                self.error = error
-            finally:
-                self.close()
+            yield from self._converse()
             if self._stage == 2 and time.ticks_diff(time.ticks_ms(), began) > _LASTED_MS:
                 delay_ms = _FIRST_DELAY_MS
-            await asyncio.sleep_ms(delay_ms // 2 + self._below(delay_ms // 2))
+            yield from pause(delay_ms // 2 + self._below(delay_ms // 2))
             delay_ms = min(2 * delay_ms, _LAST_DELAY_MS)
 
     def close(self):
         """Leave without a word: the broker publishes the will."""
         self.connected = False
         if self._socket is not None:
+            self._poll.unregister(self._plain)
             self._socket.close()
             if self._plain is not self._socket:
                 self._plain.close()  # TLS that refused a certificate has let go of it, and left it open
             self._socket = self._plain = None
 
     def _end(self, error):
-        if not self._over.is_set():  # what comes after the cause says less: TLS repeats a refusal as a number
+        if not self._over:  # what comes after the cause says less: TLS repeats a refusal as a number
             self.error = _refusal(error) if isinstance(error, ValueError) else error
         self.connected = False
-        self._over.set()
+        self._over = True
 
-    async def _connect(self):
-        self._reset()
-        host = self._options["host"]
-        address = socket.getaddrinfo(host, self._options["port"], 0, socket.SOCK_STREAM)[0]
-        self._socket = self._plain = plain = socket.socket(address[0], address[1])
-        plain.setblocking(False)
-        try:
-            # IPPROTO_TCP, TCP_NODELAY (64 on a Pico): without it a message waits for the ACK of the last. Before
-            # connecting, for lwIP writes through a null pointer where the other side has refused meanwhile.
-            plain.setsockopt(6, getattr(socket, "TCP_NODELAY", 1), 1)
-        except OSError:
-            pass  # some ports have no such option; then it is slower, not wrong
-        try:
-            plain.connect(address[-1])
-        except OSError as error:
-            if error.errno != EINPROGRESS:
-                raise
-        try:
-            await asyncio.wait_for_ms(_writable(plain), _CONNECT_MS)
-        except asyncio.TimeoutError:
+    def _connect(self):
+        # The poll waits for the plain socket: MicroPython would ask a TLS object every millisecond.
+        self._socket = self._plain = plain = _dial(self._options)
+        self._poll.register(plain, select.POLLOUT)
+        for wait_ms in pause(_CONNECT_MS):
+            yield wait_ms
+            if [1 for ready in self._poll.ipoll(0) if ready[0] is plain]:
+                break
+        else:
             raise OSError("no connection")
+        self._poll.modify(plain, select.POLLIN)
         tls = self._options["tls"]
         if tls is not None:
-            try:
-                if self._context is None:
-                    from .trust import context  # 1 KB that others need not load
+            if self._context is None:
+                from .trust import context  # 1 KB that others need not load
 
-                    self._context = context(tls)
-                name = tls.get("server_name", host)
-                self._socket = self._context.wrap_socket(plain, server_hostname=name, do_handshake_on_connect=False)
-            except ValueError as error:
-                raise _refusal(error)
+                self._context = context(tls)
+            name = tls.get("server_name", self._options["host"])
+            self._socket = self._context.wrap_socket(plain, server_hostname=name, do_handshake_on_connect=False)
 
-    async def _converse(self):
-        keep_alive_ms = self._options["keep_alive_s"] * 1000
-        self._heard_ms = self._sent_ms = time.ticks_ms()
-        tasks = (asyncio.create_task(self._read()), asyncio.create_task(self._flush()))
+    def _converse(self):
+        # One connection, from the attempt to its end.
+        self.attempts += 1
+        self._reset()
         try:
+            yield from self._connect()
+            self._heard_ms = self._sent_ms = time.ticks_ms()
             self._send(self._connect_packet())
-            while not self._over.is_set():
-                try:
-                    await asyncio.wait_for_ms(self._over.wait(), min(1000, keep_alive_ms // 4))
-                except asyncio.TimeoutError:
-                    self._watch(time.ticks_ms(), keep_alive_ms)
-        finally:
-            for task in tasks:
-                task.cancel()
+        except (OSError, ValueError) as error:
+            self._end(error)
+        while not self._over:
+            count = None
+            try:
+                self._flush()
+                count = self._read()
+            except (OSError, ValueError, MessageError) as error:
+                self._end(error)
+            if count or self._over:
+                self._on_batch()
+            if not self._over:
+                self._watch(time.ticks_ms(), self._options["keep_alive_s"] * 1000)
+                yield 0 if count and self._socket is not self._plain else _WATCH_MS  # TLS may hold more than it gave
+        self.close()
 
     def _watch(self, now, keep_alive_ms):
         silent_ms = time.ticks_diff(now, self._heard_ms)

@@ -11,11 +11,11 @@ when it has answered three times in a row, a second apart: every change of route
 and goes would cost one each time.
 """
 
-import asyncio
+import select
 import struct
 
 from ..core import codec, const
-from .mqtt import MqttClient, _packet, _text
+from .mqtt import MqttClient, _dial, _packet, _text, pause
 from .serial import MESH, mesh_payload
 
 CABLE = "serial"  # the name of the route by the host's bridge
@@ -26,6 +26,7 @@ _FIRST_PAUSE_MS = const(100)  # before an attempt; doubles with every round of a
 _LAST_PAUSE_MS = const(2000)
 _LASTED_MS = const(1000)  # a connection that lasted so long was a good one
 _ANSWER_MS = const(1000)  # what a look waits
+_GLANCE_MS = const(20)  # how often it sees whether the answer has come
 
 REROUTED = 184
 # The first message that came by another route than the last one did, and the time since that one was lost.
@@ -159,33 +160,31 @@ class RoutedClient(MqttClient):
         self.routes.taken(self._clock())
         self._tell_connected()
 
-    async def run(self):
-        """Have a route, for ever."""
+    def keep(self, poll):
+        """A job that has a route for ever; see MqttClient's."""
+        self._poll = poll
         routes = self.routes
         while True:
-            self.attempts += 1
             self._left = False
-            look = None
+            look = self._look()
             try:
-                if routes.at:
-                    look = asyncio.create_task(self._look())
-                if routes.by_cable:
-                    self._reset()
-                    routes.taken(self._clock())
-                    await self._over.wait()
-                else:
-                    self._options = self._options_of(routes.at)
-                    await self._connect()
-                    await self._converse()
-            except OSError as error:
-                self.error = error
+                for wait_ms in self._by_cable() if routes.by_cable else self._by_broker():
+                    yield min(wait_ms, next(look, 0)) if routes.at and not self._left else wait_ms
             finally:
-                if look is not None:
-                    look.cancel()
-                self.close()
+                look.close()
             if not self._left:
                 routes.failed(self._clock())
-            await asyncio.sleep_ms(routes.pause_ms(self._below))
+            yield from pause(routes.pause_ms(self._below))
+
+    def _by_cable(self):
+        self._reset()
+        self.routes.taken(self._clock())
+        while not self._over:
+            yield LOOK_MS
+
+    def _by_broker(self):
+        self._options = self._options_of(self.routes.at)
+        return self._converse()
 
     def _options_of(self, at):
         options = self._home.copy()
@@ -193,24 +192,25 @@ class RoutedClient(MqttClient):
             options["host"], options["port"] = self._rows[at][1:]
         return options
 
-    async def _look(self):
+    def _look(self):
         # A better route that serves again, steadily, ends this one.
         routes = self.routes
         while not self._left:
-            await asyncio.sleep_ms(LOOK_MS)
+            yield from pause(LOOK_MS)
             if routes.taken_ms is not None:
-                answers = await self._answers(self._options_of(routes.target))
+                answers = yield from self._answers(self._options_of(routes.target))
                 if routes.taken_ms is not None and routes.looked(answers, self._clock()):
                     self._left = True
                     self._end(OSError("a better route serves again"))
 
-    async def _answers(self, options):
+    def _answers(self, options):
         # Whether a broker accepts a connection beside ours: a stalled one's kernel takes it, and then nothing comes.
         # Behind TLS only that much is asked, for a second TLS session would cost 20 KB and more.
-        writer = None
+        plain = None
         try:
-            opening = asyncio.open_connection(options["host"], options["port"])
-            reader, writer = await asyncio.wait_for_ms(opening, _ANSWER_MS)
+            plain = _dial(options)
+            if not (yield from _ready(plain, select.POLLOUT)):
+                return False
             if options["tls"] is not None:
                 return True
             parts = [_text(self._name + "-look"), _text(options["user"])]
@@ -218,13 +218,22 @@ class RoutedClient(MqttClient):
             if options["password"] is not None:
                 flags |= 0x40
                 parts.append(_text(options["password"]))
-            writer.write(_packet(0x10, b"\0\4MQTT\4", struct.pack(">BH", flags, 5), *parts))
-            await asyncio.wait_for_ms(writer.drain(), _ANSWER_MS)
-            answer = await asyncio.wait_for_ms(reader.readexactly(4), _ANSWER_MS)
-            return answer == b"\x20\x02\0\0"
-        except (OSError, EOFError, asyncio.TimeoutError):
+            plain.write(_packet(0x10, b"\0\4MQTT\4", struct.pack(">BH", flags, 5), *parts))
+            answer = bytearray(4)
+            return (yield from _ready(plain, select.POLLIN)) and plain.readinto(answer) and answer == b"\x20\x02\0\0"
+        except OSError:
             return False
         finally:
-            if writer is not None:
-                writer.close()
-                await writer.wait_closed()
+            if plain is not None:
+                plain.close()
+
+
+def _ready(plain, event):
+    # A job that returns whether the socket became ready for that in time, and without an error.
+    poll = select.poll()
+    poll.register(plain, event)
+    for _ in pause(_ANSWER_MS):
+        for ready in poll.ipoll(0):
+            return ready[1] == event
+        yield _GLANCE_MS
+    return False

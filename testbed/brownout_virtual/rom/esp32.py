@@ -182,7 +182,7 @@ class Socket(io.IOBase):
             self.close()
         elif _largest() < _WAIT:
             return -5  # EIO, from whoever waits for it
-        elif request == 10:  # the file's number: asyncio waits for that
+        elif request == 10:  # the file's number: a poll waits for that
             return self._real.fileno()
         return argument if request == 3 else 0
 

@@ -1,14 +1,13 @@
-"""One simulated board: the firmware's own node, step, journal and telemetry ring, on models of flash, clock and links.
+"""One simulated board: the firmware's own replica, journal and telemetry ring, on models of flash, clock and links.
 
-Does in virtual time what shell.py does on a board: what has arrived while it worked is received together, then one
-step; ticks; telemetry soon after; the journal looked after when it is quiet. Power can go at any effect of a step. Must
-not look into messages beyond the controller's own (traps).
+Takes the place of the firmware's shell.py in virtual time. Power can go at any effect of a step, and any request for
+memory can fail. Must not look into messages.
 """
 
 from __future__ import annotations
 
 import traceback
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
 from random import Random
 from typing import Any, Protocol
 
@@ -16,10 +15,9 @@ from brownout_node.core import schema
 from brownout_node.core.config import Config
 from brownout_node.core.errors import JournalError
 from brownout_node.core.node import Node
-from brownout_node.core.step import step
 from brownout_node.degraded import Degraded
+from brownout_node.replica import TELEMETRY_DELAY_MS, UNSTEADY_MS, Replica
 from brownout_node.storage.journal import Journal, format_genesis
-from brownout_node.traps import Trap
 
 from ...flashing import next_release
 from ...history.types import Crash
@@ -32,11 +30,8 @@ from .ring import Ring
 from .transcript import Parts
 from .uplink import Uplink
 
-TELEMETRY_DELAY_NS = 3_000_000  # shell.py: events of one decision leave together
-MAINTAIN_TICKS = 8  # shell.py: the journal is looked after at least this often
+TELEMETRY_DELAY_NS = TELEMETRY_DELAY_MS * 1_000_000
 RESTART_NS = 50_000_000  # from a crash to power-on
-UNSTEADY_MS = 50  # shell.py: until the flash is read again that read differently each time
-PATIENCE_MS = (50, 200, 800, 2000)  # shell.py: between attempts to write what did not get there
 IMPLEMENTATION = "cpython sim"
 
 
@@ -90,7 +85,7 @@ class Powered:
         self.world.power_changed(self)
 
 
-class SimBoard(Powered):
+class SimBoard(Powered, Replica):
     """document: its config.json."""
 
     world: World
@@ -109,13 +104,14 @@ class SimBoard(Powered):
         self.config = Config(dict(document))
         super().__init__(world, name, self.config.board)
         self.mesh = self.config.mesh
-        self.wired = None if self.config.routes else self.mesh == "serial"  # by_cable of one that knows no other way
+        self.wired = None if self.config.routes else self.mesh == "serial"  # by_cable, where that can never change
         self.spec = spec
         self._parts = parts or Parts()
         self.flash = self._parts.flash(int(spec.program_ms * 1e6), int(spec.erase_ms * 1e6))
         self.flash.blocks = min(self.flash.blocks, self.config.journal_blocks)
         self.node: Node | Degraded | None = None
         self.journal: Journal | None = None
+        self.inbox: Any = []
         self.halted = False
         self.degraded: list[str] = []  # why, each time
         self.ahead_ms = 0
@@ -149,9 +145,7 @@ class SimBoard(Powered):
         self.halted = False
         self.life += 1
         self.starts += 1
-        self._waited_ms = 0
-        self._ready: tuple[list[Any], list[Any], list[Any]] | None = None  # what `step` carries out
-        self._tries = 0  # to write once more
+        self._unreadable_ms = 0  # how long this boot has waited for its flash
         self.exit = ""
         jitter_ns = int(self._random.random() * 20e6)  # so that ticks of different boards fall at different times
         self.engine.at(self.engine.now_ns + int(self.spec.boot_ms * 1e6) + jitter_ns, self._boot, self.life, cause)
@@ -206,31 +200,25 @@ class SimBoard(Powered):
         self._zero_ns = self._looked_ns = self.engine.now_ns
         self._told_ms = 0
         self._busy_ns = 0
-        self._inbox: list[tuple[int, bytes]] = []
         self._work_due = self._flush_due = False
-        self._trap: Trap | None = None
-        self._quiet = 0
-        self._received = self._received_before = 0
         self.uplink.boot()
         try:
             self.journal = self._parts.journal(self.flash)
             self.journal.open()
             implementation, firmware = self._about
             about = (IMPLEMENTATION, implementation, firmware, cause)
-            self.node = self._parts.node(self.config, self.journal, about, self._random.getrandbits(24))
+            node = self._parts.node(self.config, self.journal, about, self._random.getrandbits(24))
         except PowerLost:
             self.power_off("power failed while it started")
             return
         except JournalError:
-            self._waited_ms += UNSTEADY_MS
+            self._unreadable_ms += UNSTEADY_MS
             self.engine.at(self.engine.now_ns + UNSTEADY_MS * 1_000_000, self._boot, life, cause)
             return
         except Exception as error:
             self._crash(error)
             return
-        if self._waited_ms:
-            self._wrote()
-        self.node.handle(schema.TRAP, self._on_trap)
+        self.begin(node, self._unreadable_ms)
         self.telemetry = Ring(self, self.uplink.publish if self.mesh == "mqtt" else None, True)
         self.work()
         self.engine.at(self.engine.now_ns + self._tick_ns, self._tick, life)
@@ -269,6 +257,8 @@ class SimBoard(Powered):
             return now_ms
         return self._told_ms
 
+    now = now_ms
+
     def adjust_clock(self, ppm: int, ms: int) -> None:
         """Run so much faster from now on, and be so much further ahead."""
         if self.node is not None:
@@ -287,87 +277,65 @@ class SimBoard(Powered):
 
     def _request(self) -> None:
         """Here a board asks for memory: for a message, for a tick's work, for what a step writes and sends."""
-        if self.requests_left is None or isinstance(self.node, Degraded):
+        if self.requests_left is None or self.is_degraded:
             return
         if self.requests_left == 0:
             self.requests_refused += 1
             raise MemoryError
         self.requests_left -= 1
 
+    def _pressed(self, inbox: list[tuple[int, bytes]], tick: bool) -> Iterator[tuple[int, bytes]]:
+        for message in inbox:
+            self._request()
+            yield message
+        if tick:
+            self._request()
+
+    # What the firmware's replica.py asks of a board.
+
+    def _pause(self, job: Iterator[int]) -> None:
+        wait_ms = next(job, None)
+        if wait_ms is not None:
+            self.engine.at(self.engine.now_ns + wait_ms * 1_000_000, self._resume, self.life, job)
+
+    def _resume(self, life: int, job: Iterator[int]) -> None:
+        if life == self.life:
+            self._survives(self._pause, job)
+
+    def _stand_in(self, error: Exception) -> Degraded:
+        self.degraded.append(str(error) or "memory")
+        return Degraded(self.node, self.journal, error, self.telemetry.sequence, lambda: self.requests_left is None)
+
+    def _restart(self) -> None:
+        self._forget()
+        self.on = False
+        self.power_on("soft")
+
+    def trapped(self, action: int) -> None:
+        if action == schema.POWER_OFF:
+            raise PowerLost
+        self.halted = True
+        raise _Halted
+
+    def _survives(self, call: Callable[..., None], *arguments: Any) -> bool:
+        """Calls the firmware outside of a step; returns whether it still runs."""
+        try:
+            call(*arguments)
+        except PowerLost:
+            self.power_off("power failed inside a flash operation")
+        except Exception as error:
+            self._crash(error)
+        else:
+            return True
+        return False
+
     def _tick(self, life: int) -> None:
         if life != self.life or self.halted:
             return
         self.engine.at(self.engine.now_ns + self._tick_ns, self._tick, life)
         self.work(tick=True)
-        if life != self.life:
-            return
-        self._quiet += 1
-        if self._received == self._received_before or self._quiet >= MAINTAIN_TICKS:
-            self._quiet = 0
-            if not self._maintain():
-                return
-        self._received_before = self._received
-        telemetry = self.telemetry
-        if (telemetry.lost or telemetry.left_out) and self.node is not None:
-            telemetry.tell(self.node.emit)
-            self.work()
-        if telemetry.waits:
-            telemetry.flush(self.now_ms())
-
-    def _flash_failed(self, error: JournalError, *, again: bool) -> None:
-        """shell.py's `append`: what a weak supply did not let it write is written once more. again: it can be."""
-        if again and self._tries < len(PATIENCE_MS) and "weak" in str(error):
-            self._tries += 1
-            self._stand_still(PATIENCE_MS[self._tries - 1], error)
-        else:
-            self._tries = 0
-            self._go_on(self.life, self.node, error)
-
-    def _stand_still(self, wait_ms: int, error: JournalError) -> None:
-        node, self.node = self.node, None
-        self._waited_ms += wait_ms
-        self.engine.at(self.engine.now_ns + wait_ms * 1_000_000, self._go_on, self.life, node, error)
-
-    def _go_on(self, life: int, node: Node | Degraded | None, error: JournalError) -> None:
-        """Once the flash reads the same twice."""
-        if life != self.life:
-            return
-        self.node = node
-        assert self.journal is not None
-        try:
-            is_steady = self.journal.is_steady()
-            if is_steady:
-                self.journal.open()
-        except JournalError:
-            is_steady = False
-        except PowerLost:
-            self.power_off("power failed inside a flash operation")
-            return
-        if not is_steady:
-            self._stand_still(UNSTEADY_MS, error)
-        elif not self._tries or self.journal.condition != schema.JOURNAL_VALID:
-            self._degrade(error)
-        elif self._ready is None:
-            self._maintain()
-        else:
-            self.work()
-
-    def _wrote(self) -> None:
-        """After it could not for a while."""
-        assert self.node is not None
-        self.node.emit(schema.WAITED, (self._waited_ms,))
-        self._tries = self._waited_ms = 0
-
-    def _degrade(self, error: JournalError | MemoryError) -> None:
-        """shell.py's: the flash or the heap has failed, so the node does nothing any more."""
-        if self.node is None or isinstance(self.node, Degraded):
-            self._crash(error)
-            return
-        self._ready = None
-        self.degraded.append(str(error) or "memory")
-        self.node = Degraded(self.node, self.journal, error, self.telemetry.sequence, self._has_room)
-        self.node.handle(schema.TRAP, self._on_trap)
-        self.work()
+        if life == self.life and self._survives(self.upkeep) and self.telemetry.waits:
+            self.telemetry.flush(self.now_ms())
 
     def digest_of(self, protocol: str) -> str | None:
         """That of the protocol's state; None without power, where its firmware has ended, or where it says none."""
@@ -375,27 +343,6 @@ class SimBoard(Powered):
             return None
         digest: bytes = self.node.protocol(protocol).digest()
         return digest.hex() if any(digest) else None
-
-    def _has_room(self) -> bool:
-        return self.requests_left is None
-
-    def _maintain(self) -> bool:
-        assert self.journal is not None
-        if self.node is None or isinstance(self.node, Degraded):
-            return True
-        try:
-            self.journal.maintain()
-            if self._tries:
-                self._wrote()
-        except PowerLost:
-            self.power_off("power failed inside a flash operation")
-            return False
-        except JournalError as error:
-            self._flash_failed(error, again=True)
-        except Exception as error:
-            self._crash(error)
-            return False
-        return True
 
     # Inputs.
 
@@ -405,7 +352,7 @@ class SimBoard(Powered):
             return
         if self.uplink.routes is not None:
             self.uplink.heard()
-        self._inbox.append((source, data))
+        self.inbox.append((source, data))
         if self._work_due:
             return
         if self.engine.now_ns >= self._busy_ns:
@@ -420,54 +367,25 @@ class SimBoard(Powered):
             self.work()
 
     def work(self, *, tick: bool = False) -> None:
-        """Everything that waits, then one step: shell.py's `_work`."""
-        node = self.node
-        if node is None or self.halted:
+        """One step of the replica, with the time that it takes and whatever ends it."""
+        if self.node is None or self.halted:
             return
-        now_ms = self.now_ms()
-        inbox = self._inbox
+        count = len(self.inbox)
+        self._depart_ns = self.engine.now_ns + count * self._work_ns
+        self._has_said = False  # in this step
+        if self.requests_left is not None:
+            self.inbox = self._pressed(self.inbox, tick)
         try:
-            if inbox:
-                self._inbox = []
-                count = len(inbox)
-                self._received += count
-                self._depart_ns = self.engine.now_ns + count * self._work_ns
-                for source, data in inbox:
-                    if self.requests_left is not None:
-                        self._request()
-                    node.receive(source, data, now_ms)
-            else:
-                self._depart_ns = self.engine.now_ns
-            if tick:
-                if self.requests_left is not None:
-                    self._request()
-                node.tick(now_ms)
-            after = None if self._trap is None else self._trap.after
-            self._has_said = False  # in this step
-            eventful = step(self, self, self._send, self.telemetry.add, after)
-            self._ready = None
-            if self._tries:
-                self._wrote()
+            eventful = Replica.work(self, tick)
         except PowerLost:
             self.power_off("power failed in the middle of a step")
-            return
-        except JournalError as error:
-            self._flash_failed(error, again=self._ready is not None and not self._has_said)
-            return
-        except MemoryError as error:
-            self._degrade(error)
             return
         except _Halted:
             return
         except Exception as error:
             self._crash(error)
             return
-        if self.degraded and isinstance(node, Degraded) and node.over:
-            self._forget()
-            self.on = False
-            self.power_on("soft")
-            return
-        if inbox or eventful:
+        if eventful or (count and eventful is not None):
             if self.flash.busy_ns:
                 self._depart_ns += self.flash.busy_ns
                 self.flash.busy_ns = 0
@@ -481,22 +399,10 @@ class SimBoard(Powered):
             self._flush_due = False
             self.telemetry.flush(self.now_ms())
 
-    # Effects. A board is its own journal to `step`, so that power can go before and after an append. It is its own node
-    # there, too: so a step that could not be written can be carried out once more.
-
-    def take_ready(self) -> tuple[list[Any], list[Any], list[Any]] | None:
-        if self._ready is None:
-            assert self.node is not None
-            self._ready = self.node.take_ready()
-        return self._ready
+    # Effects. Power can go before and after each.
 
     def append(self, records: list[tuple[int, bytes | None]]) -> None:
         assert self.journal is not None
-        if self._effects_left < 0 and self.requests_left is None:
-            self.journal.append(records)
-            self._depart_ns += self.flash.busy_ns
-            self.flash.busy_ns = 0
-            return
         self._effect()
         self._request()
         self.journal.append(records)
@@ -517,9 +423,11 @@ class SimBoard(Powered):
                 if self._stores_left == 0:
                     raise PowerLost
                 self._stores_left -= 1
+            if self._has_said:
+                self._ready = None  # a step cannot be repeated once something of it has left
             self.append(unpacked(data))
-            if self._trap is not None:
-                self._trap.after(schema.AFTER_PERSIST)
+            if self._after is not None:
+                self._after(schema.AFTER_PERSIST)
             return
         self._has_said = True
         if self._effects_left >= 0:
@@ -528,7 +436,7 @@ class SimBoard(Powered):
             try:
                 self._request()
             except MemoryError:
-                return  # shell.py's: the message is lost, and the step goes on
+                return  # as on a board: the message is lost, and the step goes on
         if to >= schema.FIRST_CLIENT:
             self.world.reply(self, to, data, self._depart_ns)
         else:
@@ -556,16 +464,3 @@ class SimBoard(Powered):
 
     def events_by_broker(self, packet: int, events: bytes) -> None:
         self.world.events_by_broker(self, packet, events)
-
-    # Traps.
-
-    def _on_trap(self, source: int, _kind: int, fields: tuple[int, int, int]) -> None:
-        if source >= schema.FIRST_CLIENT:
-            self._trap = Trap(fields, self, self.now_ms) if fields[1] else None
-
-    def trapped(self, action: int) -> None:
-        """A trap has sprung, and was told."""
-        if action == schema.POWER_OFF:
-            raise PowerLost
-        self.halted = True
-        raise _Halted

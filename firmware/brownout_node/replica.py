@@ -1,0 +1,155 @@
+"""What a board does between two waits. The shell and the simulator both run this, each with its own clock and links.
+
+All that has arrived is received together, followed by one step. A write that a weak supply has spoilt is tried again.
+Where the flash or the heap has failed, degraded.py takes the node's place. Any other error of a protocol is raised and
+ends the boot: a replica that goes on in an unknown state is worse than none. Must not wait, read a clock or touch a
+socket, and must not look into any message but the controller's trap.
+"""
+
+from .core import const, schema
+from .core.errors import JournalError
+from .core.step import step
+
+TELEMETRY_DELAY_MS = 3  # so that the events of one decision leave together
+UNSTEADY_MS = 50  # until a flash that read differently each time is read again
+MAINTAIN_TICKS = 8  # the journal is maintained at least this often, even if no tick is quiet
+_PATIENCE_MS = (50, 200, 800, 2000)  # between attempts to write; each costs a page
+_ATTEMPTS = const(4)
+
+
+class Replica:
+    """A subclass has `journal` and `telemetry`, calls begin() in each boot, and puts (source, message) into `inbox`.
+
+    It provides now(), append(records) and _send(to, data) as step.py wants them, and:
+        _pause(job)       runs a generator that yields milliseconds to wait; `node` is None meanwhile
+        _stand_in(error)  returns the Degraded that replaces the node
+        _restart()        starts the board anew
+        trapped(action)   halts the board, or takes its power
+    """
+
+    def begin(self, node, waited_ms):
+        """waited_ms: how long the boot had to wait until the flash could be read."""
+        self.node = node
+        self.inbox = []
+        self.is_degraded = False
+        self.received = self._received_before = 0
+        self._quiet = 0  # ticks since the journal was maintained
+        self._after = None  # of the trap that is set
+        self._ready = None  # the effects of the step under way
+        self._tries = 0  # to write them again
+        self._waited_ms = waited_ms
+        if waited_ms:
+            self._wrote()
+        self._listen()
+
+    def _listen(self):
+        self.node.handle(schema.TRAP, self._on_trap)
+
+    def _on_trap(self, source, kind, fields):
+        if source >= schema.FIRST_CLIENT:
+            self._after = None
+            if fields[1]:
+                from .traps import Trap
+
+                self._after = Trap(fields, self, self.now).after
+
+    # native
+    def work(self, tick=False):
+        """Receives all that waits, then takes one step. Returns whether it had effects, or None if it failed."""
+        node = self.node
+        inbox = self.inbox
+        try:
+            now_ms = self.now()
+            if inbox:
+                self.inbox = []
+                for source, data in inbox:
+                    self.received += 1
+                    node.receive(source, data, now_ms)
+            if tick:
+                node.tick(now_ms)
+            eventful = step(self, self, self._send, self.telemetry.add, self._after)
+            self._ready = None
+            if self._tries:
+                self._wrote()
+        except JournalError as error:
+            self._pause(self._recover(error, self._ready is not None))
+            return None
+        except MemoryError as error:
+            self.degrade(error)
+            return None
+        if self.is_degraded and node.over:
+            self._restart()
+            return None
+        return eventful
+
+    # native
+    def take_ready(self):
+        """The node's effects, for `step`. They are kept until it is done, so that it can be repeated."""
+        if self._ready is None:
+            self._ready = self.node.take_ready()
+        return self._ready
+
+    def upkeep(self):
+        """After a tick: maintains the journal when it is quiet, and reports events that were lost."""
+        self._quiet += 1
+        if self.received == self._received_before or self._quiet >= MAINTAIN_TICKS:
+            self._quiet = 0
+            self._maintain()
+        self._received_before = self.received
+        telemetry = self.telemetry
+        if (telemetry.lost or telemetry.left_out) and self.node is not None:
+            telemetry.tell(self.node.emit)
+            self.work()
+
+    def _maintain(self):
+        if self.node is None or self.is_degraded:
+            return
+        try:
+            self.journal.maintain()
+            if self._tries:
+                self._wrote()
+        except JournalError as error:
+            self._pause(self._recover(error, True))
+
+    def _recover(self, error, may_repeat):
+        # Nothing of the step has left, and half a write counts for nothing: so it can be repeated, as if the flash had
+        # been slow. First the flash has to read the same twice, for neither the journal nor code can be loaded before.
+        wait_ms = 0
+        if may_repeat and self._tries < _ATTEMPTS and "weak" in str(error):
+            wait_ms = _PATIENCE_MS[self._tries]
+        self._tries = self._tries + 1 if wait_ms else 0
+        node = self.node
+        while True:
+            if wait_ms:
+                self._waited_ms += wait_ms
+                self.node = None
+                yield wait_ms
+                self.node = node
+            try:
+                if self.journal.is_steady():
+                    self.journal.open()
+                    break
+            except JournalError:
+                pass
+            wait_ms = UNSTEADY_MS
+        node = None  # degrade() frees its memory
+        if not self._tries or self.journal.condition != schema.JOURNAL_VALID:
+            self.degrade(error)
+        elif self._ready is None:
+            self._maintain()
+        else:
+            self.work()
+
+    def _wrote(self):
+        self.node.emit(schema.WAITED, (self._waited_ms,))
+        self._tries = self._waited_ms = 0
+
+    def degrade(self, error):
+        """Replaces the node. The events of its last step never leave, and later ones take their numbers."""
+        if self.is_degraded:
+            raise error
+        self.is_degraded = True
+        self._ready = None
+        self.node = self._stand_in(error)
+        self._listen()
+        self.work()
