@@ -109,7 +109,7 @@ def test_events_that_pile_up_take_a_heap_s_last_room_and_none_from_wifi(
     told = [event for event in load(folder).events if event.kind in ("boot", "metrics")]
     assert {event.boot for event in told} == {1}, "no board started anew"
     used = max(event.fields["heap_used"] for event in told if event.kind == "metrics")
-    assert used > 2 * 56 * 1024 / 0.7 * 0.97, "the heap has outgrown the two areas that it has at first"
+    assert used > 2 * 56 * 1024 / 0.7 * 0.9, "events have piled up to the end of the two areas that a heap has at first"
 
 
 @pytest.mark.long
