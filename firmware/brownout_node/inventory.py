@@ -22,20 +22,22 @@ def _hash(name):
             digest.update(memoryview(buffer)[:count])
 
 
-def _is_frozen():
-    return str(sys.modules["brownout_node"].__path__).startswith(".frozen")
+def _runs_from(place):
+    return str(sys.modules["brownout_node"].__path__).startswith(place)
 
 
 def files():
-    """boot.py, main.py and everything of brownout_node, beside them or in /lib, sorted.
+    """boot.py, main.py and everything of brownout_node, beside them, in /lib or in /rom, sorted.
 
     Of an image that has them frozen in: the protocols that lie beside it.
     """
     found = []
-    if _is_frozen():
+    if _runs_from(".frozen"):
         if "brownout_node_own" in os.listdir():
             _collect("brownout_node_own", found)
         return sorted(found)
+    if _runs_from("/rom/"):
+        _collect("/rom/brownout_node", found)
     for folder in ("", "lib/"):
         if folder and "lib" not in os.listdir():
             continue
@@ -58,7 +60,7 @@ def _collect(folder, found):
 
 def _take():
     # (name, hash) of each file, and the hash of what the image has frozen in, if that is what runs; forgets the module.
-    frozen = __import__("brownout_frozen").HASH if _is_frozen() else b""
+    frozen = __import__("brownout_frozen").HASH if _runs_from(".frozen") else b""
     found = [(name, _hash(name)) for name in files()]
     del sys.modules["brownout_node"].inventory, sys.modules["brownout_node.inventory"]
     return found, frozen
