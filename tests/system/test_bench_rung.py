@@ -403,19 +403,26 @@ def test_links_are_laid_down_started_cut_and_end_their_cuts_by_themselves(
         power.on(["b1", "b2"])
 
 
-def test_links_that_die_are_started_again_by_their_unit(lab: BenchLab) -> None:
+def test_links_that_stand_still_or_die_say_so_and_are_started_again_by_their_unit(lab: BenchLab) -> None:
     east = lab.gateways["east"]
     shown = ["systemctl", "--user", "show", "-p", "MainPID", "brownout-links.service"]
 
     def process() -> str:
         return east.run(shown).stdout.strip().partition("=")[2]
 
-    first = process()
+    def troubles() -> list[str]:
+        return [trouble.how for trouble in lab.troubles() if trouble.until_ns > began_ns]
+
+    first, began_ns = process(), time.monotonic_ns()
+    assert troubles() == []
+    east.run(["sh", "-c", f"kill -STOP {first}; sleep 2.1; kill -CONT {first}"])
+    assert troubles() == ["at a standstill"]
     east.run(["kill", "-9", first])
     wait_until(lambda: process() not in ("0", first), "another one runs", 10.0)
     wait_until(
         lambda: east.run([lab.spec.links.control, "link", "state"], check=False).exit_code == 0, "it answers", 5.0
     )
+    assert troubles() == ["gone at some time"]
 
 
 def test_a_bench_whose_daemon_was_killed_is_removed_whole(tmp_path: Path) -> None:

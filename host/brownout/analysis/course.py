@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from functools import cached_property
 from statistics import median
 
@@ -22,12 +23,15 @@ BROKER_KINDS = frozenset(kinds_that(lambda kind: kind.stops_broker))
 # a slice is starved if half of the boards had a tick later than STARVED_MS; on a quiet machine ticks are within 50 ms.
 STARVED_MS = 200
 SLICE_NS = 5_000_000_000
+# A fault of the broker explains its absence for this long before and after the times in the fault's record: the command
+# takes effect before it returns, and the host needs time to connect again.
+BROKER_SLACK_NS = 3_000_000_000
 
 
 class Course:
     """boots: board -> its lives, in their order. late_ns, starved_ns: (from, until) of times that say little.
 
-    troubles: of what stands around the boards, as far as no fault explains them.
+    troubles: failures of the surroundings (broker, proxy, host, recorder, machine) that no fault explains.
     """
 
     def __init__(self, history: History) -> None:
@@ -103,15 +107,21 @@ def _late(history: History, outages: Iterable[Outage], troubles: Iterable[Troubl
 
 
 def _troubles(history: History, outages: Iterable[Outage]) -> list[Trouble]:
-    found = [Trouble(**told) for told in history.manifest.get("surroundings", ())]
-    stood = history.manifest.get("processor", {}).get("standstills", ())
-    found += [Trouble(who, "at a standstill", from_ns, until_ns) for who, from_ns, until_ns in stood]
-    stops = [outage for outage in outages if outage.kind in BROKER_KINDS]
-    return [
-        one
-        for one in found
-        if one.what != "broker" or not any(outage.overlaps(one.from_ns, one.until_ns) for outage in stops)
-    ]
+    """The recorded failures since the campaign began, without the times in which a fault had stopped the broker."""
+    began_ns = zero_ns(history)
+    stops = sorted((outage for outage in outages if outage.kind in BROKER_KINDS), key=lambda outage: outage.from_ns)
+    found = []
+    for told in history.manifest.get("surroundings", ()):
+        trouble = Trouble(**told)
+        from_ns = max(trouble.from_ns, began_ns)
+        for stop in stops if trouble.what == "broker" else ():
+            if stop.overlaps(from_ns - BROKER_SLACK_NS, trouble.until_ns + BROKER_SLACK_NS):
+                if from_ns < stop.from_ns - BROKER_SLACK_NS:
+                    found.append(replace(trouble, from_ns=from_ns, until_ns=min(trouble.until_ns, stop.from_ns)))
+                from_ns = max(from_ns, (stop.until_ns or trouble.until_ns) + BROKER_SLACK_NS)
+        if from_ns < trouble.until_ns:
+            found.append(replace(trouble, from_ns=from_ns))
+    return sorted(found, key=lambda trouble: trouble.from_ns)
 
 
 def _starved(history: History) -> list[tuple[int, int]]:

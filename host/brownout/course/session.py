@@ -344,7 +344,7 @@ class Session:
         return {"boards": boards, **self.testbed.facts()}
 
     def _last_facts(self) -> dict[str, Any]:
-        facts = {"ended_ns": self.testbed.now_ns(), "crashes": self._crashes()}
+        facts = {"ended_ns": self.testbed.now_ns(), "crashes": self._crashes(), "surroundings": []}
         return {**facts, **self.testbed.last_facts(), **self.testbed.telemetry.refused()}
 
     def _crashes(self) -> list[dict[str, Any]]:

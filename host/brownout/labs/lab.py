@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from ..campaign.under_test import UnderTest
 from ..contracts import Progress, Switches
+from ..history.types import Trouble
 from ..rig.file import PlannedBoard
 from ..rig.ledger import Ledger
 from ..rig.sites import Sites
@@ -115,6 +116,10 @@ class Lab:
     def why_missing(self, boards: Sequence[str]) -> str:
         """Why these ports did not come, and what to do; empty where the lab does not know."""
         return ""
+
+    def troubles(self) -> list[Trouble]:
+        """When parts of the lab that the host cannot watch were gone or stood still, by its monotonic clock."""
+        return []
 
     def share(self, hub: SerialHub) -> None:
         """Who has the boards' ports open from now on."""

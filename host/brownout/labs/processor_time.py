@@ -7,9 +7,12 @@ in both cases. Must not judge: checkers do, from the spells that are noted here.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, NamedTuple
+
+from ..history.types import Trouble
 
 LOOK_EVERY_S = 0.5
 STARVED_SHARE = 0.5  # of the time between two looks; a process that waits for less keeps up
@@ -98,3 +101,21 @@ class ProcessorTime:
             "spells": [list(spell) for spell in self.spells],
             "standstills": [list(spell) for spell in self.standstills],
         }
+
+
+def for_manifest(counted: Mapping[str, Any] | None, troubles: Iterable[Trouble], began_ns: int = 0) -> dict[str, Any]:
+    """A manifest's `surroundings` and `processor`, from a lab's `to_document` and the troubles that others saw.
+
+    began_ns: when the run began, on the clock of both. What was over by then is left out.
+    """
+    kept = dict(counted or {})
+    stood = [Trouble(who, "at a standstill", *times) for who, *times in kept.pop("standstills", ())]
+    listed = [
+        asdict(replace(one, from_ns=max(0, one.from_ns - began_ns), until_ns=one.until_ns - began_ns))
+        for one in (*troubles, *stood)
+        if one.until_ns > began_ns
+    ]
+    if counted is None:
+        return {"surroundings": listed}
+    spells = [[begin - began_ns, end - began_ns, percent] for begin, end, percent in kept["spells"] if end > began_ns]
+    return {"surroundings": listed, "processor": {**kept, "spells": spells}}

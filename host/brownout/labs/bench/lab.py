@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 import json
 import tempfile
+import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from functools import partial
@@ -24,20 +25,23 @@ from ...gateway.connection import SshGateway, open_gateway
 from ...gateway.leases import GatewayLeases
 from ...gateway.serial_tunnel import SerialTunnel
 from ...gateway.setup import LEASE_TOOL, SERIAL_TOOL
+from ...history.types import Trouble
 from ...rig.file import Rig
 from ...rig.ledger import Ledger, SafetySpec
 from ...wire import broker_keys
 from ...wire.broker_keys import BrokerKey
 from ..lab import Lab
+from ..virtual.switches import LabControl
 from . import BenchSpec
 from .access_points import AccessPoints, Station
 from .broker import BenchBroker
 from .jig import Jig, JigCable, JigStorage
-from .links import BenchLink, Holder, Isolation, Way
+from .links import PROXY_WITHIN_S, BenchLink, Holder, Isolation, Way
 from .power import Feed
 from .shape import Shaper
 from .supply import SuppliedPower
 
+PROXY = "links' proxy"
 CA_ON_BOARD = "broker_ca.der"  # not in brownout_node/: a folder of that name would hide what an image has frozen in
 
 
@@ -255,6 +259,21 @@ class BenchLab(Lab):
         if names:
             ways.append(Shaper(self._devices, names, leases, links.by_tc))
         return ways, holders
+
+    def troubles(self) -> list[Trouble]:
+        """When the links' proxy stood still, and when it started: if that was during a run, it had died before."""
+        links = self.spec.links
+        try:
+            state = LabControl(self._gateways[links.gateway], links.control, PROXY_WITHIN_S).ask("link", "state")
+        except RigError:  # healing has failed at it already
+            return []
+        if "up_s" not in state:  # installed by an earlier release
+            return []
+        began_ns = time.monotonic_ns() - int(state["up_s"] * 1e9)
+        return [Trouble(PROXY, "gone at some time", 0, began_ns)] + [
+            Trouble(PROXY, "at a standstill", began_ns + int(from_s * 1e9), began_ns + int(until_s * 1e9))
+            for from_s, until_s in state["standstills"]
+        ]
 
     def bridge(self, boards: Sequence[str]) -> None:
         """These boards run without their network, so that their gateways have no hold on it."""

@@ -14,7 +14,7 @@ from typing import Any
 from ...campaign.planner import Plan
 from ...course.watch import READY_WITHIN_S
 from ...rig.file import Rig
-from ..processor_time import LOOK_EVERY_S, ProcessorTime
+from ..processor_time import LOOK_EVERY_S, ProcessorTime, for_manifest
 from ..simulated import SimSpec
 from ..simulated.engine import Engine
 from ..simulated.testbed import SimTestbed
@@ -66,5 +66,4 @@ class ProgramTestbed(SimTestbed):
         return {"broker": {"kind": "model", "version": ""}, "program": asdict(self.program)}
 
     def last_facts(self) -> dict[str, Any]:
-        counted = self.processor.to_document()
-        return {**super().last_facts(), **({} if counted is None else {"processor": counted})}
+        return {**super().last_facts(), **for_manifest(self.processor.to_document(), ())}

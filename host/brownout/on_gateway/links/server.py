@@ -17,6 +17,8 @@ import os
 import socket
 import ssl
 import sys
+import time
+from collections import deque
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +28,9 @@ LEASE_S = 15.0
 LONGEST_LEASE_S = 3600.0
 MAX_REQUEST_BYTES = 1 << 20
 ANSWER_WITHIN_S = 5.0
+BEAT_S = 0.5
+STANDSTILL_S = 2.0  # between two beats: then this process did not run, and nothing passed the links
+MOST_STANDSTILLS = 1000
 
 
 class CommandError(Exception):
@@ -49,6 +54,15 @@ class Links:
         self._proxy = proxy
         self._expiry: asyncio.TimerHandle | None = None
         self.expired = 0
+        self._began_s = time.monotonic()
+        self._standstills: deque[tuple[float, float]] = deque(maxlen=MOST_STANDSTILLS)  # in seconds since it began
+
+    def beat(self, before_s: float = 0.0) -> None:
+        """Notes when this process did not run, so that the host blames no board for that time. Repeats itself."""
+        now_s = time.monotonic() - self._began_s
+        if now_s - before_s > STANDSTILL_S:
+            self._standstills.append((before_s, now_s))
+        asyncio.get_running_loop().call_later(BEAT_S, self.beat, now_s)
 
     def run(self, words: list[str]) -> Any:
         if len(words) < 2 or words[0] != "link" or words[1] not in ("apply", "clear", "counts", "renew", "state"):
@@ -72,6 +86,8 @@ class Links:
                 "connected": self._proxy.connected(),
                 "rules": sorted(self._proxy.rules.ids()),
                 "expired": self.expired,
+                "up_s": time.monotonic() - self._began_s,
+                "standstills": list(self._standstills),
             }
         return self._proxy.counts()
 
@@ -140,7 +156,9 @@ async def _live(settings: dict[str, Any]) -> None:
         tls=context,
     )
     await proxy.start(settings["ports"])
-    server = await asyncio.start_unix_server(Server(Links(proxy)).serve, "control.sock", limit=MAX_REQUEST_BYTES)
+    links = Links(proxy)
+    links.beat()
+    server = await asyncio.start_unix_server(Server(links).serve, "control.sock", limit=MAX_REQUEST_BYTES)
     async with server:
         say_ready()
         await server.serve_forever()
