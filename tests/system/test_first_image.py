@@ -58,7 +58,7 @@ def test_a_blank_board_is_told_the_very_command_that_writes_its_image(
     with blank() as first, blank() as second, ThreadPoolExecutor() as pool:
         (tmp_path / "own.toml").write_text(RIG.format(port=first))
         refused = pool.submit(flashed, tmp_path / "own.toml")
-        assert main(["rig", "new", "--port", second]) == 4
+        assert main(["rig", "new", "--ask", "--port", second]) == 4
         told = " ".join(capsys.readouterr().err.split())
         assert f"port {second}: an ESP32-C3 without MicroPython. Its image is ESP32_GENERIC_C3 from https://" in told
         assert f"`{command}{second}` writes it" in told

@@ -133,17 +133,21 @@ def test_boards_at_a_desk_are_taken_as_they_are(tmp_path: Path, monkeypatch: pyt
         before = [hashlib.sha256(flash.read_bytes()).hexdigest() for flash in flashes]
         board = '[[board]]\nname = "%s"\nmodel = "pico"\nport = "%s"\nmesh = "serial"\n'
         boards = "".join(board % (name, ports / name) for name in ("b1", "b2"))
-        (tmp_path / "rig.toml").write_text(f'[rig]\nname = "desk"\nrung = "bench"\n{boards}')
+        (tmp_path / "rig.toml").write_text(
+            f'[rig]\nname = "desk"\nrung = "bench"\n[broker]\nhost = "127.0.0.1"\n{boards}'
+        )
         out = io.TextIOWrapper(io.BytesIO(), "utf-8", write_through=True)
-        monkeypatch.setattr("sys.stdin", io.StringIO("1\n\n"))  # the first line shows that it works; nothing is saved
+        monkeypatch.setattr(
+            "sys.stdin", io.StringIO("1\nnone\n")
+        )  # the first line shows that it works; nothing is saved
         with (
             contextlib.chdir(tmp_path),
             contextlib.redirect_stdout(out),
             contextlib.redirect_stderr(io.StringIO()) as err,
         ):
             assert main(["new", "outage", "--rig", "rig.toml", "--listen", "2.5"]) == 0, err.getvalue()
-            assert "tick" in err.getvalue().partition("Which line shows that a board works?")[2]
-            text = Path("outage.toml").read_text().replace("duration_s = 44.0", "duration_s = 8.0")
+            assert "tick" in err.getvalue().partition("Which line or topic says that a board works?")[2]
+            text = re.sub("duration_s = .*", "duration_s = 8.0", Path("outage.toml").read_text())
             Path("outage.toml").write_text("[[fault]]".join(text.split("[[fault]]")[:2]))
             code = main(["run", "outage.toml", "--rig", "rig.toml", "--seed", "1", "--json"])
         after = [hashlib.sha256(flash.read_bytes()).hexdigest() for flash in flashes]

@@ -9,7 +9,7 @@ from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from ..campaign.under_test import BY_NETWORK, UnderTest
+from ..campaign.under_test import UnderTest
 from ..faults.planned import AMOUNTS
 from ..history.types import BoardEvent
 from .lives import Outage
@@ -74,6 +74,9 @@ def spells(run: Run, board: str) -> list[Spell]:
             name = f"{trouble.what} {trouble.how}"
             changes += [(trouble.from_ns, name, True, None), (trouble.until_ns, name, False, None)]
     for at_ns, what, is_gone, event in sorted(changes, key=lambda change: change[0]):
+        if at_ns < run.zero_ns:  # what brought the boards up is no outage
+            gone[what] = is_gone
+            continue
         changed_ns = max(at_ns, began_ns)
         found.append(_spell(began_ns, changed_ns, gone))
         if what == POWER and event is not None and event.fields["why"] == "reset":  # it is not there for a moment
@@ -96,7 +99,7 @@ def events_of(run: Run, board: str, *kinds: str) -> list[BoardEvent]:
 
 def returns(run: Run, board: str) -> Iterator[Return]:
     """Each time that a board got back what it needs in order to work."""
-    needs_network = under_test(run).works[0] in BY_NETWORK
+    needs_network = under_test(run).needs_network(board)
     signs = [event.received_ns for event in events_of(run, board, "works")]
     lost_ns, what = 0, set[str]()
     there = spells(run, board)

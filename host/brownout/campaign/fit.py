@@ -12,22 +12,26 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
+from math import ceil
 from typing import Any
 
 from ..contracts import Support
+from ..errors import UsageError
 from ..faults import kinds
 from ..programs.command import MAELSTROM
 from ..programs.maelstrom import FAULTS
 from ..protocols.registry import lone_config
 from ..rig.file import Rig
-from .file import BOUNDS, TIMINGS, Campaign, FaultSpec
+from .file import BOUNDS, LONGEST_S, TIMINGS, Campaign, FaultSpec
 
 LEAST = 3  # voters: with fewer, none can fail
 NOTHING = "nothing"
+MOST_REPEATED = 10_000  # faults: each waits in a thread of its own
 
 
 def fit(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[str, ...]]:
     notes: list[str] = []
+    rig = rig if campaign.under_test else rig.to_flash()
     campaign = _with_stand_ins(campaign, rig, notes)
     if rig.place.fits_campaigns:
         campaign = _smaller(campaign, rig, notes)
@@ -96,6 +100,21 @@ def _without(fault: FaultSpec, gone: set[str], voters: int, switched: bool) -> F
         # Nothing brings back the power that the board would let go of.
         return replace(among, parameters={**among.parameters, "action": "halt"})
     return among
+
+
+def lasting(campaign: Campaign, for_s: float) -> Campaign:
+    """The campaign with another duration: a nemesis draws until then, and listed faults repeat or are left out."""
+    if not 0.5 <= for_s <= LONGEST_S:
+        raise UsageError(f"--for: {for_s:g} s; allowed: from 0.5 s to {LONGEST_S / 3600:g} h")
+    rounds = range(ceil(for_s / campaign.duration_s))
+    every = (replace(one, at_s=one.at_s + turn * campaign.duration_s) for turn in rounds for one in campaign.faults)
+    faults = tuple(one for one in every if one.at_s + one.jitter_s + one.for_s <= for_s)
+    if len(faults) > MOST_REPEATED:
+        raise UsageError(
+            f"--for: campaign {campaign.name!r} would have {len(faults)} faults; allowed: {MOST_REPEATED}. For a long "
+            "run take one with a [nemesis], as `brownout new outage --night` writes it"
+        )
+    return replace(campaign, duration_s=for_s, faults=faults)
 
 
 def slower(campaign: Campaign, times: float) -> Campaign:

@@ -86,7 +86,11 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
             f"{rig.source}: campaign {campaign.name!r} has [sites], whose brokers are made for a run, "
             f"and rig {rig.name!r} has one of its own; try --rig virtual, or --rig sim"
         )
+    rig = rig if campaign.under_test else rig.to_flash()
     boards = choose_boards(rig, campaign.name, campaign.voters, campaign.learners, campaign.serial_only)
+    if campaign.under_test is not None:
+        names = [board.name for board in boards]
+        campaign = replace(campaign, under_test=campaign.under_test.on(names, rig.boards, campaign.source))
     if campaign.sites is None and rig.sites is not None:
         campaign = replace(campaign, sites=rig.sites.among(board.name for board in boards))
     random = Random(f"{campaign.name}:{seed}")

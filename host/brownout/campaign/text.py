@@ -13,7 +13,7 @@ from typing import Any
 from ..faults.kinds import KINDS
 from ..protocols.registry import DEFAULT
 from .file import BOUNDS, TIMINGS, Campaign, FaultSpec
-from .under_test import UnderTest
+from .under_test import LINE, UnderTest
 from .workload import PlannedOperation, WorkloadPlan
 
 
@@ -66,9 +66,18 @@ def _what_runs(campaign: Campaign) -> list[str]:
 
 def _under_test(under_test: UnderTest) -> str:
     rows = asdict(under_test)
-    signs = {name: {rows[name][0]: rows[name][1]} for name in ("works", "alone") if rows[name]}
-    ask = rows["ask"] and {key: value for key, value in rows["ask"].items() if value}
-    return _table("[under_test]", {key: value for key, value in {**rows, **signs, "ask": ask}.items() if value})
+    boards = rows.pop("boards")
+    rows["ask"] = rows["ask"] and {key: value for key, value in rows["ask"].items() if value}
+    tables = {"[under_test]": rows} | {f"[under_test.boards.{name}]": own for name, own in boards.items()}
+    return "\n".join(_table(head, _with_signs(table)) for head, table in tables.items())
+
+
+def _with_signs(rows: Mapping[str, Any]) -> dict[str, Any]:
+    """The keys that are set, with signs as a file has them."""
+    written = {key: dict([value]) if key in ("works", "alone") else value for key, value in rows.items() if value}
+    if rows["works"] and rows["works"][0] == LINE and not rows["alone"]:
+        return {"works": written["works"], "alone": False, **written}
+    return written
 
 
 def _own(campaign: Campaign, name: str) -> str:
@@ -95,6 +104,8 @@ def _value(value: Any) -> str:
         return str(value).lower()
     if isinstance(value, float):
         return repr(round(value, 6))
+    if isinstance(value, str) and "\\" in value and "'" not in value and value.isprintable():
+        return f"'{value}'"  # a regular expression is easier to read as a literal string
     return str(value) if isinstance(value, int) else json.dumps(str(value), ensure_ascii=False)
 
 

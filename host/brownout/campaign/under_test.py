@@ -12,23 +12,23 @@ Must not look at boards: outage/ does.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 from ..document import Table, shown
+from ..errors import UsageError
 from ..faults.kinds import KINDS
+from ..rig.boards import BoardSpec
+from ..rig.signs import BY_NETWORK as BY_NETWORK
+from ..rig.signs import HTTP as HTTP
+from ..rig.signs import LINE as LINE
+from ..rig.signs import OWN_KEYS, Own, Sign, read_own, read_pattern, read_signs
+from ..rig.signs import PORT as PORT
+from ..rig.signs import SIGNS as SIGNS
+from ..rig.signs import TOPIC as TOPIC
 
-LINE, TOPIC, PORT, HTTP = "line", "topic", "port", "http"
-SIGNS = {
-    LINE: "a regular expression that a line of its console fits",
-    TOPIC: "an MQTT topic that it publishes to, such as plant/{board}/temperature",
-    PORT: "an address that takes connections, such as {address}:80",
-    HTTP: "an address that answers with a status below 400, such as http://{address}/health",
-}
-BY_NETWORK = (TOPIC, PORT, HTTP)
 PROMISED = r"^promised (?P<key>\S+) (?P<value>.*)"
 FOUND = r"^found (?P<key>\S+) (?P<value>.*)"
 SAVING = r"^saving (?P<key>\S+) (?P<value>.*)"
@@ -60,10 +60,11 @@ class UnderTest:
     files, or an image, for boards that are made for a run; files: what each of them gets beside it, with its own name
     and its broker's address filled in.
     certificate, key: PEM files with which the run's broker speaks TLS to boards; without them it speaks none.
+    writes_within_s: how long `cut_mid_write` waits for a write. boards: name -> what is particular to that board.
     """
 
-    works: tuple[str, str]
-    alone: tuple[str, str] | None = None
+    works: Sign
+    alone: Sign | None = None
     every_s: float = 10.0
     back_within_s: float = 30.0
     attempts_per_s: int = 5
@@ -78,18 +79,56 @@ class UnderTest:
     certificate: str = ""
     key: str = ""
     ask: Ask | None = None
+    writes_within_s: float = 20.0
+    boards: Mapping[str, Own] = field(default_factory=dict)
 
     @classmethod
     def from_document(cls, document: Mapping[str, Any]) -> UnderTest:
         alone, ask = document["alone"], document["ask"]
         signs = {"works": tuple(document["works"]), "alone": None if alone is None else tuple(alone)}
-        return cls(**{**document, **signs, "ask": None if ask is None else Ask(**ask)})
+        boards = {name: Own.from_document(own) for name, own in document.get("boards", {}).items()}
+        return cls(**{**document, **signs, "ask": None if ask is None else Ask(**ask), "boards": boards})
+
+    def own(self, board: str) -> Own:
+        return self.boards.get(board, Own())
+
+    def topic(self, board: str, text: str) -> str:
+        """The topic with that board's name in it."""
+        return text.replace("{board}", self.own(board).topic_name or board)
+
+    def signs(self, board: str) -> dict[str, Sign]:
+        """One board's `works` and, if it has one, its `alone`."""
+        said = self.own(board) if self.own(board).works else self
+        signs = {name: sign for name, sign in (("works", said.works), ("alone", said.alone)) if sign}
+        return {
+            name: (kind, self.topic(board, text) if kind == TOPIC else text) for name, (kind, text) in signs.items()
+        }
+
+    def needs_network(self, board: str) -> bool:
+        """Whether the board can show that it works only while it has a network."""
+        return self.signs(board)["works"][0] in BY_NETWORK
+
+    def on(self, boards: Sequence[str], specs: Sequence[BoardSpec], source: str) -> UnderTest:
+        """The same for these boards, with what the rig file says of them. source: the campaign's file."""
+        known = {spec.name: spec.own for spec in specs} or dict.fromkeys(boards, Own())
+        if unknown := [name for name in self.boards if name not in known]:
+            raise UsageError(f"{source}: under_test.boards: unknown board {unknown[0]!r}; allowed: {', '.join(known)}")
+        owns = {name: self.own(name).over(known[name]) for name in boards}
+        merged = replace(self, boards={name: own for name, own in owns.items() if own != Own()})
+        users: dict[str, str] = {}
+        for name in boards:
+            for kind, topic in merged.signs(name).values():
+                if kind == TOPIC and users.setdefault(topic, name) != name:
+                    raise UsageError(
+                        f"{source}: the topic {shown(topic)} is the same for {users[topic]} and {name}; allowed: a "
+                        "topic with {board} for a board's name, or a `works` for each board"
+                    )
+        return merged
 
 
 def read_under_test(table: Table) -> UnderTest:
     table.only(*(key for key in UnderTest.__dataclass_fields__))
-    works = _sign(table, "works")
-    alone = _sign(table, "alone") if "alone" in table else None if works[0] in BY_NETWORK else works
+    works, alone = read_signs(table)
     files = table.table("files", {})
     keys = [name for name in ("certificate", "key") if name in table]
     if len(keys) == 1:
@@ -100,17 +139,19 @@ def read_under_test(table: Table) -> UnderTest:
         every_s=table.seconds("every_s", 0.05, 3600, UnderTest.every_s),
         back_within_s=table.seconds("back_within_s", 0.1, 3600, UnderTest.back_within_s),
         attempts_per_s=table.integer("attempts_per_s", 1, 1000, UnderTest.attempts_per_s),
-        promised=_pattern(table, "promised", PROMISED, ("key", "value")),
-        found=_pattern(table, "found", FOUND, ("key", "value")),
-        saving=_pattern(table, "saving", SAVING, ("key", "value")),
-        forgot=_pattern(table, "forgot", ""),
-        starts=_pattern(table, "starts", ""),
-        reason=_pattern(table, "reason", "", ("reason",)),
+        promised=read_pattern(table, "promised", PROMISED, ("key", "value")),
+        found=read_pattern(table, "found", FOUND, ("key", "value")),
+        saving=read_pattern(table, "saving", SAVING, ("key", "value")),
+        forgot=read_pattern(table, "forgot", ""),
+        starts=read_pattern(table, "starts", ""),
+        reason=read_pattern(table, "reason", "", ("reason",)),
         program=_path(table, "program", "a folder of MicroPython files, or an image"),
         files={name: files.text(name, least=0, most=LARGEST_FILE) for name in files.values},
         certificate=_path(table, "certificate", "a PEM file"),
         key=_path(table, "key", "a PEM file"),
         ask=_ask(table.table("ask")) if "ask" in table else None,
+        writes_within_s=table.seconds("writes_within_s", 0.1, 3600, UnderTest.writes_within_s),
+        boards={name: _own(one) for name, one in table.named_tables("boards").items()},
     )
 
 
@@ -122,29 +163,9 @@ def check_faults(table: Table, kinds: Sequence[str]) -> None:
             raise table.error("fault", f"{kind} needs boards with Brownout's firmware", outside)
 
 
-def _sign(table: Table, name: str) -> tuple[str, str]:
-    sign = table.table(name)
-    sign.only(*SIGNS)
-    if len(sign.values) != 1:
-        raise table.error(name, f"{len(sign.values)} signs", "one of " + ", ".join(SIGNS))
-    (kind,) = sign.values
-    text: str = sign.text(kind, most=400)
-    if kind == LINE:
-        _pattern(sign, kind, "")
-    elif kind == TOPIC and "{board}" not in text:
-        raise sign.error(kind, f"{shown(text)} is the same for all boards", "a topic with {board} for its name")
-    return kind, text
-
-
-def _pattern(table: Table, name: str, default: str, groups: Sequence[str] = ()) -> str:
-    text: str = table.text(name, default, most=400)
-    try:
-        known = re.compile(text).groupindex
-    except re.error as error:
-        raise table.error(name, f"{shown(text)}: {error}", "a regular expression of Python") from None
-    if text and (missing := [group for group in groups if group not in known]):
-        raise table.error(name, f"{shown(text)} lacks (?P<{missing[0]}>...)", f"groups named {', '.join(groups)}")
-    return text
+def _own(table: Table) -> Own:
+    table.only(*OWN_KEYS)
+    return read_own(table)
 
 
 def _path(table: Table, name: str, allowed: str) -> str:

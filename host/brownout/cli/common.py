@@ -208,18 +208,21 @@ def chosen_boards(rig: Rig, boards: tuple[str, ...], where: str | None, everybod
     return found
 
 
-def bench_option() -> Callable[[Command], Command]:
-    """--rig, for commands about real boards: the one rig file of this folder unless another is named."""
+def bench_option(*, optional: bool = False) -> Callable[[Command], Command]:
+    """--rig, for commands about real boards: the one rig file of this folder unless another is named.
 
-    def named(context: click.Context, parameter: click.Parameter, option: str | None) -> str:
+    optional: a folder without one gives None.
+    """
+
+    def named(context: click.Context, parameter: click.Parameter, option: str | None) -> str | None:
         name = _chosen_rig(context, parameter, option)
-        return rig_file_here() if name is None else name
+        return rig_file_here() if name is None and (not optional or rig_files_here()) else name
 
     return _rig_option(callback=named, show_default="the rig file in this folder", help="A rig file.")
 
 
-def rig_file_here() -> str:
-    """The one file of this folder that has boards. UsageError where there is none, or more."""
+def rig_files_here() -> list[str]:
+    """The files of this folder that have boards."""
     from ..document import read_document
     from ..errors import UsageError
 
@@ -228,6 +231,14 @@ def rig_file_here() -> str:
         with suppress(UsageError):
             if "board" in read_document(path):
                 found.append(str(path))
+    return found
+
+
+def rig_file_here() -> str:
+    """The one file of this folder that has boards. UsageError where there is none, or more."""
+    from ..errors import UsageError
+
+    found = rig_files_here()
     if len(found) == 1:
         return found[0]
     if found:

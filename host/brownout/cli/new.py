@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
-from .common import NEW_FILE, PATH, bench_option
-from .printing import out, say, to_type
+from .common import PATH
+from .new_outage import outage
+from .printing import out, to_type
 
-if TYPE_CHECKING:
-    from ..outage.begin import Pattern
-
-LISTENS_S = 8.0
 LANGUAGES = ("micropython", "python", "javascript", "go", "rust", "c")
 
 
@@ -79,62 +74,4 @@ def _begin_program(name: str, language: str, folder: Path) -> int:
     return 0
 
 
-@new.command()
-@bench_option()
-@click.option("--works", help="An expression that a line fits with which a board shows that it works.")
-@click.option("--promised", help="Likewise, of a line that says what is saved: (?P<key>...) and (?P<value>...).")
-@click.option("--found", help="Likewise, of a line that says after a start what was found.")
-@click.option("--listen", "for_s", type=click.FloatRange(0.1, 600), default=LISTENS_S, show_default=True,
-              help="Seconds.")  # fmt: skip
-@click.option("--out", "path", type=NEW_FILE, default=Path("outage.toml"),
-              show_default=True, help="The campaign to write.")  # fmt: skip
-@click.option("--force", is_flag=True, help="Overwrite an existing file.")
-def outage(
-    rig_name: str, works: str | None, promised: str | None, found: str | None, for_s: float, path: Path, force: bool
-) -> None:
-    """Create a campaign for your own firmware.
-
-    Of power cuts and lost networks, for whatever runs on your boards. It listens to their consoles and asks which line
-    shows that a board works. Nothing is said or written to a board.
-    """
-    from ..errors import RigError, UsageError, place_for
-    from ..outage import begin
-    from ..rig.file import load_rig
-
-    if path.exists() and not force:
-        raise UsageError(f"--out: {path} is there already; allowed: another name, or --force")
-    place_for(path)
-    rig = load_rig(rig_name)
-    if not rig.boards:
-        raise UsageError(
-            f"{rig.source}: no boards are there to listen to; `brownout run outage --rig {rig.name}` has some"
-        )
-    say(f"listening to {len(rig.boards)} boards for {for_s:g} s", err=True)
-    heard = begin.listen(rig, for_s)
-    for board in [board for board, lines in heard.items() if not lines]:
-        say(f"{board} says nothing", err=True)
-    shown = begin.patterns(heard)
-    if works is None:
-        if not shown:
-            raise RigError(
-                f"no board said the same three times in {for_s:g} s; name a line by --works, or --listen longer"
-            )
-        works = _ask("Which line shows that a board works?", shown) or shown[0].expression
-        promised = promised or _ask("Which line says that something is saved, if any does?", shown, optional=True)
-        found = found or (promised and _ask("Which line says after a start what was found?", shown, optional=True))
-    every_s = max((one.every_s for one in shown if re.search(works, one.example)), default=1.0)
-    more = {name: text for name, text in (("promised", promised), ("found", found)) if text}
-    campaign = begin.campaign_for(begin.by_line(works, every_s, **more), len(rig.for_campaigns))
-    path.write_text(begin.text_for(campaign, str(path), rig_name), encoding="utf-8")
-    out().print(f"written   {path}")
-    out().print(f"run it    {to_type('run', path, '--rig', rig_name)}")
-
-
-def _ask(question: str, shown: list[Pattern], *, optional: bool = False) -> str | None:
-    """The expression of the line that is chosen by its number, or one that is typed."""
-    say(question, err=True)
-    for number, one in enumerate(shown, 1):
-        say(f"  {number}  {one.example}   ({one.boards} boards, every {one.every_s:g} s)", err=True)
-    default = "" if optional else "1"
-    answer: str = click.prompt("number, or an expression", default=default, show_default=bool(default), err=True)
-    return shown[int(answer) - 1].expression if answer.isdigit() and 0 < int(answer) <= len(shown) else answer or None
+new.add_command(outage)

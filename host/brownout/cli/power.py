@@ -19,6 +19,11 @@ off_option = click.option(
     "--off-s", type=Time(0, 3600), default=0.3, show_default=True, help="How long the power stays off."
 )
 
+STAYS = (
+    "; its switch says off and its port is still there. Either the serial adapter has power of its own, or the switch"
+    " does not work: `brownout rig qualify` finds out"
+)
+
 
 @click.group()
 def power() -> None:
@@ -59,7 +64,7 @@ def _switch(
         {name: {"on": state.on, **state.evidence} for name, state in states.items()},
         (
             f"{name:12} {'on' if state.on else 'off':4} starts {state.evidence.get('starts')},"
-            f" pid {state.evidence.get('pid')}"
+            f" pid {state.evidence.get('pid')}{STAYS if state.on and state.evidence.get('switch') == 'off' else ''}"
             for name, state in states.items()
         ),
     )

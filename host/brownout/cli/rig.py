@@ -130,7 +130,7 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
     from dataclasses import asdict
 
     from ..labs.bench.power import BenchPower
-    from ..labs.bench.qualify import PromptBoots, qualify, under_load, write_result
+    from ..labs.bench.qualify import USABLE, PromptBoots, qualify, under_load, write_result
     from ..labs.kinds import kind_of
     from ..labs.speed import work_times
     from ..rig.ledger import set_aside
@@ -143,16 +143,20 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
         assert isinstance(power, BenchPower)
         aside = set_aside(loaded.source)
         names = [board.name for board in loaded.boards if board.name not in aside]
+        power.ports_stay.clear()
         power.on(names)
         lab.missing_ports(names)
         outlets = {board.name: board.outlet for board in loaded.boards if board.name in names}
         slow = {name: loaded.boots_within_s(name) for name in loaded.computers if name in names}
         try:
-            findings = qualify(outlets, power, power.enumerated, progress, slow, PromptBoots(lab.serial_port))
+            boots = PromptBoots(lab.serial_port, {one.name: one.console_rate for one in loaded.boards if not one.model})
+            findings = qualify(outlets, power, power.enumerated, progress, slow, boots)
             under_load(findings, power, power.enumerated, lab.serial_port, progress, computers=slow)
-            took_us = work_times(loaded, names, lab.serial_port, restart=True)
+            took_us = work_times(
+                loaded, [name for name in names if name not in boots.foreign], lab.serial_port, restart=True
+            )
             for finding in findings:
-                finding.work_us = took_us[finding.board]
+                finding.work_us = took_us.get(finding.board, 0.0)
         except BaseException:  # an interrupt, too, leaves nothing off that was being tried
             power.on(names)
             raise
@@ -162,7 +166,7 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
         times = f"off {finding.off_ms} ms, on {finding.on_ms} ms" if finding.off_ms else ""
         lines.append(f"{finding.board:12} {finding.outlet:20} {finding.verdict:8} {times} {finding.detail}")
     answer(as_json, [asdict(finding) for finding in findings], [*lines, f"written to {path}"])
-    wrong = [finding.board for finding in findings if finding.verdict != "proven"]
+    wrong = [finding.board for finding in findings if finding.verdict not in USABLE]
     if wrong:
         raise RigError(f"rig {rig_name}: no campaign may cut the power of {', '.join(wrong)} by these outlets")
 

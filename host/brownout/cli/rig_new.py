@@ -18,16 +18,16 @@ if TYPE_CHECKING:
 WIFI_PASSWORD = "BROWNOUT_WIFI_PASSWORD"  # so that nobody has to type it
 KEYS = ("id_ed25519", "id_ecdsa", "id_rsa")
 NO_PORTS = "no USB serial port is there; is a board plugged in, by a cable that carries data, too?"
-NO_BOARDS = (
-    "no board answered as MicroPython does; https://micropython.org/download has its images, and `brownout chip write` "
-    "writes one"
-)
+NO_BOARDS = "no port has a board that can be used"
 NOT_OURS = "MicroPython answered, on no board that Brownout knows"
 
 
 @click.command()
 @click.option("--wifi", "ssid", help="The Wi-Fi network for the boards; prompts for its password.")
 @click.option("--port", "places", multiple=True, help="A serial port, or a folder of ports, instead of all ports.")
+@click.option(
+    "--ask", is_flag=True, help="Interrupt boards that are printing, too, to find MicroPython; as --wifi does."
+)
 @click.option("--gateway", "where", help="The machine that has the boards, as USER@HOST or USER@HOST:PORT.")
 @click.option("--key", type=PATH, help="The private SSH key for it, if not the one in ~/.ssh.")
 @click.option(
@@ -49,10 +49,11 @@ def new(
     known_hosts: Path,
     path: Path,
     force: bool,
+    ask: bool = False,
 ) -> None:
     """Write a rig file for this machine's boards.
 
-    Each port is asked what is there, which interrupts the board's program.
+    A port that prints lines of its own firmware is only listened to. Any other gets Ctrl-C, to find MicroPython.
 
     brownout rig new --wifi home    then: brownout run demo --rig rig.toml
     """
@@ -65,15 +66,19 @@ def new(
         raise UsageError(f"--out: {path} is there already; allowed: another name, or --force")
     place_for(path)
     gateway = None if where is None else _ssh_gateway(where, key, known_hosts)
-    answers = ports.ask_all(ports.ports(places)) if gateway is None else ports.ask_at(gateway, places)
+    how = ports.ask if ask or ssid is not None else ports.look
+    answers = ports.ask_all(ports.ports(places), how) if gateway is None else ports.ask_at(gateway, places, how)
     for answer in answers:
         if answer.model:
             say(f"{answer.port}: {answer.model}, MicroPython {answer.version.split('MicroPython ')[-1]}")
+        elif answer.is_foreign:
+            say(f"{answer.port}: its own firmware, which says {repr(answer.says) if answer.says else 'nothing'}")
         else:
             say(answer.why, err=True)
     for sentence in waiting() if gateway is None else ():
         say(sentence, err=True)
-    boards = [answer for answer in answers if answer.model]
+    ours, foreign = [one for one in answers if one.model], [one for one in answers if one.is_foreign]
+    boards = ours + foreign
     if not boards:
         raise RigError(NOT_OURS if any(answer.version for answer in answers) else NO_BOARDS if answers else NO_PORTS)
     wifi = None
@@ -87,8 +92,13 @@ def new(
         say(f"no board here has Wi-Fi, so the file does without {ssid}", err=True)
     write_bytes(path, ports.rig_file(boards, wifi, gateway).encode(), private=True)
     say(f"written   {path}: {len(boards)} board{'s' if len(boards) > 1 else ''}")
-    if len(boards) >= LEAST:
+    if len(ours) >= LEAST:
         say(f"next      {to_type('run', 'demo', '--rig', path)}")
+        return
+    if foreign:
+        say(f"next      {to_type('new', 'outage', '--rig', path)}")
+        if how is ports.look:
+            say(f"          if they have MicroPython: {to_type('rig', 'new', '--ask', '--force', '--out', path)}")
         return
     silent = f", or mend the {len(answers) - len(boards)} that gave no answer" if len(answers) > len(boards) else ""
     say(f"next      campaigns of our replicas need {LEAST} boards: connect more{silent}, then")

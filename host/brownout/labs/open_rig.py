@@ -49,8 +49,9 @@ class BoardPlace:
 def by_hand(rig: Rig) -> tuple[PlannedBoard, ...]:
     """The parts of the boards of a lab that stays."""
     aside = set_aside(rig.source)
-    serial = sum(board.mesh == "serial" for board in rig.boards if board.name not in aside)
-    count = len(rig.boards) - len(aside)
+    rig = rig.to_flash()
+    boards = [board for board in rig.boards if board.model and board.name not in aside]
+    serial, count = sum(board.mesh == "serial" for board in boards), len(boards)
     return choose_boards(rig, "by hand", min(MOST_VOTERS, count), max(0, count - MOST_VOTERS), serial)
 
 

@@ -99,6 +99,17 @@ def credentials(packet: bytes, body: int) -> tuple[str, str]:
     return texts[3], texts[4]
 
 
+def client_id(packet: bytes, body: int) -> str:
+    """The client identifier of a whole CONNECT of MQTT 3.1, 3.1.1 or 5; empty if the packet is something else."""
+    at = body + 2 + int.from_bytes(packet[body : body + 2], "big")  # behind the protocol's name
+    if packet[0] >> 4 != CONNECT or at + 6 > len(packet):
+        return ""
+    has_properties, at = packet[at] == 5, at + 4
+    if has_properties:  # their length is written as that of a packet is
+        at = packet_end(packet[:1] + packet[at:], 0)[1] + at - 1
+    return packet[at + 2 : at + 2 + int.from_bytes(packet[at : at + 2], "big")].decode(errors="replace")
+
+
 def _packet(first: int, body: bytes) -> bytes:
     length, size = bytearray(), len(body)
     while True:

@@ -1,151 +1,273 @@
-"""Listens to boards as they are, and writes a campaign for what runs on them.
+"""Makes a campaign for the firmware that is on some boards, of what was heard of them and what their owner answers.
 
-Most lines of a console come again and again with other numbers. `patterns` finds them, so that whoever begins a
-campaign chooses a line instead of writing an expression. Must not say a word to a board.
+Must not know how a question is put: the command does.
 """
 
 from __future__ import annotations
 
 import re
-from collections import defaultdict
-from collections.abc import Mapping, Sequence
-from contextlib import closing
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
-from statistics import median
+from typing import Any
 
-from ..campaign.file import Campaign, load_campaign
+from ..campaign.file import Campaign, FaultSpec, load_campaign
+from ..campaign.fit import NOTHING
 from ..campaign.text import campaign_text
-from ..campaign.under_test import LINE, UnderTest
-from ..clock import WallClock
-from ..errors import UsageError
-from ..labs.kinds import kind_of
-from ..rig.boards import load_model
-from ..rig.file import Rig
-from ..wire.cables import SerialHub
-from ..wire.telemetry import Telemetry
-from .testbed import untouched
+from ..campaign.under_test import UnderTest
+from ..contracts import Support
+from ..errors import RigError, UsageError
+from ..faults.kinds import BROKER, KINDS, LINKS
+from ..rig.signs import LINE, TOPIC, Own, Sign
+from . import offers
+from .listening import Client, Heard, Timed
+from .offers import Offer
 
-DECIMAL = re.compile(r"-?\d+(?:\.\d+)?")
-NUMBER = re.compile(r"(?<![\w.])-?\d+(?:\.\d+)?(?![\w.])|\b(?:0x)?[\da-fA-F]+\b")  # `add` and `be` may be one, too
-# In an expression that was made for a line: a number outside brackets, and the word before it.
-KEY_AND_VALUE = re.compile(
-    r"(?P<key>\w+)(?P<between>(?:\\?[^\w\\()\[\]])*)(?P<value>-\?\[0-9\.\]\+|(?:0x)?\[0-9a-fA-F\]\+)"
-)
 MOST_SHOWN = 9
 SLACK = 3.0  # times as long as usual a board may take between two signs
+MOST_STRETCHED = 8.0  # times as long as the shipped campaign, for boards that show seldom that they work
+NONE = "none"
 HEAD = """\
-What runs on the boards is changed in no line. Power and network go and come back in every order.
-docs/own-firmware.md says what can stand here; run it with: brownout run {file} --rig {rig}
+Power and network go and come back, while the boards run their firmware unchanged.
+docs/own-firmware.md explains the keys. Run it with: brownout run {file} --rig {rig}
 """
+
+# Takes a question, its choices (answer -> text) and the default answer; returns the answer, which may be any text.
+Ask = Callable[[str, Mapping[str, str], str], str]
 
 
 @dataclass(frozen=True)
-class Pattern:
-    """Lines that differ in their numbers alone. every_s: the time between two of them, of the slowest board."""
+class Given:
+    """Expressions from the command line. With `works` no question is asked about lines."""
 
-    expression: str
-    example: str
-    boards: int
-    every_s: float
+    works: str | None = None
+    promised: str | None = None
+    found: str | None = None
 
-
-def listen(rig: Rig, for_s: float) -> dict[str, list[tuple[float, str]]]:
-    """Board -> (when, text) of each line that its console says meanwhile."""
-    rig = untouched(rig)
-    clock = WallClock()
-    began_ns = clock.now_ns()
-    heard: dict[str, list[tuple[float, str]]] = {board.name: [] for board in rig.boards}
-
-    def note(board: str, text: str) -> None:
-        if text.strip():
-            heard[board].append(((clock.now_ns() - began_ns) / 1e9, text))
-
-    with kind_of(rig).lab("brownout new outage", reads=True) as lab:
-        ports = {board.name: lab.serial_port(board.name) for board in rig.boards}
-        rates = {load_model(board.model).baud_rate for board in rig.boards}
-        with closing(SerialHub("", 1, ports, Telemetry(""), on_line=note, baud_rate=min(rates), framed=False)) as hub:
-            hub.start()
-            clock.sleep(for_s)
-    return heard
+    def __post_init__(self) -> None:
+        offers.checked(self.works or "")
+        for expression in filter(None, (self.promised, self.found)):
+            offers.checked(expression, "key", "value")
 
 
-def patterns(heard: Mapping[str, Sequence[tuple[float, str]]]) -> list[Pattern]:
-    """What comes again and again: first what most boards say, then what comes most often."""
-    found: dict[str, dict[str, list[tuple[float, str]]]] = defaultdict(lambda: defaultdict(list))
-    expressions = expressions_for([text.strip() for lines in heard.values() for _, text in lines])
-    for board, lines in heard.items():
-        for at_s, text in lines:
-            found[expressions[text.strip()]][board].append((at_s, text.strip()))
-    shown = []
-    for expression, by_board in found.items():
-        often = {board: lines for board, lines in by_board.items() if len(lines) > 2}
-        if often:
-            gaps = [
-                median(after - before for (before, _), (after, _) in zip(lines, lines[1:], strict=False))
-                for lines in often.values()
-            ]
-            example = next(iter(often.values()))[-1][1]
-            shown.append(Pattern(expression.replace(r"\ ", " "), example, len(often), round(max(gaps), 2)))
-    return sorted(shown, key=lambda one: (-one.boards, one.every_s))[:MOST_SHOWN]
+@dataclass(frozen=True)
+class Reach:
+    """What faults can do to the boards. connected, resettable: names of boards."""
+
+    boards: Sequence[str]
+    connected: Collection[str]
+    resettable: Collection[str]
+    support: Mapping[str, Support]
 
 
-def expressions_for(lines: Sequence[str]) -> dict[str, str]:
-    """Line -> an expression that fits it with other numbers, too, in decimals or hexadecimals.
-
-    Whether 10 is one or the other, and `add` a word or a number, tell the lines that are alike but for these.
-    """
-    alike: dict[str, list[list[str]]] = defaultdict(list)
-    for line in lines:
-        alike[NUMBER.sub("\0", line)].append(NUMBER.findall(line))
-    expressions = {}
-    for line in set(lines):
-        columns = list(zip(*alike[NUMBER.sub("\0", line)], strict=True))
-        between = [DECIMAL.split(part) for part in NUMBER.split(line)]
-        texts = ["-?[0-9.]+".join(map(re.escape, parts)) for parts in between]
-        numbers = [_expression(number, column) for number, column in zip(NUMBER.findall(line), columns, strict=True)]
-        expressions[line] = "^" + "".join(one for pair in zip(texts, [*numbers, ""], strict=True) for one in pair)
-    return expressions
-
-
-def _expression(number: str, others: Sequence[str]) -> str:
-    """For one place of lines that are alike. others: what stands there in all of them."""
-    if all(DECIMAL.fullmatch(other) for other in others):
-        return "-?[0-9.]+"
-    if any(character.isdigit() for other in others for character in other):
-        return ("0x" if number.startswith("0x") else "") + "[0-9a-fA-F]+"
-    return number
-
-
-def campaign_for(under_test: UnderTest, boards: int) -> Campaign:
-    """The shipped campaign `outage`, for other firmware."""
-    shipped = load_campaign("outage")
-    faults = tuple(
-        replace(fault, select="one") if isinstance(fault.select, tuple) else fault for fault in shipped.faults
+def interview(heard: Heard, given: Given, ask: Ask) -> tuple[UnderTest, list[str]]:
+    """What the campaign says of the firmware, and the boards that showed no sign of work."""
+    clients = _clients(heard, ask if given.works is None else lambda _question, _choices, default: default)
+    every = offers.offers(heard.lines, clients)
+    chosen = _signs(every, list(heard.lines), given, ask)
+    first = next(iter(chosen.values()))
+    signs = {board: (one.sign, _alone(board, one, every, clients)) for board, one in chosen.items()}
+    usual = signs[next(iter(chosen))]
+    boards = {}
+    for board, offer in chosen.items():
+        name = offer.names.get(board, "")
+        own = Own(*signs[board]) if signs[board] != usual else Own()
+        boards[board] = replace(own, topic_name="" if name == board else name, **_known_by(clients.get(board)))
+    periods = [one.every_s.get(board, 0) for one in every for board in chosen if one.sign in signs[board]]
+    every_s = round(max(0.5, SLACK * max([*periods, *first.every_s.values()], default=1.0)), 1)
+    under_test = UnderTest(
+        *usual,
+        every_s=every_s,
+        back_within_s=max(UnderTest.back_within_s, 2 * every_s),
+        boards={board: own for board, own in boards.items() if own != Own()},
     )
-    return replace(shipped, voters=boards, under_test=under_test, faults=faults)
+    return _with_storage(under_test, every, given, ask), [board for board in heard.lines if board not in chosen]
+
+
+def _clients(heard: Heard, ask: Ask) -> dict[str, Client]:
+    """Board -> its MQTT client. The owner is asked about clients that no console names."""
+    found: dict[str, Client] = {}
+    unnamed = []
+    for client in heard.clients.values():
+        if board := offers.named_by(client, heard.lines, [name for name in heard.lines if name not in found]):
+            found[board] = client
+        elif client.address or client.ids[-1]:
+            unnamed.append(client)
+    for client in sorted(unnamed, key=lambda one: (len(one.ids) < 2, not one.topics)):  # restarted ones first
+        if not (left := [name for name in heard.lines if name not in found]):
+            break
+        where = f" from {client.address}" if client.address else ""
+        what = f" and publishes {client.topics[-1][1]}" if client.topics else ""
+        choices = {name: _last_words(heard.lines[name]) for name in left} | {NONE: "it is another device"}
+        question = f"Which board connects as `{client.ids[-1]}`{where}{what}?"
+        board = _one_of(ask, question, choices, offers.likely_board(client, heard.lines, left) or NONE)
+        if board != NONE:
+            found[board] = client
+    return found
+
+
+def _last_words(lines: Timed) -> str:
+    return f'says "{lines[-1][1]}"' if lines else "says nothing"
+
+
+def _known_by(client: Client | None) -> dict[str, Any]:
+    """How a run tells this client from others: by an identifier that was seen to stay, else by its address too."""
+    if client is None:
+        return {}
+    client_id = client.ids[0] if len({*client.ids}) == 1 else ""
+    return {"client_id": client_id, "address": "" if client_id and len(client.ids) > 1 else client.address}
+
+
+def _one_of(ask: Ask, question: str, choices: Mapping[str, str], default: str) -> str:
+    while (answer := ask(question, choices, default)) not in choices:
+        question = f"Answer with one of {', '.join(choices)}."
+    return answer
+
+
+def _choose(ask: Ask, question: str, every: list[Offer], shown: Sequence[Offer], default: Offer | None) -> Offer | str:
+    """The offer that is chosen, or the text that is typed instead. An offer has the same number in every question."""
+    numbered = {str(every.index(one) + 1): one for one in shown[:MOST_SHOWN]}
+    choices = {number: _label(one) for number, one in numbered.items()}
+    while (answer := ask(question, choices, NONE if default is None else str(every.index(default) + 1))).isdigit():
+        if answer in numbered:
+            return numbered[answer]
+        question = f"{answer} is not among them."
+    return answer
+
+
+def _label(offer: Offer) -> str:
+    text = offer.example if offer.sign[0] == TOPIC else f'"{offer.example}"'
+    often = f"   ({', '.join(offer.every_s)}: every {max(offer.every_s.values()):g} s)" if offer.every_s else ""
+    return text + often
+
+
+def _signs(every: list[Offer], boards: Sequence[str], given: Given, ask: Ask) -> dict[str, Offer]:
+    """Board -> how it shows that it works. Asks until each board that repeats anything has a sign."""
+    if given.works is not None:
+        return dict.fromkeys(boards, _typed(given.works, every))
+    chosen: dict[str, Offer] = {}
+    while shown := [one for one in every if {*one.every_s} - {*chosen}]:
+        left = [board for board in boards if board not in chosen and any(board in one.every_s for one in shown)]
+        question = f"Which line or topic says that {' or '.join(left) if chosen else 'a board'} works?"
+        answer = _choose(ask, question, every, shown, shown[0])
+        if answer == NONE:
+            break
+        offer = _typed(answer, every) if isinstance(answer, str) else answer
+        chosen |= dict.fromkeys([board for board in left if board in offer.every_s] or left, offer)
+    if not chosen:
+        raise RigError(
+            "no board repeated a line or a topic that shows it at work. Listen longer (--listen 120), name a line "
+            "(--works), or set `baud_rate` in the rig file if a console is not at 115200"
+        )
+    return chosen
+
+
+def _typed(expression: str, every: Sequence[Offer]) -> Offer:
+    pattern = re.compile(offers.checked(expression))
+    fitting = [one for one in every if one.sign[0] == LINE and pattern.search(one.example)]
+    return Offer((LINE, expression), expression, {board: s for one in fitting for board, s in one.every_s.items()})
+
+
+def _alone(board: str, works: Offer, every: Sequence[Offer], clients: Collection[str]) -> Sign | None:
+    """A line of that board which seems to need no network. A board that never connected has no network to lose."""
+    if board not in clients:
+        return None if clients else works.sign
+    lines = [one for one in (works, *every) if one.sign[0] == LINE and board in one.every_s and not one.is_failure]
+    return next((one.sign for one in lines if not offers.NETWORK.search(one.example)), None)
+
+
+def _with_storage(under_test: UnderTest, every: list[Offer], given: Given, ask: Ask) -> UnderTest:
+    """Adds the lines that say what was stored, and what a start found."""
+    typed = {"promised": given.promised or under_test.promised, "found": given.found or under_test.found}
+    valued = [one for one in every if one.pairs and not one.is_failure]
+    if given != Given() or not valued:
+        return replace(under_test, promised=typed["promised"], found=typed["found"])
+    valued.sort(key=lambda one: offers.SAVES.search(one.example) is None)
+    likely = valued[0] if offers.SAVES.search(valued[0].example) else None
+    saved = _choose(ask, "Which line says that a value is stored?", every, valued, likely)
+    if saved == NONE:
+        return under_test
+    promised = _value(saved, ask, "")
+    key = "" if isinstance(promised, str) else promised["key"]
+
+    def rank(one: Offer) -> tuple[bool, bool]:
+        return all(pair["key"] != key for pair in one.pairs), offers.LOADS.search(one.example) is None
+
+    starts = sorted((one for one in valued if one is not saved), key=lambda one: (*rank(one), bool(one.every_s)))
+    likely = starts[0] if starts and not starts[0].every_s and not all(rank(starts[0])) else None
+    loaded = _choose(ask, "Which line says after a restart what was loaded?", every, starts, likely)
+    if loaded == NONE:  # then nothing could be compared
+        return under_test
+    found = _value(loaded, ask, key)
+    keyed = isinstance(found, str) or not key or found["key"] == key
+    texts = [one if isinstance(one, str) else offers.stored(one, keyed=keyed) for one in (promised, found)]
+    saves_s = 0.0 if isinstance(saved, str) else max(saved.every_s.values(), default=0.0)
+    writes_within_s = max(under_test.writes_within_s, round(SLACK * saves_s))
+    return replace(under_test, promised=texts[0], found=texts[1], writes_within_s=writes_within_s)
+
+
+def _value(line: Offer | str, ask: Ask, key: str) -> re.Match[str] | str:
+    """The pair of a line that is stored, or an expression that was typed. key: its name, if that is known."""
+    if isinstance(line, str):
+        return offers.checked(line, "key", "value")
+    if same := [pair for pair in line.pairs if pair["key"] == key]:
+        return same[0]
+    pairs = {pair["value"]: pair for pair in line.pairs}
+    if len(pairs) < len(line.pairs):
+        pairs = {pair[0]: pair for pair in line.pairs}
+    word = offers.SAVES.search(line.example) or offers.LOADS.search(line.example)
+    default = next((text for text, pair in pairs.items() if word and pair.end() > word.end()), next(iter(pairs)))
+    choices = {text: pair["key"] for text, pair in pairs.items()}
+    return pairs[_one_of(ask, f"Which part of `{line.example}` is the value?", choices, default)]
+
+
+def campaign_for(under_test: UnderTest, reach: Reach, *, night: bool = False) -> Campaign:
+    """The shipped campaign `outage`, or `endurance` for a night, with the faults that these boards can have."""
+    shipped = load_campaign("endurance" if night else "outage")
+    assert shipped.under_test is not None
+    campaign = replace(shipped, voters=len(reach.boards), under_test=under_test)
+    if campaign.nemesis is not None:
+        kinds = [kind for kind in campaign.nemesis.kinds if _can_be_drawn(kind, reach)]
+        if "cut" not in kinds and {*reach.resettable} >= {*reach.boards}:
+            kinds.insert(0, "reset")
+        if not kinds:
+            raise UsageError("--night: nothing can cut these boards' power, reset all of them, or take their network")
+        return replace(campaign, name="night", nemesis=replace(campaign.nemesis, kinds=tuple(kinds)))
+    times = min(MOST_STRETCHED, max(1.0, round(under_test.every_s / shipped.under_test.every_s, 1)))
+    faults = [
+        replace(fault, at_s=fault.at_s * times, for_s=fault.for_s * (times if _is_of_network(fault.kind) else 1))
+        for shipped_fault in shipped.faults
+        for fault in _aimed(shipped_fault, reach)
+    ]
+    ends_s = max((fault.at_s + fault.for_s for fault in faults), default=0.0)
+    return replace(campaign, faults=tuple(faults), duration_s=round(ends_s + 4))
+
+
+def _is_of_network(kind: str) -> bool:
+    return KINDS[kind].carried_out_by in (LINKS, BROKER)
+
+
+def _can_be_drawn(kind: str, reach: Reach) -> bool:
+    if reach.support[kind] is Support.ABSENT:
+        return False
+    if KINDS[kind].carried_out_by == LINKS:  # it may meet any board
+        return {*reach.connected} >= {*reach.boards}
+    return bool(reach.connected) or not _is_of_network(kind)
+
+
+def _aimed(fault: FaultSpec, reach: Reach) -> list[FaultSpec]:
+    """A fault of the shipped campaign, at a board that it can reach; none if it takes a network that nobody has."""
+    is_of_network = _is_of_network(fault.kind)
+    if is_of_network and not reach.connected:
+        return []
+    if not isinstance(fault.select, tuple):
+        return [fault]
+    can_switch = reach.support["cut"] is not Support.ABSENT
+    reached = reach.connected if is_of_network else reach.boards if can_switch else reach.resettable
+    boards = [board for board in reach.boards if board in reached] or reach.boards
+    board = boards[(int(fault.select[0].removeprefix("b")) - 1) % len(boards)]
+    instead = NOTHING if fault.instead == "reset" and board not in reach.resettable else fault.instead
+    return [replace(fault, select=(board,), instead=instead)]
 
 
 def text_for(campaign: Campaign, file: str, rig: str) -> str:
     return campaign_text(campaign, HEAD.format(file=file, rig=rig))
-
-
-def named(expression: str) -> str:
-    """The expression with names for what the line stores: its first number outside brackets, and the word before.
-
-    "^saved count -?[0-9.]+"  ->  "^saved (?P<key>count) (?P<value>-?[0-9.]+)"
-    """
-    if "(?P<key>" in expression and "(?P<value>" in expression:
-        return expression
-    if (found := KEY_AND_VALUE.search(expression)) is None:
-        raise UsageError(
-            f"{expression!r} does not say what is stored; allowed: an expression with (?P<key>...) and (?P<value>...)"
-        )
-    names = f"(?P<key>{found['key']}){found['between']}(?P<value>{found['value']})"
-    return expression[: found.start()] + names + expression[found.end() :]
-
-
-def by_line(expression: str, every_s: float, **more: str) -> UnderTest:
-    """Boards that show by a line that they work, usually so often. more: lines that say what is saved and found."""
-    sign = (LINE, expression)
-    more = {name: named(text) for name, text in more.items()}
-    return UnderTest(works=sign, alone=sign, every_s=round(max(0.5, SLACK * every_s), 1), **more)  # type: ignore[arg-type]

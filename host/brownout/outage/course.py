@@ -15,6 +15,7 @@ from ..campaign.workload import WorkloadPlan
 from ..clock import Signal, Task
 from ..course.faults.injector import Injector
 from ..course.session import Session
+from ..errors import Terminated
 from ..wire.mqtt import Connect, Connection
 from .patience import PatientInjector
 from .testbed import filled
@@ -28,6 +29,13 @@ class Outage(Session):
 
     testbed: Any
     injector = PatientInjector
+    is_stopped = False  # by Ctrl-C, before the campaign's time was over
+
+    def run(self) -> None:
+        """After Ctrl-C the run ends in order, so that all that was seen can be judged; then the interrupt goes on."""
+        super().run()
+        if self.is_stopped:
+            raise KeyboardInterrupt
 
     def _first_manifest(self) -> dict[str, Any]:
         assert self.plan.under_test is not None
@@ -46,6 +54,10 @@ class Outage(Session):
         teller = self.testbed.clock.start(partial(self._tell, over), "tells how far it is")
         try:
             super()._pass_time(start_ns)
+        except KeyboardInterrupt as interrupt:
+            if isinstance(interrupt, Terminated):
+                raise
+            self.is_stopped = True
         finally:
             over.set()
             teller.join(1.0)
@@ -58,11 +70,15 @@ class Outage(Session):
     def _end_faults(self, injector: Injector) -> None:
         """Those that waited for boards come later than they were planned."""
         assert isinstance(injector, PatientInjector)
-        while injector.waiting:
+        if self.is_stopped:
+            injector.begin_no_more()
+        while injector.waiting or injector.waits_for_write:
             self.progress("waiting until the boards work again, before the next fault", 0, 1)
             self.record.confirm()
             self.testbed.clock.sleep(0.2)
         super()._end_faults(injector)
+        if self.is_stopped:
+            self.manifest["not_begun"] = sorted(injector.not_begun)
 
     def _afterwards(self) -> None:
         assert self.plan.under_test is not None
@@ -111,7 +127,9 @@ class Asking:
                 if self._connection is None:
                     self._testbed.say(board, text)
                 else:
-                    self._connection.publish(filled(ask.topic, values), text.encode(), 0)
+                    self._connection.publish(
+                        filled(self._testbed.under_test.topic(board, ask.topic), values), text.encode(), 0
+                    )
 
     def stop(self) -> None:
         self._over.set()

@@ -27,9 +27,21 @@ class PatientInjector(Injector):
         super().__init__(*arguments)
         self.waiting = len(self.faults)  # faults that have not begun
         self._standing: list[PlannedFault] = []  # those that have, and are not over
+        self.not_begun: list[str] = []  # ids of those that `begin_no_more` has dropped
+        self.next_write_within_s = self.testbed.under_test.writes_within_s
         self._guard = threading.Lock()
         self._stood_ns = 0  # in all, before `_stands_since_ns`
         self._stands_since_ns: int | None = None
+
+    def begin_no_more(self) -> None:
+        """Drops the faults that have not begun; those that have go on to their end."""
+        self.hurry.set()
+
+    @property
+    def waits_for_write(self) -> bool:
+        """Whether a `cut_mid_write` is under way, which may take as long as a board takes to write."""
+        with self._guard:
+            return any(fault.kind == "cut_mid_write" for fault in self._standing)
 
     def wait_for(self, fault: PlannedFault) -> None:
         try:
@@ -43,15 +55,21 @@ class PatientInjector(Injector):
     def _wait_for_turn(self, fault: PlannedFault) -> None:
         within_s = self.testbed.under_test.back_within_s + SLACK_S
         met = fault.boards or self.testbed.names
-        while not self.stop.is_set():
+        while not self.hurry.is_set():
             left_s = fault.at_s - self._passed_s()
             if left_s > 0:
-                self.stop.wait(left_s if self._stands_since_ns is None else max(left_s, LOOK_S))
+                self.hurry.wait(left_s if self._stands_since_ns is None else max(left_s, LOOK_S))
             elif self._waits_for_others(fault) or self.testbed.seen.returning(met, within_s):
                 self._stand(still=True)
-                self.stop.wait(LOOK_S)
+                self.hurry.wait(LOOK_S)
             else:
                 return
+
+    def _may_begin(self, fault: PlannedFault) -> bool:
+        if self.hurry.is_set():
+            self.not_begun.append(fault.id)
+            return False
+        return True
 
     def _live(self, fault: PlannedFault) -> None:
         try:

@@ -16,7 +16,7 @@ from typing import Any
 
 from brownout_node.core import schema
 
-from ..campaign.under_test import BY_NETWORK, LINE, TOPIC, UnderTest
+from ..campaign.under_test import LINE, TOPIC, UnderTest
 from ..consoles.lines import HalfLine
 from ..consoles.reading import Console, Finding, Reason, Start, is_start
 from ..consoles.reading import Crash as Panic
@@ -63,8 +63,9 @@ class Seen(Telemetry):
         # When a board's port was opened, where it goes with the board's power: what was said before is lost.
         self.opened_ns: Callable[[str], int] = lambda _board: 0
         self.crashes: list[Crash] = []
+        self.errors: dict[str, str] = {}  # board -> why it did not answer, the last time that it was asked
         self.ears: list[Callable[[str], None]] = []  # told of each board that a broker has heard
-        self._now_ns = now_ns
+        self.now_ns = self._now_ns = now_ns
         self._lives = {board: Life() for board in boards}
         self._worked_ns: dict[str, int] = {}
         self._waiting: dict[str, list[str]] = {}  # board that is being reset -> its lines meanwhile
@@ -75,12 +76,14 @@ class Seen(Telemetry):
         self._starts = re.compile(under_test.starts) if under_test.starts else None
         self._reason = re.compile(under_test.reason) if under_test.reason else None
         self._consoles = {board: Console(self._is_own_start) for board in boards}
-        self._needs_network = under_test.works[0] in BY_NETWORK
-        self._signs = {name: sign for name, sign in (("works", under_test.works), ("alone", under_test.alone)) if sign}
-        self._lines = {name: re.compile(text) for name, (kind, text) in self._signs.items() if kind == LINE}
-        self._topics = {name: text for name, (kind, text) in self._signs.items() if kind == TOPIC}
+        self._under_test = under_test
+        signs = {board: under_test.signs(board).items() for board in boards}
+        self._lines = {board: {name: re.compile(text) for name, (kind, text) in signs[board] if kind == LINE}
+                       for board in boards}  # fmt: skip
+        self._topics = {board: {name: text for name, (kind, text) in signs[board] if kind == TOPIC} for board in boards}
         asked = under_test.ask.topic if under_test.ask else ""
         self._asked = "/".join("+" if "{count}" in level else level for level in asked.split("/"))
+        self.shown_ns: dict[str, int] = {}  # board -> when it last gave a sign of life that no other device can give
 
     # What the host does.
 
@@ -151,7 +154,7 @@ class Seen(Telemetry):
 
     def _note_needs(self, board: str) -> None:
         life = self._lives[board]
-        lacks = life.is_dark or (self._needs_network and bool(life.gone))
+        lacks = life.is_dark or (bool(life.gone) and self._under_test.needs_network(board))
         if life.lacks and not lacks:
             life.back_ns = self._now_ns()
         life.lacks = lacks
@@ -182,17 +185,19 @@ class Seen(Telemetry):
                 self._waiting[board].append(text)
                 return
             life = self._begin(board, text)
+            if not isinstance(text, HalfLine):  # which may be the noise of a wire that nothing drives
+                self.shown_ns[board] = self._now_ns()
             if self._forgot is not None and self._forgot.search(text):
                 self._tell(board, "forgot", {"text": text[:LONGEST]}, CABLE)
             for kind, pattern in self._told.items():
                 if found := pattern.search(text):
                     if isinstance(text, HalfLine):
                         kind = f"half {kind}"
-                    self._tell(board, kind, {"key": found["key"], "value": found["value"].strip()}, CABLE)
+                    self._tell(board, kind, {"key": found["key"] or "value", "value": found["value"].strip()}, CABLE)
             if self._reason is not None and (said := self._reason.search(text)):
                 fits = self._consoles[board].fits(said["reason"])
                 self._tell(board, "reason", {"reason": said["reason"], "power_fits": fits}, CABLE)
-            for name, sign in self._lines.items():
+            for name, sign in self._lines[board].items():
                 if sign.search(text):
                     self._tell(board, name, {}, CABLE)
             if self._has_room(board, life):
@@ -200,26 +205,30 @@ class Seen(Telemetry):
 
     def message(self, topic: str, payload: bytes) -> None:
         """A message that a broker has handed out: of the board that its topic names, unless the host said it itself."""
-        board = next((name for name in self._lives if self._is_from(name, topic)), None)
-        if board is None:
+        if not (board := self._sender(topic)):
             return
         text = payload[:LONGEST].decode(errors="backslashreplace")
-        signs = [name for name, wanted in self._topics.items() if fits(wanted.replace("{board}", board), topic)]
+        signs = [name for name, wanted in self._topics[board].items() if fits(wanted, topic)]
         with self._guard:
             life = self._begin(board)
             for name in signs:
                 self._tell(board, name, {}, BROKER)
             if self._has_room(board, life):
                 self._tell(board, "message", {"topic": topic, "payload": text}, BROKER)
-        if signs or not self._topics:  # others may speak of it, and so does its will
+        if signs or not self._topics[board]:  # others may speak of it, and so does its will
             for hear in tuple(self.ears):
                 hear(board)
 
-    def _is_from(self, board: str, topic: str) -> bool:
-        if self._asked and fits(self._asked.replace("{board}", board), topic):
-            return False
-        named = (fits(wanted.replace("{board}", board), topic) for wanted in self._topics.values())
-        return board in topic.split("/") or any(named)
+    def _sender(self, topic: str) -> str:
+        """The board whose sign the topic is, else one whose name is a level of it."""
+        boards = [
+            board
+            for board in self._lives
+            if not (self._asked and fits(self._under_test.topic(board, self._asked), topic))
+        ]
+        by_sign = (board for board in boards if any(fits(wanted, topic) for wanted in self._topics[board].values()))
+        by_name = (board for board in boards if self._under_test.topic(board, "{board}") in topic.split("/"))
+        return next(by_sign, "") or next(by_name, "")
 
     def answered(self, board: str, name: str) -> None:
         """A board has answered at its port or address, which is its sign `name`."""
@@ -287,7 +296,7 @@ class Seen(Telemetry):
             return  # nothing was seen of it yet that this could change
         now_ns = self._now_ns()
         if kind == "works":
-            self._worked_ns[board] = now_ns
+            self._worked_ns[board] = self.shown_ns[board] = now_ns
         life.sequence += 1
         now_ms = max(0, (now_ns - life.began_ns) // 1_000_000)
         self.tell(BoardEvent(board, life.boot, life.sequence, now_ms, 0, kind, fields, now_ns, channel))

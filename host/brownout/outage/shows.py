@@ -47,17 +47,19 @@ class Shows:
             changed.wait_for(lambda: len(working()) == len(self.names), within_s)
         return working()
 
-    def begin_work(self) -> None:
+    def begin_work(self, since_ns: int = 0) -> None:
         """RigError if no board works at all: then it is the sign that is wrong, or what they need is not there."""
         self.progress("waiting until the boards work", 0, 1)
         within_s = self.under_test.back_within_s + self.under_test.every_s
-        working = self.wait_for_work(0, within_s)
+        working = self.wait_for_work(since_ns, within_s)
         self.progress("waiting until the boards work", 1, 1)
         if not working:
-            kind, text = self.under_test.works
+            own = [self.under_test.own(board).works or self.under_test.works for board in self.names]
+            signs = ", ".join(dict.fromkeys(f"{kind} {text!r}" for kind, text in own))
             said = "; ".join(f"{board} says {line!r}" for board, line in self.seen.last_lines().items())
+            errors = "".join(f"{board}: {error}; " for board, error in self.seen.errors.items())
             raise RigError(
-                f"no board shows within {within_s:g} s that it works ({kind} {text!r}); "
+                f"no board shows within {within_s:g} s that it works ({signs}); {errors}"
                 + (said or "their consoles say nothing")
             )
 

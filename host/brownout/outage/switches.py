@@ -14,6 +14,7 @@ from ..on_gateway.links.rule import LinkRule
 from ..on_gateway.links.rules import HOST
 from .seen import Seen
 
+FADES_NS = 1_000_000_000  # what a board said before its power went may arrive so much later
 CUTS = ("drop", "reset")  # actions that leave a board without its network
 
 
@@ -24,6 +25,7 @@ class SeenPower:
         self._inner = inner
         self._seen = seen
         self._dark: set[str] = set()
+        self._dark_ns: dict[str, int] = {}
 
     def off(self, boards: Sequence[str]) -> None:
         self._inner.off(boards)
@@ -39,13 +41,20 @@ class SeenPower:
     def state(self, boards: Sequence[str]) -> dict[str, PowerState]:
         """Also logs boards that lost power by themselves, as by a cut inside a write, and that have it again."""
         states = self._inner.state(boards)
+        for board in self._dark & set(boards):  # where the port stays, only silence shows that the switch works
+            if states[board].evidence.get("enumerated") and self._shows(board):
+                states[board] = replace(states[board], on=True)
         back = {board for board, state in states.items() if state.on} & self._dark
         self._dark -= back
         self._seen.found_power(sorted(back), there=True)
         gone = {board for board, state in states.items() if not state.on} - self._dark
         self._dark |= gone
+        self._dark_ns |= dict.fromkeys(gone, self._seen.now_ns())
         self._seen.power(sorted(gone), there=False)
         return states
+
+    def _shows(self, board: str) -> bool:
+        return self._seen.shown_ns.get(board, 0) > self._dark_ns[board] + FADES_NS
 
     def expect(self, boards: Sequence[str]) -> None:
         """Those of these boards that are off may start at any moment, since their voltage is about to change."""

@@ -8,11 +8,15 @@ from __future__ import annotations
 
 import os
 import socket
+import ssl
+import time
+import urllib.error
 import urllib.request
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
+from http.client import HTTPException
 from pathlib import Path
 from typing import Any, Self
 
@@ -21,6 +25,7 @@ from ..campaign.under_test import HTTP, PORT, TOPIC, UnderTest
 from ..contracts import Progress
 from ..errors import RigError
 from ..history.types import BoardEvent
+from ..labs.bench.power import BenchPower
 from ..labs.lab import Order
 from ..labs.virtual.switches import VirtualLink
 from ..labs.watched_rig import WatchedRig
@@ -30,7 +35,7 @@ from ..wire.host_lag import HostLag
 from ..wire.mqtt import connected
 from .seen import Seen
 from .shows import Shows
-from .switches import SeenBroker, SeenLink, SeenPower, SeenSupply
+from .switches import FADES_NS, SeenBroker, SeenLink, SeenPower, SeenSupply
 
 LOOK_S = 0.25  # between two looks at ports and addresses
 ANSWERS_WITHIN_S = 1.0
@@ -49,6 +54,7 @@ class AsTheyAre(Shows, WatchedRig):
         self.seen.subscribe(self.watch.take)
         self.telemetry = self.seen
         self._over = self.clock.signal()
+        self._took_power = False  # of boards that outlive the run
 
     def drive(self, function: Callable[[], None]) -> None:
         function()
@@ -57,7 +63,9 @@ class AsTheyAre(Shows, WatchedRig):
         try:
             self._come_up()
         except BaseException:
-            self._stack.close()
+            with self._stack, suppress(RigError):  # the first error is the one to report
+                if self._took_power:
+                    self.light(self.names)
             raise
         return self
 
@@ -65,18 +73,37 @@ class AsTheyAre(Shows, WatchedRig):
         order = Order(self.directory / "lab", self.boards, self.seed, {}, None, self.progress, self.under_test)
         lab = self.take(order)
         self.names = tuple(board.name for board in self.boards)
+        power = self.power
         self._watch_switches()
+        self._took_power = lab.left_powered
         if lab.stood:
             self.heal()
         self.power.off(self.names)
-        fed = [name for name, state in self.power.state(self.names).items() if state.on]
+        states = self.power.state(self.names)
         self.listen()
         self.talk()
-        self.power.on([name for name in self.names if name not in fed])
+        doubtful = [name for name, state in states.items() if state.on and state.evidence.get("switch") == "off"]
+        if doubtful and isinstance(power, BenchPower):
+            power.ports_stay |= self._silent_ones(doubtful)
+        since_ns = self.now_ns() if doubtful else 0
+        self.power.on([name for name, state in states.items() if not state.on or name in doubtful])
         lab.share(self.hub)
         self._stack.callback(self._over.set)
         self.clock.start(self._look, "looks at what boards show")
-        self.begin_work()
+        self.begin_work(since_ns)
+
+    def _silent_ones(self, boards: Sequence[str]) -> set[str]:
+        """Those that show nothing for longer than a working board may. Their switches are off, and their ports stay:
+        they have adapters with power of their own, while the switches of the others do not work.
+        """
+        self.progress("listening whether the boards are off", 0, 1)
+        time.sleep(FADES_NS / 1e9)
+        since_ns = self.now_ns()
+        while self.now_ns() < since_ns + self.under_test.every_s * 1e9:
+            self._ask()
+            time.sleep(LOOK_S)
+        self.progress("listening whether the boards are off", 1, 1)
+        return {board for board in boards if self.seen.shown_ns.get(board, 0) < since_ns}
 
     def _watch_switches(self) -> None:
         """Have all that is done to power, links and broker noted, whoever does it."""
@@ -100,8 +127,11 @@ class AsTheyAre(Shows, WatchedRig):
             starting=self.names,
             framed=False,
         )
+        for board in self.rig.boards:
+            if board.name in self.names:
+                self.hub.cables[board.name].baud_rate = board.console_rate
         self.seen.subscribe(self._end_lines)
-        signs = [sign[0] for sign in (self.under_test.works, self.under_test.alone) if sign is not None]
+        signs = [kind for board in self.names for kind, _text in self.under_test.signs(board).values()]
         with nullcontext() if TOPIC in signs else suppress(RigError):  # a bench's broker may keep its topics to itself
             self._listen_to_broker()
 
@@ -136,19 +166,26 @@ class AsTheyAre(Shows, WatchedRig):
         """Ask boards at their ports and addresses, and the links for attempts to connect."""
         asked_ns = 0
         while not self._over.wait(LOOK_S):
-            for name, sign in (("works", self.under_test.works), ("alone", self.under_test.alone)):
-                if sign is not None and sign[0] in (PORT, HTTP):
-                    self._ask(name, *sign)
+            self._ask()
             if self.now_ns() - asked_ns > ATTEMPTS_EVERY_S * 1e9:
                 asked_ns = self.now_ns()
                 self.take_attempts()
 
-    def _ask(self, name: str, kind: str, text: str) -> None:
+    def _ask(self) -> None:
         for board in self.boards:
-            address = self.rig.board(board.name).address if self.rig.boards else "127.0.0.1"
-            place = filled(text, {"board": board.name, "number": board.board, "address": address})
-            if answers(place, by_http=kind == HTTP):
-                self.seen.answered(board.name, name)
+            address = self.under_test.own(board.name).address or ("" if self.rig.boards else "127.0.0.1")
+            for name, (kind, text) in self.under_test.signs(board.name).items():
+                if kind not in (PORT, HTTP):
+                    continue
+                place = filled(text, {"board": board.name, "number": board.board, "address": address})
+                if error := refusal(place, by_http=kind == HTTP):
+                    self.seen.errors[board.name] = f"{place}: {error}"
+                else:
+                    self.seen.errors.pop(board.name, None)
+                    self.seen.answered(board.name, name)
+
+    def last_facts(self) -> dict[str, Any]:
+        return {**super().last_facts(), "sign_errors": dict(self.seen.errors)}
 
     def facts(self) -> dict[str, Any]:
         """counts_connections: a board without any was never reached by what was done to the network."""
@@ -182,14 +219,25 @@ def filled(text: str, values: Mapping[str, Any]) -> str:
     return text
 
 
-def answers(place: str, *, by_http: bool) -> bool:
-    """Whether an address takes a connection, or answers a request."""
+@cache
+def _direct() -> urllib.request.OpenerDirector:
+    """Boards are reached without a proxy, and their certificates are not verified: most sign their own."""
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+    return urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls))
+
+
+def refusal(place: str, *, by_http: bool) -> str:
+    """Why an address takes no connection, or answers no request; empty if it does."""
     try:
         if by_http:
-            with urllib.request.urlopen(place, timeout=ANSWERS_WITHIN_S):
-                return True
-        host, _, port = place.rpartition(":")
-        with socket.create_connection((host, int(port)), ANSWERS_WITHIN_S):
-            return True
-    except (OSError, ValueError):
-        return False
+            _direct().open(place, timeout=ANSWERS_WITHIN_S).close()
+        else:
+            host, _, port = place.rpartition(":")
+            socket.create_connection((host, int(port)), ANSWERS_WITHIN_S).close()
+    except urllib.error.HTTPError as error:
+        error.close()
+        return str(error)
+    except (OSError, ValueError, OverflowError, HTTPException) as error:
+        return str(getattr(error, "reason", error)) or type(error).__name__
+    return ""

@@ -5,7 +5,6 @@ Must not know what else a rig has: file.py reads that.
 
 from __future__ import annotations
 
-import ipaddress
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -14,6 +13,7 @@ from pathlib import Path
 from .. import resources
 from ..document import Table, read_document
 from ..errors import UsageError
+from .signs import OWN_KEYS, Own, read_own
 
 _STATION = re.compile(r"[0-9a-f]{2}(:[0-9a-f]{2}){5}", re.ASCII)
 _TAG = re.compile(r"[a-z0-9][a-z0-9_-]{0,31}", re.ASCII)
@@ -53,6 +53,9 @@ class Model:
     slower: float = 1.0  # factor by which campaigns are slowed down for it
 
 
+NO_MODEL = Model("", "a board that keeps its own firmware", "", (), None, 115_200, 0, 0, 100_000, boots_within_s=45)
+
+
 @dataclass(frozen=True)
 class GatewaySpec:
     """How a gateway is reached. transport: "local" or "ssh"."""
@@ -77,7 +80,7 @@ class BoardSpec:
     """One board of the rig. `port` is its serial port, empty for boards that exist only during a run."""
 
     name: str
-    model: str = "virtual"
+    model: str = "virtual"  # empty: it keeps its own firmware, and is never flashed
     port: str = ""
     gateway: str = ""
     mesh: str = "mqtt"
@@ -92,6 +95,12 @@ class BoardSpec:
     unique_id: str = ""  # as MicroPython's machine.unique_id() says it, in hex: finds a board whose cable was moved
     clock_mhz: int = 0  # of its processor; 0: as MicroPython has it
     flight: bool = True  # it records what a replay needs
+    baud_rate: int = 0  # of the console of its own firmware; 0: as its model says
+    own: Own = Own()  # noqa: RUF009 - it is frozen
+
+    @property
+    def console_rate(self) -> int:
+        return self.baud_rate or load_model(self.model).baud_rate
 
 
 def model_name(table: Table, default: str | None = None) -> str:
@@ -156,18 +165,18 @@ def read_boards(
         raise document.error("board", f"{len(tables)} boards", f"1 to {MOST_BOARDS} tables [[board]]")
     boards: list[BoardSpec] = []
     for table in tables:
-        table.only("name", "model", "port", "gateway", "mesh", "address", "mqtt_port", "outlet", "device", "ssh",
-                   "access_point", "station", "id", "tags", "clock_mhz", "flight")  # fmt: skip
-        name = table.word("name")
+        table.only("name", "model", "port", "gateway", "mesh", "mqtt_port", "outlet", "device", "ssh", "access_point",
+                   "station", "id", "tags", "clock_mhz", "flight", "baud_rate", *OWN_KEYS)  # fmt: skip
+        name, model, own = table.word("name"), model_name(table, ""), read_own(table)
         computer = computers.get(name)
         board = BoardSpec(
             name=name,
-            model=model_name(table),
+            model=model,
             port=f"{computer.tools}/{CONSOLE}" if computer else table.text("port"),
             gateway=name if computer else table.choice("gateway", tuple(gateways), ""),
             computer=computer is not None,
             mesh=table.choice("mesh", MESHES, "mqtt"),
-            address=_address(table),
+            address=own.address,
             mqtt_port=table.integer("mqtt_port", 1, 65535, 1883),
             outlet=_outlet(table, document),
             device=device_name(table),
@@ -175,8 +184,10 @@ def read_boards(
             station=_lower(table, "station", _STATION, 17, "the MAC address of its radio, such as 24:6f:28:00:00:01"),
             unique_id=_lower(table, "id", _HEX, 64, "what machine.unique_id() says, in hex, such as e6614c311b7e6f35"),
             tags=_tags(table),
-            clock_mhz=clock_of(table, table.text("model")),
-            flight=table.boolean("flight", load_model(table.text("model")).platform != SMALL),
+            clock_mhz=clock_of(table, model),
+            flight=table.boolean("flight", load_model(model).platform != SMALL),
+            baud_rate=table.integer("baud_rate", 300, 10_000_000, 0),
+            own=own,
         )
         if board.name in RESERVED_NAMES or board.name in [other.name for other in boards]:
             raise table.error("name", repr(board.name), f"each name once, and none of {', '.join(RESERVED_NAMES)}")
@@ -239,7 +250,11 @@ def clock_of(table: Table, model: str) -> int:
     if "clock_mhz" not in table:
         return 0
     if load_model(model).chip != CLOCKED:
-        raise table.error("clock_mhz", f"does not go with {model}", f"a board with an {CLOCKED.upper()}: pico, pico-w")
+        raise table.error(
+            "clock_mhz",
+            f"does not go with {model or 'a board without a model'}",
+            f"a board with an {CLOCKED.upper()}: pico, pico-w",
+        )
     mhz: int = table.integer("clock_mhz", *CLOCK_MHZ)
     # An oscillator of 750 to 1600 MHz, made of 12 MHz, is divided twice, each time by 7 at most.
     dividers = {one * two for one in range(1, 8) for two in range(1, 8)}
@@ -254,14 +269,6 @@ def _lower(table: Table, key: str, form: re.Pattern[str], most: int, allowed: st
     if text and not form.fullmatch(text):
         raise table.error(key, repr(text), allowed)
     return text
-
-
-def _address(table: Table) -> str:
-    text: str = table.text("address", "")
-    try:
-        return str(ipaddress.IPv4Address(text)) if text else ""
-    except ValueError:
-        raise table.error("address", repr(text), "an IPv4 address such as 192.0.2.7") from None
 
 
 def _outlet(table: Table, document: Table) -> str:
@@ -280,6 +287,8 @@ def _feed(board: BoardSpec, document: Table) -> tuple[object, str]:
 
 def load_model(name: str) -> Model:
     """The board model of that name."""
+    if not name:
+        return NO_MODEL
     directory = resources.models_directory()
     if name not in resources.shipped(directory):
         raise UsageError(f"unknown board model {name!r}; allowed: {', '.join(resources.shipped(directory))}")

@@ -65,13 +65,8 @@ def test_every_device_is_named_in_time() -> None:
         began = time.monotonic()
         answers = {answer.port: answer for answer in ask_all([scale, gps, echo, menu])}
         assert time.monotonic() - began < PROMPT_WITHIN_S + 4
-        assert (
-            f"port {scale} gives no prompt and says 'weight 12.5 g'. It has another firmware: writing"
-            in answers[scale].why
-        )
-        assert "'$GPGGA,1,2*5B'" in answers[gps].why
-        for port in (echo, menu):
-            assert "another firmware: writing an image would erase it" in answers[port].why
+        assert [answers[port].says for port in (scale, gps)] == ["weight 12.5 g", "$GPGGA,1,2*5B"]
+        assert all(answer.is_foreign and not answer.why for answer in answers.values())
         with pytest.raises(RigError, match="is MicroPython on it, and has it power"):
             BoardPrompt("b1", nobody).enter_raw_repl(timeout_overall=0.5)
 

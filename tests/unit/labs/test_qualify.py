@@ -141,6 +141,9 @@ class Memories:
             raise RigError(f"board {board} gives no prompt")
         self.cuts[board] = False
 
+    def watch_off(self, board: str) -> None:
+        pass
+
     def is_new(self, board: str) -> bool:
         return self.cuts[board] and board not in self.runs_on
 
@@ -157,10 +160,10 @@ def test_only_a_new_boot_proves_an_outlet(tmp_path: Path) -> None:
     assert found[3].detail == "the switch says off, and the board is still there after 4 s"
 
 
-def test_a_port_that_outlives_its_power_is_laid_to_an_old_linux(tmp_path: Path) -> None:
+def test_a_port_that_outlives_its_power_is_proven_by_the_new_boot(tmp_path: Path) -> None:
     boards = Boards(tmp_path, [Outlet("1-1", 1, "b1")], [])
     [finding] = qualify({"b1": "1-1/1"}, boards, lambda _board: True, quiet, boots=Memories(boards))
-    assert (finding.verdict, finding.detail.endswith("from Linux 6.0 on")) == ("lies", True)
+    assert (finding.verdict, finding.port_stays) == ("proven", True)
 
 
 @pytest.mark.parametrize(("times", "verdict"), [(1, "proven"), (2, "ganged")])

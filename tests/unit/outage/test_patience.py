@@ -60,7 +60,10 @@ def times(*, starts_in_s: float = 0.0, works_from_s: float = 0.0) -> dict[tuple[
         began_ns.append(bed.now_ns())  # asked for the first time at the first fault, at second 1
         return 3 <= (bed.now_ns() - began_ns[0]) / 1e9 + 1 < works_from_s
 
-    bed.seen, bed.under_test = SimpleNamespace(returning=returning), SimpleNamespace(back_within_s=5.0)
+    bed.seen, bed.under_test = (
+        SimpleNamespace(returning=returning),
+        SimpleNamespace(back_within_s=5.0, writes_within_s=20.0),
+    )
     record = MemoryRecord(the_plan)
     Patient(the_plan, rig, record, bed).run()
     history = record.history()

@@ -41,7 +41,8 @@ def check(run: Run) -> Check:
         if not run.boots.get(board):
             findings.open(f"nothing was seen of {board}: is its port in use, or its cable loose?", {"board": board})
         elif not events_of(run, board, "works"):
-            findings.wrong(f"{board} never worked", {"board": board})
+            error = run.history.manifest.get("sign_errors", {}).get(board)
+            findings.wrong(f"{board} never worked" + (f": {error}" if error else ""), {"board": board})
     bound_s = under_test(run).back_within_s
     judged = [back for back in every if _judge(run, back, bound_s, findings)]
     cut_short = [back for back in every if back not in judged and not _is_flap(run, back)]

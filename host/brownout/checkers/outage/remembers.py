@@ -54,8 +54,8 @@ def check(run: Run) -> Check | None:
         if made and not found:
             _silent(board, made, told, findings)
     if promised and not (looked or findings.unknown):
-        if not any(event.kind == "power" for told in events.values() for event in told):
-            return None  # a campaign that takes no power does not ask for it
+        if not _asks(run):
+            return None
         findings.open(f"{promised} promises, and no board started anew after one")
     if not (promised or looked or findings.unknown):
         return None
@@ -64,6 +64,12 @@ def check(run: Run) -> Check | None:
     if not promised:
         return findings.check(f"nothing was promised; all {looked} values that starts had found were found again")
     return findings.check(f"{promised} promises; all that were looked at after a start, {looked}, were kept")
+
+
+def _asks(run: Run) -> bool:
+    """Whether a board that stores values lost its power or was reset. If none did, there is nothing to remember."""
+    storing = {event.board for event in run.of("promised")} or {*run.boards}
+    return any(event.board in storing for event in run.of("power"))
 
 
 def _was_promised(look: Look, about: Mapping[str, Habit]) -> bool:
@@ -110,6 +116,7 @@ def _silent(board: str, made: Sequence[BoardEvent], told: Sequence[BoardEvent], 
 def _unmet(run: Run, wanted: UnderTest, findings: Findings) -> bool:
     """Whether a pattern of the campaign fits no line: then nobody knows what the boards promised or found."""
     are_heard = not any(event.fields.get("unheard") for event in run.of("boot"))
+    are_heard = are_heard and _asks(run)
     for kind, text, usual in (("promised", wanted.promised, PROMISED), ("found", wanted.found, FOUND)):
         if text not in ("", usual) and not any(run.of(kind)) and (are_heard or kind == "promised"):
             findings.open(f"`{kind}` in [under_test], {text!r}, fits no line of any console; {lines_there(run)}")

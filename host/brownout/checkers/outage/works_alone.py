@@ -20,16 +20,18 @@ SLACK_NS = 1_000_000_000
 
 def check(run: Run) -> Check | None:
     wanted = under_test(run)
-    if wanted.alone is None:
+    alone = {board: sign for board in run.boards if (sign := wanted.signs(board).get("alone"))}
+    if not alone:
         return None
     findings = Findings("works alone")
-    if wanted.alone[0] == LINE and not any(run.of("alone")):
-        findings.open(f"`alone` in [under_test], {wanted.alone[1]!r}, fits no line of any console; {lines_there(run)}")
+    lines = [text for kind, text in alone.values() if kind == LINE]
+    if lines and not any(run.of("alone")):
+        findings.open(f"`alone` in [under_test], {lines[0]!r}, fits no line of any console; {lines_there(run)}")
         return findings.check("")
     most_ns = int(2 * wanted.every_s * 1e9) + SLACK_NS
     starts_ns = int(wanted.back_within_s * 1e9)
     judged = 0
-    for board in run.boards:
+    for board in alone:
         is_reached = events_of(run, board, "attempt", "message") or not run.history.manifest.get("counts_connections")
         signs = [event.received_ns for event in events_of(run, board, "alone")]
         before = None

@@ -56,14 +56,18 @@ class Injector(Shared):
     def abandon(self) -> None:
         """Stop waiting: every fault heals at once."""
         self.stop.set()
+        self.hurry.set()
 
     def wait_for(self, fault: PlannedFault) -> None:
         """Wait for the fault's time, or until the run is broken off."""
         self.stop.wait(max(0.0, fault.at_s - (self.testbed.now_ns() - self.start_ns) / 1e9))
 
+    def _may_begin(self, _fault: PlannedFault) -> bool:
+        return not self.stop.is_set()
+
     def _live(self, fault: PlannedFault) -> None:
         self.wait_for(fault)
-        if self.stop.is_set():
+        if not self._may_begin(fault):
             return
         try:
             carry_out(Life(self, fault))

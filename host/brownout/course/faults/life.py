@@ -33,10 +33,12 @@ class Shared:
         self.testbed = testbed
         self.record = record
         self.start_ns = start_ns  # the campaign's time zero, on the run's clock
+        self.next_write_within_s = 0.0  # how much longer `cut_mid_write` waits for any write, after the planned one
         self.holds = PowerHolds()
         self.sinks = Sinks()
         self.given_back = GivenBack()
         self.stop = testbed.clock.signal()
+        self.hurry = testbed.clock.signal()  # the run is to end: no fault begins, or waits for a write
         self._turn = testbed.clock.condition()
         self._switched: set[str] = set()  # boards that a fault is switching right now
 

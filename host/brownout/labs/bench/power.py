@@ -2,7 +2,8 @@
 
 A board's state is what its switch says, and whether its serial port is there: a port that goes with the power is the
 second side. How a tool ended proves nothing: one may crash after its work, or do none and say that all went well. So a
-switch is read back, and its state decides. Must not believe a switch whose board is still on the bus.
+switch is read back, and its state decides. Must not believe a switch whose board is still on the bus, unless
+somebody has proven that the board's port stays without power: `ports_stay`.
 """
 
 from __future__ import annotations
@@ -111,6 +112,7 @@ class BenchPower:
         self._computers = computers
         self._stagger_s = ledger.safety.stagger_s
         self._told: dict[str, bool | None] = {}  # what switches did last: for those that cannot be read back
+        self.ports_stay: set[str] = set()  # boards whose serial adapters have power of their own
         self.starts: dict[str, int] = {}
         self.cut_ns: dict[str, int] = {}  # board -> when its switch had answered; the spread of a cut
 
@@ -121,7 +123,7 @@ class BenchPower:
         self._switch(boards, False)
         computers = set(boards) & set(self._computers)
         within_s = GOES_SILENT_WITHIN_S if computers else LEAVES_WITHIN_S
-        comes(lambda: not any(self.enumerated(board) for board in boards), within_s, LOOK_S)
+        comes(lambda: not any(self.enumerated(board) for board in {*boards} - self.ports_stay), within_s, LOOK_S)
 
     def on(self, boards: Sequence[str]) -> None:
         """A board that let go of its power by itself hangs at a switch that is on: that one is switched off first."""
@@ -203,7 +205,8 @@ class BenchPower:
         for board in boards:
             enumerated = self.enumerated(board)
             evidence = {"switch": WORDS[switched[board]], "enumerated": enumerated}
-            states[board] = PowerState(board, enumerated, {**evidence, "starts": self.starts.get(board, 0)})
+            is_on = enumerated and not (board in self.ports_stay and switched[board] is False)
+            states[board] = PowerState(board, is_on, {**evidence, "starts": self.starts.get(board, 0)})
         return states
 
     # Pins.

@@ -2,7 +2,8 @@
 
 One outlet at a time goes off and on again, while every board's serial port is watched: a port that stays is fed all
 the same, a port of another board that goes is ganged or cross-wired. A port that goes says nothing of power yet: the
-data lines may be off alone, or half of a USB 3 port. So each board keeps a word in its memory, and has to have lost it.
+data lines may be off alone, or half of a USB 3 port. So each board has to show that it started anew (boots.py). One
+that did although its port stayed has a serial adapter with power of its own, and is proven too.
 
 Then all boards of one switch get power together, as campaigns give it to them: one that drops off the bus again, or
 whose console tells of a brown-out, hangs at a hub that is too weak. What could not be proven is named, and a bench must
@@ -14,23 +15,23 @@ from __future__ import annotations
 import json
 import os
 import re
-import secrets
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any, Protocol, Self
+from typing import Any, Self
 
 from ...campaign.planner import Plan
 from ...contracts import Progress
 from ...errors import RigError, both
 from ...faults.kinds import KINDS, OFF
-from ...flashing.console import execute
 from ...replacing import write_text
 from ...rig.file import Rig
 from ..lab import comes
+from .boots import Boots
+from .boots import PromptBoots as PromptBoots
 from .power import BenchPower
 
 SETTLES_WITHIN_S = 4.0
@@ -42,40 +43,12 @@ LOAD_S = 2.0  # that a hub is watched with all its boards on
 # As an ESP32's detector and its ROM say it. Our firmware's own lines begin with "brownout:".
 BROWN_OUT = re.compile(rb"brown.?out[ _](detector|reset|rst)", re.IGNORECASE)
 TAIL_BYTES = 64
-
-
-class Boots(Protocol):
-    """Tells one boot of a board from the next."""
-
-    def remember(self, board: str) -> None: ...
-
-    def is_new(self, board: str) -> bool: ...
-
-
-class PromptBoots:
-    """By a word in the memory of its MicroPython. port: board -> its serial port on this machine."""
-
-    def __init__(self, port: Callable[[str], str]) -> None:
-        self._port = port
-        self._word = secrets.token_hex(8)
-
-    def remember(self, board: str) -> None:
-        self._ask(board, f"brownout_boot = {self._word!r}", restart=False)
-
-    def is_new(self, board: str) -> bool:
-        """What the board ran before is started again."""
-        return self._ask(board, "print(globals().get('brownout_boot'))", restart=True) != self._word
-
-    def _ask(self, board: str, program: str, *, restart: bool) -> str:
-        said, complaint = execute(board, self._port(board), program, restart=restart)
-        if complaint:
-            raise RigError(f"board {board}: {complaint.splitlines()[-1]}", definite=False)
-        return said.strip()
+USABLE = ("proven", "untried")  # verdicts of outlets that campaigns may switch
 
 
 @dataclass
 class Finding:
-    """What was learnt of one board's outlet. verdict: proven | lies | ganged | dead | failed | weak."""
+    """What was learnt of one board's outlet. verdict: proven | untried | lies | ganged | dead | failed | weak."""
 
     board: str
     outlet: str
@@ -85,6 +58,7 @@ class Finding:
     also: list[str] = field(default_factory=list)  # other boards that went dark with it
     detail: str = ""
     work_us: float = 0.0  # what speed.py's piece of work takes it; 0: nobody knows
+    port_stays: bool = False  # while the board has no power
 
 
 def qualify(
@@ -153,6 +127,8 @@ def _try(bench: _Bench, board: str, outlets: Mapping[str, str], boots: Boots | N
             boots.remember(board)
         silent_s = SILENT_WITHIN_S if board in bench.computers else SETTLES_WITHIN_S
         finding.off_ms = bench.switch(board, False, lambda: not enumerated(board), silent_s)
+        if boots is not None and finding.off_ms is None:
+            boots.watch_off(board)
         if bench.computers.keys() - {board}:
             time.sleep(SILENT_WITHIN_S)  # one that went dark with it is not missed before
         gone = sorted(other for other in others if not enumerated(other))
@@ -166,17 +142,21 @@ def _try(bench: _Bench, board: str, outlets: Mapping[str, str], boots: Boots | N
         except RigError as left:
             finding.detail = f"{both(error, left)} It may be without power now"
         return finding
-    if finding.off_ms is None:
+    if finding.off_ms is None and booted is False:
         finding.verdict = "lies"
         finding.detail = f"the switch says off, and the board is still there after {silent_s:.0f} s"
-        if booted:
-            finding.detail += " although it lost its power: a port goes with it from Linux 6.0 on"
     elif gone:
         finding.verdict, finding.also = "ganged", gone
         finding.detail = f"{', '.join(gone)} went dark with it"
     elif finding.on_ms is None:
         finding.verdict = "dead"
         finding.detail = f"its port did not come back within {within_s:.0f} s of power"
+    elif booted is None:
+        finding.verdict = "untried"
+        finding.detail = "its port stays, and its console says too little to tell; each run has to prove its cuts"
+    elif finding.off_ms is None:
+        finding.port_stays = True
+        finding.detail = "its port stays while it has no power; cuts are proven by the switch and by silence"
     elif not booted:
         finding.verdict = "lies"
         finding.detail = (
@@ -185,7 +165,7 @@ def _try(bench: _Bench, board: str, outlets: Mapping[str, str], boots: Boots | N
     return finding
 
 
-def _has_booted(board: str, boots: Boots | None, *, went: bool) -> bool:
+def _has_booted(board: str, boots: Boots | None, *, went: bool) -> bool | None:
     """Whether it runs anew. went: its port did; one that stayed may be a dead file, at which nobody answers."""
     if boots is None:
         return went
@@ -331,8 +311,13 @@ def unproven(rig_file: str) -> dict[str, str]:
     return {
         board: f"{entry['verdict']}: {entry['detail']}"
         for board, entry in _found(rig_file).items()
-        if entry["verdict"] != "proven"
+        if entry["verdict"] not in USABLE
     }
+
+
+def staying_ports(rig_file: str) -> set[str]:
+    """The boards whose ports stayed while they had no power."""
+    return {board for board, entry in _found(rig_file).items() if entry.get("port_stays")}
 
 
 def qualified_times(rig_file: str) -> dict[str, float]:

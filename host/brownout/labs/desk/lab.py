@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import secrets
 import socket
+from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -28,13 +29,14 @@ from ...gateway.connection import LocalGateway
 from ...on_gateway.links.rule import LinkRule
 from ...on_gateway.serial_agent import Port
 from ...replacing import write_bytes
-from ...rig.boards import load_model
 from ...rig.file import Rig
 from ...rig.ledger import Ledger
+from ...rig.signs import Own
 from ...wire.cable import open_port
 from ...wire.cables import SerialHub
 from ..bench.jig import Jig, JigCable, JigStorage
 from ..bench.power import Feed
+from ..bench.qualify import staying_ports
 from ..bench.supply import SuppliedPower
 from ..lab import Lab, Order, comes
 from ..virtual.lab import LabOptions, VirtualLab
@@ -65,6 +67,24 @@ def own_address() -> str:
                 f"this machine is in no network that boards could reach ({error}); say which address is theirs: "
                 '[broker] host = "..." in the rig file, or take their Wi-Fi out of it'
             ) from error
+
+
+def broker_host(rig: Rig, *, or_loopback: bool) -> str:
+    """The address at which boards find a run's broker. or_loopback: a machine without a network is no error."""
+    try:
+        return own_address() if rig.broker is None else rig.broker.host
+    except RigError:
+        if not or_loopback:
+            raise
+        return "127.0.0.1"
+
+
+def _clients(owns: Mapping[str, Own], rig: Rig) -> dict[str, str]:
+    """Address or MQTT client identifier -> board. Boards that share a port are also known by their names."""
+    ports = Counter(rig.board(name).mqtt_port for name in owns)
+    sharing = {name: own for name, own in owns.items() if ports[rig.board(name).mqtt_port] > 1}
+    by_name = {key: name for name, own in sharing.items() for key in (name, own.topic_name) if key}
+    return by_name | {key: name for name, own in owns.items() for key in (own.address, own.client_id) if key}
 
 
 class DeskLab(Lab):
@@ -106,9 +126,14 @@ class DeskLab(Lab):
         """Start the broker and the links of a run's boards."""
         order.directory.mkdir(parents=True, exist_ok=True)
         networked = [name for name in order.names if name not in order.cabled]
-        if networked:
-            self._address = own_address() if self.rig.broker is None else self.rig.broker.host
         self._foreign = order.under_test is not None
+        known: dict[str, str] = {}
+        if order.under_test is not None:
+            owns = {name: order.under_test.own(name) for name in order.names}
+            networked = [name for name, own in owns.items() if name in networked or own.client_id or own.address]
+            known = _clients({name: owns[name] for name in networked}, self.rig)
+        if networked:
+            self._address = broker_host(self.rig, or_loopback=self._foreign)
         self._passwords = {} if self._foreign else {name: secrets.token_urlsafe(12) for name in networked}
         theirs = [self.rig.board(name) for name in networked] if self._foreign else []
         passwords = order.directory / "passwords.json"
@@ -127,7 +152,7 @@ class DeskLab(Lab):
             certificate=order.under_test.certificate if order.under_test else "",
             key=order.under_test.key if order.under_test else "",
             ports={board.name: board.mqtt_port for board in theirs},
-            addresses={board.address: board.name for board in theirs if board.address},
+            addresses=known,
         )
         self._lab = VirtualLab.start(order.directory, options)
 
@@ -189,6 +214,7 @@ class DeskLab(Lab):
             power = every = SuppliedPower(
                 feeds, self.spec.outlets, lambda name: at.get(name, here), jig, self.enumerated, self.ledger
             )
+            every.ports_stay |= staying_ports(self.rig.source)
             supplied = every if every.supplied(list(self._ports)) else None
             jig.restart = partial(unswitched.reset, switched=power)
         made = Switches(
@@ -254,7 +280,7 @@ class NoPower:
         if hub is not None:
             hub.release(board)
         try:
-            baud_rate = load_model(self.rig.board(board).model).baud_rate
+            baud_rate = self.rig.board(board).console_rate
             if not self.by_pin or not pull_pin(port, baud_rate):
                 restart(board, port, baud_rate, switched)
         finally:
@@ -277,6 +303,15 @@ def pull_pin(port: str, baud_rate: int) -> bool:
     except (OSError, RigError):
         return False
     return True
+
+
+def has_pin(port: str) -> bool:
+    """Whether the cable has the control lines by which `pull_pin` resets a board. They are only read."""
+    try:
+        with open_port(port, 115_200, keeps=True) as cable:
+            return not Port(port).is_the_chip() and cable.cts in (True, False)
+    except (OSError, RigError):
+        return False
 
 
 def restart(board: str, port: str, baud_rate: int, switched: Power | None = None) -> None:

@@ -1,6 +1,7 @@
-"""Asks what hangs at this machine's serial ports, and writes a rig file of the boards that answer.
+"""Finds out what hangs at this machine's serial ports, and writes a rig file of it.
 
-A board says itself what it is: by its platform, its machine's name and its own number. Must not write to a board.
+A board with MicroPython says itself what it is: by its platform, its machine's name and its own number. Any other keeps
+its firmware, and gets no model. Must not change a board's files.
 """
 
 from __future__ import annotations
@@ -12,16 +13,21 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
+from brownout_node.transport.serial import HostDecoder
 from mpremote.transport import TransportError
 
+from ...consoles.lines import LineReader
 from ...contracts import Gateway
 from ...errors import RigError
 from ...flashing.first_image import how_to_write, model_at
-from ...flashing.prompt import END, BoardPrompt, Busy, Deaf, NoPrompt
+from ...flashing.prompt import BLANK, END, INTERRUPTED, READ_BYTES, BoardPrompt, Busy, Deaf, NoPrompt
 from ...gateway.connection import LocalGateway
+from ...on_gateway.serial_agent import Port
 from ...rig.boards import COMPUTER, BoardSpec, GatewaySpec
+from ...wire.cable import open_port
 from .carried import CarriedPorts
 from .discover import discover, toml_text
 
@@ -46,10 +52,7 @@ except ImportError:
     pass
 print(json.dumps(said))
 """
-OTHERS = (
-    "It has another firmware: writing an image would erase it. Or it is a board whose program takes no Ctrl-C: "
-    "`brownout flash` can start it anew, once a rig file names it"
-)
+LISTENS_S = 1.5  # before a port is asked
 # What a board's machine is called -> its model; the first that fits. An S2 has one core, and else is an ESP32; other
 # chips of that family (C2, C5, H2, P4) take other images, and have their letter and number behind the name.
 MACHINES = (
@@ -73,6 +76,8 @@ class Answer:
     unique_id: str = ""
     version: str = ""
     why: str = ""
+    says: str = ""  # a line of firmware that is not ours
+    is_foreign: bool = False  # it is taken as it is
 
 
 def ports(places: Sequence[str] = (), gateway: Gateway | None = None) -> list[str]:
@@ -88,8 +93,33 @@ def ports(places: Sequence[str] = (), gateway: Gateway | None = None) -> list[st
     return list(dict.fromkeys(sorted(port for port in listed.split("\0") if port)))
 
 
-def ask(port: str) -> Answer:
-    """Interrupt what runs there and ask; then it begins anew, for its owner may need it."""
+def is_micropython(port: str, said: bytes) -> bool:
+    """Whether the port's USB name or what came from it shows MicroPython, or our firmware on it."""
+    frames = any(is_frame and data for is_frame, data in HostDecoder().feed(said))
+    is_python = frames or any(words in said for words in (b"brownout: ", b'Type "help()"', b"\n>>> "))
+    return is_python or INTERRUPTED.search(said) is not None or Port(port).says("manufacturer") == "MicroPython"
+
+
+def look(port: str) -> Answer:
+    """Listens first. A port that prints lines of another firmware gets no byte; any other is asked."""
+    try:
+        with open_port(port, 115_200, keeps=True) as cable:
+            cable.timeout = LISTENS_S
+            said = cable.read(READ_BYTES)
+    except (RigError, OSError) as error:
+        return Answer(port, why=str(error))
+    is_blank = any(words in said for words in BLANK)
+    lines = [line for line in LineReader().feed(said) if line.strip()]
+    if lines and not is_blank and not is_micropython(port, said):
+        return Answer(port, says=lines[-1].strip(), is_foreign=True)
+    return ask(port, boot_loader=is_blank)
+
+
+def ask(port: str, *, boot_loader: bool = True) -> Answer:
+    """Interrupt what runs there and ask; then it begins anew, for its owner may need it.
+
+    boot_loader: whether an ESP32's boot loader is asked if nothing answers, which resets the chip.
+    """
     try:
         with BoardPrompt("", port) as prompt:
             said = json.loads(prompt.exec(WHO).decode())
@@ -98,10 +128,10 @@ def ask(port: str) -> Answer:
     except Busy as error:
         return Answer(port, why=f"{error}; ask again".replace("board  at", "port"))
     except Deaf as error:
-        says = f" and says {error.said!r}" if error.said else ""
-        return Answer(port, why=f"port {port} gives no prompt{says}. {OTHERS}")
-    except NoPrompt as error:
-        return Answer(port, why=_without_micropython(port) or str(error).replace("board  at", "port"))
+        return Answer(port, says=error.said, is_foreign=True)
+    except NoPrompt:
+        why = _without_micropython(port) if boot_loader else ""
+        return Answer(port, why=why, is_foreign=not why)
     except RigError as error:
         return Answer(port, why=str(error).replace("board  at", "port"))
     except (TransportError, OSError, ValueError) as error:
@@ -126,21 +156,21 @@ def _without_micropython(port: str) -> str:
     )
 
 
-def _ask_into(port: str, answer: Future[Answer]) -> None:
+def _ask_into(how: Callable[[str], Answer], port: str, answer: Future[Answer]) -> None:
     try:
-        answer.set_result(ask(port))
+        answer.set_result(how(port))
     except Exception as error:
         answer.set_exception(error)
 
 
-def ask_all(found: Sequence[str]) -> list[Answer]:
+def ask_all(found: Sequence[str], how: Callable[[str], Answer] = ask) -> list[Answer]:
     """All at once. A number that several boards claim is none.
 
     By threads that an interrupt does not wait for: a port behind which nobody answers takes its time.
     """
     coming: dict[str, Future[Answer]] = {port: Future() for port in found}
     for port, answer in coming.items():
-        threading.Thread(target=_ask_into, args=(port, answer), daemon=True).start()
+        threading.Thread(target=_ask_into, args=(how, port, answer), daemon=True).start()
     answers = [answer.result() for answer in coming.values()]
     many = Counter(answer.unique_id for answer in answers)
     return [replace(answer, unique_id="") if many[answer.unique_id] > 1 else answer for answer in answers]
@@ -155,7 +185,7 @@ def locate(
 
     RigError where another board answers at its port, and it is at none.
     """
-    asked, elsewhere = asked or ask_all, elsewhere or ports
+    asked, elsewhere = asked or partial(ask_all, how=partial(ask, boot_loader=False)), elsewhere or ports
     places = {board.name: board.port for board in boards}
     known = {board.unique_id: board for board in boards if board.unique_id}
     there = asked([board.port for board in known.values() if Path(board.port).exists()])
@@ -174,7 +204,7 @@ def locate(
     return places
 
 
-def ask_at(spec: GatewaySpec, places: Sequence[str]) -> list[Answer]:
+def ask_at(spec: GatewaySpec, places: Sequence[str], how: Callable[[str], Answer] = ask) -> list[Answer]:
     """What hangs at another machine, by the names that its ports have there."""
     carried = CarriedPorts()
     try:
@@ -183,7 +213,7 @@ def ask_at(spec: GatewaySpec, places: Sequence[str]) -> list[Answer]:
         there = dict(zip(here.values(), found, strict=True))
         return [
             replace(answer, port=there[answer.port], why=answer.why.replace(answer.port, there[answer.port]))
-            for answer in ask_all(list(there))
+            for answer in ask_all(list(there), how)
         ]
     finally:
         carried.close()
@@ -205,13 +235,15 @@ def rig_file(answers: Sequence[Answer], wifi: Mapping[str, str] | None, gateway:
         lines += [f"port = {gateway.port}", f"user = {toml_text(gateway.user)}"]
         lines += [f"key = {toml_text(gateway.key)}", f"known_hosts = {toml_text(gateway.known_hosts)}"]
     for number, answer in enumerate(answers, 1):
-        lines += ["", "[[board]]", f'name = "b{number}"', f'model = "{answer.model}"']
+        lines += ["", "[[board]]", f'name = "b{number}"']
+        if answer.model:
+            lines.append(f'model = "{answer.model}"')
         if gateway is not None:
             lines.append(f'gateway = "{gateway.name}"')
         lines.append(f"port = {toml_text(answer.port)}")
         if answer.unique_id:
             lines.append(f'id = "{answer.unique_id}"')
-        if not is_networked(answer, wifi):
+        if answer.model and not is_networked(answer, wifi):
             lines.append('mesh = "serial"                    # it takes part by its cable')
     return "\n".join(lines) + "\n"
 

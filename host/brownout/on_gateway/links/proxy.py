@@ -59,7 +59,7 @@ class Proxy:
         tls: for boards; the broker is reached without. passwords: board -> password; other boards need none.
 
         foreign: boards' firmware is not ours: all that it says goes to the host and comes from there; see stream.py.
-        addresses: address -> board, for boards that share a port.
+        addresses: address or MQTT client identifier -> board, for boards that share a port, perhaps with strangers.
 
         routes: board -> site -> that broker's address, if there are several, the board's own first. Each has a port of
         its own, `route_ports`.
@@ -87,36 +87,41 @@ class Proxy:
     async def start(self, ports: Mapping[str, int] | None = None) -> dict[str, int]:
         """Listen, on `ports` where given and on free ones else; return board -> port."""
         loop = asyncio.get_running_loop()
-        shared = [board for board in self.boards if list((ports or {}).values()).count((ports or {}).get(board, 0)) > 1]
-        if shared and ports:  # who connects there says by its address which board it is
-            await self._share(shared, ports[shared[0]])
+        fixed = {board: port for board, port in (ports or {}).items() if port}
+        known = {*self._addresses.values()}
+        shared = [board for board, port in fixed.items() if board in known or [*fixed.values()].count(port) > 1]
+        for port in {fixed[board] for board in shared}:  # who connects there is told by address or client identifier
+            await self._share([board for board in shared if fixed[board] == port], port)
         for board in [board for board in self.boards if board not in shared]:
             routes: list[tuple[str, tuple[str, int] | None]] = list(self._routes.get(board, {}).items())
             routes = routes or [("", None)]
             for site, upstream in routes:
                 port = (ports or {}).get(board, 0) if site == routes[0][0] else 0
-                server = await loop.create_server(
-                    partial(self._accept, board, site, upstream), self._listen[board], port, backlog=128, ssl=self._tls
-                )
+                accept = partial(self._accept, board, site, upstream)
+                server = await loop.create_server(accept, self._hosts(board, port), port, backlog=128, ssl=self._tls)
                 self._servers.append(server)
                 port = server.sockets[0].getsockname()[1]
                 self.ports.setdefault(board, port)
                 self.route_ports[board][site] = port
         return dict(self.ports)
 
-    async def _share(self, boards: Iterable[str], port: int) -> None:
+    async def _share(self, boards: list[str], port: int) -> None:
         """Listens at one port for several boards, as for firmware that knows one address of its broker."""
         loop = asyncio.get_running_loop()
-        where = next(self._listen[board] for board in boards)
         accept = partial(self._accept, STRANGER, "", None)
-        server = await loop.create_server(accept, where, port, backlog=128, ssl=self._tls)
+        server = await loop.create_server(accept, self._hosts(boards[0], port), port, backlog=128, ssl=self._tls)
         self._servers.append(server)
         for board in boards:
             self.ports[board] = self.route_ports[board][""] = port
 
-    def whose(self, address: str) -> str:
-        """The board at that address; STRANGER for any other, whose messages nobody touches."""
-        return self._addresses.get(address, STRANGER)
+    def _hosts(self, board: str, port: int) -> list[str]:
+        """Where to listen. The port of other people's firmware is on loopback too, for the owner's own tools."""
+        host = self._listen[board]
+        return [host, LOOPBACK] if self.foreign and port and host not in (LOOPBACK, "0.0.0.0") else [host]
+
+    def whose(self, address_or_client: str) -> str:
+        """The board with that address or client identifier; STRANGER for any other, whose messages nobody touches."""
+        return self._addresses.get(address_or_client, STRANGER)
 
     def _accept(self, board: str, site: str, upstream: tuple[str, int] | None) -> Side:
         return Session(self, board, site, upstream).up_side
@@ -286,7 +291,8 @@ class Proxy:
     # Sessions.
 
     def opened(self, session: Session) -> None:
-        self._attempts.append((session.board, time.monotonic()))
+        if session.board != STRANGER:
+            self._attempts.append((session.board, time.monotonic()))
         self._sessions[session.board].append(session)
         if (session.board, session.site) in self._parted:
             session.close()

@@ -1,0 +1,164 @@
+"""brownout new outage: listens to boards with their owner's firmware, asks a few questions, and writes a campaign."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from ..errors import RigError, UsageError, place_for
+from .common import NEW_FILE, bench_option
+from .printing import say, to_type
+from .rig_new import NO_PORTS
+
+if TYPE_CHECKING:
+    from ..outage.begin import Reach
+    from ..outage.listening import Heard
+    from ..rig.file import Rig
+
+LISTENS_S = 15.0
+RIG_FILE = Path("rig.toml")
+UNSWITCHED = "nothing switches the boards' power, so no power is cut; docs/boards.md says how to add a switch"
+
+
+@click.command()
+@bench_option(optional=True)
+@click.option("--port", "places", multiple=True, help="For a new rig file: a serial port, or a folder of ports.")
+@click.option("--broker", metavar="[HOST:]PORT", help="For a new rig file: where the boards look for their broker.")
+@click.option("--night", is_flag=True, help="Eight hours of faults, drawn at random, one about every minute.")
+@click.option("--works", help="A regular expression for the console line that shows a board at work.")
+@click.option("--promised", help="One for the line that reports a stored value: (?P<key>...) and (?P<value>...).")
+@click.option("--found", help="One for the line that reports, after a restart, the value that was loaded.")
+@click.option("--listen", "for_s", type=click.FloatRange(0.1, 3600), default=LISTENS_S, show_default=True,
+              help="Seconds.")  # fmt: skip
+@click.option("--out", "path", type=NEW_FILE, default=Path("outage.toml"),
+              show_default=True, help="The campaign to write.")  # fmt: skip
+@click.option("--force", is_flag=True, help="Overwrite an existing file.")
+def outage(
+    rig_name: str | None,
+    works: str | None,
+    promised: str | None,
+    found: str | None,
+    for_s: float,
+    path: Path,
+    force: bool,
+    places: tuple[str, ...] = (),
+    broker: str | None = None,
+    night: bool = False,
+) -> None:
+    """Create a campaign for your own firmware.
+
+    It listens to the boards' consoles and MQTT topics, and asks which of them shows that a board works. Without a rig
+    file it writes one for this machine's serial ports. Nothing is sent to a console.
+    """
+    from ..outage import begin, listening
+    from ..replacing import write_text
+    from ..rig.file import load_rig
+
+    if path.exists() and not force:
+        raise UsageError(f"--out: {path} is there already; allowed: another name, or --force")
+    place_for(path)
+    given = begin.Given(works, promised, found)
+    if rig_name is not None and (places or broker):
+        raise UsageError(f"--port and --broker are for a new rig file, and {rig_name} is there; edit it, or remove it")
+    rig = _rig_at(places, broker) if rig_name is None else load_rig(rig_name)
+    if not rig.boards:
+        raise UsageError(
+            f"{rig.source}: no boards are there to listen to; `brownout run outage --rig {rig.name}` has some"
+        )
+    heard = listening.listen(rig, for_s, lambda sentence: say(sentence, err=True))
+    under_test, idle = begin.interview(heard, given, _ask)
+    if rig_name is None:
+        rig = replace(rig, boards=tuple(board for board in rig.boards if board.name not in idle))
+    for board in idle:
+        what = "is left out" if rig_name is None else f"will fail: {to_type('rig', 'set-aside', board)} leaves it out"
+        say(f"{board} repeats no line and no topic, and {what}", err=True)
+    reach = _reach(rig, heard, [name for name, own in under_test.boards.items() if own.client_id or own.address])
+    campaign = begin.campaign_for(under_test, reach, night=night)
+    if rig_name is None:
+        write_text(RIG_FILE, _rig_text(rig, reach))
+    write_text(path, begin.text_for(campaign, str(path), rig_name or str(RIG_FILE)))
+    if rig.safety is None:
+        resets = f"{', '.join(reach.resettable)} can be reset" if reach.resettable else "no cable can reset its board"
+        say(f"note      {UNSWITCHED}; {resets}", err=True)
+    if not reach.connected:
+        say("note      no board connected to this machine's broker, so there are no network faults", err=True)
+    if under_test.promised == begin.UnderTest.promised:
+        say(
+            "note      stored values are checked only if boards print `promised KEY VALUE` and `found KEY VALUE`",
+            err=True,
+        )
+    say(f"written   {'' if rig_name else f'{RIG_FILE}, '}{path}")
+    say(f"next      {to_type('run', path, '--rig', rig_name or RIG_FILE)}")
+
+
+def _rig_at(places: Sequence[str], broker: str | None) -> Rig:
+    """A rig of this machine's ports, which is not written yet."""
+    from ..document import Table, parse_document
+    from ..labs.desk import ports
+    from ..rig.file import BrokerSpec, parse_rig
+
+    if RIG_FILE.exists():
+        raise UsageError(f"{RIG_FILE} is there and lists no boards; name a rig file with --rig, or remove it")
+    host, _, port = (broker or "1883").rpartition(":")
+    if not (port.isascii() and port.isdigit() and 0 < int(port) < 65536):
+        raise UsageError(f"--broker: {broker!r}; allowed: PORT or HOST:PORT, such as 192.0.2.5:1883")
+    if not (there := ports.ports(places)):
+        raise RigError(NO_PORTS)
+    count = sum(ports.is_micropython(one, b"") for one in there)
+    told = f"{len(there)} port{'' if len(there) == 1 else 's'}" + (f", {count} of them MicroPython" if count else "")
+    say(f"{told}; nothing is written to any.", err=True)
+    source = str(RIG_FILE)
+    rig = parse_rig(Table(parse_document(ports.rig_file([*map(ports.Answer, there)], None).encode(), source), source))
+    for board in rig.boards:
+        say(f"  {board.name}  {board.port}", err=True)
+    boards = tuple(replace(board, mqtt_port=int(port)) for board in rig.boards)
+    return replace(rig, boards=boards, broker=BrokerSpec(host) if host else None)
+
+
+def _rig_text(rig: Rig, reach: Reach) -> str:
+    """A board that never connected gets no MQTT port, so that a run does not need that port to be free."""
+    from ..labs.desk import ports
+    from ..labs.desk.discover import toml_text
+
+    lines = [ports.rig_file([], None).rstrip()]
+    lines += [] if rig.broker is None else ["", "[broker]", f"host = {toml_text(rig.broker.host)}"]
+    for board in rig.boards:
+        lines += ["", "[[board]]", f'name = "{board.name}"', f"port = {toml_text(board.port)}"]
+        lines += [f"mqtt_port = {board.mqtt_port}", *([] if board.name in reach.connected else ['mesh = "serial"'])]
+    return "\n".join(lines) + "\n"
+
+
+def _reach(rig: Rig, heard: Heard, connected: Sequence[str]) -> Reach:
+    from ..labs.desk import DeskSpec, ports
+    from ..labs.desk.lab import has_pin
+    from ..outage.begin import Reach
+
+    boards = rig.for_campaigns
+    names = [board.name for board in boards]
+    if not isinstance(rig.place, DeskSpec):  # a bench has its own broker and wires, as its file says
+        return Reach(names, [board.name for board in boards if board.mesh == "mqtt"], names, rig.support)
+    said = {name: "\n".join(text for _, text in lines).encode() for name, lines in heard.lines.items()}
+    resettable = [
+        board.name
+        for board in boards
+        if board.model or "reset" in rig.place.jig or ports.is_micropython(board.port, said[board.name])
+        or has_pin(board.port)
+    ]  # fmt: skip
+    return Reach(names, connected, resettable, rig.support)
+
+
+def _ask(question: str, choices: Mapping[str, str], default: str) -> str:
+    """Enter takes the default, and so does the end of the input."""
+    say(question, err=True)
+    for answer, text in choices.items():
+        say(f"  {answer:>4}  {text}", err=True)
+    click.echo(f"[{default}] ", nl=False, err=True)
+    answer = sys.stdin.readline().strip() or default
+    if not sys.stdin.isatty():
+        say(answer, err=True)
+    return answer

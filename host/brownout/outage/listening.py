@@ -1,0 +1,147 @@
+"""Listens to boards as they are: to their consoles, and to whoever connects to this machine's MQTT port.
+
+Must not send a byte to a console.
+"""
+
+from __future__ import annotations
+
+import select
+import socket
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from ..errors import RigError
+from ..labs.desk import DeskSpec
+from ..labs.desk.lab import broker_host
+from ..labs.kinds import kind_of
+from ..labs.virtual.lab import LabOptions, VirtualLab
+from ..on_gateway import mqtt_packets
+from ..rig.file import Rig
+from ..wire.cables import SerialHub
+from ..wire.telemetry import Telemetry
+from .testbed import untouched
+
+LOOPBACK = "127.0.0.1"
+LOOK_S = 0.1
+OFF_S = 1.0  # how long boards with a switch are without power
+MOST_KEPT = 20_000  # lines of a board, messages of a client
+
+Timed = list[tuple[float, str]]  # seconds since the listening began, and a line or a topic
+
+
+@dataclass
+class Client:
+    """One device that connected to the broker. address: empty for a program on this machine."""
+
+    address: str
+    ids: list[str] = field(default_factory=list)  # the client identifier of each of its connections
+    topics: Timed = field(default_factory=list)
+
+
+@dataclass
+class Heard:
+    lines: dict[str, Timed]  # by board
+    clients: dict[str, Client] = field(default_factory=dict)  # by address; those on this machine by client identifier
+    began_s: float = field(default_factory=time.monotonic)
+
+    def keep(self, kept: Timed, text: str) -> None:
+        if text.strip() and len(kept) < MOST_KEPT:
+            kept.append((time.monotonic() - self.began_s, text.strip()))
+
+
+def listen(rig: Rig, for_s: float, say: Callable[[str], None]) -> Heard:
+    """Listens for that long. Boards with a power switch are restarted first; the user is asked to restart others."""
+    rig = untouched(rig)
+    names = [board.name for board in rig.for_campaigns]
+    heard = Heard({name: [] for name in names})
+    is_switched = rig.safety is not None
+    with ExitStack() as stack:
+        lab = stack.enter_context(kind_of(rig).lab("brownout new outage", reads=True))
+        if isinstance(rig.place, DeskSpec):
+            stack.enter_context(_broker(rig, heard, say))
+        hub = SerialHub(
+            "",
+            1,
+            {name: lab.serial_port(name) for name in names},
+            Telemetry(""),
+            on_line=lambda board, text: heard.keep(heard.lines[board], text),
+            starting=names if is_switched else (),
+            framed=False,
+        )
+        for name in names:
+            hub.cables[name].baud_rate = rig.board(name).console_rate
+        stack.enter_context(closing(hub)).start()
+        if is_switched:
+            say(f"Switching the boards off and on, so that their first lines are heard; listening for {for_s:g} s ...")
+            power = stack.enter_context(closing(lab.switches())).power
+            try:
+                power.off(names)
+                time.sleep(OFF_S)
+            finally:
+                power.on(names)
+        else:
+            say(f"Restart the boards once, so that their first lines are heard; listening for {for_s:g} s ...")
+        time.sleep(for_s)
+    return heard
+
+
+@contextmanager
+def _broker(rig: Rig, heard: Heard, say: Callable[[str], None]) -> Iterator[None]:
+    """Runs a broker where the boards will find that of a run, and notes who publishes what."""
+    host = broker_host(rig, or_loopback=True)
+    with ExitStack() as stack:
+        servers = []
+        for port in sorted({board.mqtt_port for board in rig.for_campaigns}):
+            try:
+                hosts = {host} if host == "0.0.0.0" else {host, LOOPBACK}
+                servers += [stack.enter_context(socket.create_server((one, port))) for one in hosts]
+                say(f"An MQTT broker is at {host}:{port}.")
+            except OSError as error:
+                say(f"No broker can be at {host}:{port} ({error.strerror}), so no topic is heard there.")
+        if servers:
+            folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="brownout-")))
+            options = LabOptions(("b1",), local_gateway=True, real=True, foreign=True)
+            try:
+                broker = stack.enter_context(closing(VirtualLab.start(folder, options))).broker_address()
+            except RigError as error:
+                raise RigError(f"no broker could be started, and a run needs one too: {error}") from error
+            over = threading.Event()
+            doorman = threading.Thread(target=_accept, args=(servers, broker, heard, over), daemon=True)
+            doorman.start()
+            stack.callback(doorman.join)
+            stack.callback(over.set)
+        yield
+
+
+def _accept(servers: list[socket.socket], broker: tuple[str, int], heard: Heard, over: threading.Event) -> None:
+    while not over.is_set():
+        for server in select.select(servers, [], [], LOOK_S)[0]:
+            with suppress(OSError):
+                threading.Thread(target=_relay, args=(server.accept()[0], broker, heard, over), daemon=True).start()
+
+
+def _relay(device: socket.socket, broker: tuple[str, int], heard: Heard, over: threading.Event) -> None:
+    """Passes one connection on to the broker, and reads its client identifier and its topics on the way."""
+    packets, client = mqtt_packets.PacketStream(), None
+    with suppress(OSError, mqtt_packets.PacketError), device, socket.create_connection(broker) as upstream:
+        address = device.getpeername()[0]
+        address = "" if address in (LOOPBACK, device.getsockname()[0]) else address
+        while not over.is_set():
+            for end in select.select([device, upstream], [], [], LOOK_S)[0]:
+                if not (data := end.recv(65536)):
+                    return
+                (upstream if end is device else device).sendall(data)
+                for packet, body in packets.feed(data) if end is device else ():
+                    if client is None:
+                        name = mqtt_packets.client_id(packet, body)
+                        client = heard.clients.setdefault(address or name, Client(address))
+                        client.ids.append(name)
+                    elif packet[0] >> 4 == mqtt_packets.PUBLISH:
+                        heard.keep(
+                            client.topics, mqtt_packets.parse_publish(packet, body).topic.decode(errors="replace")
+                        )
