@@ -20,10 +20,10 @@ from pathlib import Path
 from typing import Any
 
 from .tracer import Tracer, libc
+from .turns import LOOK_S
 
 PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
 ALL_THREADS = 0x40000000  # __WALL of waitpid(2)
-STOPS_AT_ONCE = 50  # between two looks at the socket
 
 
 def descendants() -> list[int]:
@@ -76,10 +76,8 @@ def kill_all(group: int) -> None:
 def supervise(lab: socket.socket, child: int, tracer: Tracer, woken: int) -> dict[str, Any]:
     """Returns when the power goes ({}), the command ends ({"exit": code}) or an armed cut is due ({"cut": True})."""
     while True:
-        for _ in range(STOPS_AT_ONCE):
-            pid, status = os.waitpid(-1, ALL_THREADS | os.WNOHANG)
-            if not pid:
-                break
+        while (waited := os.waitpid(-1, ALL_THREADS | os.WNOHANG))[0]:
+            pid, status = waited
             if os.WIFSTOPPED(status):
                 if tracer.stopped(pid, status):
                     return {"cut": True}
@@ -87,11 +85,12 @@ def supervise(lab: socket.socket, child: int, tracer: Tracer, woken: int) -> dic
                 return {"exit": os.waitstatus_to_exitcode(status)}
             else:
                 tracer.ended(pid)
-        ready = select.select([lab, woken], [], [], 0 if pid else None)[0]
+        ready = select.select([lab, woken], [], [], LOOK_S if tracer.go_on() else None)[0]
         if woken in ready:
             os.read(woken, 4096)
         if lab in ready:
             if not (order := lab.recv(4096)):
+                tracer.settle()
                 return {}
             try:
                 tracer.arm(*json.loads(order))

@@ -13,14 +13,16 @@ import errno
 import os
 import signal
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from .tear import tear
+from .turns import LONGEST_WAIT_S, Turns, proc, threads_of
 
-DETACH, SYSCALL, SEIZE, INTERRUPT = 17, 24, 0x4206, 0x4207
+DETACH, SYSCALL, GET_EVENT, SEIZE, INTERRUPT = 17, 24, 0x4201, 0x4206, 0x4207
+BIRTHS = (1, 2, 3)  # the events of fork, vfork and clone
 OPTIONS = 0x0F  # PTRACE_O_TRACESYSGOOD, and follow fork, vfork and clone
 AT_SYSCALL = signal.SIGTRAP | 0x80
 IN_MODIFY, IN_MOVED_TO = 0x02, 0x80
@@ -35,18 +37,6 @@ def _ptrace(request: int, thread: int, data: int = 0) -> int:
     return ctypes.get_errno() if libc.ptrace(request, thread, None, ctypes.c_void_p(data)) else 0
 
 
-def _proc(thread: int, name: str) -> str:
-    """A file of /proc; empty if the thread has ended."""
-    try:
-        return Path(f"/proc/{thread}/{name}").read_text(encoding="utf-8", errors="replace")
-    except OSError:
-        return ""
-
-
-def _threads(processes: Iterable[int]) -> set[int]:
-    return {int(task.name) for pid in processes for task in Path(f"/proc/{pid}/task").glob("*")}
-
-
 class Tracer:
     """flash: the file, in a folder of its own. processes: lists all processes of the command."""
 
@@ -54,7 +44,9 @@ class Tracer:
         self._flash = flash
         self._processes = processes
         self._traced: set[int] = set()
+        self._turns = Turns()
         self._left = self._byte = 0  # changes until the cut, and how far into the last one it comes
+        self._lags_until_s = 0.0  # after arming: a change may be the late write of something that was promised
         self._inode, self._content = 0, b""
         self._is_mapped = False
         self._maps_read_s: dict[int, float] = {}
@@ -72,39 +64,54 @@ class Tracer:
                 self._events = -1
                 raise OSError(errno.EMFILE, "inotify: this user has too many watches")
         tried = set(self._traced)
-        while fresh := _threads(self._processes()) - tried:
+        while fresh := threads_of(self._processes()) - tried:
             tried |= fresh
             for thread in fresh:
                 self._seize(thread)
         self._is_mapped = any(self._mappings(pid) for pid in self._processes())
-        self._was_written()
-        self._inode, self._content = self._read()
-        self._left = operation
+        self._left, self._lags_until_s = operation, time.monotonic() + LONGEST_WAIT_S
 
     def _seize(self, thread: int) -> None:
         refused = _ptrace(SEIZE, thread, OPTIONS)
         if not _ptrace(INTERRUPT, thread):  # it is ours, perhaps as the child of one that was seized before
             self._traced.add(thread)
-        elif refused != errno.ESRCH and "\nVmSize:" in _proc(thread, "status"):  # a zombie has no memory
+        elif refused != errno.ESRCH and b"\nVmSize:" in proc(thread, "status"):  # a zombie has no memory
             raise OSError(refused, f"ptrace: {os.strerror(refused)}")
 
     def ended(self, thread: int) -> None:
         self._traced.discard(thread)
+        self._turns.held.pop(thread, None)
         self._maps_read_s.pop(thread, None)
 
     def stopped(self, thread: int, status: int) -> bool:
-        """A thread has stopped. Returns True if power has to fail now; otherwise the thread goes on."""
+        """A thread has stopped. Returns True if power has to fail now."""
         number = os.WSTOPSIG(status)
         passed = 0 if number == AT_SYSCALL or status >> 16 else number  # a signal that is meant for the thread
-        if not self._left:
-            _ptrace(DETACH, thread, passed)
-            self.ended(thread)
-            return False
         self._traced.add(thread)
-        if self._is_last_change(thread):
-            return True
-        _ptrace(SYSCALL, thread, passed)
-        return False
+        if status >> 16 in BIRTHS:
+            born = ctypes.c_ulong()
+            if not _ptrace(GET_EVENT, thread, ctypes.addressof(born)) and proc(born.value, "stat"):
+                self._traced.add(born.value)
+        self._turns.hold(thread, passed)
+        return bool(self._left) and not self._lags_until_s and self._is_last_change(thread)
+
+    def go_on(self) -> bool:
+        """Resumes the stopped threads whose turn it is. Returns whether to call again soon, without a stop."""
+        if self._lags_until_s and (time.monotonic() > self._lags_until_s or self._turns.are_idle(self._traced)):
+            self._lags_until_s = 0.0
+            self._was_written()
+            self._inode, self._content = self._read()
+        held = self._turns.held
+        for thread in self._turns.due(self._traced) if held and self._left else list(held):
+            _ptrace(SYSCALL if self._left else DETACH, thread, held.pop(thread))
+            if not self._left:
+                self.ended(thread)
+        return bool(held or self._lags_until_s)
+
+    def settle(self) -> None:
+        """Before an ordinary cut. Threads that are traced have no work left over from before their last output."""
+        if not self._left or self._lags_until_s:
+            self._turns.settle(threads_of(self._processes()))
 
     def _is_last_change(self, thread: int) -> bool:
         is_written = self._was_written()
@@ -153,10 +160,10 @@ class Tracer:
         return self._is_mapped
 
     def _mappings(self, thread: int) -> list[range]:
-        lines = [line for line in _proc(thread, "maps").splitlines() if line.endswith(f" {self._flash}")]
-        return [range(*(int(address, 16) for address in line.split()[0].split("-"))) for line in lines]
+        lines = [line for line in proc(thread, "maps").splitlines() if line.endswith(b" " + bytes(self._flash))]
+        return [range(*(int(address, 16) for address in line.split()[0].split(b"-"))) for line in lines]
 
     def _syncs_mapping(self, thread: int) -> bool:
         """Whether the thread's system call is about the mapping, as msync is. Its stores are then one write."""
-        call = _proc(thread, "syscall").split()
+        call = proc(thread, "syscall").split()
         return len(call) > 3 and any(int(call[1], 16) in mapping for mapping in self._mappings(thread))

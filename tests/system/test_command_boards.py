@@ -1,0 +1,269 @@
+"""Boards that are any command: whole runs of a program as a process and under QEMU, and the power switch by itself."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+from brownout.consoles.reading import Console, Crash, Start
+from brownout.errors import RigError
+from brownout.labs.virtual.lab import LabOptions, VirtualLab
+from brownout.wire.cable import open_port
+from brownout_virtual.command.board import CommandBoard, make_flash
+from brownout_virtual.process import process_state
+
+pytestmark = [pytest.mark.system, pytest.mark.needs("cc")]
+
+SOURCES = Path(__file__).parent / "odometer"
+NO_BUG, NO_CHECKSUM, ONE_SECTOR = range(3)
+PROCESS = "./odometer {flash} {host} {port} {name} BUG"
+QEMU = """qemu-system-arm -M ast1030-evb,fmc-model=w25q80bl -display none -kernel odometer.elf
+    -serial stdio -serial tcp:{host}:{port} -drive if=mtd,format=raw,file={flash}
+    -device loader,addr=0x80000,data={number},data-len=4 -device loader,addr=0x80004,data=BUG,data-len=4"""
+# The odometer erases and programs by turns, so of two cuts that follow each other one tears each.
+CAMPAIGN = """
+[campaign]
+name = "writes"
+duration_s = 2
+boards = 1
+[under_test]
+works = { topic = "odometer/{board}/state" }
+every_s = 5
+back_within_s = 20
+""" + "".join(
+    f'[[fault]]\nkind = "cut_mid_write"\nat_s = {number / 4}\nfor_s = 0.2\noperation = {number + 2}\nbyte = 3\n'
+    for number in range(1, 5)
+)
+needs_qemu = pytest.mark.needs("qemu-system-arm", "arm-none-eabi-gcc")
+
+
+@pytest.fixture
+def odometer(tmp_path: Path) -> None:
+    subprocess.run(["cc", "-o", tmp_path / "odometer", SOURCES / "odometer.c", SOURCES / "process.c"], check=True)
+
+
+@pytest.fixture
+def image(tmp_path: Path) -> None:
+    compiler = ["arm-none-eabi-gcc", "-mcpu=cortex-m4", "-mthumb", "-O1", "-ffreestanding", "-nostdlib"]
+    layout = "-Wl,--section-start=.vectors=0,-Ttext=0x100,-estart"
+    sources = (SOURCES / "odometer.c", SOURCES / "ast1030.c")
+    subprocess.run([*compiler, layout, "-o", tmp_path / "odometer.elf", *sources], check=True)
+
+
+def brownout(folder: Path, *words: str, typed: str = "") -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-m", "brownout", *words]
+    return subprocess.run(command, cwd=folder, input=typed, capture_output=True, text=True, check=False)
+
+
+def judge(folder: Path, command: str, bug: int) -> None:
+    """The correct program is valid after cuts inside erases and programs; a planted bug is named by `remembers`."""
+    rig = f'[rig]\nname = "any"\nrung = "virtual"\n[virtual]\nflash = "1m"\nrun = """{command}"""\n'
+    (folder / "rig.toml").write_text(rig.replace("BUG", str(bug)))
+    (folder / "writes.toml").write_text(CAMPAIGN)
+    done = brownout(folder, "run", "writes.toml", "--rig", "rig.toml", "--seed", "1", "--json")
+    others = [check for check in json.loads(done.stdout)["checks"] if check["verdict"] != "valid"]
+    if bug == NO_BUG:
+        assert (done.returncode, others) == (0, [])
+    else:
+        assert (done.returncode, [check["name"] for check in others]) == (1, ["remembers"])
+        assert "b1 lost `count`" in others[0]["detail"]
+    (faults,) = folder.glob("runs/*/faults.jsonl")
+    records = [json.loads(line) for line in faults.read_text().splitlines()]
+    cuts = [record["evidence"]["b1"]["cut"] for record in records if record["stage"] == "proven"]
+    assert [cut["torn"] for cut in cuts] == [True] * 4
+
+
+@pytest.mark.usefixtures("odometer")
+@pytest.mark.parametrize(
+    ("command", "bug"),
+    [
+        pytest.param(PROCESS, NO_BUG, marks=pytest.mark.rest),
+        (PROCESS, NO_CHECKSUM),
+        pytest.param(f"{PROCESS} mapped", NO_BUG, marks=pytest.mark.rest),
+        pytest.param(f"{PROCESS} mapped", ONE_SECTOR, marks=pytest.mark.rest),
+    ],
+    ids=["correct", "no checksum", "mapped, correct", "mapped, one sector"],
+)
+def test_a_process_is_judged_by_cuts_inside_its_writes(tmp_path: Path, command: str, bug: int) -> None:
+    judge(tmp_path, command, bug)
+
+
+@pytest.mark.rest
+@needs_qemu
+@pytest.mark.usefixtures("image")
+@pytest.mark.parametrize("bug", [NO_BUG, NO_CHECKSUM], ids=["correct", "no checksum"])
+def test_an_image_under_qemu_is_judged_by_cuts_inside_its_writes(tmp_path: Path, bug: int) -> None:
+    judge(tmp_path, QEMU, bug)
+
+
+# One board, without a lab around it.
+
+
+class Bench:
+    """A board with 8 KiB of erased flash, which its Python program gets as `flash`."""
+
+    def __init__(self, folder: Path, program: str) -> None:
+        self.flash = folder / "flash" / "flash.bin"
+        make_flash(self.flash, "", 8192)
+        head = f"import mmap, os, sys, threading, time\nflash = {str(self.flash)!r}\nfile = os.open(flash, os.O_RDWR)\n"
+        words = [sys.executable, "-ISuc", head + program]
+        self.board = CommandBoard("b1", words, folder, self.flash, folder / "port", seed=1)
+        self._port = os.open(folder / "port", os.O_RDWR | os.O_NONBLOCK | os.O_NOCTTY)
+        self._said = b""
+
+    @property
+    def said(self) -> str:
+        try:
+            self._said += os.read(self._port, 1 << 16)
+        except BlockingIOError:
+            return self._said.decode()
+        return self.said
+
+    async def until(self, holds: Callable[[], object]) -> None:
+        async with asyncio.timeout(30):
+            while not holds():
+                self.board.check()
+                await asyncio.sleep(0.005)
+
+    async def cut(self, operation: int, byte: int) -> dict[str, Any]:
+        """Arms a cut while the program waits for a line, and types one."""
+        self.board.power_on()
+        await self.until(lambda: "ready" in self.said)
+        self.board.arm_cut(operation, byte)
+        os.write(self._port, b"\n")
+        await self.until(lambda: not self.board.on)
+        return dict(self.board.state()["cut"])
+
+    def close(self) -> None:
+        self.board.close()
+        os.close(self._port)
+
+
+def on_a_bench(folder: Path, program: str, act: Callable[[Bench], Any]) -> Any:
+    async def run() -> Any:
+        with closing(Bench(folder, program)) as bench:
+            return await act(bench), bench.said, bench.flash.read_bytes()
+
+    return asyncio.run(run())
+
+
+WRITES = "print('ready')\ninput()\nfor n in range(9):\n    %s\n    print('stored', n)\ninput()\n"
+MAPPED = "cells = mmap.mmap(file, 0)\n"
+
+
+@pytest.mark.parametrize(
+    "program",
+    [
+        WRITES % "os.pwrite(file, bytes(16), 16 * n)",
+        WRITES % "os.pwrite(file, bytes(16), 16 * n); os.pwrite(file, bytes(16), 16 * n)",
+        WRITES % "os.fork() or (os.pwrite(file, bytes(16), 16 * n), os._exit(0)); os.wait()",
+        MAPPED + WRITES % "cells[16 * n : 16 * n + 16] = bytes(16); cells.flush()",
+    ],
+    ids=["written", "a write that changes nothing does not count", "by a child", "mapped and synced"],
+)
+def test_the_third_change_is_torn_and_nothing_after_it_happens(tmp_path: Path, program: str) -> None:
+    cut, said, cells = on_a_bench(tmp_path, program, lambda bench: bench.cut(3, 4))
+    assert (cut["operation"], cut["at"], cut["bytes"], cut["of"]) == ("program", 32, 4, 16)
+    assert said == "ready\nstored 0\nstored 1\n"
+    assert (cells[:32], cells[48:]) == (bytes(32), b"\xff" * (8192 - 48))
+    assert int.from_bytes(cells[32:48]).bit_count() == 128 * 3 // 4
+
+
+@pytest.mark.parametrize(
+    ("program", "operation", "left"),
+    [
+        (WRITES % "open(flash, 'wb').write(b'new')", "truncate", b""),
+        (WRITES % "open(flash + '~', 'wb').write(b'new'); os.rename(flash + '~', flash)", "rename", b"new"),
+        (MAPPED + WRITES % "cells[1:] = bytes(8191); cells[0] = 0", "several stores", bytes(8192)),
+    ],
+    ids=["truncate", "rename", "data, then its commit flag"],
+)
+def test_a_change_that_is_not_one_write_is_left_whole(
+    tmp_path: Path, program: str, operation: str, left: bytes
+) -> None:
+    cut, said, cells = on_a_bench(tmp_path, program, lambda bench: bench.cut(1, 4))
+    assert (cut["operation"], cut["torn"], said, cells) == (operation, False, "ready\n", left)
+
+
+def test_signals_reach_a_traced_program_and_a_disarmed_one_is_let_go(tmp_path: Path) -> None:
+    program = """import signal
+signal.signal(signal.SIGUSR1, lambda *_: print("signal"))
+print("pid", os.getpid())
+while True:
+    signal.pause()
+    print("tracer", open("/proc/self/status").read().split("TracerPid:")[1].split()[0])
+"""
+
+    async def act(bench: Bench) -> int | None:
+        bench.board.power_on()
+        await bench.until(lambda: bench.said.endswith("\n"))
+        pid = int(bench.said.split()[1])
+        for count, operation in enumerate((1, 0), 1):
+            bench.board.arm_cut(operation, 0)
+            await bench.until(lambda: process_state(pid) == "S")
+            os.kill(pid, signal.SIGUSR1)
+            await bench.until(lambda count=count: len(re.findall(r"tracer \d+\n", bench.said)) == count)
+        return bench.board.pid
+
+    supervisor, said, _cells = on_a_bench(tmp_path, program, act)
+    assert said.splitlines()[1:] == ["signal", f"tracer {supervisor}", "signal", "tracer 0"]
+
+
+def test_a_command_that_dies_is_a_crash_and_starts_again(tmp_path: Path) -> None:
+    async def act(bench: Bench) -> None:
+        bench.board.power_on()
+        await bench.until(lambda: bench.said.count("BOOT)\n") == 2)
+
+    program = "print('rst:0x1 (POWERON_RESET),boot:0x12 (SPI_FAST_FLASH_BOOT)')\nos.kill(os.getpid(), 9)"
+    console = Console()
+    lines = on_a_bench(tmp_path, program, act)[1].splitlines()[:5]
+    found = [type(one) for line in lines for one in console.take(line) if isinstance(one, Start | Crash)]
+    assert found == [Start, Crash, Start]
+
+
+# In a lab.
+
+# A child in a session of its own, whose parent is gone, and one that stays in the group.
+FAMILY = "(setsid sleep 600 & echo $!); sleep 600 & echo $!; echo $$; wait"
+
+
+@pytest.fixture
+def lab(tmp_path: Path) -> Iterator[VirtualLab]:
+    command = {"words": ["sh", "-c", FAMILY], "folder": str(tmp_path), "flash": "", "erased_bytes": 0}
+    options = LabOptions(("b1",), local_gateway=True, foreign=True, command=command)
+    with closing(VirtualLab.start(tmp_path / "lab", options)) as started:
+        yield started
+
+
+def start_family(lab: VirtualLab) -> list[int]:
+    with open_port(lab.serial_port("b1"), 115200) as port:
+        port.timeout = 30
+        lab.switches().power.on(["b1"])
+        pids = [int(port.readline()) for _ in range(3)]
+    assert all(map(process_state, pids))
+    return pids
+
+
+def test_nothing_that_a_command_started_outlives_its_power_or_a_killed_lab(lab: VirtualLab) -> None:
+    pids = start_family(lab)
+    lab.switches().power.off(["b1"])
+    assert not any(map(process_state, pids))
+    with pytest.raises(RigError, match="these run a command"):
+        lab.switches().storage.wipe(["b1"])
+    pids = start_family(lab)
+    os.kill(lab.document["pid"], signal.SIGKILL)
+    until_s = time.monotonic() + 30
+    while any(map(process_state, pids)):
+        assert time.monotonic() < until_s
+        time.sleep(0.01)

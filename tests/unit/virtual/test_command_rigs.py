@@ -1,0 +1,63 @@
+"""`run` and `flash` of a rig file: what they mean, and what is refused before anything starts."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+from brownout.cli import main
+from brownout.contracts import Support
+from brownout.errors import UsageError
+from brownout.rig.file import Rig, read_rig
+
+
+def rig_with(folder: Path, **keys: str) -> Rig:
+    lines = "".join(f"{key} = {json.dumps(value)}\n" for key, value in keys.items())
+    (folder / "rig.toml").write_text(f'[rig]\nname = "any"\nrung = "virtual"\n[virtual]\n{lines}')
+    return read_rig(folder / "rig.toml")
+
+
+def test_a_command_is_split_as_by_a_shell_and_has_the_faults_that_act_from_outside(tmp_path: Path) -> None:
+    rig = rig_with(tmp_path, run="sh -c 'a | awk {print}' \\\n  {flash}", flash="64K")
+    assert rig.place.command.words == ("sh", "-c", "a | awk {print}", "{flash}")
+    assert rig.place.command.erased_bytes == 65536
+    some = [rig.support[kind] for kind in ("cut_mid_write", "isolate", "sag", "bitrot")]
+    assert some == [Support.PHYSICAL, Support.INJECTED, Support.ABSENT, Support.ABSENT]
+    assert rig_with(tmp_path, run="./app").support["cut_mid_write"] is Support.ABSENT
+
+
+@pytest.mark.parametrize(
+    ("keys", "said"),
+    [
+        ({"run": "q {flash}", "flash": "disk.img"}, "disk.img is a qcow2 image.*qemu-img convert -O raw"),
+        ({"run": "q -drive file={flash},format=qcow2"}, "loses writes"),
+        ({"run": "q -drive file={flash},snapshot=on"}, "loses writes"),
+        ({"run": "q -snapshot {flash}"}, "loses writes"),
+        ({"run": "q {flash}", "flash": "{name}.bin"}, "b1.bin: No such file"),
+        ({"run": "q {flash}", "flash": "999m"}, "at most 256m"),
+        ({"run": "q flash.bin", "flash": "8k"}, "does not use the board's copy"),
+        ({"run": "q {flsh}"}, "unknown placeholder {flsh}"),
+        ({"run": "q | tee log"}, "needs a shell"),
+        ({"run": "q 'open"}, "no closing quotation"),
+        ({"run": " "}, "a command"),
+        ({"run": "q", "heap": "64k"}, "virtual.heap"),
+        ({"flash": "8k"}, "virtual.flash"),
+    ],
+)
+def test_what_cannot_work_is_refused(tmp_path: Path, keys: dict[str, str], said: str) -> None:
+    (tmp_path / "disk.img").write_bytes(b"QFI\xfb\0\0\0\3")
+    with pytest.raises(UsageError, match=said):
+        rig_with(tmp_path, **keys)
+
+
+@pytest.mark.parametrize(
+    ("campaign", "code", "said"), [("outage", 4, "there is no program './app'"), ("ours.toml", 2, "needs [under_test]")]
+)
+def test_a_run_that_cannot_work_does_not_begin(tmp_path, monkeypatch, capsys, campaign, code, said) -> None:
+    monkeypatch.chdir(tmp_path)
+    rig_with(tmp_path, run="./app {flash}")
+    (tmp_path / "ours.toml").write_text('[campaign]\nname = "ours"\nduration_s = 10\nvoters = 3\n')
+    assert main(["run", campaign, "--rig", "rig.toml"]) == code
+    assert said in " ".join(capsys.readouterr().err.split())
+    assert not (tmp_path / "runs").exists()
