@@ -14,6 +14,7 @@ from .convergence import item_spreads
 from .distribution import distribution
 from .failover import failover_figures
 from .latency import decision_times, operation_latencies
+from .node_traffic import node_figures
 from .recovery import recoveries
 from .reroutes import reroute_figures
 
@@ -38,6 +39,7 @@ def summarise(history: History) -> dict[str, Any]:
         "failover": failover_figures(history),
         "anomalies": anomaly_figures(history),
         **({"reroutes": reroute_figures(history)} if history.plan.get("sites") else {}),
+        **node_figures(history),
     }
 
 

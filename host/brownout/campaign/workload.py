@@ -58,7 +58,8 @@ class WorkloadPlan:
     do them; see course/oddities.py. full_s: how long the load is as given here; then a trickle shows whether boards
     still work. 0: all the time. ebb: the share of each second in which clients mostly take away. model: what
     boards keep for clients, one of workloads/; None: whatever their protocols serve. consistency: by which of
-    the model's levels answers are judged; None: the strictest.
+    the model's levels answers are judged; None: the model's default. availability: the least share of all operations
+    that have to succeed, during faults too.
     """
 
     clients: int = 3
@@ -74,6 +75,7 @@ class WorkloadPlan:
     ebb: float = 0.0
     model: str | None = None
     consistency: str | None = None
+    availability: float = 0.0
 
     def row_of(self, operation: str) -> ClientOperation:
         return workloads.row_of(self.model, operation)
@@ -92,12 +94,13 @@ def read_workload(document: Table, duration_s: float, names: tuple[str, ...]) ->
     model = _model(table, names)
     operations = _operations(document, duration_s, model, names)
     if operations:  # clients do these and nothing else
-        table.only("operation_timeout_s", "model", "consistency")
+        table.only("operation_timeout_s", "model", "consistency", "availability")
     table.only(*(one.name for one in fields(WorkloadPlan) if one.name != "operations"))
     default = WorkloadPlan()
     return WorkloadPlan(
         model=model,
         consistency=_consistency(table, model),
+        availability=table.number("availability", 0, 1, default.availability, what="a share"),
         clients=table.integer("clients", 0, 31, default.clients),
         operations_per_s=table.number("operations_per_s", 0, 1000, default.operations_per_s),
         keys=table.integer("keys", 1, 60, default.keys),
@@ -124,7 +127,8 @@ def _model(table: Table, names: tuple[str, ...]) -> str | None:
 def _consistency(table: Table, model: str | None) -> str | None:
     levels = workloads.MODELS[model].levels if model else ()
     if "consistency" in table and not levels:
-        raise table.error("consistency", f"the model {model} has one", "with the model list-append")
+        others = ", ".join(dict.fromkeys(one.name for one in workloads.MODELS.values() if one.levels))
+        raise table.error("consistency", f"the model {model} has one", f"with the models {others}")
     level: str | None = table.choice("consistency", levels, None)
     return level
 

@@ -79,6 +79,10 @@ def checked(history: History) -> list[Check]:
         checks.append(digests.check(run))
     if workload.model_of(history) is not None:
         checks.append(workload.check(run))
+    if history.plan.get("workload", {}).get("availability"):
+        from . import availability
+
+        checks.append(availability.check(run))
     file = history.plan.get("checker")
     if file is not None:
         from . import own

@@ -200,6 +200,16 @@ def show_result(result: RunResult, campaign: Campaign | None = None) -> None:
         console.print(f"run again {command}")
 
 
+def _show_nodes(figures: dict[str, Any]) -> None:
+    """The figures by which Maelstrom's nodes are compared."""
+    console = out()
+    console.print(f"messages  {figures['messages_per_operation']:g} per operation, between nodes and with services")
+    if (stable := figures.get("stable_latency_ms", {})).get("count"):
+        console.print(f"latency   median {stable['p50']:.0f} ms, maximum {stable['max']:.0f} ms until all hold a value")
+        if figures["starved"]:
+            console.print("          nodes had to wait for a processor, so both figures may be too high")
+
+
 def show_verdict(document: dict[str, Any]) -> None:
     """The verdict, each check with its finding, and the evidence of those that are not valid."""
     from ..report.evidence import line
@@ -221,6 +231,8 @@ def show_verdict(document: dict[str, Any]) -> None:
     more = document.get("metrics", {}).get("anomalies", {}).get("count", 0) - MOST_ANOMALIES
     if more > 0:
         console.print(f"         and {more} more anomalies, in the report")
+    if nodes := document.get("metrics", {}).get("nodes"):
+        _show_nodes(nodes)
     if "provisions" in document:
         told = [f"{row['provision']} {'shown' if row['shown'] else 'not shown'}" for row in document["provisions"]]
         console.print(f"EN 303 645  {'   '.join(told)}        table in report.html")

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -12,6 +14,9 @@ from .explore import replay_seed, show_found, so_far, to_document
 from .printing import out, print_document
 from .progress import LiveProgress
 from .run import EXIT_CODES, out_option, run
+
+if TYPE_CHECKING:
+    from ..programs.begin import NodeTest
 
 SEEDS = "1..200"
 SPEAKS = ("lines", "maelstrom")
@@ -28,6 +33,7 @@ FAULTS = ("partition", "kill", "none")
 )
 @click.option(
     "--workload",
+    "-w",
     default="lin-kv",
     show_default=True,
     help="The client operations, and the model that checks the answers.",
@@ -41,13 +47,34 @@ FAULTS = ("partition", "kill", "none")
 )
 @click.option(
     "--faults",
+    "--nemesis",
     type=click.Choice(FAULTS),
     multiple=True,
     help="What a node of Maelstrom has to stand; repeatable. partition if left out.",
 )
 @click.option("--time-limit", help="How long a node of Maelstrom runs, such as 90s. 30s if left out.")
 @click.option(
-    "--voters", type=click.IntRange(1, 16), default=5, show_default=True, help="Number of boards that run the program."
+    "--rate",
+    type=click.FloatRange(0, 1000, min_open=True),
+    help="Requests per second to Maelstrom nodes, 30 by default.",
+)
+@click.option("--concurrency", metavar="N|Nn", help="Clients of Maelstrom nodes, at most 31; 2n means two per node.")
+@click.option("--latency", metavar="MS", type=click.FloatRange(0, 10_000), help="Delay between Maelstrom nodes.")
+@click.option("--topology", help="Neighbours for broadcast: grid (the default), line, tree2, tree3, tree4 or total.")
+@click.option(
+    "--consistency",
+    "--consistency-models",
+    metavar="LEVEL",
+    help="The isolation level of Maelstrom's transactions, strict-serializable by default.",
+)
+@click.option("--availability", metavar="SHARE", help="The share of requests that must succeed: 0 to 1, or total.")
+@click.option(
+    "--voters",
+    "--node-count",
+    type=click.IntRange(1, 60),
+    default=5,
+    show_default=True,
+    help="Number of boards that run the program; more than 16 only for Maelstrom nodes.",
 )
 @click.option("--seeds", help=f"Which to try: A..B or A-B. {SEEDS} if left out; 1 for a node of Maelstrom.")
 @click.option("--jobs", type=click.IntRange(1, 1024), help="Number of processes, by default one per core.")
@@ -58,13 +85,12 @@ def test(
     program: str,
     workload: str,
     speaks: str,
-    faults: tuple[str, ...],
-    time_limit: str | None,
     voters: int,
     seeds: str | None,
     jobs: int | None,
     folder: Path,
     as_json: bool,
+    **of_maelstrom: Any,
 ) -> int:
     """Test a replica written in any language.
 
@@ -86,9 +112,10 @@ def test(
         words = shlex.split(program)
     except ValueError as error:
         raise UsageError(f"--bin: {error}") from None
-    if (faults or time_limit) and speaks == SPEAKS[0]:
-        option = "--faults" if faults else "--time-limit"
-        raise UsageError(f"{option}: goes with --speaks maelstrom; else each seed draws faults of every kind")
+    given = {name: value for name, value in of_maelstrom.items() if value not in (None, ())}
+    if given and speaks == SPEAKS[0]:
+        option = f"--{next(iter(given)).replace('_', '-')}"
+        raise UsageError(f"{option}: goes with --speaks maelstrom; else each seed draws load and faults of every kind")
     if not words:
         raise UsageError("--bin: empty; give what starts the program")
     if (obstacle := Program(tuple(words), str(Path.cwd())).obstacle) is not None:
@@ -99,9 +126,7 @@ def test(
     file = folder / f"{name}.toml"
     folder.mkdir(parents=True, exist_ok=True)
     if speaks != SPEAKS[0]:
-        drawn = [] if "none" in faults else list(dict.fromkeys(faults or FAULTS[:1]))
-        duration_s = duration_of(time_limit or "30s")
-        write_text(file, maelstrom_campaign(name, words, workload, Path.cwd(), voters, drawn, duration_s))
+        write_text(file, maelstrom_campaign(name, words, workload, Path.cwd(), _node_test(workload, voters, given)))
         assert run.callback is not None
         one = None if seeds else "1"
         code: int = run.callback(
@@ -132,3 +157,37 @@ def test(
     seed = found.violations[0].seed
     out().print(f"seed {seed} violates, after {found.tried} seeds; here it is once more")
     return replay_seed(campaign, rig, seed, folder, as_json)
+
+
+def _node_test(workload: str, voters: int, given: dict[str, Any]) -> NodeTest:
+    """given: the options for Maelstrom nodes that were not left out."""
+    from .. import UsageError
+    from ..programs.begin import MOST_CLIENTS, NodeTest
+    from ..programs.maelstrom import TOPOLOGIES
+    from ..workloads import MODELS
+
+    def refuse(name: str, allowed: str) -> UsageError:
+        return UsageError(f"--{name}: {given[name]!r}; allowed: {allowed}")
+
+    for name, choices in (("topology", TOPOLOGIES), ("consistency", MODELS[workload].levels)):
+        if name in given and given[name] not in choices:
+            raise refuse(name, ", ".join(choices) or f"nothing, since {workload} has no levels")
+    count = re.fullmatch(r"([0-9]{1,4})(n?)", given.get("concurrency", "0"))
+    clients = int(count[1]) * (voters if count[2] else 1) if count else 0
+    if "concurrency" in given and not 1 <= clients <= MOST_CLIENTS:
+        raise refuse("concurrency", f"1 to {MOST_CLIENTS} clients in all, such as 10, or 2n for two per node")
+    share = given.get("availability", "0")
+    if not re.fullmatch(r"total|1(\.0*)?|0(\.[0-9]*)?|\.[0-9]+", share):
+        raise refuse("availability", "a share from 0 to 1, or total")
+    faults = given.get("faults", FAULTS[:1] if voters > 1 else ())  # a single node has no link to cut
+    return NodeTest(
+        voters=voters,
+        faults=() if "none" in faults else tuple(dict.fromkeys(faults)),
+        duration_s=duration_of(given["time_limit"]) if "time_limit" in given else NodeTest.duration_s,
+        rate=given.get("rate", NodeTest.rate),
+        clients=clients,
+        latency_ms=given.get("latency", NodeTest.latency_ms),
+        topology=given.get("topology", NodeTest.topology),
+        consistency=given.get("consistency", ""),
+        availability=1.0 if share == "total" else float(share),
+    )

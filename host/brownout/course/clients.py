@@ -176,7 +176,12 @@ class Workload:
         results = self._clock.inbox()
         chosen = sorted(boards or self._boards)
         ways = [[board] for board in chosen] if each else [chosen]
-        reads = [(name, key, way) for name, key in self._closing_reads() for way in ways]
+        reads = [
+            (name, key, value, way)
+            for name, key in self._closing_reads()
+            for value in self._row(name).begins(self.operations)
+            for way in ways
+        ]
         self._inbox.put(lambda: self._begin_final_reads(reads, within_s, results))
         return [results.get(timeout=within_s + 2 * self._try_s) for _read in reads]
 
@@ -261,6 +266,8 @@ class Workload:
             return
         habits, passed_s = self._habits, self._passed_s()
         name = habits.operation(slot.random, passed_s)
+        if self._row(name).after not in ("", *slot.seen):
+            name = self._row(name).after
         row = self._row(name)
         way = oddities.draw(slot.random, self.plan.odd) if self.plan.odd and habits.is_full(passed_s) else ""
         if way == oddities.ANEW:
@@ -274,6 +281,8 @@ class Workload:
             value = None
         expected = None if row.expected is None else row.expected(turn, key)
         boards = slot.random.sample(self._boards, len(self._boards))
+        if row.stays:
+            boards = [self._boards[slot.client % len(self._boards)]]
         if way in (oddities.OLD, oddities.TOO_LONG):
             self._send_oddly(way, slot, name, key, boards[0])
         at_once = oddities.CROWD_OF if way == oddities.CROWD and row.again and row.elsewhere else 1
@@ -352,23 +361,27 @@ class Workload:
             value = value.ljust(oddities.LONGEST, ".")
         self._begin(slot, (name, key, value, None), [board], self.plan.operation_timeout_s)
 
-    def _begin_final_reads(self, reads: list[tuple[str, str, list[str]]], within_s: float, results: Inbox) -> None:
-        """reads: (operation, key, boards that may be asked)."""
+    def _begin_final_reads(
+        self, reads: Sequence[tuple[str, str, str | None, list[str]]], within_s: float, results: Inbox
+    ) -> None:
+        """reads: (operation, key, the value to begin with if the model names one, boards that may be asked)."""
         until_s = self._now_s() + within_s
 
-        def read_on(slot: Slot, name: str, key: str, boards: list[str], last: Operation | None = None) -> None:
+        def read_on(
+            slot: Slot, name: str, key: str, boards: list[str], last: Operation | None, first: str | None = None
+        ) -> None:
             """Read a key, or what of it comes after the last answer, where one does not hold all."""
             further, left_s = self._row(name).further, until_s - self._now_s()
-            value = None if further is None else further(last)
+            value = first or (None if further is None else further(last))
             if last is not None and (value is None or left_s <= 0):
                 results.put(last)
                 return
             pending = self._begin(slot, (name, key, value, None), boards, left_s)
             pending.done = lambda: read_on(slot, name, key, boards, pending.operation)
 
-        for name, key, boards in reads:
+        for name, key, first, boards in reads:
             slot = self._new_slot(f"final {key}")
-            read_on(slot, name, key, slot.random.sample(boards, len(boards)))
+            read_on(slot, name, key, slot.random.sample(boards, len(boards)), None, first)
 
     # One operation.
 
@@ -484,6 +497,8 @@ class Workload:
         operation.height = reply.height
         operation.answered = reply.board
         operation.finished_ns = None if outcome is Outcome.INFO else self._now_ns()
+        if outcome is Outcome.OK and row.learns is not None:
+            slot.seen.update(row.learns(operation))
         if self._on_complete is not None:
             self._on_complete(operation)
         if outcome is Outcome.INFO:

@@ -39,4 +39,4 @@ class ProgramClients(Workload):
 
     @staticmethod
     def _may_ask_again(row: ClientOperation) -> bool:
-        return row.value is None
+        return row.value is None or (row.closing and row.again)

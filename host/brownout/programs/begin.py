@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Sequence
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from string import Template
 
@@ -20,6 +21,8 @@ CAMPAIGN, OF_MAELSTROM = "campaign.txt", "maelstrom.txt"
 # run's time that one lasts.
 FAULTS = {"partition": ("split", 0.1, 0.2), "kill": ("cut", 0.05, 0.1)}
 VOTERS = 3
+MOST_CLIENTS = 31
+TIMEOUT_HOPS = 20  # latencies that a client waits longer
 # Language -> how its file ends, what builds it, and the command that runs it; {} stands for the name. MicroPython needs
 # none, since boards run the file itself.
 LANGUAGES: dict[str, tuple[str, str, list[str]]] = {
@@ -40,19 +43,37 @@ def campaign_for(name: str, run: Sequence[str], model: str, *, folder: Path | No
     return _filled(CAMPAIGN, name, _program(run, folder), model=model, voters=voters)
 
 
-def maelstrom_campaign(
-    name: str, run: Sequence[str], model: str, folder: Path, voters: int, faults: Sequence[str], duration_s: float
-) -> str:
-    """The same for a node of Maelstrom. faults: of FAULTS."""
-    nemesis = ""
-    if faults:
-        kinds, least, most = zip(*(FAULTS[fault] for fault in faults), strict=True)
+@dataclass(frozen=True)
+class NodeTest:
+    """How a node of Maelstrom is tested. faults: of FAULTS. clients: 0 for two a node, and at least ten."""
+
+    voters: int = 5
+    faults: Sequence[str] = ("partition",)
+    duration_s: float = 30.0
+    rate: float = 30.0
+    clients: int = 0
+    latency_ms: float = 0.0
+    topology: str = "grid"
+    consistency: str = ""
+    availability: float = 0.0
+
+
+def maelstrom_campaign(name: str, run: Sequence[str], model: str, folder: Path, test: NodeTest) -> str:
+    """The same for a node of Maelstrom."""
+    nemesis, duration_s = "", test.duration_s
+    if test.faults:
+        kinds, least, most = zip(*(FAULTS[fault] for fault in test.faults), strict=True)
         for_s = [round(min(least) * duration_s, 2), round(max(most) * duration_s, 2)]
         every_s = [round(0.1 * duration_s, 2), round(0.2 * duration_s, 2)]
         nemesis = f"\n[nemesis]\nkinds = {json.dumps(kinds)}\nevery_s = {every_s}\nfor_s = {for_s}\n"
-    return _filled(
-        OF_MAELSTROM, name, _program(run, folder), model=model, voters=voters, nemesis=nemesis, duration_s=duration_s
-    )
+    more = f'consistency = "{test.consistency}"\n' if test.consistency else ""
+    if model == "broadcast":  # Maelstrom's mix, or messages for each operation could not be compared
+        more += "mix = { add = 1, read = 1 }\n"
+    values = asdict(test) | {
+        "clients": test.clients or min(max(10, 2 * test.voters), MOST_CLIENTS),
+        "timeout_s": round(2 + TIMEOUT_HOPS * test.latency_ms / 1000, 3),
+    }
+    return _filled(OF_MAELSTROM, name, _program(run, folder), model=model, nemesis=nemesis, more=more, **values)
 
 
 def _program(run: Sequence[str], folder: Path | None) -> str:

@@ -2,7 +2,9 @@
 
     [program]
     run = ["node", "counter.js"]      # paths are as from the campaign's folder; {board} is the board's number
-    speaks = "lines"                  # or "maelstrom"
+    speaks = "lines"                  # or "maelstrom", and then also:
+    latency_ms = 100                  # of each message between nodes, and between a node and a service
+    topology = "tree4"                # the neighbours that the workload `broadcast` suggests
 
 Must not start anything.
 """
@@ -19,8 +21,10 @@ from typing import Any
 from zlib import crc32
 
 from ..document import Table, shown
+from .maelstrom import TOPOLOGIES
 
 LONGEST_FIRST_LINE = 256  # that Linux reads to find a script's interpreter
+MOST_LATENCY_MS = 10_000
 LINES, MAELSTROM = "lines", "maelstrom"
 SPEAKS = {LINES: ("sim", "virtual"), MAELSTROM: ("virtual",)}  # -> the rigs that can run it
 
@@ -32,6 +36,8 @@ class Program:
     run: tuple[str, ...]
     folder: str
     speaks: str = LINES
+    latency_ms: float = 0.0
+    topology: str = "grid"
 
     @cached_property
     def number(self) -> int:
@@ -74,18 +80,23 @@ class Program:
 
     @classmethod
     def from_document(cls, document: Mapping[str, Any]) -> Program:
-        return cls(tuple(document["run"]), document["folder"], document["speaks"])
+        return cls(**{**document, "run": tuple(document["run"])})
 
 
 def read_program(table: Table) -> Program:
     """The table [program] of a campaign. UsageError where there is no such program."""
-    table.only("run", "folder", "speaks")
+    table.only("run", "folder", "speaks", "latency_ms", "topology")
     beside = Path(table.source).absolute().parent
     folder = beside / Path(table.text("folder", ".", most=1024)).expanduser()
     run = _words(table)
     if not folder.is_dir():
         raise table.error("folder", f"{folder} is no folder", "one that is there; beside the campaign if left out")
-    program = Program(run, str(folder.resolve()), table.choice("speaks", tuple(SPEAKS), LINES))
+    latency_ms = table.number("latency_ms", 0, MOST_LATENCY_MS, Program.latency_ms, what="milliseconds")
+    topology = table.choice("topology", tuple(TOPOLOGIES), Program.topology)
+    program = Program(run, str(folder.resolve()), table.choice("speaks", tuple(SPEAKS), LINES), latency_ms, topology)
+    for key in ("latency_ms", "topology"):
+        if program.speaks != MAELSTROM and getattr(program, key) != getattr(Program, key):
+            raise table.error(key, "only nodes of Maelstrom have one", 'with speaks = "maelstrom"')
     if program.obstacle is not None:
         allowed = "a program that can be started, such as ./my-raft beside the campaign, or node"
         raise table.error("run", program.obstacle, allowed)

@@ -12,6 +12,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from math import ceil, sqrt
 from typing import Any
 
@@ -87,7 +88,8 @@ FIELDS: Mapping[str, Callable[[Clients, str, str | None, str | None], Any]] = {
     "value": lambda clients, _key, value, _expected: clients.values.of(value),
     "expected": lambda clients, _key, _value, expected: clients.values.of(expected),
     "number": lambda _clients, _key, value, _expected: int(value or 0),
-    "steps": lambda _clients, _key, value, _expected: json.loads(value or ""),
+    "name": lambda _clients, key, _value, _expected: key,
+    "json": lambda _clients, _key, value, _expected: json.loads(value or ""),
     "text": lambda _clients, _key, value, _expected: value,
 }
 
@@ -104,8 +106,14 @@ class Form:
     result: Callable[[Clients, Any], str | None] = lambda _clients, value: text_of(value)
 
 
+def _table(_clients: Clients, value: Any) -> str | None:
+    """Go writes null for an empty table."""
+    return text_of({} if value is None else value)
+
+
 READ = Form("read", answer="value")
 COUNTER = {"add": Form("add", {"delta": "number"}), "read": READ}
+TRANSACTIONS = {"txn": Form("txn", {"txn": "json"}, "txn")}
 FORMS: Mapping[str, Mapping[str, Form]] = {
     "lin-kv": {
         "get": Form("read", {"key": "key"}, "value", lambda clients, value: clients.values.text(value)),
@@ -116,7 +124,14 @@ FORMS: Mapping[str, Mapping[str, Form]] = {
     "pn-counter": COUNTER,
     "g-set": {"add": Form("add", {"element": "number"}), "read": READ},
     "broadcast": {"add": Form("broadcast", {"message": "number"}), "read": Form("read", answer="messages")},
-    "txn-list-append": {"txn": Form("txn", {"txn": "steps"}, "txn")},
+    "txn-list-append": TRANSACTIONS,
+    "txn-rw-register": TRANSACTIONS,
+    "kafka": {
+        "send": Form("send", {"key": "name", "msg": "number"}, "offset"),
+        "poll": Form("poll", {"offsets": "json"}, "msgs", _table),
+        "commit_offsets": Form("commit_offsets", {"offsets": "json"}),
+        "list_committed_offsets": Form("list_committed_offsets", {"keys": "json"}, "offsets", _table),
+    },
     "unique-ids": {"next": Form("generate", answer="id")},
     "echo": {"echo": Form("echo", {"echo": "text"}, "echo", lambda _clients, value: value)},
 }
@@ -166,7 +181,7 @@ class Clients:
 
 
 def grid(nodes: Sequence[str]) -> dict[str, list[str]]:
-    """The neighbours of each node in a grid that is as square as it goes: what the workload `broadcast` tells nodes."""
+    """The neighbours of each node in a grid that is as square as it goes."""
     side = ceil(sqrt(len(nodes)))
     places = {divmod(index, side): node for index, node in enumerate(nodes)}
     return {
@@ -177,3 +192,21 @@ def grid(nodes: Sequence[str]) -> dict[str, list[str]]:
         ]
         for (row, column), node in places.items()
     }
+
+
+def tree(branches: int, nodes: Sequence[str]) -> dict[str, list[str]]:
+    """The parent and the children of each node, where the first is the root. With one branch that is a line."""
+    return {
+        node: [*([nodes[(at - 1) // branches]] if at else []), *nodes[at * branches + 1 : (at + 1) * branches + 1]]
+        for at, node in enumerate(nodes)
+    }
+
+
+# The neighbours that the workload `broadcast` suggests to nodes, by Maelstrom's names.
+TOPOLOGIES: Mapping[str, Callable[[Sequence[str]], dict[str, list[str]]]] = {
+    "grid": grid,
+    "line": partial(tree, 1),
+    "tree": partial(tree, 2),
+    **{f"tree{branches}": partial(tree, branches) for branches in (2, 3, 4)},
+    "total": lambda nodes: {node: [other for other in nodes if other != node] for node in nodes},
+}

@@ -59,7 +59,10 @@ class Linear:
 
 
 class Sequential:
-    """What changes nothing may be answered from the past, though never from before what the same node has seen."""
+    """A request that changes nothing in a past state may happen there, though never before what its node has seen.
+
+    That holds for a write as well: one of a value that the key once had may leave no trace.
+    """
 
     def __init__(self, random: Random) -> None:
         self._random = random
@@ -70,12 +73,11 @@ class Sequential:
     def __call__(self, who: str, request: Body) -> Body:
         oldest = self._newest - len(self._states) + 1
         at = self._random.randint(max(oldest, self._seen.get(who, 0)), self._newest)
-        told, written = answer(self._states[at - oldest], request)
-        if written is not None:  # whose place in the order of all writes is the end
-            at = self._newest
+        past = self._states[at - oldest]
+        told, written = answer(past, request)
+        if written is not None and written not in past.items():  # a change goes to the end of the order
             told, written = answer(self._states[-1], request)
-        if written is not None:
-            self._states.append({**self._states[-1], written[0]: written[1]})
+            self._states.append(self._states[-1] | dict([written] if written else []))
             at = self._newest = self._newest + 1
         self._seen[who] = at
         return told

@@ -24,7 +24,7 @@ SAID = 180  # in MESSAGES and EVENTS; what clients ask has numbers from there on
 MESSAGES = ((SAID, "program_said", "number:u piece:u pieces:u body:b"),)
 EVENTS = ((SAID, lines.TOLD, "name:k fields:b"),)
 # Beside put, get and cas: what workloads' models have more.
-WORDS = ("add", "read", "append", "next", "echo", "txn")
+WORDS = ("add", "read", "append", "next", "echo", "txn", "send", "poll", "commit_offsets", "list_committed_offsets")
 FIRST_OPERATION = 180
 OPERATIONS = tuple(
     (number, f"program_{word}", {"means": word, "weight": 0}) for number, word in enumerate(WORDS, FIRST_OPERATION)

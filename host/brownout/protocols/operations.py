@@ -7,7 +7,7 @@ value that is unique. Must not know what an answer means for a verdict.
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -57,7 +57,10 @@ class ClientOperation:
     it. amounts: whether an answer begins with how much there is, which is an edge as well. takes: whether it lessens
     what a board holds. mends: whether boards may serve nobody until somebody asks for it. form: a regular expression
     of its values; empty where boards take any text, and null. further: the value of a read that goes on where that one
-    ended, or of the first one; None at the end. means: the operation of a model that it is; see workloads/.
+    ended, or of the first one; None at the end. means: the operation of a model that it is; see workloads/. stays: a
+    client always asks the same board. learns: what a client keeps in `seen` of the operation once it has succeeded.
+    after: the operation that a client does instead, as long as it has nothing in `seen` under that name. begins:
+    the values with which the closing reads begin, given the operations so far; then `further` only goes on from them.
     """
 
     name: str
@@ -75,6 +78,10 @@ class ClientOperation:
     form: str = ""
     further: Callable[[Any], str | None] | None = None
     means: str = ""
+    stays: bool = False
+    learns: Callable[[Any], Mapping[str, str]] | None = None
+    after: str = ""
+    begins: Callable[[Any], Sequence[str | None]] = lambda _operations: (None,)
 
 
 def all_keys(count: int) -> list[str]:

@@ -289,6 +289,7 @@ def latencies(verdict: Mapping[str, Any]) -> list[tuple[str, Mapping[str, Any]]]
         ("proposal to decision, on the proposer's own clock", metrics.get("decision_ms_on_the_proposers_clock", {})),
         ("proposal until all voters had decided", metrics.get("decision_ms_until_all_voters", {})),
         *((f"client's {name}", figures) for name, figures in metrics.get("operation_ms", {}).items()),
+        ("until all nodes held a value", metrics.get("nodes", {}).get("stable_latency_ms", {})),
     ]
     return [(name, figures) for name, figures in rows if figures.get("count")]
 

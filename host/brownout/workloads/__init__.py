@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from ..protocols import registry
 from ..protocols.operations import GOSSIP_OPERATIONS, LOG_OPERATIONS, OF_DEFAULT, ClientOperation
-from . import counter, lists, log, set
+from . import counter, kafka, lists, log, set
 from .model import ONLY, Model, only
 from .one_operation import ECHO, UNIQUE
 
@@ -22,7 +22,7 @@ REGISTER = Model("register", tuple(row for row in OF_DEFAULT if row.name in LOG_
 MODELS: dict[str, Model] = {
     "register": REGISTER,
     "lin-kv": REGISTER,
-    **(counter.MODELS | set.MODELS | log.MODELS),
+    **(counter.MODELS | set.MODELS | log.MODELS | kafka.MODELS),
     "unique": UNIQUE,
     "unique-ids": UNIQUE,
     **lists.MODELS,

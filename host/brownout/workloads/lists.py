@@ -1,14 +1,16 @@
-"""Transactions that append to lists and read them, all at once or not at all.
+"""Transactions that append to lists, or write registers, and read them, all at once or not at all.
 
 A client asks for `[["append",12,30],["r",13,null]]`, and is answered with the same, in which each read has what it
 returned: `[["append",12,30],["r",13,[7,22]]]`. Keys and elements are numbers. Now and then there are new keys, so that
-lists stay short.
+lists stay short. On registers a write is `["w",12,30]`, and a read returns a number or null.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Sequence
+from functools import partial
+from math import ceil
 from typing import Any
 
 from ..history.types import Operation
@@ -26,39 +28,58 @@ def _text(steps: list[list[Any]]) -> str:
     return json.dumps(steps, separators=(",", ":"))
 
 
-def _steps(turn: Turn, _key: str) -> str:
+def _steps(write: str, turn: Turn, _key: str) -> str:
     """One to four steps, fewer where they would be too long for a board."""
     keys, at = divmod(turn.begun, FOR_KEYS)
     steps: list[list[Any]] = []
     for place in range(turn.random.randint(1, MOST_STEPS)):
         key = keys * KEYS + turn.random.randrange(KEYS)
-        step = ["append", key, at * MOST_STEPS + place] if turn.random.random() < 0.5 else ["r", key, None]
+        value = at * MOST_STEPS + place + (write == "w")  # never 0, which some nodes return for an unwritten register
+        step = [write, key, value] if turn.random.random() < 0.5 else ["r", key, None]
         if len(_text([*steps, step])) <= LONGEST:
             steps.append(step)
     return _text(steps)
+
+
+def _reads_from(first: int) -> str:
+    return _text([["r", key, None] for key in range(first, first + KEYS)])
+
+
+def _last_reads(operations: Sequence[Operation]) -> list[str]:
+    """All registers that were in use are read at the end of a run."""
+    return [_reads_from(keys * KEYS) for keys in range(ceil(len(operations) / FOR_KEYS))]
+
+
+def _found_nothing(read: Operation) -> bool:
+    try:
+        return not any(elements for *_step, elements in json.loads(read.result or "[]"))
+    except (TypeError, ValueError):  # the judge names such an answer
+        return True
 
 
 def _further(read: Operation | None) -> str | None:
     """The next lists to read at the end of a run, until they are empty."""
     first = 0
     if read is not None:
-        if not any(elements for *_step, elements in json.loads(read.result or "[]")):
+        if _found_nothing(read):
             return None
         first = json.loads(read.value or "")[-1][1] + 1
-    return _text([["r", key, None] for key in range(first, first + KEYS)])
+    return _reads_from(first)
 
 
-def judge(operations: Sequence[Operation], level: str = STRICTEST) -> Iterator[Problem]:
+def judge(operations: Sequence[Operation], level: str = STRICTEST, model: str = "list-append") -> Iterator[Problem]:
     from ..transactions.of_clients import problems  # which takes a while to load, and most commands judge nothing
 
-    for detail, those in problems([item for item in operations if item.operation == "txn"], level):
+    for detail, those in problems([item for item in operations if item.operation == "txn"], level, model):
         yield Problem(detail, those)
 
 
-LISTS = Model(
-    "list-append",
-    (ClientOperation("txn", key=only, value=_steps, again=False, closing=True, further=_further, form=r"\[\[.+\]\]"),),
-    judge,
+_txn = partial(ClientOperation, "txn", key=only, again=False, closing=True, form=r"\[\[.+\]\]")
+LISTS = Model("list-append", (_txn(value=partial(_steps, "append"), further=_further),), judge, levels=tuple(LEVELS))
+REGISTERS = Model(
+    "rw-register",
+    (_txn(value=partial(_steps, "w"), begins=_last_reads),),
+    partial(judge, model="rw-register"),
     levels=tuple(LEVELS),
 )
-MODELS = {"list-append": LISTS, "txn-list-append": LISTS}
+MODELS = {"list-append": LISTS, "txn-list-append": LISTS, "rw-register": REGISTERS, "txn-rw-register": REGISTERS}

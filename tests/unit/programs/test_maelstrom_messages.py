@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from brownout.programs.lines import ProgramError
-from brownout.programs.maelstrom import FORMS, Clients, Message, grid, read
+from brownout.programs.maelstrom import FORMS, TOPOLOGIES, Clients, Message, read
 from brownout.programs.maelstrom_services import services
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -92,7 +92,8 @@ def test_a_transaction_is_asked_and_answered_as_the_campaign_has_it() -> None:
 @given(
     st.sampled_from([(workload, name) for workload, forms in FORMS.items() for name in forms]),
     st.dictionaries(
-        st.sampled_from(["type", "code", "value", "messages", "id", "echo", "txn"]), JSON | st.just("\ud800")
+        st.sampled_from(["type", "code", "value", "messages", "id", "echo", "txn", "msgs", "offsets"]),
+        JSON | st.just("\ud800"),
     ),
     st.booleans(),
 )
@@ -108,10 +109,17 @@ def test_no_answer_of_a_node_breaks_anything(asked: tuple[str, str], body: dict[
         (found[3] or "").encode()
 
 
-@pytest.mark.parametrize("count", range(1, 27))
-def test_a_grid_joins_all_nodes_both_ways(count: int) -> None:
-    nodes = [f"n{number}" for number in range(1, count + 1)]
-    neighbours = grid(nodes)
+def test_a_line_and_a_tree_are_those_of_maelstrom() -> None:
+    nodes = [f"n{number}" for number in range(7)]
+    assert TOPOLOGIES["line"](nodes)["n3"] == ["n2", "n4"]
+    assert TOPOLOGIES["tree4"](nodes)["n1"] == ["n0", "n5", "n6"]
+
+
+@pytest.mark.parametrize("count", [1, 2, 3, 5, 10, 25, 26])
+@pytest.mark.parametrize("topology", TOPOLOGIES)
+def test_a_topology_joins_all_nodes_both_ways(topology: str, count: int) -> None:
+    nodes = [f"n{number}" for number in range(count)]
+    neighbours = TOPOLOGIES[topology](nodes)
     assert all(node in neighbours[other] for node in nodes for other in neighbours[node])
     reached, more = set[str](), {nodes[0]}
     while more:
@@ -133,6 +141,17 @@ def test_seq_kv_never_shows_a_node_less_than_it_has_seen(seed: int, steps: list[
             found = kv(node, {"type": "read", "key": 1}).get("value", 0)
             assert seen[node] <= found <= newest
             seen[node] = found
+
+
+@pytest.mark.parametrize(("last", "possible"), [(1, {1, 2}), (3, {3})])
+def test_seq_kv_may_put_only_a_write_that_changes_nothing_into_the_past(last: int, possible: set[int]) -> None:
+    found = set()
+    for seed in range(20):
+        kv = services(seed)["seq-kv"]
+        for node, key, value in (("n0", "x", 1), ("n1", "x", 2), ("n0", "x", last), ("n1", "y", 0)):
+            kv(node, {"type": "write", "key": key, "value": value})
+        found.add(kv("n1", {"type": "read", "key": "x"})["value"])
+    assert found == possible
 
 
 def test_lww_kv_forgets_and_lin_tso_counts() -> None:

@@ -11,7 +11,7 @@ import pytest
 from brownout import RigError, UsageError, load_rig, plan, read_campaign, run
 from brownout.cli import main
 from brownout.labs.virtual.maelstrom import MaelstromTestbed
-from brownout.programs.begin import maelstrom_campaign
+from brownout.programs.begin import NodeTest, maelstrom_campaign
 
 VIRTUAL = load_rig("virtual")
 NODE = Path(__file__).parents[2] / "support" / "maelstrom_node.py"
@@ -107,7 +107,7 @@ def test_a_run_that_is_wrong_cannot_be_shrunk_and_says_so(tmp_path: Path, capsys
 def test_the_campaign_of_a_test_can_be_planned(tmp_path: Path, faults: tuple[str, ...], duration_s: float) -> None:
     path = tmp_path / "node.toml"
     command = [sys.executable, str(NODE)]
-    path.write_text(maelstrom_campaign("My node", command, "broadcast", tmp_path, 5, faults, duration_s))
+    path.write_text(maelstrom_campaign("My node", command, "broadcast", tmp_path, NodeTest(16, faults, duration_s)))
     planned = plan(read_campaign(path), load_rig("virtual"), 1)
     kinds = {{"split": "partition", "cut": "kill"}[fault.kind] for fault in planned.faults}
     assert kinds <= set(faults)
@@ -121,6 +121,65 @@ def test_one_command_tests_a_node(tmp_path: Path, capsys: pytest.CaptureFixture[
     assert main([*command, "--workload", "log"]) == 2
     assert "--workload: 'log' is none of Maelstrom's" in capsys.readouterr().err
     assert main(["test", "--bin", "sh", "--faults", "kill"]) == 2
+
+
+def outcome_of(folder: Path, capsys: pytest.CaptureFixture[str], options: str, wrong: str = "") -> dict[str, Any]:
+    """The verdict.json of `brownout test` with these options, in Maelstrom's words."""
+    command = ["test", "--bin", f"{sys.executable} {NODE} {wrong}", "--speaks", "maelstrom", "--out", str(folder)]
+    main([*command, "--time-limit", "0.5", "--nemesis", "none", "--json", *options.split()])
+    document: dict[str, Any] = json.loads(capsys.readouterr().out)
+    return document
+
+
+def test_logs_that_n0_keeps_are_valid_and_those_of_each_node_are_not(tmp_path: Path) -> None:
+    result = run(read_campaign(campaign(tmp_path, "kafka")), VIRTUAL, 1, tmp_path / "runs")
+    assert result.document["verdict"] == "valid"
+    done = {name for name, outcomes in result.document["coverage"]["operations"].items() if outcomes.get("ok")}
+    assert done == {"send", "poll", "commit_offsets", "list_committed_offsets"}
+    assert verdicts(tmp_path, "kafka", "", "alone")["kafka-log"]["detail"].startswith("inconsistent offsets")
+
+
+@pytest.mark.rest
+@pytest.mark.parametrize(
+    ("options", "wrong", "invalid"),
+    [
+        ("--consistency-models read-committed", "", set()),
+        ("--consistency-models read-uncommitted", "refuses", {"availability"}),
+        ("", "", {"rw-register"}),
+    ],
+)
+def test_transactions_that_stay_at_their_node_are_available_and_not_serializable(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], options: str, wrong: str, invalid: set[str]
+) -> None:
+    options += " -w txn-rw-register --node-count 2 --concurrency 2n --rate 100 --availability total"
+    checks = outcome_of(tmp_path, capsys, options, wrong)["checks"]
+    assert {check["name"] for check in checks if check["verdict"] == "invalid"} == invalid
+
+
+@pytest.mark.rest
+def test_a_broadcast_among_16_nodes_is_measured(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    found = outcome_of(tmp_path, capsys, "-w broadcast --node-count 16 --topology tree4 --latency 100 --rate 60")
+    assert found["verdict"] == "valid"
+    figures = found["metrics"]["nodes"]
+    assert figures["messages"] == 15 * sum(found["coverage"]["operations"]["add"].values())
+    assert figures["stable_latency_ms"]["p50"] > 100  # some reads come to nodes that are several hops away
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        "--topology ring",
+        "--consistency serializable",
+        "--consistency fast -w txn-rw-register",
+        "--concurrency 7n",
+        "--concurrency many",
+        "--availability 2",
+        "--rate 5 --speaks lines",
+    ],
+)
+def test_a_wrong_option_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str], options: str) -> None:
+    assert main(["test", "--bin", "sh", "--speaks", "maelstrom", "--out", str(tmp_path), *options.split()]) == 2
+    assert f"{options.split()[0]}: " in capsys.readouterr().err
 
 
 def test_a_node_that_is_taken_for_a_program_with_lines_says_how_to_test_it(

@@ -8,20 +8,21 @@ rung. The services that nodes may ask never fail. Must not judge.
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, cast
+from typing import Any, Self, cast
 
 from brownout_node.core import codec, schema
 
+from ...analysis.node_traffic import MESSAGES
 from ...campaign.planner import Plan
 from ...errors import RigError
 from ...history.events import SERIAL
 from ...history.types import Crash
 from ...on_gateway.links.rules import HOST
 from ...programs.lines import ProgramError
-from ...programs.maelstrom import Clients, Message, grid, read, shown
+from ...programs.maelstrom import TOPOLOGIES, Clients, Message, read, shown
 from ...programs.maelstrom_services import services
 from ..simulated.board import Powered, SimBoard
 from ..simulated.world import SimWorld
@@ -36,6 +37,12 @@ MOST_BLAMED = 100  # times that a board's program did wrong
 SETUP = "c0"  # the client that sets nodes up
 INIT, TOPOLOGY = 1, 2  # its messages
 SET_UP = [(INIT, "init_ok"), (TOPOLOGY, "topology_ok")]  # and what it is answered
+TOPOLOGY_WITHIN_S = 2.0  # clients wait so long for a node to answer it
+
+
+def node_of(board: int) -> str:
+    """Boards are counted from 1, Maelstrom's nodes from 0: b1 runs n0."""
+    return f"n{board - 1}"
 
 
 class Uplink:
@@ -65,10 +72,11 @@ class MaelstromBoard(Powered):
         self, world: MaelstromWorld, name: str, number: int, command: Sequence[str], folder: Path, log: Path
     ) -> None:
         super().__init__(world, name, number)
-        self.node = f"n{number}"
+        self.node = node_of(number)
         self.flash = Disk(folder)
         self.uplink = Uplink(self)
         self.events = 0  # told in this life
+        self.is_set_up = False  # it has answered all that sets it up, at least once
         self._cause = ""
         self._command = command
         self._log = Log(log)
@@ -159,6 +167,7 @@ class MaelstromBoard(Powered):
         number, told = message.body.get("in_reply_to"), message.body.get("type")
         if (number, told) not in SET_UP:
             raise ProgramError(f"answered `init` or `topology` with {shown(message.body)}")
+        self.is_set_up |= number == len(self.world.setup(self))
         if number == INIT and self._early is not None:
             assert self._process is not None
             early, self._early = self._early, None
@@ -188,7 +197,11 @@ class MaelstromWorld(SimWorld):
     engine: RealTime
 
     def __init__(self, plan: Plan, *arguments: Any) -> None:
-        self._nodes = {f"n{board.board}": board.name for board in plan.boards}
+        assert plan.program is not None
+        self.messages = 0  # between nodes, and between nodes and services
+        self._nodes = {node_of(board.board): board.name for board in plan.boards}
+        self._topology = TOPOLOGIES[plan.program.topology](list(self._nodes))
+        self._latency_ns = int(plan.program.latency_ms * 1e6)  # clients have none, as in Maelstrom
         self._services = services(plan.seed)
         self._asking = Clients(plan.workload.get("model") or "lin-kv")
         super().__init__(*arguments)
@@ -199,22 +212,24 @@ class MaelstromWorld(SimWorld):
     def setup(self, board: MaelstromBoard) -> Sequence[Message]:
         nodes = list(self._nodes)
         init = {"type": "init", "msg_id": INIT, "node_id": board.node, "node_ids": nodes}
-        topology = {"type": "topology", "msg_id": TOPOLOGY, "topology": grid(nodes)}
+        topology = {"type": "topology", "msg_id": TOPOLOGY, "topology": self._topology}
         told = [init, topology] if self._asking.workload == BROADCAST else [init]
         return [Message(SETUP, board.node, body) for body in told]
 
     def hear(self, board: MaelstromBoard, message: Message, line: bytes) -> None:
         """A node has written a message, in that line. ProgramError where it is for nobody."""
         target, sender, now_ns = message.target, cast(SimBoard, board), self.engine.now_ns
+        later_ns = now_ns + self._latency_ns
         if target in self._nodes:
+            self.messages += 1
             other = self.boards[self._nodes[target]]
             if other is sender:
-                self.engine.at(now_ns, board.receive, board.number, line)
+                self.engine.at(later_ns, board.receive, board.number, line)
             else:
-                self.mesh(sender, other.number, line, now_ns)
+                self.mesh(sender, other.number, line, later_ns)
         elif target in self._services:
-            serve = partial(self._serve, board, message)
-            self.network.send(board.name, HOST, line, serve, now_ns)
+            self.messages += 1
+            self.engine.at(later_ns, self._pass, board.name, HOST, line, partial(self._serve, board, message))
         elif target[:1] == "c" and target[1:].isdigit():
             if (answer := self._asking.answer(message)) is not None:
                 client, request, status, result = answer
@@ -226,7 +241,12 @@ class MaelstromWorld(SimWorld):
     def _serve(self, board: MaelstromBoard, message: Message, _line: bytes) -> None:
         answer = self._services[message.target](message.source, message.body)
         told = Message(message.target, message.source, {**answer, "in_reply_to": message.body.get("msg_id")})
-        self.network.send(HOST, board.name, told.line, board.take, self.engine.now_ns)
+        self.messages += 1
+        self.engine.at(self.engine.now_ns + self._latency_ns, self._pass, HOST, board.name, told.line, board.take)
+
+    def _pass(self, source: str, target: str, line: bytes, deliver: Callable[[bytes], None]) -> None:
+        """Called once the latency has passed: clients share this link, and must not queue behind the message."""
+        self.network.send(source, target, line, deliver, self.engine.now_ns)
 
     def command(self, name: str, data: bytes) -> None:
         """A client's request, as course/clients.py packs those for programs."""
@@ -251,6 +271,19 @@ class MaelstromWorld(SimWorld):
 
 class MaelstromTestbed(ProgramTestbed):
     shortcuts = False
+    world: MaelstromWorld
+
+    def __enter__(self) -> Self:
+        """A node that handles messages concurrently must have taken its topology before clients ask it."""
+        super().__enter__()
+        boards = [cast(MaelstromBoard, board) for board in self.world.boards.values()]
+        until_ns = self.now_ns() + int(TOPOLOGY_WITHIN_S * 1e9)
+        while not all(board.is_set_up for board in boards) and self.now_ns() < until_ns:
+            self.clock.sleep(0.01)
+        return self
+
+    def last_facts(self) -> dict[str, Any]:
+        return {**super().last_facts(), MESSAGES: self.world.messages}
 
     def _boots(self, name: str) -> bool:
         boots, board = super()._boots(name), cast(MaelstromBoard, self.world.boards[name])
