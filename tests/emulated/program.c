@@ -3,7 +3,7 @@
 #include "small.h"
 
 struct seen {
-    u32 done, clock_mhz, alarm_us, nested, systicks, svc;
+    u32 done, clock_mhz, alarm_us, nested, systicks, polled_us, flag_again, svc;
     u32 quotient, remainder, negative, lock_first, lock_again, pins;
     u32 popcount, zeros, sum, product, root, third[2], copied;
     u32 programmed, kept, erased, identity, number[2];
@@ -73,6 +73,14 @@ static void interrupts(void) {
     while (now_us() - from < 100) {}
     REG(0xe000e010) = 0;
     seen->systicks = fired[2];
+    REG(0xe000e014) = ((REG(0xe000e01c) & 0xffffff) + 1) / 200 - 1; /* a delay loop of 50 us, by the calibration value */
+    from = now_us();
+    while (now_us() == from) {}
+    REG(0xe000e010) = 1;
+    while (!(REG(0xe000e010) & 1 << 16) && now_us() - from < 200) {}
+    seen->polled_us = now_us() - from - 1;
+    seen->flag_again = REG(0xe000e010) >> 16;
+    REG(0xe000e010) = 0;
     __asm volatile("svc 1");
     seen->svc = fired[3];
 }

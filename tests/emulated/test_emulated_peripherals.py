@@ -65,6 +65,8 @@ def test_a_program_finds_each_peripheral_as_the_datasheet_has_it(program: bytes)
         "alarm_us": 1000,
         "nested": 12,
         "systicks": 12,  # each 1000 cycles, for 100 microseconds
+        "polled_us": 50,
+        "flag_again": 0,  # reading COUNTFLAG clears it
         "svc": 77,
         "quotient": 1000,
         "remainder": 3,

@@ -141,30 +141,43 @@ static void watchdog_write(u32 offset, u32 value) {
 
 // --- the processor's own registers
 
+// SysTick counts the processor's cycles or, without bit 2 of its control register, the watchdog's ticks of a microsecond.
+static u64 systick_step_ps(Core *core) { return core->systick_control & 4 ? S.cycle_ps : US; }
+static u64 systick_period_ps(Core *core) { return (core->systick_reload + 1ull) * systick_step_ps(core); }
+
 static u32 systick_now(void) {
-    u64 cycles = (now_ps() - S.systick_from_ps) / S.cycle_ps;
-    return S.systick_control & 1 ? S.systick_reload - (u32)(cycles % (S.systick_reload + 1ull)) : 0;
+    u64 steps = (now_ps() - S.systick_from_ps) / systick_step_ps(&S.core);
+    return S.systick_control & 1 ? S.systick_reload - (u32)(steps % (S.systick_reload + 1ull)) : 0;
+}
+
+// The control register. COUNTFLAG, bit 16, says that the counter has reached zero since the last read.
+static u32 systick_status(void) {
+    u64 reported = S.systick_wraps;
+    if (S.systick_control & 1 && S.systick_reload)
+        S.systick_wraps = (now_ps() - S.systick_from_ps) / systick_period_ps(&S.core);
+    return S.systick_control | (u32)(S.systick_wraps != reported) << 16;
 }
 
 static void systick_start(void) {
     S.systick_from_ps = now_ps();
+    S.systick_wraps = 0;
     S.systick_next_ps = (S.systick_control & 3) == 3 && S.systick_reload
-                            ? S.systick_from_ps + (S.systick_reload + 1ull) * S.cycle_ps : NEVER;
+                            ? S.systick_from_ps + systick_period_ps(&S.core) : NEVER;
 }
 
 static void systick_event(Core *core) {
     if (core->systick_next_ps > S.now_ps) return;
     core->system_pending |= 1 << 15;
-    core->systick_next_ps += (core->systick_reload + 1ull) * S.cycle_ps;
+    core->systick_next_ps += systick_period_ps(core);
 }
 
 static u32 system_read(u32 offset) {
     u32 value = 0;
     switch (offset) {
-    case 0xe010: return S.systick_control;
+    case 0xe010: return systick_status();
     case 0xe014: return S.systick_reload;
     case 0xe018: return systick_now();
-    case 0xe01c: return 0xc0000000u;
+    case 0xe01c: return 9999; // the reload value for 10 ms of the reference clock
     case 0xe100: case 0xe180: return S.enabled;
     case 0xe200: case 0xe280: return S.pending | (S.lines & ~S.active);
     case 0xed00: return 0x410cc601u;

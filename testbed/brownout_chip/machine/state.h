@@ -50,7 +50,7 @@ typedef struct {
     u32 lines, pending, enabled, active, system_pending, system_active; \
     u8 priority[32], system_priority[16]; \
     u32 systick_control, systick_reload; \
-    u64 systick_from_ps, systick_next_ps; \
+    u64 systick_from_ps, systick_next_ps, systick_wraps; /* wraps: how many COUNTFLAG has reported */ \
     u64 own_ps; /* how far it has come, where two cores take turns */ \
     u32 divider[7], mail[8], mail_count; \
 }
