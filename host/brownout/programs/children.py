@@ -7,6 +7,7 @@ that started them, however that ends. Must not know what lines mean.
 from __future__ import annotations
 
 import atexit
+import codecs
 import contextlib
 import os
 import shutil
@@ -88,8 +89,8 @@ class Child:
                 if not more:
                     raise BrokenPipeError
                 answer += more
-                if answer.endswith(b"\r\n"):
-                    answer = answer.replace(b"\r\n", b"\n")
+                if not (self._has_answered and answer.endswith(_END)):
+                    answer = _plain(answer)
                 if len(answer) > MOST_ANSWER_BYTES:
                     why = f"answered one input with more than {MOST_ANSWER_BYTES >> 20} MiB"
                     raise self.refuse(why, answer, hangs=True)
@@ -143,6 +144,13 @@ class Child:
         for pipe in (self._process.stdin, self._process.stdout):
             if pipe is not None:
                 pipe.close()
+
+
+def _plain(answer: bytes) -> bytes:
+    """An answer so far, without what some runtimes add: a byte-order mark, CR before LF, blank lines at its end."""
+    if not answer.endswith(b"\n"):
+        return answer
+    return answer.removeprefix(codecs.BOM_UTF8).replace(b"\r\n", b"\n").rstrip(b"\n") + b"\n"
 
 
 def know(program: Program) -> None:

@@ -139,7 +139,7 @@ def line(now_ms: int, said: str) -> bytes:
 
 def effects_in(answer: bytes) -> list[Effect]:
     """The effects in all lines of an answer but its last, which is "done". ValueError names the one that is none."""
-    return [_effect(one) for one in answer.decode(errors="replace").split("\n")] if answer else []
+    return [_effect(one) for one in answer.decode(errors="replace").split("\n") if one and not one.isspace()]
 
 
 def _effect(one: str) -> Effect:
@@ -159,7 +159,14 @@ def _effect(one: str) -> Effect:
             return {"store": {name: None if value == "null" else Json(value)}}
     effect = _read(one)
     _check(effect)
+    if "reply" in effect and float in (type(effect.get("client")), type(effect.get("request"))):
+        effect = json.loads(one, parse_float=_whole)  # some languages write every number as 1003.0
     return effect
+
+
+def _whole(text: str) -> int | float:
+    number = float(text)
+    return int(number) if number.is_integer() else number
 
 
 def _read(one: str) -> Any:

@@ -106,6 +106,22 @@ def test_lines_may_end_as_on_windows(tmp_path: Path) -> None:
     child.end()
 
 
+@pytest.mark.parametrize(
+    "written",
+    [
+        b'\xef\xbb\xbf{"reply":"ok","client":1002,"request":1,"value":3}\n"done"\n',
+        b'\n{"reply":"ok","client":1002,"request":1,"value":3}\r\n\r\n"done"\r\n\r\n',
+        b'{"reply":"ok","client":1002.0,"request":1.0,"value":3.0}\n"done"\n',
+    ],
+    ids=["byte-order mark", "blank lines", "whole numbers as 1.0"],
+)
+def test_what_other_languages_add_to_their_output_is_read(tmp_path: Path, written: bytes) -> None:
+    (tmp_path / "bad.py").write_text(f"import os\ninput()\nos.write(1, {written!r})\ninput()")
+    child = Child(Program(("python3", "bad.py"), str(tmp_path)))
+    assert repr(child.ask(b'{"input":"boot"}\n')) == repr([{"reply": "ok", "client": 1002, "request": 1, "value": 3}])
+    child.end()
+
+
 def test_one_that_does_not_begin_ends_the_run_with_a_sentence(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="the program of b1 does not begin: `python3 bad.py` ended with exit code 3"):
         crash_of(tmp_path, f"open({str(tmp_path / 'starts')!r}, 'a').write('.')\nraise SystemExit(3)")

@@ -57,7 +57,6 @@ def plain_all(effects: list[lines.Effect]) -> list[object]:
         '"done"',
         "[1]",
         "{}",
-        "",
     ],
 )
 def test_what_is_no_effect_is_refused(line: str) -> None:
