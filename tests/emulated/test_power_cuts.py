@@ -165,6 +165,16 @@ class TestInC:
         assert re.fullmatch(r"a fault at 0x\w+, which asked for 0x\w+", crashes[0].detail)
 
     @pytest.mark.parametrize(
+        ("does", "told"),
+        [("((void (*)(void))0x10100001)()", "runs into erased flash at 0x10100000"), ("__builtin_trap()", "undefined")],
+    )
+    def test_an_instruction_that_is_none_is_named_as_such(self, tmp_path: Path, does: str, told: str) -> None:
+        (tmp_path / "wild.c").write_text(f'#include "hardware/flash.h"\nint main(void) {{ {does}; return 0; }}\n')
+        compiled("wild", tmp_path, source_file=tmp_path / "wild.c")
+        with pytest.raises(UsageError, match=told):
+            search(any_image(tmp_path / "wild.elf"), 1.0)
+
+    @pytest.mark.parametrize(
         ("flags", "words", "why"),
         [
             (["-DTIMES=0"], [], "wrote nothing to its flash"),
@@ -275,6 +285,21 @@ class TestBesideStartsWithoutACut:
         assert f"number was promised to be {lost}\n         no power was cut" in said
         assert said.count("invalid") == 1
 
+    @pytest.mark.parametrize(
+        ("words", "code", "said"),
+        [
+            (["--enter", "lf"], 0, "it survives each of them"),
+            (["--enter", "cr"], 3, "try --enter"),  # this program waits for LF
+            (["--lasts", "100ms"], 3, "try a longer --lasts"),
+        ],
+    )
+    def test_input_that_makes_it_save_nothing_comes_with_advice(
+        self, tmp_path: Path, capsys: Capture, words: list[str], code: int, said: str
+    ) -> None:
+        keeper(tmp_path, "TWO", "ASKED")
+        assert main(["power-cuts", str(tmp_path / "keepers.elf"), "--ask", "set {count}", *words]) == code
+        assert said in " ".join(capsys.readouterr().out.split())
+
     def test_the_time_limit_counts_starts_without_a_cut(self, tmp_path: Path) -> None:
         found = search(keeper(tmp_path, "TWO", "SAVES"), 5.0, time_limit_s=0.0)
         assert (found.verdict, found.ended, found.cuts) == ("unknown", "time", 0)
@@ -309,6 +334,26 @@ def test_a_program_may_wake_up_after_the_last_line_was_typed() -> None:
     assert not hand.is_done
     chip.now_ns += 1
     assert hand.is_done
+
+
+def test_setup_lines_are_typed_in_the_first_start_only_and_lines_end_as_asked() -> None:
+    def typed_in(start: int) -> list[bytes]:
+        typed: list[bytes] = []
+        chip = SimpleNamespace(now_ns=0, give=lambda line: typed.append(line) or len(line))
+        hand = Hand(chip, Program(b"", asks=("set {count}",), setup=("format",), enter=b"\r"), start)
+        while not hand.is_done:
+            chip.now_ns += 50_000_000
+            hand.move(0, 0)
+        return typed
+
+    assert typed_in(1)[:2] == [b"format\r", b"set 1\r"]
+    assert typed_in(2) == [b"set %d\r" % count for count in (5, 6, 7, 8)]
+
+
+def test_an_image_for_ram_is_refused_as_such(tmp_path: Path, capsys: Capture) -> None:
+    (tmp_path / "ram.uf2").write_bytes(to_uf2(bytes(256), 0x20000000, "rp2040"))
+    assert main(["power-cuts", str(tmp_path / "ram.uf2")]) == 2
+    assert "is built to run from RAM" in " ".join(capsys.readouterr().err.split())
 
 
 def told(*lines: str) -> list[Told]:

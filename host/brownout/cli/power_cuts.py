@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     from ..search.power_cuts.program import Program
 
 LASTS = "5s"
+ENTER = "crlf"
+LINE_ENDS = {ENTER: b"\r\n", "cr": b"\r", "lf": b"\n"}
 
 
 @click.command("power-cuts")
@@ -39,6 +41,10 @@ LASTS = "5s"
     metavar="LINE",
     help="Type LINE whenever the program is idle. {count} in it stands for a number that grows.",
 )
+@click.option("--setup", multiple=True, metavar="LINE", help="Type LINE once, at the beginning of the first start.")
+@click.option(
+    "--enter", type=click.Choice(list(LINE_ENDS)), default=ENTER, show_default=True, help="What ends a typed line."
+)
 @click.option(
     "--press", "presses", multiple=True, type=click.IntRange(0, 29), metavar="GPIO", help="Press the button at GPIO."
 )
@@ -51,8 +57,8 @@ LASTS = "5s"
 @json_option
 def power_cuts(
     files: tuple[Path, ...], image: Path | None, promised: str | None, found: str | None, saving: str | None,
-    asks: tuple[str, ...], presses: tuple[int, ...], lasts: str, depth: int, only: str | None, time_limit: str | None,
-    has_to_end: bool, as_json: bool,
+    asks: tuple[str, ...], setup: tuple[str, ...], enter: str, presses: tuple[int, ...], lasts: str, depth: int,
+    only: str | None, time_limit: str | None, has_to_end: bool, as_json: bool,
 ) -> int:  # fmt: skip
     """Cut power inside each write of PROGRAM.
 
@@ -75,13 +81,17 @@ def power_cuts(
         found=_pattern("--found", found) or program.found,
         saving=_pattern("--saving", saving) or program.saving,
         asks=asks,
+        setup=setup,
+        enter=LINE_ENDS[enter],
         presses=presses,
         has_to_end=has_to_end,
     )
     again: list[object] = [*files, *(("--image", image) if image else ())]
     given = [("--promised", promised), ("--found", found), ("--saving", saving)]
+    given += [("--setup", line) for line in setup]
     given += [("--ask", ask) for ask in asks] + [("--press", str(gpio)) for gpio in presses]
-    for option, value in (*given, ("--lasts", lasts if lasts != LASTS else None)):
+    given += [("--enter", enter if enter != ENTER else None), ("--lasts", lasts if lasts != LASTS else None)]
+    for option, value in given:
         again += [option, value] if value is not None else []
     limit_s = None if time_limit is None else seconds_of("--time-limit", time_limit)
     return _cut(program, seconds_of("--lasts", lasts), limit_s, as_json, to_type("power-cuts", *again), depth, only)

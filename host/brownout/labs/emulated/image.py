@@ -20,6 +20,7 @@ from ...flashing.session import config_file
 from ...flashing.uf2 import check, from_uf2
 
 FLASH_AT = 0x10000000
+RAM_AT = 0x20000000
 FLASH_BYTES = 2 * 1024 * 1024
 FILES_BYTES = 1408 * 1024  # at the end of a Pico's flash, as MicroPython's RPI_PICO has them
 WHERE = "https://micropython.org/download/RPI_PICO/"
@@ -90,6 +91,8 @@ def flash_of(path: Path) -> bytes:
     flash = bytearray(b"\xff" * FLASH_BYTES)
     for address, piece in pieces:
         place = address - FLASH_AT
+        if address >= RAM_AT:
+            raise UsageError(f"{path} is built to run from RAM, so a power cut erases it; use a build for the flash")
         if place < 0 or place + len(piece) > FLASH_BYTES:
             raise UsageError(f"{path}: {len(piece)} bytes at {address:#x} are not in a Pico's flash of 2 MB")
         flash[place : place + len(piece)] = piece

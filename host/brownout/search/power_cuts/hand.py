@@ -25,7 +25,7 @@ class Hand:
 
     def __init__(self, chip: Any, program: Program, start: int) -> None:
         self._chip = chip
-        self._moves = _moves(program, 1 + TIMES * (start - 1))
+        self._moves = _moves(program, start)
         self._next = next(self._moves, None)
         self._moved_ns = 0
 
@@ -50,11 +50,14 @@ class Hand:
         self._next, self._moved_ns = next(self._moves, None), now_ns
 
 
-def _moves(program: Program, first: int) -> Iterator[bytes | Pins]:
+def _moves(program: Program, start: int) -> Iterator[bytes | Pins]:
     """What is typed and pressed. Some buttons pull their pin down, others up: each is held at both levels by turns."""
-    for count in range(first, first + TIMES) if program.asks or program.presses else ():
+    for text in program.setup if start == 1 else ():
+        yield text.encode() + program.enter
+    first = 1 + TIMES * (start - 1)
+    for count in range(first, first + TIMES):
         for text in program.asks:
-            yield text.replace(COUNT, str(count)).encode() + b"\r\n"
+            yield text.replace(COUNT, str(count)).encode() + program.enter
         for gpio in program.presses:
             for level in (0, 1):
                 yield 1 << gpio, level << gpio

@@ -12,6 +12,7 @@ from typing import Any
 
 from ...consoles import reading
 from ...consoles.lines import HalfLine, LineReader
+from ...labs.emulated.image import FLASH_AT, FLASH_BYTES
 from .cells import Written
 from .hand import Hand
 from .memory import FOUND, PROMISED, SAVING, Memory, Pair, Told, memory_after
@@ -22,6 +23,7 @@ TRACEBACK = "Traceback (most recent call last):"
 BANNER = ("MicroPython v", 'Type "help()"')
 # In a promise that comes before its write.
 ANNOUNCES = re.compile(r"\b(sav|writ|stor|updat|committ|persist)ing\b", re.IGNORECASE)
+UNDEFINED = b"\xde"  # the upper byte of the instruction UDF, which compilers emit for a trap
 STEP_NS = 50_000_000
 SETTLES_NS = 100_000_000  # a program without promises may fail so long after its first line
 CORRECTS_NS = 30_000_000  # so soon the right value follows a default
@@ -259,8 +261,18 @@ class Life:
             return True, (CRASHED, crash)
         if chip.halted == Halted.BREAKPOINT:
             return True, None  # `main` has returned: pico-sdk's exit() ends there
-        place, address = chip.fault
-        return True, (CRASHED, f"a fault at {place:#x}, which asked for {address:#x}")
+        return True, (CRASHED, _fault(chip))
+
+
+def _fault(chip: Any) -> str:
+    """The processor's fault in words. An undefined instruction accesses no address, so none is named for it."""
+    place, address = chip.fault
+    code = chip.read_flash(place - FLASH_AT, 2) if 0 <= place - FLASH_AT < FLASH_BYTES else b""
+    if code == b"\xff\xff":
+        return f"it runs into erased flash at {place:#x}"
+    if code[1:] == UNDEFINED:
+        return f"an undefined instruction at {place:#x}"
+    return f"a fault at {place:#x}, which asked for {address:#x}"
 
 
 def crash_in(lines: list[str]) -> str:

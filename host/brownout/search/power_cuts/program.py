@@ -28,6 +28,7 @@ class Program:
     """flash: all of it, before the first start. has_to_end: a run that goes on for ever was not seen whole.
 
     saving: lines that announce a write; they promise what it leaves. asks: what is typed. presses: GPIOs with buttons.
+    setup: what is typed once, at the beginning of the first start. enter: the bytes that end a typed line.
     is_silent: it says nothing where no power was cut either. counting: keys that each start counts before it says them.
     """
 
@@ -41,6 +42,8 @@ class Program:
     presses: tuple[int, ...] = ()
     is_silent: bool = False
     counting: frozenset[str] = frozenset()
+    setup: tuple[str, ...] = ()
+    enter: bytes = b"\r\n"
 
     def counted(self, told: Told) -> Told:
         """What the flash held, where a start says its own number."""

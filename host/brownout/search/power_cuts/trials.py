@@ -42,7 +42,7 @@ class HeadStart:
 def head_start(program: Program, first: int, last: int) -> HeadStart | None:
     """first, last: where cuts change the flash. None where the program reads that at once, or in a way not watched."""
 
-    program = replace(program, asks=(), presses=())
+    program = replace(program, asks=(), presses=(), setup=())
 
     def started(cells: bytes, until_ns: int) -> Life:
         chip = new_chip()

@@ -72,8 +72,7 @@ def record(program: Program, lasts_s: float, watcher: Watcher = lambda done, tot
         unsure.append(f"so it may have ended: {', '.join(trouble)}")
         return seen
     if not first.written:
-        moved = "" if program.asks or program.presses else "; with --ask and --press somebody types and presses buttons"
-        unsure.append(f"the program wrote nothing to its flash, so no power was cut{moved}")
+        unsure.append(f"the program wrote nothing to its flash, so no power was cut{_how_to_save(first)}")
         return seen
     if not over and (program.has_to_end or first.written[-1].at_ns > 0.8 * until_ns):
         doing = "running" if program.has_to_end else "writing"
@@ -88,6 +87,16 @@ def record(program: Program, lasts_s: float, watcher: Watcher = lambda done, tot
         says = "says nothing, with or without a cut" if seen.program.is_silent else "promised nothing"
         unsure.append(f"it {says}, so that only crashes were looked for")
     return seen
+
+
+def _how_to_save(life: Life) -> str:
+    """Advice for a program that wrote nothing."""
+    program = life.program
+    if not (program.asks or program.presses):
+        return "; if it saves on request, name a line to type with --ask or a button with --press"
+    if not life.hand.is_done:
+        return "" if life.ended()[0] else "; the time was over before all input was given, so try a longer --lasts"
+    return "; if it takes only CR or only LF for the end of a line, try --enter" if program.asks else ""
 
 
 def start(
