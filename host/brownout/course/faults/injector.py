@@ -86,8 +86,10 @@ def carry_out(life: Life) -> None:
 
 def _links(life: Life) -> None:
     rules = link_rules(life.fault, life.boards, life.testbed.names)
-    by_silence = life.fault.kind != "link_flap" and life.testbed.link.silences(rules)
-    (radio if by_silence else links).run(life, rules)
+    if life.fault.kind == "link_flap":
+        radio.flap(life, rules)
+    else:
+        (radio if life.testbed.link.silences(rules) else links).run(life, rules)
 
 
 CARRIERS: Mapping[str, Callable[[Life], None]] = {  # what `carried_out_by` in kinds.py names

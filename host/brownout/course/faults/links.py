@@ -21,9 +21,6 @@ LOOK_S = 0.2  # between two looks at counters, which cannot notify
 
 
 def run(life: Life, rules: Sequence[LinkRule]) -> None:
-    if life.fault.kind == "link_flap":
-        _flap(life, rules)
-        return
     with standing(life, rules):
         life.note(FaultStage.APPLIED, {"rules": len(rules)})
         _prove(life, {rule.id for rule in rules})
@@ -72,25 +69,6 @@ def _watch_counters(life: Life, ids: set[str], until_ns: int) -> None:
         life.proof(False, {"leaked": link_evidence(counts)})
     elif lifted := standing_rules - {count.rule for count in counts}:
         life.proof(False, {ENDED_EARLY: f"somebody lifted {', '.join(sorted(lifted))} before its time"})
-
-
-def _flap(life: Life, rules: Sequence[LinkRule]) -> None:
-    times = int(life.fault.parameters.get("times", 3))
-    period_s = life.fault.for_s / max(1, times)
-    ids = {rule.id for rule in rules}
-    evidence: dict[str, Any] = {"matched": 0}
-    for flap in range(times):
-        with standing(life, rules):
-            if flap == 0:
-                life.note(FaultStage.APPLIED, {"times": times, "rules": len(rules)})
-            life.shared.stop.wait(period_s / 2)
-            try:
-                evidence["matched"] += sum(count.matched for count in life.testbed.link.counts(ids))
-            except RigError as error:  # the other times may show it
-                evidence["error"] = str(error)
-        life.shared.stop.wait(period_s / 2)
-    life.proof(evidence["matched"] > 0, evidence)
-    life.note(FaultStage.HEALED, {})
 
 
 def cuts_everything(kind: str) -> bool:

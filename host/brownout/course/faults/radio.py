@@ -1,4 +1,4 @@
-"""Carries out faults that take boards' whole links: `roaming`, and `isolate` where an access point throws a board out.
+"""Carries out faults that take whole links: `roaming`, `link_flap`, and `isolate` by an access point or nftables.
 
 As injector.py for other faults: applied, proven from a second side, healed, and the healing seen. Whoever takes the
 links says that it has, and counts no messages; the second side is the host's own ear at the broker, to which boards
@@ -8,6 +8,8 @@ that talk several times a second fall silent. Must not know what took the links:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import nullcontext
+from typing import Any
 
 from ...errors import RigError
 from ...history.types import FaultStage
@@ -71,6 +73,31 @@ def run(life: Life, rules: Sequence[LinkRule]) -> None:
         life.note(FaultStage.HEALED, {"heard_again": ears.wait_for(_awake(life), testbed.now_ns(), BACK_WITHIN_S)})
 
 
+def flap(life: Life, rules: Sequence[LinkRule]) -> None:
+    """Takes the links away several times. Counters prove it, unless a board is heard at the end of every cut."""
+    testbed, stop = life.testbed, life.shared.stop
+    times = int(life.fault.parameters.get("times", 3))
+    period_s = life.fault.for_s / max(1, times)
+    ids = {rule.id for rule in rules}
+    evidence: dict[str, Any] = {"matched": 0}
+    ears, leaked = Ears(testbed), set(life.boards)
+    with testbed.overhear(life.boards, ears.hear) if testbed.link.silences(rules) else nullcontext():
+        for number in range(times):
+            with standing(life, rules):
+                drained_ns = testbed.now_ns() + int(period_s / 4 * 1e9)  # what was under way has arrived by then
+                if number == 0:
+                    life.note(FaultStage.APPLIED, {"times": times, "rules": len(rules)})
+                stop.wait(period_s / 2)
+                try:
+                    evidence["matched"] += sum(count.matched for count in testbed.link.counts(ids))
+                except RigError as error:  # the other times may show it
+                    evidence["error"] = str(error)
+                leaked.intersection_update(ears.heard_since(drained_ns))
+            stop.wait(period_s / 2)
+    life.proof(evidence["matched"] > 0 and not leaked, evidence | ({"leaked": sorted(leaked)} if leaked else {}))
+    life.note(FaultStage.HEALED, {})
+
+
 def _awake(life: Life) -> list[str]:
     """Those that no other fault keeps without power."""
     return [board for board in life.boards if board not in life.shared.holds.held()]
@@ -99,6 +126,7 @@ def _wait_for_silence(life: Life, ears: Ears, listening: Callable[[], bool], rul
             life.proof(True, evidence)
             return int(testbed.now_ns())
         if stop.is_set() or testbed.now_ns() >= until_ns:
-            life.proof(False, evidence)
+            talking = ears.heard_since(testbed.now_ns() - int(SILENT_S * 1e9))
+            life.proof(False, evidence | ({"leaked": talking} if talking else {}))
             return 0
         stop.wait(LOOK_S if silent_s < SILENT_S else 4 * LOOK_S)
