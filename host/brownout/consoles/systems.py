@@ -53,6 +53,7 @@ SYSTEMS = (
             r"ESP_ERROR_CHECK failed: ",
             r"ESP_FAULT_ASSERT ",
             r"Core +\d+ register dump:",
+            r"Backtrace: ?0x[\da-f]{8}:0x[\da-f]{8}",
             r"ASSERT_(?:PARAM|ERR)\(.*, in .+ at line \d+",  # its Bluetooth controller
             r"Task watchdog got triggered\.",
             r"Unhandled (?:debug exception|interrupt \d+ on cpu \d)",

@@ -70,6 +70,7 @@ def test_only_what_a_loss_of_power_cannot_cause_is_told_apart_from_it(word: str,
     "line",
     [
         "[00:00:01.234,567] <err> os: ***** HARD FAULT *****",
+        "Backtrace: 0x40081e32:0x3ffb5630 0x40085f91:0x3ffb5650",
         "FATAL: ***** MPU FAULT *****",
         "Guru Meditation Error of type StoreProhibited occurred on core  0. Exception was unhandled.",
         "[    5.123000] [CPU0] up_assert: Assertion failed CPU0 at file:mm_free.c line: 112 task: hpwork",
