@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 import time
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -42,20 +43,21 @@ select = ["b1"]
 at_s = 8.0
 for_s = 0.5
 """
-QUICK = [(VOTING, "broker killed"), (OWN, "host stopped")]
-ALL = [
-    (campaign, action)
-    for campaign in (VOTING, OWN)
-    for action in ("broker killed", "board killed", "board stopped", "host stopped", "lab stopped", "all stopped")
-]
 NAMED = {
     "broker killed": "the broker was gone from",
+    "broker restarted": "the broker was gone from",
+    "recorder killed": "so a replay ends there",
     "board killed": "No fault explains that b2",
     "board stopped": "b2 was at a standstill from",
     "host stopped": "the host was at a standstill from",
     "lab stopped": "the lab was at a standstill from",
     "all stopped": "the host was at a standstill from",
 }
+HARMLESS = ("board killed", "recorder killed")  # the run may still show all that it is meant to
+QUICK = [(VOTING, "broker killed"), (OWN, "host stopped")]
+# Only runs of Brownout's own firmware have a recorder.
+ALL = [(campaign, action) for campaign in (VOTING, OWN) for action in NAMED]
+ALL.remove((OWN, "recorder killed"))
 
 
 def descendants(pid: int) -> dict[int, str]:
@@ -68,7 +70,7 @@ def descendants(pid: int) -> dict[int, str]:
     return found
 
 
-def act(action: str, host: int) -> None:
+def act(action: str, host: int, stack: ExitStack) -> None:
     """Do to the run's own processes what its words say."""
     started = descendants(host)
 
@@ -80,19 +82,20 @@ def act(action: str, host: int) -> None:
         "broker": those("mosquitto -c"),
         "board": those("bin/micropython")[1:2],
         "host": [host],
+        "recorder": those("brownout.recording.listener"),
         "lab": those("brownout_virtual.lab"),
         "all": [host, *started],
     }[what]
     assert chosen
-    if verb == "killed":
-        for pid in chosen:
-            os.kill(pid, signal.SIGKILL)
-        return
     for pid in chosen:
-        os.kill(pid, signal.SIGSTOP)
+        os.kill(pid, signal.SIGSTOP if verb == "stopped" else signal.SIGKILL)
     time.sleep(STANDS_S)
-    for pid in chosen:
-        os.kill(pid, signal.SIGCONT)
+    if verb == "stopped":
+        for pid in chosen:
+            os.kill(pid, signal.SIGCONT)
+    elif verb == "restarted":
+        broker = stack.enter_context(subprocess.Popen(started[chosen[0]].split(), stderr=subprocess.DEVNULL))
+        stack.callback(broker.kill)
 
 
 @pytest.mark.parametrize(
@@ -106,14 +109,15 @@ def test_what_happens_from_outside_is_named_and_accuses_nobody(campaign: str, ac
     words = [sys.executable, "-m", "brownout", "run", "outside.toml", "--seed", "1", "--plain"]
     run = subprocess.Popen(words, cwd=tmp_path, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
     assert run.stderr is not None
-    with run:
+    with ExitStack() as stack, run:
         next(line for line in run.stderr if line.startswith("campaign "))
         time.sleep(1.0)  # what happens while the rig comes up is no part of the run
-        act(action, run.pid)
+        act(action, run.pid, stack)
         run.stderr.read()
     (folder,) = (tmp_path / "runs").glob("*-outside-1")
     document = json.loads((folder / "verdict.json").read_text(encoding="utf-8"))
     checks = {check["name"]: check for check in document["checks"]}
     assert "invalid" not in {check["verdict"] for check in checks.values()}, document["first"]
     assert NAMED[action] in json.dumps(checks["faults"])
-    assert document["verdict"] == "unknown" or action == "board killed"
+    assert "while it had no network" not in json.dumps(checks)
+    assert document["verdict"] == "unknown" or action in HARMLESS

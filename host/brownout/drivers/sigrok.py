@@ -39,8 +39,8 @@ class Sigrok:
     """Satisfies contracts.Adjustable."""
 
     advice = {
-        "Unknown model ID": "Debian's libsigrok 0.5.2 knows the Korad KA3005P V2.0 alone. One built from its git knows "
-        'more, and takes others for that one: `model = "korad-kaxxxxp:force_detect=KORADKA3005PV2.0"`',
+        "Unknown model ID": "Debian's libsigrok 0.5.2 knows only older Korads and clones. Build libsigrok from its git "
+        'repository; if that does not know it either, write `model = "korad-kaxxxxp:force_detect=KORADKA3005PV2.0"`',
         "No devices found": "is it on, and is `model` sigrok's driver for it? `sigrok-cli --list-supported` has all",
         "Permission denied": "its user has no right to: it belongs into the group `dialout`",
     }

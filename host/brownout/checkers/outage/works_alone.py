@@ -57,7 +57,10 @@ def check(run: Run) -> Check | None:
 
 def _accuse(run: Run, board: str, from_ns: int, until_ns: int, findings: Findings, *, excused: bool) -> None:
     """excused: the machine was too slow for boards to show anything."""
-    what = f"{board} did nothing from {run.moment(from_ns)} to {run.moment(until_ns)}, while it had no network"
+    times = f"from {run.moment(from_ns)} to {run.moment(until_ns)}"
+    what = f"{board} did nothing {times}, while it had no network"
+    if excused:
+        what = f"nobody can say whether {board} worked {times}: the machine was too slow, or a part of the rig failed"
     said = [event for event in events_of(run, board, "line") if from_ns <= event.received_ns <= until_ns]
     evidence: Sequence[Shown] = said[:3] or [{"board": board, "at_s": from_ns / 1e9}]
     (findings.open if excused else findings.wrong)(what, *evidence)
