@@ -19,7 +19,7 @@ from ..document import LARGEST_DOCUMENT_BYTES, LARGEST_SEED, REQUIRED, Table, ne
 from ..errors import UsageError
 from ..faults import kinds
 from ..faults.voltage import length_s
-from ..programs.command import Program, read_program
+from ..programs.command import MAELSTROM, Program, read_program
 from ..programs.protocol import PROGRAM, load_program
 from ..protocols import registry
 from ..protocols.imports import check_imports, check_rows
@@ -60,6 +60,7 @@ BOUNDS = {  # of what a board holds, likewise
     "journal_blocks": (6, 32, "flash blocks of the journal"),
 }
 MOST_VOTERS = 16
+MOST_NODES = 60  # of Maelstrom, which do not run our firmware and so do not have its bound
 Selector = str | tuple[str, ...]  # one of the words, random:K, or names
 
 
@@ -179,9 +180,9 @@ def parse_campaign(document: Table) -> Campaign:
         return _outage(document)
     head = document.table("campaign")
     head.only("name", "description", "duration_s", "voters", "learners", "serial_only", "protocols", "expects")
-    voters = head.integer("voters", 1, MOST_VOTERS, 5)
-    learners = head.integer("learners", 0, 193, 0)
     program = read_program(document.table("program")) if "program" in document else None
+    voters = head.integer("voters", 1, MOST_NODES if program and program.speaks == MAELSTROM else MOST_VOTERS, 5)
+    learners = head.integer("learners", 0, 193, 0)
     if program is not None and "protocols" in head:
         raise head.error("protocols", "boards have those or a [program]", "one of both")
     load_program(program)

@@ -111,7 +111,7 @@ def _value(value: Any) -> str:
 
 def _workload(workload: WorkloadPlan) -> dict[str, Any]:
     if workload.operations:
-        return {key: getattr(workload, key) for key in ("operation_timeout_s", "model", "consistency")}
+        return {key: getattr(workload, key) for key in ("operation_timeout_s", "model", "consistency", "availability")}
     return {key: value for key, value in vars(workload).items() if key != "operations"}
 
 

@@ -107,7 +107,7 @@ def test_a_run_that_is_wrong_cannot_be_shrunk_and_says_so(tmp_path: Path, capsys
 def test_the_campaign_of_a_test_can_be_planned(tmp_path: Path, faults: tuple[str, ...], duration_s: float) -> None:
     path = tmp_path / "node.toml"
     command = [sys.executable, str(NODE)]
-    path.write_text(maelstrom_campaign("My node", command, "broadcast", tmp_path, NodeTest(16, faults, duration_s)))
+    path.write_text(maelstrom_campaign("My node", command, "broadcast", tmp_path, NodeTest(25, faults, duration_s)))
     planned = plan(read_campaign(path), load_rig("virtual"), 1)
     kinds = {{"split": "partition", "cut": "kill"}[fault.kind] for fault in planned.faults}
     assert kinds <= set(faults)
@@ -157,11 +157,11 @@ def test_transactions_that_stay_at_their_node_are_available_and_not_serializable
 
 
 @pytest.mark.rest
-def test_a_broadcast_among_16_nodes_is_measured(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    found = outcome_of(tmp_path, capsys, "-w broadcast --node-count 16 --topology tree4 --latency 100 --rate 60")
+def test_a_broadcast_among_25_nodes_is_measured(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    found = outcome_of(tmp_path, capsys, "-w broadcast --node-count 25 --topology tree4 --latency 100 --rate 60")
     assert found["verdict"] == "valid"
     figures = found["metrics"]["nodes"]
-    assert figures["messages"] == 15 * sum(found["coverage"]["operations"]["add"].values())
+    assert figures["messages"] == 24 * sum(found["coverage"]["operations"]["add"].values())
     assert figures["stable_latency_ms"]["p50"] > 100  # some reads come to nodes that are several hops away
 
 
