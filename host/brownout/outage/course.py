@@ -6,6 +6,8 @@ allows them to work again. Must not judge.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import asdict
 from functools import partial
 from typing import Any
@@ -53,14 +55,21 @@ class Outage(Session):
         over = self.testbed.clock.signal()
         teller = self.testbed.clock.start(partial(self._tell, over), "tells how far it is")
         try:
-            super()._pass_time(start_ns)
-        except KeyboardInterrupt as interrupt:
-            if isinstance(interrupt, Terminated):
-                raise
-            self.is_stopped = True
+            with self._until_stopped():
+                super()._pass_time(start_ns)
         finally:
             over.set()
             teller.join(1.0)
+
+    @contextmanager
+    def _until_stopped(self) -> Iterator[None]:
+        """The first Ctrl-C ends only the block."""
+        try:
+            yield
+        except KeyboardInterrupt as interrupt:
+            if self.is_stopped or isinstance(interrupt, Terminated):
+                raise
+            self.is_stopped = True
 
     def _tell(self, over: Signal) -> None:
         while not over.wait(TELLS_EVERY_S):
@@ -70,12 +79,13 @@ class Outage(Session):
     def _end_faults(self, injector: Injector) -> None:
         """Those that waited for boards come later than they were planned."""
         assert isinstance(injector, PatientInjector)
-        if self.is_stopped:
-            injector.begin_no_more()
         while injector.waiting or injector.waits_for_write:
-            self.progress("waiting until the boards work again, before the next fault", 0, 1)
-            self.record.confirm()
-            self.testbed.clock.sleep(0.2)
+            with self._until_stopped():
+                if self.is_stopped:
+                    injector.begin_no_more()
+                self.progress("waiting until the boards work again, before the next fault", 0, 1)
+                self.record.confirm()
+                self.testbed.clock.sleep(0.2)
         super()._end_faults(injector)
         if self.is_stopped:
             self.manifest["not_begun"] = sorted(injector.not_begun)

@@ -19,7 +19,7 @@ from brownout.protocols.registry import MESSAGES
 from brownout_node.core import schema
 from hypothesis import given
 from hypothesis import strategies as st
-from mqtt_bed import Broker, Client, LoopThread, wait_until
+from mqtt_bed import Broker, Client, LoopThread, free_port, wait_until
 
 BOARDS = ("b1", "b2", "b3")
 system = pytest.mark.system
@@ -562,3 +562,33 @@ def test_a_connection_cut_short_is_refused_or_read(rest):
     packet = b"\x00\x04MQTT\x04\xc6\x00\x0a" + rest
     with contextlib.suppress(mqtt_packets.PacketError):
         assert all(isinstance(text, str) for text in mqtt_packets.credentials(packet, 0))
+
+
+@system
+@needs_broker
+def test_boards_at_one_port_are_told_by_their_client_identifiers_and_strangers_are_left_alone(tmp_path):
+    with contextlib.closing(Bed(tmp_path, foreign=True, addresses={"plug": "b1", "lamp": "b2"})) as bed:
+        port = free_port()
+        bed.thread.call(bed.proxy.start, {"b1": port, "b2": port})
+        plug, lamp, stranger = (bed._keep(Client(name, port, "news")) for name in ("plug", "lamp", "dashboard"))
+        assert [board for board, _ago_ms in bed.thread.call(bed.proxy.attempts)] == ["b1", "b2"]
+        bed.apply("reset", ["b1"], ["host"])
+        assert plug.ends.get(timeout=10)
+        with pytest.raises(ConnectionError):
+            Client("plug", port)
+        stranger.publish("news", b"still here")
+        assert lamp.next()[1] == b"still here"
+
+
+@pytest.mark.parametrize(
+    "head",
+    [
+        b"\x00\x06MQIsdp\x03\x02\x00\x3c",
+        b"\x00\x04MQTT\x04\x02\x00\x3c",
+        b"\x00\x04MQTT\x05\x02\x00\x3c\x03\x21\x00\x0a",
+    ],
+)
+def test_the_client_identifier_is_read_in_each_version_of_mqtt(head):
+    packet = bytes((0x10, len(head) + 6)) + head + b"\x00\x04plug"
+    assert mqtt_packets.client_id(packet, 2) == "plug"
+    assert all(mqtt_packets.client_id(packet[:end], 2) in "plug" for end in range(2, len(head) + 2))

@@ -486,3 +486,9 @@ def test_the_table_of_provisions_says_what_is_shown_and_what_is_not() -> None:
     assert not rows["5.9-1"]["shown"]
     assert rows["5.9-1"]["why"] == ["no outage of the network was judged"]
     assert rows["5.9-3"]["why"][-1] == "nobody counted attempts to connect"
+
+
+def test_stored_values_are_not_judged_if_only_other_boards_lose_power() -> None:
+    shown = Shown(2, found=r"^loaded (?P<key>\S+) (?P<value>.*)").line("b1", "promised site attic").works("b1", 0, 12)
+    cut(shown.works("b2", 0, 3), "b2", 4, 5).works("b2", 6, 12)
+    assert "remembers" not in verdicts(shown)

@@ -42,6 +42,19 @@ class Patient(Session):
     injector = PatientInjector
 
 
+def test_a_cut_takes_the_next_write_of_a_board_that_does_not_get_to_the_planned_one() -> None:
+    text = CAMPAIGN.partition("[[fault]]")[0] + '[[fault]]\nkind = "cut_mid_write"\nat_s = 1\noperation = 100000\n'
+    rig = load_rig("sim")
+    the_plan = plan(parse_campaign(Table(parse_document(text.encode(), "p.toml"), "p.toml")), rig, 1)
+    bed: Any = SimTestbed(the_plan, rig)
+    bed.seen = SimpleNamespace(returning=lambda *_: False)
+    bed.under_test = SimpleNamespace(back_within_s=5.0, writes_within_s=4.0)
+    record = MemoryRecord(the_plan)
+    Patient(the_plan, rig, record, bed).run()
+    (proof,) = [one for one in record.history().faults if one.stage in (FaultStage.PROVEN, FaultStage.UNPROVEN)]
+    assert proof.stage is FaultStage.PROVEN and proof.evidence[proof.boards[0]]["wrote"] is True
+
+
 def times(*, starts_in_s: float = 0.0, works_from_s: float = 0.0) -> dict[tuple[str, str], float]:
     """(fault, stage) -> when. starts_in_s: how long the broker takes. works_from_s: when boards work again."""
     rig = load_rig("sim")

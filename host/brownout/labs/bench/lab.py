@@ -38,6 +38,7 @@ from .broker import BenchBroker
 from .jig import Jig, JigCable, JigStorage
 from .links import PROXY_WITHIN_S, BenchLink, Holder, Isolation, Way
 from .power import Feed
+from .qualify import staying_ports
 from .shape import Shaper
 from .supply import SuppliedPower
 
@@ -219,6 +220,7 @@ class BenchLab(Lab):
             self.ledger,
             computers,
         )
+        power.ports_stay |= staying_ports(self.rig.source)
         supplied = power if power.supplied(self._names()) else None
         ways, holders = self._ways({board: gateway for board, gateway in home.items() if board not in computers})
         links = self.spec.links
