@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import secrets
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -13,6 +14,7 @@ from .common import (
     NEW_FILE,
     PATH,
     complete_campaigns,
+    duration_of,
     force_option,
     json_option,
     open_for_work,
@@ -91,6 +93,7 @@ def demo(
 @click.option(
     "--notify", metavar="COMMAND", help="Run this shell command if a run is not valid; BROWNOUT_FOUND has the reason."
 )
+@click.option("--for", "how_long", metavar="TIME", help="Run this long instead, such as 8h; listed faults repeat.")
 @where_option
 @out_option
 @firmware_option("Give the boards another firmware than the one shipped")
@@ -117,6 +120,7 @@ def run(
     image: Path | None = None,
     seeds: str | None = None,
     notify: str | None = None,
+    how_long: str | None = None,
 ) -> int:
     """Run CAMPAIGN and check the result.
 
@@ -125,7 +129,7 @@ def run(
     firmware = _to_flash(firmware, rig_name)
     from .. import load_campaign, load_rig
     from .. import runner as runner
-    from ..campaign.fit import fit
+    from ..campaign.fit import fit, lasting
     from ..document import parse_seed
 
     rig = load_rig(rig_name) if where is None else load_rig(rig_name).where(where)
@@ -135,6 +139,8 @@ def run(
     if image is not None:
         rig = rig.with_image(image)
     loaded = {name: load_campaign(name) for name in campaign}
+    if how_long is not None:
+        loaded = {name: lasting(one, duration_of(how_long, "--for")) for name, one in loaded.items()}
     for one in loaded.values():
         for note in fit(one, rig)[1]:
             say(f"{one.name}: {note}", err=True)
@@ -160,7 +166,11 @@ def run(
             wanted = [(name, each) for name in campaign for each in range(first, last + 1)]
             code, rows = series.carry_out(wanted, folder, carry_out, as_json=as_json)
         else:
-            result = carry_out(campaign[0], number)
+            try:
+                result = carry_out(campaign[0], number)
+            except runner.Stopped as stopped:
+                answer(as_json, stopped.result.document, partial(show_result, stopped.result))
+                raise
             code, rows = EXIT_CODES[result.verdict], []
     if not rows:
         answer(as_json, result.document, lambda: show_result(result, loaded[campaign[0]]))

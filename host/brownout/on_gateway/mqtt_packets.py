@@ -106,7 +106,8 @@ def client_id(packet: bytes, body: int) -> str:
         return ""
     has_properties, at = packet[at] == 5, at + 4
     if has_properties:  # their length is written as that of a packet is
-        at = packet_end(packet[:1] + packet[at:], 0)[1] + at - 1
+        end = packet_end(packet[:1] + packet[at:], 0)[1]
+        at = at + end - 1 if end else len(packet)
     return packet[at + 2 : at + 2 + int.from_bytes(packet[at : at + 2], "big")].decode(errors="replace")
 
 
