@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -106,9 +107,16 @@ def test_three_stand_ins_beside_a_stranger_come_to_a_verdict_by_the_offered_answ
 
 
 def test_a_relay_is_proven_by_silence_while_the_adapter_keeps_its_power(plug: Plug, capsys: Any) -> None:
+    """Another program has the board's MQTT port meanwhile, which only a campaign with a topic needs."""
     behind_relays(plug(arduino))
     Path("cut.toml").write_text(CUT)
-    code = main(["run", "cut.toml", "--rig", "rig.toml", "--json"])
+    Path("topic.toml").write_text(CUT.replace('line = "^measured"', 'topic = "degrees"'))
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        rig = Path("rig.toml").read_text().replace('mesh = "serial"', f"mqtt_port = {other.getsockname()[1]}")
+        Path("rig.toml").write_text(f'{rig}[broker]\nhost = "127.0.0.1"\n')
+        assert main(["run", "topic.toml", "--rig", "rig.toml"]) == 4
+        assert "stop what listens there" in " ".join(capsys.readouterr().err.split())
+        code = main(["run", "cut.toml", "--rig", "rig.toml", "--json"])
     said = capsys.readouterr().out
     assert code == 0, said
     assert checks(said)["comes back"]["metrics"]["power"] == 1

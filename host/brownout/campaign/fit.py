@@ -40,7 +40,7 @@ def fit(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[str, ...]]:
     if times > 1 and not made_for_boards:
         campaign = slower(campaign, times)
         notes.append(f"{times:g} times as slow: {why}")
-    return campaign, tuple(notes)
+    return campaign, tuple(dict.fromkeys(notes))
 
 
 def support_of(campaign: Campaign, rig: Rig) -> Mapping[str, Support]:

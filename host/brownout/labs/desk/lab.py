@@ -7,6 +7,7 @@ own; the others take part by their cables. Must not flash or watch a board.
 from __future__ import annotations
 
 import json
+import os
 import secrets
 import socket
 from collections import Counter
@@ -29,9 +30,10 @@ from ...gateway.connection import LocalGateway
 from ...on_gateway.links.rule import LinkRule
 from ...on_gateway.serial_agent import Port
 from ...replacing import write_bytes
+from ...rig.boards import BoardSpec
 from ...rig.file import Rig
 from ...rig.ledger import Ledger
-from ...rig.signs import Own
+from ...rig.signs import TOPIC, Own
 from ...wire.cable import open_port
 from ...wire.cables import SerialHub
 from ..bench.jig import Jig, JigCable, JigStorage
@@ -135,7 +137,7 @@ class DeskLab(Lab):
         if networked:
             self._address = broker_host(self.rig, or_loopback=self._foreign)
         self._passwords = {} if self._foreign else {name: secrets.token_urlsafe(12) for name in networked}
-        theirs = [self.rig.board(name) for name in networked] if self._foreign else []
+        theirs = [board for board in map(self.rig.board, networked) if self._foreign and self._gets_port(board, order)]
         passwords = order.directory / "passwords.json"
         write_bytes(passwords, json.dumps(self._passwords).encode(), private=True)
         options = LabOptions(
@@ -155,6 +157,24 @@ class DeskLab(Lab):
             addresses=known,
         )
         self._lab = VirtualLab.start(order.directory, options)
+
+    def _gets_port(self, board: BoardSpec, order: Order) -> bool:
+        """Whether the board's MQTT port is free. If not, only a board that needs no broker goes on."""
+        assert order.under_test is not None
+        try:
+            for host in {self._address, "127.0.0.1"}:
+                socket.create_server((host, board.mqtt_port)).close()
+        except OSError as error:
+            told = f"the run's broker cannot be at {self._address}:{board.mqtt_port} ({os.strerror(error.errno or 0)})"
+            kinds = [kind for kind, _text in order.under_test.signs(board.name).values()]
+            if TOPIC in kinds or order.under_test.own(board.name).client_id:
+                raise RigError(
+                    f"{told}; stop what listens there, such as another mosquitto, or change `mqtt_port` of "
+                    f"{board.name} or [broker] `host` in {self.rig.source}"
+                ) from error
+            order.progress(f"{told}, so network faults do not reach {board.name}", 1, 1)
+            return False
+        return True
 
     def close(self) -> None:
         if self._lab is not None:
