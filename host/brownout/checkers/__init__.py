@@ -22,7 +22,7 @@ from ..history.folder import VERDICT, RunFolder, load
 from ..history.parts import read_verdict
 from ..history.types import Check, History, Verdict
 from ..protocols.registry import PROTOCOLS
-from . import crashes, liveness, telemetry, workload
+from . import crashes, liveness, telemetry, under_load, workload
 from .outage import provisions
 
 OUTAGE = "outage"  # what the checks need that judge firmware which is not ours
@@ -68,6 +68,11 @@ def checked(history: History) -> list[Check]:
     run = Run(history)
     if run.never_began:
         return [*([crashes.check(run)] if history.manifest.get("crashes") else []), telemetry.check(run)]
+    return under_load.judged(run, _all_checks)
+
+
+def _all_checks(run: Run) -> list[Check]:
+    history = run.history
     checks = _checks(history, run)
     if history.plan.get("sites"):
         from . import sites
