@@ -218,7 +218,7 @@ def _never_polled(operations: Sequence[Operation]) -> Iterator[Problem]:
         yield Problem(detail, (send, *tried[-1:]), late=True)
 
 
-OFFSETS = r'\{"\w+":\d{1,9}(,"\w+":\d{1,9})*\}'
+OFFSETS = r'\{("\w+":\d{1,9}(,"\w+":\d{1,9})*)?\}'
 _row = partial(ClientOperation, key=only, stays=True)
 KAFKA = Model(
     "kafka-log",

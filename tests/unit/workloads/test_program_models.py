@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from brownout import Campaign, load_rig, plan, read_campaign, simulate
 from brownout.search.explore import explore
+from brownout.workloads import MODELS
 from nodes import changed
 from thorough import many
 
@@ -45,7 +46,7 @@ def campaign_of(folder: Path, model: str, *changes: tuple[str, str]) -> Campaign
     return read_campaign(path)
 
 
-@pytest.mark.parametrize("model", ["counter", "set", "log", "unique", "echo"])
+@pytest.mark.parametrize("model", ["counter", "set", "log", "kafka", "unique", "echo"])
 def test_a_sound_program_is_valid_whatever_befalls_it(tmp_path: Path, model: str) -> None:
     found = explore(campaign_of(tmp_path, model), range(1, many(2, 60) + 1), RIG, jobs=1, stop_at_first=False)
     assert [(tried.seed, tried.verdict, tried.detail) for tried in found.violations + found.unknown] == []
@@ -65,6 +66,7 @@ def test_an_answer_is_as_long_as_it_has_to_be(tmp_path: Path) -> None:
         ("counter", 'kept["adds"].update(news)', 'kept["adds"] = news'),
         ("log", 'if value not in kept["log"]:', "if True:"),
         ("log", "        say(store=kept)\n        told", "        told"),
+        ("kafka", '        say(store={"topics": topics})\n', ""),
         ("unique", "{me}-{life}-{given_out}", "{me}-{given_out}"),
         (
             "echo",
@@ -76,4 +78,4 @@ def test_an_answer_is_as_long_as_it_has_to_be(tmp_path: Path) -> None:
 def test_a_planted_bug_is_found_by_the_model(tmp_path: Path, model: str, old: str, new: str) -> None:
     first = many(20, 1) if new == "if True:" else 1  # that one takes 26 seeds, the others a few
     found = explore(campaign_of(tmp_path, model, (old, new)), range(first, 61), RIG, jobs=1)
-    assert [model in tried.violated for tried in found.violations] == [True]
+    assert [MODELS[model].name in tried.violated for tried in found.violations] == [True]

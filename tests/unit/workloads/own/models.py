@@ -19,9 +19,23 @@ def gossip():
     say(wake_ms=200)
 
 
+def of_topics(operation, key, value):
+    topics = kept.setdefault("topics", {})
+    if operation == "send":
+        if value not in topics.setdefault(key, []):
+            topics[key].append(value)
+        say(store={"topics": topics})
+        return topics[key].index(value)
+    if operation == "poll":
+        return {key: list(enumerate(topics.get(key, [])))[offset:] for key, offset in value.items()}
+    return {}
+
+
 def serve(source, client, request, operation, value):
     """Of the log, on the board that keeps it. source: the board that a client asked."""
-    if operation == "append":
+    if model == "kafka":
+        told = of_topics(operation, value[0], json.loads(value[1]))
+    elif operation == "append":
         if value not in kept["log"]:  # else the message came twice
             kept["log"].append(value)
         say(store=kept)
@@ -36,7 +50,7 @@ def serve(source, client, request, operation, value):
 
 def ask(client, request, operation, value):
     global given_out
-    if operation in ("append", "read") and model == "log":
+    if model in ("log", "kafka"):
         if me == boards[0]:
             serve(me, client, request, operation, value)
         else:
@@ -74,7 +88,8 @@ for line in sys.stdin:
         kept = {"adds": {}, "log": [], **(given["stored"] or {})}
         gossip()
     elif given["input"] == "request":
-        ask(given["client"], given["request"], given["operation"], given.get("value"))
+        value = [given["key"], given["value"]] if model == "kafka" else given.get("value")
+        ask(given["client"], given["request"], given["operation"], value)
     elif given["input"] == "message":
         hear(given["from"], *given["body"])
     else:
