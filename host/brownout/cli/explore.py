@@ -84,6 +84,7 @@ def explore(
             stop_at_first=not collect_all,
             progress=tell,
             dask=dask,
+            twice=True,
         )
     if as_json:
         print_document(to_document(found, campaign, rig_name, image))

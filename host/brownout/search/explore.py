@@ -216,11 +216,12 @@ def explore(
     stop_at_first: bool = True,
     progress: Callable[[Found], None] = lambda _found: None,
     dask: str | None = None,
+    twice: bool = False,
 ) -> Found:
     """Try seeds until they or the time are over, or (stop_at_first) one violates. UsageError before anything starts.
 
     jobs: processes, all cores if None; 1 is this very process. On KeyboardInterrupt what was found so far is returned,
-    with `ended` saying so. Of a program, one seed is run twice more, to see whether seeds can be replayed.
+    with `ended` saying so. twice: of a program, run one seed twice more, to see whether seeds can be replayed.
     """
     spec = spec_of(rig, "only simulated boards can be explored", chips=True)
     if isinstance(spec, ChipSpec):
@@ -245,7 +246,7 @@ def explore(
                     found.ended = "first violation" if found.violations else "error"
                     break
         hangs = any(HANGS in tried.detail for tried in found.violations)  # each run of it waits for many seconds
-        if campaign.program is not None and judged and not hangs:
+        if twice and campaign.program is not None and judged and not hangs:
             seed = found.violations[0].seed if found.violations else judged[0]
             found.unrepeatable = None if _repeats(campaign, rig, seed) else seed
     except KeyboardInterrupt:
