@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from .common import duration_of, json_option, parse_seeds, plain_option
-from .explore import replay_seed, show_found, so_far, to_document
+from .explore import replay_seed, show_found, so_far, to_document, warn_of_chance
 from .printing import out, print_document
 from .progress import LiveProgress
 from .run import EXIT_CODES, out_option, run
@@ -143,6 +143,7 @@ def test(
                 range(first, last + 1),
                 rig,
                 jobs=jobs,
+                twice=True,
                 progress=lambda found: progress(f"test {name}", found.tried, last - first + 1, so_far(found)),
             )
     except UsageError as error:
@@ -154,6 +155,7 @@ def test(
         show_found(found, str(file), "sim")
         out().print(f"{found.verdict.upper()} ({name}, {found.tried} seeds of {file})")
         return EXIT_CODES[found.verdict]
+    warn_of_chance(found)
     seed = found.violations[0].seed
     out().print(f"seed {seed} violates, after {found.tried} seeds; here it is once more")
     return replay_seed(campaign, rig, seed, folder, as_json)

@@ -18,6 +18,7 @@ class Shows:
     """Mixed into a testbed."""
 
     may_store_nothing = True
+    may_send_nothing = False
     clock: Clock
     names: tuple[str, ...]
     progress: Progress

@@ -22,8 +22,9 @@ from ..linearizability.models import UNTOLD
 from ..linearizability.recorded import clients_events, is_pair, paired, placed
 from ..transactions.recorded import READ, REGISTERS, steps_of
 from . import counter, mutex, snapshots
-from . import set as sets
 from .model import EVENTUAL, STRONG, Problem, answered, closing
+from .set import fates_of, judge_fates
+from .set import judge as judge_set
 
 MOST_KEPT = 100  # problems in a document
 LONGEST_SHOWN = 100  # characters of a value
@@ -102,14 +103,14 @@ def _as_set(entries: Sequence[Entry]) -> tuple[list[Operation], Callable[[int], 
 def _set(entries: Sequence[Entry], options: Options) -> Found:
     operations, name = _as_set(entries)
     unread = "" if closing(operations, "add", "read") else "no read began after the last add; try --model set-full"
-    return Found(sets.judge(operations, options.level or EVENTUAL, name), unread)
+    return Found(judge_set(operations, options.level or EVENTUAL, name), unread)
 
 
 def _set_full(entries: Sequence[Entry], options: Options) -> Found:
     operations, name = _as_set(entries)
-    fates = sets.fates_of(operations)
+    fates = fates_of(operations)
     counts = {"stable": fates.stable, "lost": len(fates.lost), "stale": len(fates.stale), "never_read": fates.unread}
-    problems = sets.judge_fates(operations, fates, options.level or EVENTUAL, name)
+    problems = judge_fates(operations, fates, options.level or EVENTUAL, name)
     return Found(problems, "" if fates.stable else "no element was read", counts)
 
 
@@ -287,6 +288,11 @@ def document(judgement: Judgement) -> dict[str, Any]:
     else:
         detail = judgement.undecided or f"nothing contradicts the model {judgement.model}"
     metrics = {"operations": len(judgement.entries), "problems": len(judgement.problems), **judgement.counts}
-    check = {"name": judgement.model, "verdict": judgement.verdict, "detail": detail, "evidence": evidence}
+    check: dict[str, Any] = {
+        "name": judgement.model,
+        "verdict": judgement.verdict,
+        "detail": detail,
+        "evidence": evidence,
+    }
     check["metrics"] = metrics | {"seconds": round(judgement.took_s, 3)}
     return {"verdict": judgement.verdict, "checks": [check]}

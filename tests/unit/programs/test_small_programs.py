@@ -75,3 +75,17 @@ def test_explore_says_whether_a_program_depends_on_chance(
     path = written(tmp_path, f'if kind == "request": say(send="all", body={dice}.random())')
     assert main(["explore", str(path), "--seeds", "1-1", "--jobs", "1"]) == 0
     assert ("not deterministic: seed 1 gave" in capsys.readouterr().out) == warned
+
+
+@pytest.mark.parametrize(
+    ("kind", "more", "verdict"),
+    [
+        ("split", 'shape = "majority-minority"', "valid"),
+        ("one_way", 'from = ["b1"]\nto = ["b2"]', "valid"),
+        ("duplicate", 'from = ["b1"]\nto = ["b2"]', "unknown"),
+    ],
+)
+def test_links_can_be_cut_between_boards_that_never_talk(tmp_path: Path, kind: str, more: str, verdict: str) -> None:
+    """A fault that has to act on a message is still unproven without one."""
+    checks = run(written(tmp_path, "pass", FAULT.format(kind, more))).checks
+    assert [check["verdict"] for check in checks if check["name"] == "faults"] == [verdict]

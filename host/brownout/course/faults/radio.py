@@ -94,7 +94,8 @@ def flap(life: Life, rules: Sequence[LinkRule]) -> None:
                     evidence["error"] = str(error)
                 leaked.intersection_update(ears.heard_since(drained_ns))
             stop.wait(period_s / 2)
-    life.proof(evidence["matched"] > 0 and not leaked, evidence | ({"leaked": sorted(leaked)} if leaked else {}))
+    met = evidence["matched"] > 0 or testbed.may_send_nothing
+    life.proof(met and not leaked, evidence | ({"leaked": sorted(leaked)} if leaked else {}))
     life.note(FaultStage.HEALED, {})
 
 

@@ -23,6 +23,7 @@ class FaultTestbed(Protocol):
     clock: Clock
     looks_every_s: float  # at what a fault has changed, while it stands; infinite where nothing ends it by itself
     may_store_nothing: bool  # the boards' firmware is not ours, and may write nothing for hours
+    may_send_nothing: bool  # the boards run a program, which need not talk to other boards
 
     names: tuple[str, ...]  # of the boards that take part
     rig: Rig
