@@ -81,6 +81,7 @@ def _is_planned(run: Course, before: Boot, life: Boot) -> bool:
         return True  # while the rig came up
     if any(before.began_ns <= at_ns <= heard_ns for at_ns in run.crashed_ns.get(life.board, ())):
         return True
+    last_ns = max(event.received_ns for event in before.events)
     for outage in run.outages:
         if life.board not in outage.boards or outage.kind not in STARTS_ANEW or outage.applied.at_ns > heard_ns:
             continue
@@ -88,7 +89,7 @@ def _is_planned(run: Course, before: Boot, life: Boot) -> bool:
         never_sprung = outage.kind in WHEN_SPRUNG and outage.fault not in run.proven  # it may do so at any time
         if outage.until_ns is None or never_sprung or began_ns <= outage.until_ns + after_ns:
             return True
-        if _is_awaited(run, outage, before):
+        if last_ns <= outage.until_ns and _is_awaited(run, outage, before):
             return True
     return False
 
@@ -97,8 +98,7 @@ def _is_awaited(run: Course, outage: Outage, before: Boot) -> bool:
     """Whether the board got power again and had not started when the fault was noted as healed."""
     healed = [record for record in run.history.faults if (record.id, record.at_ns) == (outage.fault, outage.until_ns)]
     said = healed[-1].evidence.get(before.board) if healed else None
-    heard_ns = max(event.received_ns for event in before.events)
-    return isinstance(said, dict) and said.get("booted") is False and heard_ns <= healed[-1].at_ns
+    return isinstance(said, dict) and said.get("booted") is False
 
 
 def _silences(run: Course, lives: list[Boot]) -> Iterator[Unplanned]:

@@ -252,7 +252,13 @@ def load(
         gaps += strays
     if damage:
         manifest = {**manifest, "damage": damage}
+    if plan.get("under_test") and "crashes" not in manifest:  # the run goes on, or its host was killed
+        manifest = {**manifest, "crashes": [_crash(event) for event in events if event.kind == "crash"]}
     return History(operations, events, faults, gaps, manifest, plan)
+
+
+def _crash(event: BoardEvent) -> dict[str, Any]:
+    return {"board": event.board, "at_ns": event.received_ns, "error": event.fields["error"], "trace": ""}
 
 
 def _refuse_half(folder: Path, manifest: Mapping[str, Any], operations: Sequence[Operation]) -> None:

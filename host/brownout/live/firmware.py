@@ -95,13 +95,8 @@ class Signs:
 def so_far(folder: Path, now_ns: int) -> list[dict[str, Any]]:
     """The checks of a run that goes on, as if it ended now. A campaign's own check is code, and is not run."""
     history = load(folder)
-    crashes = [
-        {"board": event.board, "at_ns": event.received_ns, "error": event.fields["error"], "trace": ""}
-        for event in history.events
-        if event.kind == "crash"
-    ]
     ended_ns = max([now_ns - LATE_NS, *(event.received_ns for event in history.events)])
-    manifest = {"crashes": crashes, "ended_ns": ended_ns, **history.manifest, "finished": True}
+    manifest = {"ended_ns": ended_ns, **history.manifest, "finished": True}
     history = replace(history, manifest=manifest, plan={**history.plan, "checker": None})
     told: list[dict[str, Any]] = Moments(history).told([document_of(one, listed=True) for one in checked(history)])
     return told

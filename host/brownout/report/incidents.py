@@ -12,7 +12,7 @@ from typing import Any
 from ..checkers.evidence import FINDINGS_AT_MOST
 
 NUMBERS = re.compile(r"0x[0-9a-f]+|\d+(?:\.\d+)?", re.IGNORECASE)
-CIRCUMSTANCES = re.compile(r"(?:within|, at) \d.*|: power went.*")  # the end of a finding: when, and after which fault
+CIRCUMSTANCES = re.compile(r"(?:within|, at) \d.*|: power went.*|\([a-z_]+\)")  # when, and under which fault
 
 Check = Mapping[str, Any]
 

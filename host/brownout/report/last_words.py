@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import Any
 
 from ..analysis.outside import NETWORK, POWER, events_of, under_test
@@ -47,12 +48,13 @@ class Said:
         end = self._end(last, times[-1])
         if check == CRASHES:
             return {"rows": self._shown({*range(last - AROUND, min(end, last + TRACE))}, marked)}
-        silent = next((place for place in range(max(0, last - NEAR), end) if self._silence_ns(place)), None)
+        said = next((place for place in range(last - 1, 0, -1) if self._rows[place].kind != NETWORK), 0)
+        silent = next((place for place in range(said, end) if self._silence_ns(place)), None)
         if silent is None:  # it talks, and does not work
             return {"rows": self._shown({*range(last - AROUND, min(end, last + AROUND))}, marked)}
         rows = self._shown({*range(last - 2 * NEAR, last), *range(silent - AROUND, silent + NEAR)}, [silent])
         crashes = self._run.crashed_ns.get(self._rows[last].board, ())
-        crashed = any(times[0] - self._silent_ns <= at_ns <= self._times[silent] + SAME_SIGN_NS for at_ns in crashes)
+        crashed = any(-SAME_SIGN_NS <= self._times[silent] - at_ns <= self._silent_ns for at_ns in crashes)
         return {"rows": rows, "last_words": _text(self._rows[silent]), "crashed": crashed}
 
     def _end(self, place: int, at_ns: int) -> int:
@@ -64,6 +66,7 @@ class Said:
 
     def _shown(self, picked: set[int], marked: Sequence[int]) -> list[dict[str, str]]:
         rows: list[dict[str, str]] = []
+        picked |= {one for low, high in pairwise(sorted(picked)) if high - low <= 4 for one in range(low, high)}
         for place in sorted(one for one in picked if 0 <= one < len(self._rows)):
             event = self._rows[place]
             if rows and place - 1 not in picked:

@@ -41,7 +41,7 @@ def render(folder: Path, verdict: Mapping[str, Any]) -> str:
         folder,
         verdict,
         checks,
-        stopped=page.stopped(run),
+        stopped=_stopped(run),
         is_night=is_night,
         bound_s=under_test(run).back_within_s,
         strip=incidents.figures(checks),
@@ -53,6 +53,13 @@ def render(folder: Path, verdict: Mapping[str, Any]) -> str:
         by_moment=found.get("remembers", {}).get("metrics", {}).get("by_moment", ()),
         facts=_facts(run),
     )
+
+
+def _stopped(run: Run) -> str:
+    """By faults and not by seconds, since faults wait for boards."""
+    if run.finished or run.never_began:
+        return page.stopped(run)
+    return f"It ended after {len(run.outages)} of {len(run.history.plan['faults'])} faults."
 
 
 def _without_traces(verdict: Mapping[str, Any]) -> dict[str, Any]:

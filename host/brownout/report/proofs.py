@@ -109,7 +109,7 @@ def _rest_said(rest: Entry) -> Iterable[str]:
         met = sum(int(count.get("matched", 0)) for count in pairs.values())
         passed = sum(int(count.get("passed", 0)) for count in pairs.values())
         links = "one link" if len(pairs) == 1 else f"{len(pairs)} links"
-        yield f"{passed or 'none'} of {met} messages got through, over {links}"
+        yield f"{passed or 'none'} of {met + passed} messages got through, over {links}"
     said = ", ".join(_phrases({name: value for name, value in rest.items() if name not in pairs}))
     if said:
         yield said

@@ -20,6 +20,7 @@ from brownout.report import write_report
 from eventful_runs import save
 from outage_nights import BACKTRACE, night
 from rich.console import Console
+from shown import Shown
 
 
 @pytest.fixture(scope="module")
@@ -106,3 +107,19 @@ def test_a_run_that_goes_on_shows_what_broke_so_far_and_each_last_sign(tmp_path:
     console.print(render(100, picture))
     text = console.export_text()
     assert "9 of 12 outages survived" in text and not re.search("height|vote|weight|digest", text)
+
+
+def test_a_night_whose_host_was_killed_still_has_its_crashes(tmp_path: Path) -> None:
+    history = night(12).history()
+    del history.manifest["crashes"]
+    assert BACKTRACE in unfolded(write_report(save(history, tmp_path, finished=False)).read_text(), "crashes")
+
+
+def test_last_words_are_found_behind_many_outages_of_the_network(tmp_path: Path) -> None:
+    shown = Shown().works("b1", 0, 5).at(5.2).line("b1", "taking the lock")
+    for second in range(6, 30, 2):
+        shown.at(second).network(False, "b1").at(second + 1).network(True, "b1")
+    shown.at(31).network(False, "b1").at(40).network(True, "b1")
+    assert "taking the lock silent for 35 s" in unfolded(
+        write_report(save(shown.history(), tmp_path)).read_text(), "works-alone"
+    )

@@ -40,7 +40,7 @@ TORN = {"operation": "program", "part": "journal", "at": 1080064, "bytes": 13, "
             {},
             "none of 9 messages got through, over 2 links",
         ),
-        ({"b1 -> b2": {"matched": 6, "passed": 4}}, {}, "4 of 6 messages got through, over one link"),
+        ({"b1 -> b2": {"matched": 6, "passed": 4}}, {}, "4 of 10 messages got through, over one link"),
         ({"b1": {"port_gone": True}}, {}, "serial port gone"),
         (
             {"state": {"running": False}, "answers_a_connection": False},
