@@ -34,6 +34,12 @@ at_s = 3.5
 for_s = 1.5
 """
 RUN = {".py": '"python3", "{}"', ".js": '"node", "{}"', ".rs": '"./registers"'}
+# A bug for registers.py: for a while b2 answers with a value that nobody wrote.
+INVENTS = (
+    '            body = ["found", key, ballot, *held] if',
+    '            held = [[999, me], "invented", {}] if me == "b2" and 4000 > given["now_ms"] > 1500 else held\n'
+    '            body = ["found", key, ballot, *held] if',
+)
 
 
 def changed(text: str, *changes: tuple[str, str]) -> str:

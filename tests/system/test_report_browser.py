@@ -7,6 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from brownout import load_rig, run
 from brownout.analysis.compare import compare
 from brownout.checkers import check_run
 from brownout.labs.simulated.runs import Simulated
@@ -15,6 +16,7 @@ from brownout.report.comparison import write_comparison
 from browser import Browser
 from eventful_runs import eventful, save
 from history_builder import is_event
+from nodes import INVENTS, campaign_of
 
 
 @pytest.fixture(scope="module")
@@ -188,3 +190,26 @@ def test_votes_of_any_protocol_are_seen_filtered_and_listed(
     assert browser.run(f"[...{kinds}].sort()") == ["byzantine_proposed", "byzantine_voted"]
     assert int(browser.run("document.querySelector('#diagram').dataset.shown")) > 2000
     assert browser.run("document.documentElement.scrollWidth <= innerWidth")
+
+
+@pytest.mark.system
+@pytest.mark.needs("chromium")
+@pytest.mark.rest
+def test_the_transcript_opens_at_the_failing_step_and_the_diagram_follows_it(browser: Browser, tmp_path: Path) -> None:
+    result = run(campaign_of(tmp_path, "registers.py", INVENTS), load_rig("sim"), 1, tmp_path / "runs")
+    browser.ask("Emulation.setDeviceMetricsOverride", width=390, height=900, deviceScaleFactor=1, mobile=True)
+    browser.open((result.folder / "report.html").as_uri())
+    browser.wait("document.querySelector('#diagram').dataset.ready === 'yes'")
+    assert browser.run("document.documentElement.scrollWidth") == 390
+    current, box = "document.querySelector('#lines .current')", "document.querySelector('#lines .wide')"
+    assert re.search('wrote.*"reply".*"invented"', browser.run(f"{current}.textContent"))
+    below = browser.run(f"{current}.getBoundingClientRect().top - {box}.getBoundingClientRect().top")
+    assert 0 < below < browser.run(f"{box}.clientHeight")
+    browser.run(
+        "[...document.querySelectorAll('#lines tr.input')].find((row) => /found.*invented/.test(row.textContent))"
+        ".querySelector('button').click()"
+    )
+    assert re.search('b2wrote.*"found".*"invented"', browser.run(f"{current}.textContent"))
+    assert re.search("b2 wrote.*invented", browser.run("document.querySelector('#diagram output').textContent"))
+    assert browser.run("document.querySelector('[data-copy]').dataset.copy").endswith("s --lines")
+    assert int(browser.run("document.querySelector('#diagram').dataset.links")) > 500

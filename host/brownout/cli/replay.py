@@ -26,6 +26,7 @@ FAITHFUL, DIFFERS, UNKNOWN = 0, 1, 3
 @run_argument
 @click.option("--board", help="Follow only this board, and show its state.")
 @click.option("--until", help="Stop at this time of the campaign, as shown in reports: 12.4s.")
+@click.option("--lines", is_flag=True, help="Print the lines that programs read (<) and wrote (>); ! marks evidence.")
 @click.option("--break", "expression", help="Stop at the first step that changes it or makes it true: 'vote.locked'.")
 @click.option(
     "--interactive", is_flag=True, help="Open a prompt to inspect the board's state and step forward and back."
@@ -39,6 +40,7 @@ def replay(
     run: Path,
     board: str | None,
     until: str | None,
+    lines: bool,
     expression: str | None,
     interactive: bool,
     debug: bool,
@@ -54,9 +56,16 @@ def replay(
     """
     from ..recording import recording
 
+    until_s = None if until is None else parse_moment(until)
+    if lines:
+        from .replay_lines import show_lines
+
+        if expression or interactive or debug or own_firmware or firmware:
+            raise UsageError("--lines prints what was recorded and runs nothing; it takes --board, --until and --json")
+        show_lines(run, board, until_s, as_json)
+        return FAITHFUL
     if board is None and (until or expression or interactive or debug):
         raise UsageError("--until, --break, --interactive and --pdb follow one board: say which, --board NAME")
-    until_s = None if until is None else parse_moment(until)
     import_firmware(firmware or (None if own_firmware else firmware_of(run)))
     read = recording.read(run)
     if board is None:

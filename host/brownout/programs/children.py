@@ -14,6 +14,7 @@ import shutil
 import subprocess
 import tempfile
 import threading
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache
 from math import inf
@@ -25,6 +26,7 @@ from .command import Program
 from .last_words import SEARCHED_BYTES, last_words, told
 from .lines import DONE, HANGS, MOST_ANSWER_BYTES, Effect, ProgramError, effects_in
 
+Listener = Callable[[bytes, bool], None]  # is told each line, and whether the program wrote it
 START_WITHIN_S = 30.0  # of real time, for the first answer
 ANSWER_WITHIN_S = 10.0  # for each other
 LOOK_S = 0.5  # between looks for programs that hang
@@ -74,12 +76,13 @@ class Child:
         self._has_answered = False
         self.until_s = inf  # when its answer is overdue
         self.hangs = False
+        self.listener: Listener | None = None
         _all.add(self)
         _watcher()
 
     def ask(self, line: bytes) -> list[Effect]:
         """The effects of one input. ProgramError, and the process has ended, where it does not answer as it should."""
-        answer = b""
+        answer, asked = b"", line
         self.until_s = monotonic() + self._within_s
         try:
             while line:
@@ -112,6 +115,11 @@ class Child:
         except BaseException:  # an interrupt: what it still writes would be taken for its next answer
             self.end()
             raise
+        finally:
+            if self.listener is not None:
+                self.listener(asked, False)
+                for one in answer.split(b"\n"):
+                    self.listener(one, True)
 
     def refuse(self, why: str, answer: bytes = b"", *, hangs: bool = False) -> ProgramError:
         """What to raise where the program does not do as it should. Ends the process."""
@@ -185,8 +193,8 @@ def _children() -> dict[tuple[int, int], tuple[Answers, tuple[int, ...]]]:
     return kept
 
 
-def child_for(number: int, board: int) -> Answers:
-    """The process that this board's program runs in, for a new life of it."""
+def child_for(number: int, board: int, listener: Listener | None = None) -> Answers:
+    """The process that this board's program runs in, for a new life of it. listener: of the lines of that life."""
     program, written = _programs[number]
     kept = _children()
     child, of = kept.get((number, board), (None, ()))
@@ -195,6 +203,8 @@ def child_for(number: int, board: int) -> Answers:
     if child is None or child.ended:
         child = Child(program.of_board(board))
         kept[number, board] = child, written
+    if isinstance(child, Child):
+        child.listener = listener
     child.forget_errors()
     return child
 

@@ -46,7 +46,7 @@ class ProgramReplica:
         self.node = node
         options = node.config.options_of(PROGRAM, OPTIONS)
         self._shows_clock = options["shows_clock"]
-        child = child_for(options["number"], node.board)
+        child = child_for(options["number"], node.board, getattr(node, "listener", None))
         self._ask, self._refuse = child.ask, child.refuse  # functions: no record of the board's state looks into them
         values = storing.values_in(stored)
         self._stored = storing.Stored(values)

@@ -16,7 +16,7 @@ from ..checkers import verdict_of
 from ..history.folder import REPORT
 from ..protocols.registry import protocols_that
 from ..replacing import write_text
-from . import curves, diagram, figures, page
+from . import curves, diagram, figures, page, transcript
 
 __all__ = ["write_report"]
 
@@ -58,7 +58,7 @@ def _render(record: Record, verdict: dict[str, Any], folder: Path) -> str:
     }
     if not run.history.events:
         drawings = dict.fromkeys(drawings)
-    drawn = diagram.document(record, evidence)
+    drawn = {**diagram.document(record, evidence), "transcript": transcript.document(folder, run, verdict)}
     boards = page.boards(record)
     heights = record.rows("SELECT count(DISTINCT height) FROM votes WHERE step = 'decision'")[0][0]
     metrics = verdict.get("metrics", {})
@@ -100,10 +100,13 @@ def _render(record: Record, verdict: dict[str, Any], folder: Path) -> str:
 
 def _of_diagram(document: dict[str, Any]) -> dict[str, Any]:
     """What the page says of the diagram, and its data."""
+    lines = document["transcript"]
+    groups = [name for name in (*diagram.GROUPS, "other") if name in document["groups"]]
     return {
         "packed": diagram.packed(document),
         "one_in": document["one_in"],
         "count": document["count"],
         "proofs": len(document["evidence"]),
-        "groups": [name for name in (*diagram.GROUPS, "other") if name in document["groups"]],
+        "groups": list(dict.fromkeys(["messages", "clients", "steps", *groups])) if lines else groups,
+        "lines": lines and {"shown": len(lines["rows"]), "count": lines["count"], "fails": lines["failing"] >= 0},
     }

@@ -2,11 +2,13 @@
 // Data: see diagram.py. Keys: arrows move in time, + and - zoom, 0 shows all, n and p go from event to event, e the evidence.
 "use strict";
 
-const LANE = 26, TOP = 24, REACH_PX = 8;
+const TOP = 24, REACH_PX = 8;
+const FEW_MESSAGES = 120; // in view: so many get an arrowhead and a name
+let LANE = 26;
 const TIME = (us) => Number((us / 1e6).toPrecision(12)) + " s";
 const COLORS = {
   rumours: "--c4", votes: "--c6", decisions: "--decision", clients: "--c2", members: "--c3", digests: "--c7",
-  life: "--boot", other: "--c5",
+  life: "--boot", other: "--c5", messages: "--c6", steps: "--c7",
 };
 // Above or below the middle of the lane, so that what comes within a moment does not cover each other.
 const ASIDE = { votes: -7, clients: 7, members: 7, digests: 7 };
@@ -18,7 +20,8 @@ class Diagram {
     this.window = this.canvas.parentElement; // scrolls, where there are more boards than it has room for
     this.said = root.querySelector("output");
     this.copy = root.querySelector("[data-copy]");
-    this.data = unpacked(data);
+    this.data = data.transcript ? withLines(unpacked(data)) : unpacked(data);
+    if (data.transcript && data.boards.length <= 9) LANE = 56;
     this.from = data.from_us;
     this.until = Math.max(data.from_us + 1, data.ended_us);
     this.gutter = 24 + 7 * Math.min(9, Math.max(2, ...data.boards.map((name) => name.length)));
@@ -75,12 +78,17 @@ class Diagram {
     this.axis(pen, color, bottom);
     this.shades(pen, color);
     const inside = (place) => this.data.at[place] >= this.from && this.data.at[place] <= this.until;
-    for (const [cause, effect] of this.links) {
-      if (this.data.at[effect] < this.from || this.data.at[cause] > this.until) continue;
-      const proof = this.evidence.has(cause) || this.evidence.has(effect);
-      pen.line(this.x(this.data.at[cause]), this.spot(cause), this.x(this.data.at[effect]), this.spot(effect),
-        proof ? color("--invalid") : color("--vote"), proof ? 2 : 1, proof ? 1 : 0.45);
+    const links = this.links.filter(([cause, effect]) => this.data.at[effect] >= this.from && this.data.at[cause] <= this.until);
+    const named = this.data.transcript && links.length <= FEW_MESSAGES;
+    for (const [cause, effect] of links) {
+      const proof = this.evidence.has(cause) || this.evidence.has(effect), chosen = named && [cause, effect].includes(this.chosen);
+      const [x1, y1, x2, y2] = [cause, effect].flatMap((place) => [this.x(this.data.at[place]), this.spot(place)]);
+      const stroke = [color(proof ? "--invalid" : chosen ? "--ink" : "--vote"), proof || chosen ? 2 : 1, proof || named ? 1 : 0.45];
+      pen.line(x1, y1, x2, y2, ...stroke);
+      const angle = Math.atan2(y2 - y1, x2 - x1);
+      if (named) for (const turn of [-0.35, 0.35]) pen.line(x2, y2, x2 - 11 * Math.cos(angle + turn), y2 - 11 * Math.sin(angle + turn), ...stroke);
     }
+    if (named) this.names(pen, color, this.shown.filter(inside));
     const paints = Object.fromEntries(Object.entries(COLORS).map(([group, name]) => [group, color(name)]));
     for (const place of this.shown) {
       if (!inside(place)) continue;
@@ -94,6 +102,20 @@ class Diagram {
     for (const board of this.lanes) pen.text(this.gutter - 10, this.y(board) + 4, this.data.boards[board].slice(0, 9), color("--ink"), "right");
     if (top > 0) pen.box(0, top, this.width, TOP - 4, color("--panel"));
     for (const at of this.ticks()) pen.text(this.x(at), top + TOP - 9, TIME(at - this.data.zero_us), color("--muted"), "center");
+  }
+
+  // What was sent is named above its lane, what clients asked and were told below; names that would overlap are left out.
+  names(pen, color, places) {
+    const taken = new Map(), weight = (place) => Number(this.evidence.has(place)) + 2 * Number(place === this.chosen);
+    for (const place of places.sort((a, b) => weight(b) - weight(a))) {
+      const [, board, way, , kind, label] = this.data.transcript.rows[this.data.line[place]] ?? [];
+      if (kind !== "client" && (kind !== "message" || way !== ">")) continue;
+      const half = 3.5 * label.length + 2, x = Math.min(this.width - half, Math.max(this.gutter + half, this.x(this.data.at[place])));
+      const others = taken.get(board + kind) ?? [];
+      if (others.some(([at, reach]) => Math.abs(at - x) < reach + half)) continue;
+      taken.set(board + kind, [...others, [x, half]]);
+      pen.text(x, this.spot(place) + (kind === "client" ? 19 : -8), label, color(this.evidence.has(place) ? "--invalid" : kind === "client" ? "--c2" : "--ink"), "center");
+    }
   }
 
   ticks() {
@@ -169,10 +191,11 @@ class Diagram {
     this.chosen = place;
     const at = this.data.at[place], board = this.data.boards[this.data.board[place]];
     if (at < this.from || at > this.until) this.view(at - (this.until - this.from) / 2, at + (this.until - this.from) / 2);
-    this.said.textContent = `${this.when(place)}, ${board}, boot ${this.data.boot[place]}, event ${this.data.sequence[place]}: ` +
-      `${this.data.kinds[this.data.kind[place]]} ${this.data.text[place]}${this.evidence.has(place) ? " (evidence)" : ""}`;
+    const event = this.data.boot[place] === null ? "" : `, boot ${this.data.boot[place]}, event ${this.data.sequence[place]}: ${this.data.kinds[this.data.kind[place]]}`;
+    this.said.textContent = `${this.when(place)}, ${board}${event} ${this.data.text[place]}${this.evidence.has(place) ? " (evidence)" : ""}`;
+    this.onChoice?.(place);
     this.copy.hidden = false;
-    this.copy.dataset.copy = `brownout replay ${this.root.dataset.run} --board ${board} --until ${this.seconds(place)}s`;
+    this.copy.dataset.copy = `brownout replay ${this.root.dataset.run} --board ${board} --until ${this.seconds(place)}s${this.data.transcript ? " --lines" : ""}`;
     this.reveal(this.data.board[place]);
     this.draw();
   }
@@ -269,6 +292,7 @@ function unpacked(data) {
   const bytes = Uint8Array.from(atob(carried.textContent.trim()), (letter) => letter.charCodeAt(0));
   const stream = new Blob([bytes]).stream().pipeThrough(new DecompressionStream("deflate"));
   const diagram = new Diagram(root, await new Response(stream).json());
+  if (diagram.data.transcript) new Transcript(document.getElementById("lines"), diagram);
   offerToSave(root, "space-time", () => {
     const pen = new SvgPen(diagram.width, diagram.height);
     diagram.paint(pen);

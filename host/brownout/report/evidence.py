@@ -24,6 +24,7 @@ def row(entry: Mapping[str, Any]) -> dict[str, Any]:
         invoked, finished = rest.pop("invoked_s"), rest.pop("finished_s")
         said["what"] = rest.pop("operation")
         said["at"] = f"{told(invoked)} s to {'no answer' if finished is None else f'{told(finished)} s'}"
+        said["request"] = f"{rest['client']} {rest['request']}"
         said["where"] = f"client {rest.pop('client')}, request {rest.pop('request')}"
     elif "fault" in entry:
         said |= {"who": ", ".join(entry["boards"]) or "broker", "what": f"{entry['kind']}, {entry['stage']}"}

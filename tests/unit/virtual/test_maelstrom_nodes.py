@@ -59,8 +59,14 @@ def test_a_seed_that_would_cut_a_program_of_ours_as_it_stores_cuts_a_node(tmp_pa
     assert result.document["verdict"] == "valid"
 
 
-def test_a_node_that_answers_from_its_own_cache_is_found(tmp_path: Path) -> None:
+def test_a_node_that_answers_from_its_own_cache_is_found(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert verdicts(tmp_path, "lin-kv", "", "caches")["linearizability"]["verdict"] == "invalid"
+    (folder,) = (tmp_path / "runs").iterdir()
+    assert main(["replay", str(folder)]) == 2 and "--lines" in capsys.readouterr().err
+    assert main(["replay", str(folder), "--lines", "--json"]) == 0
+    lines = json.loads(capsys.readouterr().out)
+    assert next(line["input"]["body"]["node_id"] for line in lines if line["board"] == "b2") == "n1"
+    assert any(line["effect"]["body"]["type"] == "read_ok" for line in lines if line["evidence"] and "effect" in line)
 
 
 def test_a_node_that_ends_by_itself_is_named_with_its_last_line(tmp_path: Path) -> None:

@@ -13,6 +13,7 @@ from typing import Any
 
 from ...campaign.planner import Plan
 from ...recording.tap import FlightRecord, RecordedSimNode
+from ...recording.transcript import Transcript
 from ...rig.file import Rig
 from .network import Weather
 from .testbed import SimTestbed
@@ -24,11 +25,15 @@ class RecordedSimTestbed(SimTestbed):
 
     def __init__(self, plan: Plan, rig: Rig, directory: Path, weather: Weather | None = None) -> None:
         self.flight = FlightRecord(directory, lambda: self.engine.now_ns, by_events=False)
+        self.transcript = Transcript(directory, lambda: self.engine.now_ns) if plan.program else None
         super().__init__(plan, rig, weather=weather, parts=self._recorded)
 
     def _recorded(self, document: Mapping[str, Any]) -> Parts:
         self.flight.board(document)
-        return Parts(node=partial(RecordedSimNode, self.flight))
+        listener = self.transcript.of(document["name"]) if self.transcript else None
+        return Parts(node=partial(RecordedSimNode, self.flight, listener=listener))
 
     def _close(self) -> None:
         self.flight.close()
+        if self.transcript is not None:
+            self.transcript.close()

@@ -94,7 +94,7 @@ class LineBoard(SimBoard):
         super().__init__(*arguments)
         self._program = program
         self._disk = Disk(directory / "lab" / self.name)
-        self._log = Log(directory / "serial" / f"{self.name}.log")
+        self.log = Log(directory / "serial" / f"{self.name}.log")
         self._answering: Answering | None = None
 
     def _boot(self, life: int, cause: str) -> None:
@@ -104,7 +104,7 @@ class LineBoard(SimBoard):
         try:
             program = self._program.of_board(self.number)
             self._answering = Answering(
-                self.engine, program, self._disk.folder, self._log, partial(self._do, life), self._crash
+                self.engine, program, self._disk.folder, self.log, partial(self._do, life), self._crash
             )
         except OSError as error:
             self._crash(ProgramError(f"`{self._program.run[0]}` does not start: {error}"))
@@ -140,7 +140,7 @@ class LineBoard(SimBoard):
 
     def close(self) -> None:
         self.power_off()
-        self._log.close()
+        self.log.close()
 
 
 class LineTestbed(ProgramTestbed):

@@ -79,7 +79,7 @@ class MaelstromBoard(Powered):
         self.is_set_up = False  # it has answered all that sets it up, at least once
         self._cause = ""
         self._command = command
-        self._log = Log(log)
+        self.log = Log(log)
         self._process: Process | None = None
         self._early: list[bytes] | None = []  # what has come before the program was set up
 
@@ -95,7 +95,7 @@ class MaelstromBoard(Powered):
         self._early = []
         self._cause = cause
         try:
-            self._process = Process(self.engine, self._command, self.flash.folder, self._log, self._read, self._ended)
+            self._process = Process(self.engine, self._command, self.flash.folder, self.log, self._read, self._ended)
         except OSError as error:
             self._ended(f"does not start: {error}")
             return
@@ -132,10 +132,10 @@ class MaelstromBoard(Powered):
 
     def blame(self, what: str) -> None:
         """Note something that no program may do."""
-        last = self._log.last_words
+        last = self.log.last_words
         told = f"the program {what}" + (f"; its last words: {last}" if last else "")
         if len(self.crashes) < MOST_BLAMED:
-            self.crashes.append(Crash(self.name, self.engine.now_ns, told, self._log.told))
+            self.crashes.append(Crash(self.name, self.engine.now_ns, told, self.log.told))
 
     # Lines.
 
@@ -188,7 +188,7 @@ class MaelstromBoard(Powered):
 
     def close(self) -> None:
         self.power_off()
-        self._log.close()
+        self.log.close()
 
 
 class MaelstromWorld(SimWorld):

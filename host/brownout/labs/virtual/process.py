@@ -16,6 +16,7 @@ from functools import cache
 from pathlib import Path
 from selectors import EVENT_READ, EVENT_WRITE
 
+from ...programs.children import Listener
 from ...programs.last_words import SEARCHED_BYTES, last_words, told
 from .real_time import RealTime
 
@@ -43,7 +44,12 @@ class Disk:
 
 
 class Log:
-    """What one board's program writes to its standard error, in all its lives; the end of it is remembered."""
+    """What one board's program writes to its standard error, in all its lives; the end of it is remembered.
+
+    listener: of its standard input and output.
+    """
+
+    listener: Listener | None = None
 
     def __init__(self, path: Path) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -111,6 +117,8 @@ class Process:
         return self._process.pid if self._process.returncode is None else None
 
     def write(self, line: bytes) -> None:
+        if self._log.listener is not None:
+            self._log.listener(line, False)
         self._unread += line
         if len(self._unread) == len(line):
             self._write()
@@ -137,6 +145,8 @@ class Process:
         self._begun += rest
         for line in lines:
             if line.strip() and self._process.returncode is None:  # one before it may have led to its end
+                if self._log.listener is not None:
+                    self._log.listener(line, True)
                 self._on_line(line)
         if len(self._begun) > MOST_WAITING_BYTES:
             self._give_up(f"wrote a line of more than {MOST_WAITING_BYTES >> 20} MiB")

@@ -13,6 +13,7 @@ from typing import Any
 
 from ...campaign.planner import Plan
 from ...course.watch import READY_WITHIN_S
+from ...recording.transcript import Transcript
 from ...rig.file import Rig
 from ..processor_time import LOOK_EVERY_S, ProcessorTime, for_manifest
 from ..simulated import SimSpec
@@ -22,7 +23,7 @@ from .real_time import RealTime
 
 
 class ProgramTestbed(SimTestbed):
-    """directory: the run's folder. Its world's boards have a `close` and a `pid`."""
+    """directory: the run's folder. Its world's boards have a `close`, a `pid` and a `log`."""
 
     engine: RealTime
 
@@ -31,6 +32,9 @@ class ProgramTestbed(SimTestbed):
         self.program = plan.program
         self.directory = directory
         super().__init__(plan, rig)
+        self._transcript = Transcript(directory, self.now_ns)
+        for name, board in self.world.boards.items():
+            board.log.listener = self._transcript.of(name)  # type: ignore[attr-defined]
         self.world.traced = self.world.network.traced = False  # no two runs are the same
         self.processor = ProcessorTime()
         self._look()
@@ -60,6 +64,7 @@ class ProgramTestbed(SimTestbed):
     def _close(self) -> None:
         for board in self.world.boards.values():
             board.close()  # type: ignore[attr-defined]
+        self._transcript.close()
         self.engine.close()
 
     def facts(self) -> dict[str, Any]:

@@ -1,0 +1,53 @@
+"""brownout replay --lines: prints what programs read and wrote in a run. Must not run a program."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from itertools import islice, takewhile
+from pathlib import Path
+from typing import Any
+
+from ..analysis import transcript
+from ..analysis.moments import zero_ns
+from ..checkers import verdict_of
+from ..errors import UsageError
+from ..history.folder import load
+from ..recording.transcript import NOTE, READ, TRANSCRIPT, WROTE, Line
+from .printing import print_document, say
+
+WAYS = {READ: "input", WROTE: "effect", NOTE: "note"}
+
+
+def show_lines(run: Path, board: str | None, until_s: float | None, as_json: bool) -> None:
+    """Those of one board or of all, up to a time of the campaign."""
+    history = load(run, kinds=("boot",))
+    if not (run / TRANSCRIPT).exists():
+        why = "an earlier release made it: run it again" if history.plan.get("program") else "its boards ran no program"
+        raise UsageError(f"--lines: {run} has no {TRANSCRIPT}; {why}")
+    names = [name for _, name, _ in history.manifest.get("roster", ())]
+    if board is not None and board not in names:
+        raise UsageError(f"--board {board}: the run had {', '.join(names)}")
+    began_ns = zero_ns(history)
+    evidence = transcript.Evidence(verdict_of(run), began_ns)
+    own = (line for line in transcript.lines(run, history) if board is None or line.board in (board, ""))
+    timed: Iterator[tuple[float, Line]] = (((line.at_ns - began_ns) / 1e9, line) for line in own)
+    timed = takewhile(lambda one: until_s is None or round(one[0], 3) <= until_s, timed)
+    if as_json:
+        print_document([_document(at_s, line, evidence.has(line)) for at_s, line in timed])
+        return
+    wide = max(map(len, names), default=0)
+    while some := list(islice(timed, 1000)):
+        rows = (
+            f"{'!' if evidence.has(one) else ' '}{at_s:8.3f} {one.board:{wide}} {one.way} {one.text}"
+            for at_s, one in some
+        )
+        say("\n".join(rows))
+
+
+def _document(at_s: float, line: Line, is_evidence: bool) -> dict[str, Any]:
+    try:
+        said = line.text if line.way == NOTE else json.loads(line.text)
+    except (ValueError, RecursionError):
+        said = line.text
+    return {"at_s": round(at_s, 6), "board": line.board or None, WAYS[line.way]: said, "evidence": is_evidence}

@@ -1,0 +1,64 @@
+"""The part of a run's transcript that its report carries: what led up to the failing step, and a little after it.
+
+`transcript.js` makes a table of it, and `diagram.js` draws its messages. Must not judge.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from ..analysis import transcript
+from ..analysis.run import Run
+from ..recording.transcript import NOTE, TRANSCRIPT, Line
+
+MOST_LINES = 20_000
+TEXT_CHARACTERS = 600
+ANSWER_NS = 2_000_000_000  # a reply that is evidence was written at most so long before a client had it
+
+
+def document(folder: Path, run: Run, verdict: Mapping[str, Any], most: int = MOST_LINES) -> dict[str, Any] | None:
+    """`rows` of (microseconds of the record, board, way, text, kind, label, place of the sender's row or -1).
+
+    evidence: places of rows. requests: `CLIENT REQUEST` of these -> the last one's place. failing: the place at which
+    the table opens, or -1. count: of the run's lines. None if the run has no transcript.
+    """
+    if not (folder / TRANSCRIPT).exists():
+        return None
+    evidence = transcript.Evidence(verdict, run.zero_ns)
+    kept: deque[Line] = deque(maxlen=most)
+    count, left = 0, most // 10  # lines behind the failing step
+    for line in transcript.lines(folder, run.history):
+        count += 1
+        if count <= most or (left > 0 and evidence.failed_ns is not None):
+            kept.append(line)
+            left -= evidence.failed_ns is not None and line.at_ns > evidence.failed_ns
+    shown = list(kept)
+    meanings = [transcript.meaning(line) for line in shown]
+    senders = transcript.senders(shown, meanings)
+    marked = [place for place, line in enumerate(shown) if evidence.has(line)]
+    return {
+        "rows": [
+            (line.at_ns // 1000, line.board, line.way, _cut(line.text), means.kind, means.label, senders.get(place, -1))
+            for place, (line, means) in enumerate(zip(shown, meanings, strict=True))
+        ],
+        "evidence": marked,
+        "requests": {"{} {}".format(*meanings[place].same): place for place in marked if meanings[place].same},
+        "failing": _failing(shown, marked, evidence.failed_ns),
+        "count": count,
+    }
+
+
+def _failing(shown: list[Line], marked: list[int], failed_ns: int | None) -> int:
+    """The last evidence by the time that the promise broke; without any, the last line by then."""
+    if failed_ns is None:
+        return marked[-1] if marked else -1
+    near = [place for place in marked if failed_ns - ANSWER_NS <= shown[place].at_ns <= failed_ns]
+    before = (place for place, line in enumerate(shown) if line.at_ns <= failed_ns and line.way != NOTE)
+    return max(near or before, default=-1)
+
+
+def _cut(text: str) -> str:
+    return text if len(text) <= TEXT_CHARACTERS else text[: TEXT_CHARACTERS - 1] + "…"
