@@ -170,8 +170,9 @@ def _show(found: Searched, again: str) -> None:
         console.print(coloured("valid", "green"), "   it survives each of them")
     rate = found.cuts / found.seconds * 60 if found.seconds else 0.0
     second = f" and {found.second_operations} in the second" if found.second_operations else ""
+    promises = f"{found.promises} promise{'' if found.promises == 1 else 's'}"
     console.print(
-        f"{found.operations} flash operations in the first start{second}, {found.promises} promises: "
+        f"{found.operations} flash operations in the first start{second}, {promises}: "
         f"{found.cuts} cuts, {len(found.broken)} left something broken, in {found.seconds:.1f} s "
         f"({rate:.0f} a minute); ended by: {found.ended}"
     )

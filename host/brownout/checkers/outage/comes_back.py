@@ -65,7 +65,8 @@ def check(run: Run) -> Check:
         findings.open("no board had an outage of which the run saw the end")
     boards = len({back.board for back in judged})
     left = f"; not judged: {_counted(cut_short)}, since {why}" if cut_short else ""
-    return findings.check(f"{_counted(judged)} on {boards} boards, at work again within {slowest_s:.1f} s{left}")
+    where = f"on {boards} board{'' if boards == 1 else 's'}"
+    return findings.check(f"{_counted(judged)} {where}, at work again within {slowest_s:.1f} s{left}")
 
 
 def _is_flap(run: Run, back: Return) -> bool:

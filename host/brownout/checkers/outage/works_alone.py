@@ -52,7 +52,8 @@ def check(run: Run) -> Check | None:
             before = spell
     if not judged and not findings.unknown:
         return None
-    return findings.check(f"{judged} times without a network, and the boards went on with their local work")
+    how_often = "once" if judged == 1 else f"{judged} times"
+    return findings.check(f"{how_often} without a network, and the boards went on with their local work")
 
 
 def _accuse(run: Run, board: str, from_ns: int, until_ns: int, findings: Findings, *, excused: bool) -> None:

@@ -150,9 +150,8 @@ def _compare(seen: Uncut, until_ns: int) -> None:
             seen.unsure.append(f"a start without any cut finds {named(key)} to be {found} where {due} was promised")
     if fates[UNTOLD]:
         which = f" ({', '.join(fates[UNTOLD])})" if fates[KEPT] else ""
-        seen.unsure.append(
-            f"a start without any cut says nothing of what was promised{which}; by USB it has to wait for its host"
-        )
+        advice = "print it at startup (by USB, once the host is connected), or request it with --ask"
+        seen.unsure.append(f"a start without any cut says nothing of what was promised{which}; {advice}")
     seen.keys = frozenset(fates[KEPT] + fates[COUNTED])
     seen.program = replace(seen.program, counting=frozenset(fates[COUNTED]))
     for told in (seen.first.told, seen.second.told, seen.told) if fates[COUNTED] else ():
