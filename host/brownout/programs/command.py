@@ -2,6 +2,7 @@
 
     [program]
     run = ["node", "counter.js"]      # paths are as from the campaign's folder; {board} is the board's number
+    same = true                       # boards end with equal digests; if left out, where they give any
     speaks = "lines"                  # or "maelstrom", and then also:
     latency_ms = 100                  # of each message between nodes, and between a node and a service
     topology = "tree4"                # the neighbours that the workload `broadcast` suggests
@@ -38,6 +39,7 @@ class Program:
     speaks: str = LINES
     latency_ms: float = 0.0
     topology: str = "grid"
+    same: bool | None = None
 
     @cached_property
     def number(self) -> int:
@@ -85,7 +87,7 @@ class Program:
 
 def read_program(table: Table) -> Program:
     """The table [program] of a campaign. UsageError where there is no such program."""
-    table.only("run", "folder", "speaks", "latency_ms", "topology")
+    table.only("run", "folder", "speaks", "latency_ms", "topology", "same")
     beside = Path(table.source).absolute().parent
     folder = beside / Path(table.text("folder", ".", most=1024)).expanduser()
     run = _words(table)
@@ -93,7 +95,11 @@ def read_program(table: Table) -> Program:
         raise table.error("folder", f"{folder} is no folder", "one that is there; beside the campaign if left out")
     latency_ms = table.number("latency_ms", 0, MOST_LATENCY_MS, Program.latency_ms, what="milliseconds")
     topology = table.choice("topology", tuple(TOPOLOGIES), Program.topology)
-    program = Program(run, str(folder.resolve()), table.choice("speaks", tuple(SPEAKS), LINES), latency_ms, topology)
+    speaks = table.choice("speaks", tuple(SPEAKS), LINES)
+    same = table.boolean("same") if "same" in table else None
+    if same and speaks == MAELSTROM:
+        raise table.error("same", "nodes of Maelstrom give no digests", 'with speaks = "lines"')
+    program = Program(run, str(folder.resolve()), speaks, latency_ms, topology, same)
     for key in ("latency_ms", "topology"):
         if program.speaks != MAELSTROM and getattr(program, key) != getattr(Program, key):
             raise table.error(key, "only nodes of Maelstrom have one", 'with speaks = "maelstrom"')

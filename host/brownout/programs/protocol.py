@@ -29,6 +29,7 @@ FIRST_OPERATION = 180
 OPERATIONS = tuple(
     (number, f"program_{word}", {"means": word, "weight": 0}) for number, word in enumerate(WORDS, FIRST_OPERATION)
 )
+ABOUT = {"same": True}  # if they give digests, and [program] does not say otherwise
 OPTIONS = "number:0:0:2147483647 shows_clock:0:0:1"  # which program; whether each tick is told
 PIECE_BYTES = 400  # of a body that one message holds
 MOST_UNDER_WAY = 16  # bodies of which some pieces are still to come

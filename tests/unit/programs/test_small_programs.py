@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from brownout import load_rig, plan, read_campaign, simulate
+from brownout.campaign.text import campaign_text
 from brownout.cli import main
 from brownout.labs.simulated.runs import Simulated
 
@@ -89,3 +90,29 @@ def test_links_can_be_cut_between_boards_that_never_talk(tmp_path: Path, kind: s
     """A fault that has to act on a message is still unproven without one."""
     checks = run(written(tmp_path, "pass", FAULT.format(kind, more))).checks
     assert [check["verdict"] for check in checks if check["name"] == "faults"] == [verdict]
+
+
+DIFFERS = 'if kind == "boot": say(digest=me == "b2")'
+AGREES_LATE = """if kind == "boot": say(digest=me); say(wake_ms=2200)
+    if kind == "wake": say(digest="settled")"""
+
+
+@pytest.mark.parametrize(
+    ("does", "same", "verdict", "said"),
+    [
+        (DIFFERS, "", "invalid", "b2 holds another state than b1"),
+        (DIFFERS, "same = true", "invalid", "b2 holds another state than b1"),
+        (DIFFERS, "same = false", "valid", ""),
+        (AGREES_LATE, "same = true", "valid", "3 boards hold the same state"),
+        ("pass", "same = true", "unknown", "no board gave a digest"),
+        ("pass", "", "valid", ""),
+    ],
+    ids=range(6),
+)
+def test_digests_must_agree_in_the_end(tmp_path: Path, does: str, same: str, verdict: str, said: str) -> None:
+    path = written(tmp_path, does, same)
+    path.write_text(path.read_text().replace("converge_within_s = 0.5", "converge_within_s = 2.0"))
+    path.write_text(campaign_text(read_campaign(path)))  # as shrinking writes it
+    result = run(path)
+    assert result.verdict == verdict
+    assert "".join(check["detail"] for check in result.checks if check["name"] == "digests").startswith(said)
