@@ -1,7 +1,10 @@
-"""No two boards decide differently: values, the commands applied from them, and the state that results.
+"""Checks that no two boards decide differently: the values, the commands they apply, and the resulting state.
 
-A board is held to what it decided in its earlier lives too. Must not ask whether the decision was rightly made: quorums
-and votes are `voting.py`.
+Each boot of a board (a "life") counts separately, so a board also has to agree with its own earlier boots. Must not
+check whether a decision had a quorum: voting.py does.
+
+PLACE is this check's position in the verdict, NEEDS the protocol that boards must have loaded for it to run, and WRONG
+what `invalid` means, for the manual. Every checker has them; see __init__.py.
 """
 
 from __future__ import annotations
@@ -27,7 +30,7 @@ def check(run: Run) -> Check:
     findings = Findings("agreement")
 
     def votes(height: int) -> list[BoardEvent]:
-        """Those that led to decisions which differ."""
+        """The votes at that height, as evidence for decisions that differ."""
         return sorted(run.at_height(height, "prevoted", "precommitted"), key=lambda event: event.received_ns)[:24]
 
     heights = agree(findings, run.of("decided"), "value_id", "height {} was decided differently", votes)
@@ -40,7 +43,7 @@ def check(run: Run) -> Check:
 
 
 def lives_applying(run: Run, boards: Iterable[str], kind: str) -> Lives:
-    """Height -> each life of these boards that applied something there, and the events of that kind."""
+    """Groups these boards' events of one kind by height, and within a height by boot."""
     applied: Lives = defaultdict(list)
     for boot in (boot for board in boards for boot in run.boots.get(board, ())):
         heights: dict[int, list[BoardEvent]] = defaultdict(list)
@@ -52,7 +55,7 @@ def lives_applying(run: Run, boards: Iterable[str], kind: str) -> Lives:
 
 
 def compare(applied: Lives, names: Sequence[str], findings: Findings) -> None:
-    """Finds heights at which lives applied different commands, by these fields of their events."""
+    """Reports each height at which two boots applied different commands. names: the event fields to compare."""
     for height in sorted(applied):
         _compare(height, applied[height], names, findings)
 
@@ -60,13 +63,13 @@ def compare(applied: Lives, names: Sequence[str], findings: Findings) -> None:
 def _compare(height: int, lives: list[Life], names: Sequence[str], findings: Findings) -> None:
     _, reference = max(lives, key=lambda life: (_is_whole(*life), len(life[1])))
     if not any(_is_whole(*life) for life in lives):
-        return  # of each life something may be missing, and not the same: nothing can be held against anybody
+        return  # every boot may have lost different events, so there is no complete list to compare with
     expected = [[event.fields[name] for name in names] for event in reference]
     for boot, events in lives:
         contents = [[event.fields[name] for name in names] for event in events]
         if contents == expected:
             continue
-        # A life that was cut short, or of which events got lost, may have told only some of what it applied.
+        # A boot that lost power or telemetry may have reported only some of the commands that it applied.
         if not _is_whole(boot, events) and _within(contents, expected):
             continue
         places = range(min(len(events), len(reference)))
@@ -77,7 +80,7 @@ def _compare(height: int, lives: list[Life], names: Sequence[str], findings: Fin
 
 
 def _is_whole(boot: Boot, events: list[BoardEvent]) -> bool:
-    """Whether a life told all that it applied at a height: what came just before, in between and just after arrived."""
+    """Whether these are all of a boot's events for a height: none is missing before, between or just after them."""
     first, last = events[0].sequence, events[-1].sequence
     return all(number in boot.heard for number in range(max(first - 1, 1), last + 2))
 

@@ -1,9 +1,10 @@
 """The life cycle of one fault: which boards it affects, how long it lasts, and the evidence for each stage.
 
-    planned -> applied -> proven or unproven -> healed; a proven fault that ends early becomes unproven after all
+    planned -> applied -> proven or unproven -> healed
 
-What each kind of fault does to boards, links and brokers is in separate files, whose functions take a Life. Must not
-schedule faults or choose the code for a kind: injector.py does.
+A fault is proven when an independent observation confirms it, such as a console that falls silent. A proven fault that
+ends early becomes unproven. The code for each kind of fault is in the other files of this folder, whose functions take
+a Life. Must not schedule faults or choose the code for a kind: injector.py does.
 """
 
 from __future__ import annotations
@@ -27,42 +28,43 @@ PROOF_WITHIN_S = 5.0  # for an independent observation to confirm a fault, or fo
 
 
 class Shared:
-    """What the faults of one run share: which fault keeps which boards off, what was restored, and the record."""
+    """The state that all faults of one run share, since several may affect the same board at once."""
 
     def __init__(self, testbed: FaultTestbed, record: Callable[[FaultRecord], None], start_ns: int) -> None:
         self.testbed = testbed
         self.record = record
         self.start_ns = start_ns  # the campaign's time zero, on the run's clock
         self.next_write_within_s = 0.0  # how much longer `cut_mid_write` waits for any write, after the planned one
-        self.holds = PowerHolds()
-        self.sinks = Sinks()
-        self.given_back = GivenBack()
-        self.stop = testbed.clock.signal()
-        self.hurry = testbed.clock.signal()  # the run is to end: no fault begins, or waits for a write
-        self._turn = testbed.clock.condition()
+        self.holds = PowerHolds()  # which faults keep which boards off
+        self.sinks = Sinks()  # which faults lower which boards' supply voltage
+        self.given_back = GivenBack()  # the cables, brokers and boards that faults have restored so far
+        self.stop = testbed.clock.signal()  # the run is aborted: faults end at once
+        self.hurry = testbed.clock.signal()  # the run ends early: no new fault begins or waits for a write
+        self._switches_free = testbed.clock.condition()
         self._switched: set[str] = set()  # boards that a fault is switching right now
 
     @contextmanager
     def switching(self, boards: Iterable[str]) -> Iterator[None]:
-        """Reserve the switches of these boards, so that noting who keeps a board off and switching it are one step.
+        """Locks the switches of these boards, so that updating `holds` and switching the power are one step.
 
         Otherwise one fault could switch a board on just after another fault has begun to keep it off.
         """
         wanted = set(boards)
-        with self._turn:
-            while not self._turn.wait_for(lambda: not wanted & self._switched):
+        with self._switches_free:
+            while not self._switches_free.wait_for(lambda: not wanted & self._switched):
                 continue  # in virtual time another fault that woke up may have taken them first
             self._switched |= wanted
         try:
             yield
         finally:
-            with self._turn:
+            with self._switches_free:
                 self._switched -= wanted
-                self._turn.notify_all()
+                self._switches_free.notify_all()
 
     def note(
         self, fault: PlannedFault, stage: FaultStage, boards: tuple[str, ...], evidence: Mapping[str, Any]
     ) -> None:
+        """Records that the fault has reached a stage: one line of faults.jsonl."""
         self.record(
             FaultRecord(
                 id=fault.id,
@@ -90,13 +92,13 @@ class Life:
 
     @property
     def conditions(self) -> Conditions:
-        return self._there(self.testbed.conditions, "can disturb clocks, flash or heap")
+        return self._required(self.testbed.conditions, "can disturb clocks, flash or heap")
 
     @property
     def supply(self) -> Supply:
-        return self._there(self.testbed.supply, "can set the voltage of boards")
+        return self._required(self.testbed.supply, "can set the voltage of boards")
 
-    def _there(self, switch: Switch | None, what: str) -> Switch:
+    def _required(self, switch: Switch | None, what: str) -> Switch:
         if switch is None:
             raise RigError(f"fault {self.fault.id}: nothing on this rig {what}")
         return switch
@@ -114,10 +116,14 @@ class Life:
         back: Callable[[], Iterable[str]] = tuple,
         before: int | None = None,
     ) -> None:
-        """Keep the fault in place for its duration, or until the run is aborted. One that ends early is unproven.
+        """Keeps the fault in place for its duration, or until the run is aborted.
 
-        Meanwhile it is checked that the boards which it switched off stay off or, with `things`, that what it took
-        away stays away; standing.things_look explains all three arguments. An unproven fault is not checked.
+        A proven fault is polled meanwhile, and becomes unproven if it ends early. By default the poll checks that the
+        boards which it switched off stay off. A fault that removes something else passes:
+
+        things: what it removed, as path -> name for messages, such as {"cables/b1/": "the cable of b1"}.
+        back: returns the paths that are present again. One that another fault restored on purpose does not count.
+        before: `given_back.count()` when the fault began, if that was earlier than this call.
         """
         shared = self.shared
         look: Look | None = None
@@ -131,8 +137,10 @@ class Life:
     def begin(self) -> None:
         """Wait for the event that triggers the fault, if any, and choose its boards: only now is the proposer known."""
         moment = self._wait_for_moment()
-        first = self.testbed.watch.proposer() or self.testbed.names[0] if self.fault.select == "proposer" else ""
-        self.boards = (first,) if first else self.fault.boards
+        if self.fault.select == "proposer":
+            self.boards = (self.testbed.watch.proposer() or self.testbed.names[0],)
+        else:
+            self.boards = self.fault.boards
         self.note(FaultStage.PLANNED, {"when": self.fault.when, "moment": moment} if self.fault.when else {})
 
     def _wait_for_moment(self) -> Mapping[str, Any]:
@@ -144,6 +152,7 @@ class Life:
         return {"reached": True, "board": event.board, "boot": event.boot, "sequence": event.sequence}
 
     def off(self, boards: Iterable[str]) -> None:
+        """Keeps these boards off, and switches those that no other fault has switched off yet."""
         names = tuple(boards)
         with self.shared.switching(names):
             fresh = self.shared.holds.hold(self.fault.id, names)
@@ -151,6 +160,7 @@ class Life:
                 self.testbed.power.off(fresh)
 
     def on(self, boards: Iterable[str]) -> list[str]:
+        """Switches on those of these boards that no other fault keeps off, and returns them."""
         names = tuple(boards)
         with self.shared.switching(names):
             free = self.shared.holds.release(self.fault.id, names)
@@ -160,7 +170,10 @@ class Life:
         return free
 
     def boot_evidence(self, boards: Iterable[str], boots: Mapping[str, int], *, wiped: bool = False) -> dict[str, Any]:
-        """Each board's own report of its new boot. A board that does not come back makes the fault unproven."""
+        """Waits for each board to report a new boot; one that does not makes the fault unproven.
+
+        boots: each board's boot number before the fault. wiped: the board also has to report that its journal is gone.
+        """
         evidence: dict[str, Any] = {}
         for board in boards:
             within_s = self.testbed.rig.boots_within_s(board)
