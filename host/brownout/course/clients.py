@@ -134,6 +134,7 @@ class Workload:
         self._rumours = random.Random(f"{seed} rumours")
         self._habits = Habits(plan, seed)
         self._row = cache(lambda name: row_of(plan.model, name, self._protocols))
+        self._number = cache(lambda name: number_of(name, self._protocols))
         self._begun: Counter[str] = Counter()  # operation -> how often it was
         self._gossip_slots = 0
         self._draining = False
@@ -296,7 +297,7 @@ class Workload:
         if way == oddities.OLD and self._old:
             self._send_again(slot.random.choice(self._old), board)
         elif way == oddities.TOO_LONG and self._row(name).value is not None and self._connection is not None:
-            client, number = next(self._clients), number_of(name, self._protocols)
+            client, number = next(self._clients), self._number(name)
             message = oddities.too_long(self._cluster, client, next(self._sequence), number, key)
             self._connection.publish(f"{self.bed}/cmd/{board}", message, qos=0)
 
@@ -444,7 +445,7 @@ class Workload:
 
     def _pack(self, client: int, request: int, name: str, key: str, value: str | None, expected: str | None) -> bytes:
         """A request, as boards read it."""
-        fields = (request, number_of(name, self._protocols), key, value, expected)
+        fields = (request, self._number(name), key, value, expected)
         return codec.encode_message(self._cluster, client, 0, next(self._sequence), schema.COMMAND, fields)
 
     def _unpack(self, data: bytes) -> Reply | None:

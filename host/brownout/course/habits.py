@@ -8,10 +8,10 @@ the time of full load is over a trickle shows whether things go on. Must not sen
 from __future__ import annotations
 
 import math
+from itertools import accumulate
 from random import Random
 
 from ..campaign.workload import WorkloadPlan
-from ..protocols.operations import ClientOperation
 
 TRICKLE_PER_S = 3.0
 TIDE_S = 1.0
@@ -30,6 +30,8 @@ class Habits:
             plan.odd > 0 and Random(f"{seed} {name}").random() < 0.5 for name in ("keys", "tides", "beats")
         )
         self._ebb = plan.ebb or (USUAL_EBB if tidal else 0.0)
+        self._names = sorted(plan.mix)
+        self._weights: dict[tuple[bool, bool], list[float]] = {}  # (ebb, full load) -> running sums, by name
 
     def is_full(self, passed_s: float) -> bool:
         return not self._plan.full_s or passed_s < self._plan.full_s
@@ -58,12 +60,13 @@ class Habits:
         """One of the mix: at ebb mostly one that takes away; of a trickle one that mends, or a read, which no state
         refuses.
         """
-        names = sorted(self._plan.mix)
         ebb, full = self.ebbs(passed_s), self.is_full(passed_s)
+        if (ebb, full) not in self._weights:
+            self._weights[ebb, full] = list(accumulate(self._weight(name, ebb, full) for name in self._names))
+        return random.choices(self._names, cum_weights=self._weights[ebb, full])[0]
 
-        def times(row: ClientOperation) -> int:
-            if full:
-                return MORE if ebb and row.takes else 1
-            return MORE**2 if row.mends else MORE if row.closing else 1
-
-        return random.choices(names, [self._plan.mix[name] * times(self._plan.row_of(name)) for name in names])[0]
+    def _weight(self, name: str, ebb: bool, full: bool) -> float:
+        row, weight = self._plan.row_of(name), self._plan.mix[name]
+        if full:
+            return weight * (MORE if ebb and row.takes else 1)
+        return weight * (MORE**2 if row.mends else MORE if row.closing else 1)

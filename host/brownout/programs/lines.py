@@ -142,7 +142,20 @@ def effects_in(answer: bytes) -> list[Effect]:
     return [_effect(one) for one in answer.decode(errors="replace").split("\n") if one and not one.isspace()]
 
 
-def _effect(one: str) -> Effect:
+def _compact(one: str) -> str:
+    """The line without the spaces that Python's json and others put after commas and colons, if that is certain.
+
+    Its values can then go on as they stand, and need not be encoded again. Lines with a space or an escape in a string
+    are left as they are.
+    """
+    if " " not in one or "\\" in one or " " in "".join(one.split('"')[1::2]):
+        return one
+    compact = one.replace(", ", ",").replace(": ", ":")
+    return one if " " in compact else compact
+
+
+def _effect(given: str) -> Effect:
+    one = _compact(given)
     head = _HEAD.match(one)
     if head is not None:
         begin = head.end()
@@ -157,7 +170,7 @@ def _effect(one: str) -> Effect:
         if name and left == "}}":
             value = one[begin:end]
             return {"store": {name: None if value == "null" else Json(value)}}
-    effect = _read(one)
+    effect = _read(given)
     _check(effect)
     if "reply" in effect and float in (type(effect.get("client")), type(effect.get("request"))):
         effect = json.loads(one, parse_float=_whole)  # some languages write every number as 1003.0
