@@ -16,9 +16,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from brownout.campaign.file import read_campaign
+from brownout.campaign.planner import make_plan
 from brownout.consoles.reading import Console, Crash, Start
 from brownout.errors import RigError
 from brownout.labs.virtual.lab import LabOptions, VirtualLab
+from brownout.rig.file import read_rig
 from brownout.wire.cable import open_port
 from brownout_virtual.command.board import CommandBoard, make_flash
 from brownout_virtual.process import process_state
@@ -68,7 +71,7 @@ def brownout(folder: Path, *words: str, typed: str = "") -> subprocess.Completed
 
 def judge(folder: Path, command: str, bug: int) -> None:
     """The correct program is valid after cuts inside erases and programs; a planted bug is named by `remembers`."""
-    rig = f'[rig]\nname = "any"\nrung = "virtual"\n[virtual]\nflash = "1m"\nrun = """{command}"""\n'
+    rig = f'[virtual]\nflash = "1m"\nrun = """{command}"""\n'
     (folder / "rig.toml").write_text(rig.replace("BUG", str(bug)))
     (folder / "writes.toml").write_text(CAMPAIGN)
     done = brownout(folder, "run", "writes.toml", "--rig", "rig.toml", "--seed", "1", "--json")
@@ -105,6 +108,43 @@ def test_a_process_is_judged_by_cuts_inside_its_writes(tmp_path: Path, command: 
 @pytest.mark.parametrize("bug", [NO_BUG, NO_CHECKSUM], ids=["correct", "no checksum"])
 def test_an_image_under_qemu_is_judged_by_cuts_inside_its_writes(tmp_path: Path, bug: int) -> None:
     judge(tmp_path, QEMU, bug)
+
+
+@pytest.mark.rest
+@pytest.mark.usefixtures("odometer")
+def test_new_outage_makes_a_rig_and_a_campaign_of_a_command(tmp_path: Path) -> None:
+    command = PROCESS.replace("BUG", str(NO_BUG))
+    done = brownout(tmp_path, "new", "outage", "--run", command, "--flash", "8k", "--listen", "5")
+    assert done.returncode == 0, done.stderr
+    plan = make_plan(read_campaign(tmp_path / "outage.toml"), read_rig(tmp_path / "rig.toml"), 1)
+    assert plan.under_test.works == ("topic", "odometer/{board}/state")
+    for pattern, line in ((plan.under_test.promised, "promised count 7"), (plan.under_test.found, "found count 7")):
+        assert re.search(pattern, line).groupdict() == {"key": "count", "value": "7"}
+    kinds = [fault.kind for fault in plan.faults]
+    assert kinds.count("cut_mid_write") > 10
+    assert "isolate" in kinds
+
+
+@pytest.mark.rest
+def test_new_outage_quotes_a_command_that_fails_and_writes_nothing(tmp_path: Path) -> None:
+    done = brownout(tmp_path, "new", "outage", "--run", "sh -c 'echo no such machine >&2; exit 3'")
+    assert done.returncode == 4
+    assert "ended with exit 3\n  no such machine" in done.stderr
+    assert not list(tmp_path.glob("*.toml"))
+
+
+@pytest.mark.rest
+def test_each_board_has_a_free_port_at_which_it_can_show_that_it_works(tmp_path: Path) -> None:
+    server = f"{sys.executable} -m http.server --bind {{host}} {{free}}"
+    (tmp_path / "rig.toml").write_text(f"[virtual]\nrun = {json.dumps(server)}\n")
+    (tmp_path / "web.toml").write_text(
+        '[campaign]\nname = "web"\nduration_s = 1\nboards = 2\n[under_test]\nworks = { port = "{address}:{free}" }\n'
+        '[[fault]]\nkind = "blackout"\nat_s = 0.2\nfor_s = 0.3\n'
+    )
+    done = brownout(tmp_path, "run", "web.toml", "--rig", "rig.toml", "--json")
+    checks = {check["name"]: check for check in json.loads(done.stdout)["checks"]}
+    assert checks["comes back"]["verdict"] == "valid"
+    assert "2 power cuts on 2 boards" in checks["comes back"]["detail"]
 
 
 # One board, without a lab around it.

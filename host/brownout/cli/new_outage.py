@@ -11,12 +11,13 @@ from typing import TYPE_CHECKING
 import click
 
 from ..errors import RigError, UsageError, place_for
-from .common import NEW_FILE, bench_option
+from .common import NEW_FILE, bench_option, rig_files_here
 from .printing import say, to_type
 from .rig_new import NO_PORTS
 
 if TYPE_CHECKING:
-    from ..outage.begin import Reach
+    from ..campaign.under_test import UnderTest
+    from ..outage.begin import Given, Reach
     from ..outage.listening import Heard
     from ..rig.file import Rig
 
@@ -29,6 +30,8 @@ UNSWITCHED = "nothing switches the boards' power, so no power is cut; docs/board
 @bench_option(optional=True)
 @click.option("--port", "places", multiple=True, help="For a new rig file: a serial port, or a folder of ports.")
 @click.option("--broker", metavar="[HOST:]PORT", help="For a new rig file: where the boards look for their broker.")
+@click.option("--run", "command", metavar="COMMAND", help="For a new rig file: an emulator or a program as the board.")
+@click.option("--flash", metavar="FILE|SIZE", help="With --run: the image that {flash} is a copy of, or a size: 64k.")
 @click.option("--night", is_flag=True, help="Eight hours of faults, drawn at random, one about every minute.")
 @click.option("--works", help="A regular expression for the console line that shows a board at work.")
 @click.option("--promised", help="One for the line that reports a stored value: (?P<key>...) and (?P<value>...).")
@@ -49,12 +52,18 @@ def outage(
     places: tuple[str, ...] = (),
     broker: str | None = None,
     night: bool = False,
+    command: str | None = None,
+    flash: str | None = None,
 ) -> None:
     """Create a campaign for your own firmware.
 
     It listens to the boards' consoles and MQTT topics, and asks which of them shows that a board works. Without a rig
     file it writes one for this machine's serial ports. Nothing is sent to a console.
+
+    With --run you need no board. COMMAND may use {flash}, {host}, {port}, {name}, {number} and {free}; see
+    docs/emulators.md.
     """
+    from ..labs.virtual import VirtualSpec
     from ..outage import begin, listening
     from ..replacing import write_text
     from ..rig.file import load_rig
@@ -63,9 +72,16 @@ def outage(
         raise UsageError(f"--out: {path} is there already; allowed: another name, or --force")
     place_for(path)
     given = begin.Given(works, promised, found)
+    if command is not None or flash is not None:
+        text = _command_rig_text(command, flash, force=force)
+        _begin_with_command(_parsed(text), text, given, for_s, path, night=night)
+        return
     if rig_name is not None and (places or broker):
         raise UsageError(f"--port and --broker are for a new rig file, and {rig_name} is there; edit it, or remove it")
     rig = _rig_at(places, broker) if rig_name is None else load_rig(rig_name)
+    if isinstance(rig.place, VirtualSpec) and rig.place.command is not None:
+        _begin_with_command(rig, None, given, for_s, path, night=night)
+        return
     if not rig.boards:
         raise UsageError(
             f"{rig.source}: no boards are there to listen to; `brownout run outage --rig {rig.name}` has some"
@@ -85,9 +101,14 @@ def outage(
     if rig.safety is None:
         resets = f"{', '.join(reach.resettable)} can be reset" if reach.resettable else "no cable can reset its board"
         say(f"note      {UNSWITCHED}; {resets}", err=True)
+    _close(under_test, reach, path, rig_name)
+
+
+def _close(under_test: UnderTest, reach: Reach, path: Path, rig_name: str | None) -> None:
+    """Says what the campaign leaves out, what was written, and what to type next. rig_name: None if it is new."""
     if not reach.connected:
         say("note      no board connected to this machine's broker, so there are no network faults", err=True)
-    if under_test.promised == begin.UnderTest.promised:
+    if under_test.promised == type(under_test).promised:
         say(
             "note      stored values are checked only if boards print `promised KEY VALUE` and `found KEY VALUE`",
             err=True,
@@ -96,11 +117,56 @@ def outage(
     say(f"next      {to_type('run', path, '--rig', rig_name or RIG_FILE)}")
 
 
+def _command_rig_text(command: str | None, flash: str | None, *, force: bool) -> str:
+    from ..labs.desk.discover import toml_text
+
+    context = click.get_current_context()
+    sources = [context.get_parameter_source(name) for name in ("rig_name", "places", "broker")]
+    if command is None or click.core.ParameterSource.COMMANDLINE in sources:
+        raise UsageError("--flash needs --run, and --run writes a new rig file: leave out --rig, --port and --broker")
+    if str(RIG_FILE) in rig_files_here():
+        raise UsageError(f"{RIG_FILE} lists real boards; use --run in another folder")
+    if RIG_FILE.exists() and not force:
+        raise UsageError(f"{RIG_FILE} is there already; allowed: --force, or --rig {RIG_FILE} instead of --run")
+    keys = {"run": command} | ({} if flash is None else {"flash": flash})
+    lines = "".join(f"{key} = {toml_text(value)}\n" for key, value in keys.items())
+    return f"# Each board is this command; docs/emulators.md explains the keys.\n[virtual]\n{lines}"
+
+
+def _begin_with_command(rig: Rig, rig_text: str | None, given: Given, for_s: float, path: Path, *, night: bool) -> None:
+    """Writes a campaign for one board that is a command. rig_text: of a rig file that is not written yet."""
+    from ..contracts import Support
+    from ..outage import begin, listening
+    from ..replacing import write_text
+
+    heard = listening.listen_to_command(rig, for_s, lambda sentence: say(sentence, err=True))
+    under_test, _idle = begin.interview(heard, given, _ask)
+    named = {name: replace(own, client_id="") for name, own in under_test.boards.items() if own.topic_name}
+    under_test = replace(under_test, boards=named)  # each board has a port of its own
+    reach = begin.Reach([*heard.lines], [*heard.clients], [*heard.lines], rig.support)
+    campaign = begin.campaign_for(under_test, reach, night=night)
+    if rig.support["cut_mid_write"] is Support.ABSENT:
+        say("note      the command has no {flash}, so the power is never cut inside a write", err=True)
+    else:
+        campaign = begin.with_write_cuts(campaign)
+    if rig_text is not None:
+        write_text(RIG_FILE, rig_text)
+    write_text(path, begin.text_for(campaign, str(path), rig.source))
+    _close(under_test, reach, path, rig.source if rig_text is None else None)
+
+
+def _parsed(text: str) -> Rig:
+    """A rig whose file is not written yet."""
+    from ..document import Table, parse_document
+    from ..rig.file import parse_rig
+
+    return parse_rig(Table(parse_document(text.encode(), str(RIG_FILE)), str(RIG_FILE)))
+
+
 def _rig_at(places: Sequence[str], broker: str | None) -> Rig:
     """A rig of this machine's ports, which is not written yet."""
-    from ..document import Table, parse_document
     from ..labs.desk import ports
-    from ..rig.file import BrokerSpec, parse_rig
+    from ..rig.file import BrokerSpec
 
     if RIG_FILE.exists():
         raise UsageError(f"{RIG_FILE} is there and lists no boards; name a rig file with --rig, or remove it")
@@ -112,8 +178,7 @@ def _rig_at(places: Sequence[str], broker: str | None) -> Rig:
     count = sum(ports.is_micropython(one, b"") for one in there)
     told = f"{len(there)} port{'' if len(there) == 1 else 's'}" + (f", {count} of them MicroPython" if count else "")
     say(f"{told}; nothing is written to any.", err=True)
-    source = str(RIG_FILE)
-    rig = parse_rig(Table(parse_document(ports.rig_file([*map(ports.Answer, there)], None).encode(), source), source))
+    rig = _parsed(ports.rig_file([*map(ports.Answer, there)], None))
     for board in rig.boards:
         say(f"  {board.name}  {board.port}", err=True)
     boards = tuple(replace(board, mqtt_port=int(port)) for board in rig.boards)

@@ -26,6 +26,8 @@ MOST_SHOWN = 9
 SLACK = 3.0  # times as long as usual a board may take between two signs
 MOST_STRETCHED = 8.0  # times as long as the shipped campaign, for boards that show seldom that they work
 NONE = "none"
+# (operation, byte) of more cuts inside writes. From byte 128 on an erase has begun to change cells.
+WRITE_CUTS = ((1, 130), (2, 3), (2, 200), (3, 140), (4, 40), (5, 160), (7, 131), (10, 20), (15, 250), (22, 135))
 HEAD = """\
 Power and network go and come back, while the boards run their firmware unchanged.
 docs/own-firmware.md explains the keys. Run it with: brownout run {file} --rig {rig}
@@ -240,6 +242,18 @@ def campaign_for(under_test: UnderTest, reach: Reach, *, night: bool = False) ->
     ]
     ends_s = max((fault.at_s + fault.for_s for fault in faults), default=0.0)
     return replace(campaign, faults=tuple(faults), duration_s=round(ends_s + 4))
+
+
+def with_write_cuts(campaign: Campaign) -> Campaign:
+    """Adds cuts inside writes, for emulated flash: its writes take no time, so no other fault ever hits one."""
+    if campaign.nemesis is not None:
+        return campaign
+    cut = FaultSpec("fault", "cut_mid_write", 0.0, 0.5, select="all")
+    cuts = [
+        replace(cut, at_s=campaign.duration_s + 2.0 * number, parameters={"operation": operation, "byte": byte})
+        for number, (operation, byte) in enumerate(WRITE_CUTS)
+    ]
+    return replace(campaign, faults=(*campaign.faults, *cuts), duration_s=cuts[-1].at_s + 4)
 
 
 def _is_of_network(kind: str) -> bool:

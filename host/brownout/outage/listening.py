@@ -15,20 +15,26 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from ..contracts import Power, quiet
 from ..errors import RigError
 from ..labs.desk import DeskSpec
 from ..labs.desk.lab import broker_host
 from ..labs.kinds import kind_of
+from ..labs.lab import Order
+from ..labs.virtual.kind import Virtual
 from ..labs.virtual.lab import LabOptions, VirtualLab
+from ..labs.virtual.switches import VirtualLink
 from ..on_gateway import mqtt_packets
-from ..rig.file import Rig
+from ..rig.file import Rig, choose_boards
 from ..wire.cables import SerialHub
+from ..wire.mqtt import connected
 from ..wire.telemetry import Telemetry
 from .testbed import untouched
 
 LOOPBACK = "127.0.0.1"
 LOOK_S = 0.1
 OFF_S = 1.0  # how long boards with a switch are without power
+LAST_LINES = 5  # that are quoted of a command that fails
 MOST_KEPT = 20_000  # lines of a board, messages of a client
 
 Timed = list[tuple[float, str]]  # seconds since the listening began, and a line or a topic
@@ -88,6 +94,50 @@ def listen(rig: Rig, for_s: float, say: Callable[[str], None]) -> Heard:
             say(f"Restart the boards once, so that their first lines are heard; listening for {for_s:g} s ...")
         time.sleep(for_s)
     return heard
+
+
+def listen_to_command(rig: Rig, for_s: float, say: Callable[[str], None]) -> Heard:
+    """Runs one board of a rig whose boards are a command, and cuts its power half way to hear what it loads."""
+    kind = Virtual(rig)
+    say(f"Running {kind.find_command()} for {for_s:g} s, with one power cut ...")
+    boards = choose_boards(rig, "outage", 1, 0, 0)
+    name = boards[0].name
+    heard, client = Heard({name: []}), Client("", [name])
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="brownout-")))
+        lab = stack.enter_context(kind.lab("brownout new outage", Order(folder, boards, 1, {}, None, quiet)))
+        switches = stack.enter_context(closing(lab.switches()))
+        hub = SerialHub(
+            "",
+            1,
+            {name: lab.serial_port(name)},
+            Telemetry(""),
+            on_line=lambda board, text: heard.keep(heard.lines[board], text),
+            framed=False,
+        )
+        stack.enter_context(closing(hub)).start()
+        ears = connected("ears", [lab.broker_address()], [("#", 0)], lambda topic, _: heard.keep(client.topics, topic))
+        stack.callback(ears.close)
+        for _ in range(2):
+            _run_for(switches.power, name, for_s / 2, heard.lines[name])
+            hub.end_line(name)
+        if client.topics or (isinstance(switches.link, VirtualLink) and switches.link.attempts()):
+            heard.clients[name] = client
+    return heard
+
+
+def _run_for(power: Power, board: str, for_s: float, lines: Timed) -> None:
+    """RigError, with its last lines, as soon as the board's command fails."""
+    before = power.state([board])[board].evidence["exit"]
+    power.on([board])
+    until_s = time.monotonic() + for_s
+    while (left_s := until_s - time.monotonic()) > 0:
+        time.sleep(min(left_s, OFF_S))
+        if (ended := power.state([board])[board].evidence["exit"]) not in (before, "exit 0"):
+            time.sleep(LOOK_S)  # for its last words
+            said = "".join(f"\n  {text}" for _, text in lines[-LAST_LINES:])
+            raise RigError(f"the command ended with {ended}{said or ' and printed nothing'}")
+    power.off([board])
 
 
 @contextmanager

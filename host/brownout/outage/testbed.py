@@ -174,10 +174,13 @@ class AsTheyAre(Shows, WatchedRig):
     def _ask(self) -> None:
         for board in self.boards:
             address = self.under_test.own(board.name).address or ("" if self.rig.boards else "127.0.0.1")
+            values = {"board": board.name, "name": board.name, "number": board.board, "address": address}
+            if self.rig.place.made and (free := self.lab.document["boards"][board.name].get("free")):
+                values["free"] = free
             for name, (kind, text) in self.under_test.signs(board.name).items():
                 if kind not in (PORT, HTTP):
                     continue
-                place = filled(text, {"board": board.name, "number": board.board, "address": address})
+                place = filled(text, values)
                 if error := refusal(place, by_http=kind == HTTP):
                     self.seen.errors[board.name] = f"{place}: {error}"
                 else:

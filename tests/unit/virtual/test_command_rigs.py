@@ -14,7 +14,7 @@ from brownout.rig.file import Rig, read_rig
 
 def rig_with(folder: Path, **keys: str) -> Rig:
     lines = "".join(f"{key} = {json.dumps(value)}\n" for key, value in keys.items())
-    (folder / "rig.toml").write_text(f'[rig]\nname = "any"\nrung = "virtual"\n[virtual]\n{lines}')
+    (folder / "rig.toml").write_text(f"[virtual]\n{lines}")
     return read_rig(folder / "rig.toml")
 
 
