@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import shlex
 import sys
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
+
+SITES = "lib/python*/site-packages"  # below an environment's prefix
 
 
 class RigError(Exception):
@@ -115,12 +119,37 @@ def place_for(path: Path) -> Path:
     return path
 
 
-def to_install(extra: str) -> str:
-    """The command that adds an extra where this program was installed: by uv or pipx as a tool, else by pip."""
-    prefix = Path(sys.prefix)
-    wanted = f"'brownout[{extra}]'"
-    if "pipx" in prefix.parts:
-        return f"pipx runpip brownout install {wanted}"
-    if prefix.parts[-3:-1] == ("uv", "tools"):
-        return f"uv pip install --python {shlex.quote(str(prefix))} {wanted}"
+def to_install(extra: str, prefix: Path | None = None) -> str:
+    """The command that gives this installation an extra. prefix: its environment, if not the one that runs."""
+    prefix = prefix or Path(sys.prefix)
+    folder, wanted = shlex.quote(str(prefix)), f"'brownout[{extra}]'"
+    if (prefix / "uv-receipt.toml").exists():
+        return f"uv tool install {_requirement(extra, prefix)}"
+    if prefix.parent.name.startswith(("archive-v", "environments-v")):  # uv's cache, which must not be changed
+        return f"uvx --from {_requirement(extra, prefix)} brownout ..."
+    if (prefix / "pipx_metadata.json").exists():
+        if prefix.parent.name == "venvs":
+            return f"pipx runpip {shlex.quote(prefix.name)} install {wanted}"
+        return f"pipx run --spec {_requirement(extra, prefix)} brownout ..."
+    with suppress(OSError):
+        if "\nuv = " in (prefix / "pyvenv.cfg").read_text(encoding="utf-8") and not (prefix / "bin" / "pip").exists():
+            return f"uv pip install --python {folder} {wanted}"
     return f"{shlex.quote(sys.executable)} -m pip install {wanted}"
+
+
+def _requirement(extra: str, prefix: Path) -> str:
+    """For tools that make a new environment: Brownout from where it came, with the extras that it has and one more."""
+    import json
+    from importlib.metadata import distributions
+
+    there = {one.name.lower().replace("_", "-"): one for one in distributions(path=[*map(str, prefix.glob(SITES))])}
+    if (ours := there.get("brownout")) is None:
+        return f"'brownout[{extra}]'"
+    needs = re.findall(r"^([\w.-]+).*extra == .([\w-]+)", "\n".join(ours.requires or ()), re.MULTILINE)
+    lacking = {name for package, name in needs if package.lower().replace("_", "-") not in there}
+    extras = ",".join(sorted({name for _, name in needs} - lacking | {extra}))
+    origin = json.loads(ours.read_text("direct_url.json") or "{}")
+    url = origin.get("url", "")
+    if vcs := origin.get("vcs_info"):
+        url = f"{vcs['vcs']}+{url}" + (f"@{vcs['requested_revision']}" if "requested_revision" in vcs else "")
+    return shlex.quote(f"brownout[{extras}]" + (f" @ {url}" if url else ""))

@@ -16,6 +16,7 @@ from itertools import accumulate
 from pathlib import Path
 from typing import Any
 
+from brownout.errors import to_install
 from brownout_chip.torn import torn
 
 from .process import LabError, carry_out, find_program
@@ -26,7 +27,7 @@ ROM = Path(__file__).parent / "rom"
 BUILD_WITHIN_S = 60.0
 WAYS = ("none", "full", "fails", "sticks")  # how erases and programs may fail; rom.py knows them by their index
 NO_SPACE = "OSError: 28"  # how MicroPython says ENOSPC
-MICROPYTHON_ADVICE = "install it with `pip install 'brownout[virtual]'`"
+MICROPYTHON_ADVICE = f"it comes with: {to_install('virtual')}"
 
 
 # The parts of the control page in their order, as `struct` has them.

@@ -17,7 +17,6 @@ from typing import Any
 
 import pytest
 from brownout.campaign.file import read_campaign
-from brownout.campaign.planner import make_plan
 from brownout.consoles.reading import Console, Crash, Start
 from brownout.errors import RigError
 from brownout.labs.virtual.lab import LabOptions, VirtualLab
@@ -116,7 +115,8 @@ def test_new_outage_makes_a_rig_and_a_campaign_of_a_command(tmp_path: Path) -> N
     command = PROCESS.replace("BUG", str(NO_BUG))
     done = brownout(tmp_path, "new", "outage", "--run", command, "--flash", "8k", "--listen", "5")
     assert done.returncode == 0, done.stderr
-    plan = make_plan(read_campaign(tmp_path / "outage.toml"), read_rig(tmp_path / "rig.toml"), 1)
+    assert read_rig(tmp_path / "rig.toml").place.command.words == tuple(command.split())
+    plan = read_campaign(tmp_path / "outage.toml")
     assert plan.under_test.works == ("topic", "odometer/{board}/state")
     for pattern, line in ((plan.under_test.promised, "promised count 7"), (plan.under_test.found, "found count 7")):
         assert re.search(pattern, line).groupdict() == {"key": "count", "value": "7"}

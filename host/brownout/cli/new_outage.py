@@ -147,8 +147,10 @@ def _begin_with_command(rig: Rig, rig_text: str | None, given: Given, for_s: flo
     campaign = begin.campaign_for(under_test, reach, night=night)
     if rig.support["cut_mid_write"] is Support.ABSENT:
         say("note      the command has no {flash}, so the power is never cut inside a write", err=True)
-    else:
+    elif heard.has_written:
         campaign = begin.with_write_cuts(campaign)
+    else:
+        say("note      the flash did not change, so few cuts wait for a write; --listen longer adds more", err=True)
     if rig_text is not None:
         write_text(RIG_FILE, rig_text)
     write_text(path, begin.text_for(campaign, str(path), rig.source))

@@ -53,6 +53,7 @@ class Client:
 class Heard:
     lines: dict[str, Timed]  # by board
     clients: dict[str, Client] = field(default_factory=dict)  # by address; those on this machine by client identifier
+    has_written: bool = False  # the flash file of a board that is a command has changed since its restart
     began_s: float = field(default_factory=time.monotonic)
 
     def keep(self, kept: Timed, text: str) -> None:
@@ -118,9 +119,12 @@ def listen_to_command(rig: Rig, for_s: float, say: Callable[[str], None]) -> Hea
         stack.enter_context(closing(hub)).start()
         ears = connected("ears", [lab.broker_address()], [("#", 0)], lambda topic, _: heard.keep(client.topics, topic))
         stack.callback(ears.close)
+        flash, contents = Path(lab.document["boards"][name]["flash"]), set()
         for _ in range(2):
             _run_for(switches.power, name, for_s / 2, heard.lines[name])
             hub.end_line(name)
+            contents.add(flash.read_bytes() if flash.exists() else b"")
+        heard.has_written = len(contents) > 1
         if client.topics or (isinstance(switches.link, VirtualLink) and switches.link.attempts()):
             heard.clients[name] = client
     return heard

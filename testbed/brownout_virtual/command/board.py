@@ -110,7 +110,7 @@ class CommandBoard:
         self.starts += 1
         words = (str(theirs.fileno()), str(self.image), str(self._seed + self.starts), *self._words)
         with theirs:
-            ends = {"stdin": slave, "stdout": slave, "stderr": slave}
+            ends: dict[str, Any] = {"stdin": slave, "stdout": slave, "stderr": slave}
             self._process = spawn([*SUPERVISOR, *words], folder=self._folder, pass_fds=(theirs.fileno(),), **ends)
         self.on, self._socket, self._end, self._restart = True, ours, {}, None
         self.cable.attach(master, os.ttyname(slave), self._process.pid)

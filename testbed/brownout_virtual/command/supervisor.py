@@ -85,10 +85,10 @@ def supervise(lab: socket.socket, child: int, tracer: Tracer, woken: int) -> dic
                 return {"exit": os.waitstatus_to_exitcode(status)}
             else:
                 tracer.ended(pid)
-        ready = select.select([lab, woken], [], [], LOOK_S if tracer.go_on() else None)[0]
+        ready = select.select([lab.fileno(), woken], [], [], LOOK_S if tracer.go_on() else None)[0]
         if woken in ready:
             os.read(woken, 4096)
-        if lab in ready:
+        if lab.fileno() in ready:
             if not (order := lab.recv(4096)):
                 tracer.settle()
                 return {}

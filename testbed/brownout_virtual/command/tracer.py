@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from .tear import tear
-from .turns import LONGEST_WAIT_S, Turns, proc, threads_of
+from .turns import LONGEST_WAIT_S, Turns, is_of_qemu, proc, threads_of
 
 DETACH, SYSCALL, GET_EVENT, SEIZE, INTERRUPT = 17, 24, 0x4201, 0x4206, 0x4207
 BIRTHS = (1, 2, 3)  # the events of fork, vfork and clone
@@ -44,6 +44,7 @@ class Tracer:
         self._flash = flash
         self._processes = processes
         self._traced: set[int] = set()
+        self._in_turns: set[int] = set()  # those of them that are QEMU's
         self._turns = Turns()
         self._left = self._byte = 0  # changes until the cut, and how far into the last one it comes
         self._lags_until_s = 0.0  # after arming: a change may be the late write of something that was promised
@@ -74,12 +75,18 @@ class Tracer:
     def _seize(self, thread: int) -> None:
         refused = _ptrace(SEIZE, thread, OPTIONS)
         if not _ptrace(INTERRUPT, thread):  # it is ours, perhaps as the child of one that was seized before
-            self._traced.add(thread)
+            self._note(thread)
         elif refused != errno.ESRCH and b"\nVmSize:" in proc(thread, "status"):  # a zombie has no memory
             raise OSError(refused, f"ptrace: {os.strerror(refused)}")
 
+    def _note(self, thread: int) -> None:
+        self._traced.add(thread)
+        if thread not in self._in_turns and is_of_qemu(thread):
+            self._in_turns.add(thread)
+
     def ended(self, thread: int) -> None:
         self._traced.discard(thread)
+        self._in_turns.discard(thread)
         self._turns.held.pop(thread, None)
         self._maps_read_s.pop(thread, None)
 
@@ -87,22 +94,22 @@ class Tracer:
         """A thread has stopped. Returns True if power has to fail now."""
         number = os.WSTOPSIG(status)
         passed = 0 if number == AT_SYSCALL or status >> 16 else number  # a signal that is meant for the thread
-        self._traced.add(thread)
+        self._note(thread)
         if status >> 16 in BIRTHS:
             born = ctypes.c_ulong()
             if not _ptrace(GET_EVENT, thread, ctypes.addressof(born)) and proc(born.value, "stat"):
-                self._traced.add(born.value)
+                self._note(born.value)
         self._turns.hold(thread, passed)
         return bool(self._left) and not self._lags_until_s and self._is_last_change(thread)
 
     def go_on(self) -> bool:
         """Resumes the stopped threads whose turn it is. Returns whether to call again soon, without a stop."""
-        if self._lags_until_s and (time.monotonic() > self._lags_until_s or self._turns.are_idle(self._traced)):
+        if self._lags_until_s and (time.monotonic() > self._lags_until_s or self._turns.are_idle(self._in_turns)):
             self._lags_until_s = 0.0
             self._was_written()
             self._inode, self._content = self._read()
         held = self._turns.held
-        for thread in self._turns.due(self._traced) if held and self._left else list(held):
+        for thread in self._turns.due(self._in_turns) if held and self._left else list(held):
             _ptrace(SYSCALL if self._left else DETACH, thread, held.pop(thread))
             if not self._left:
                 self.ended(thread)
@@ -111,7 +118,7 @@ class Tracer:
     def settle(self) -> None:
         """Before an ordinary cut. Threads that are traced have no work left over from before their last output."""
         if not self._left or self._lags_until_s:
-            self._turns.settle(threads_of(self._processes()))
+            self._turns.settle(threads_of(filter(is_of_qemu, self._processes())))
 
     def _is_last_change(self, thread: int) -> bool:
         is_written = self._was_written()

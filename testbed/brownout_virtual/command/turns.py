@@ -1,13 +1,15 @@
-"""Lets the threads of a command finish the work that they were handed, before the thread that handed it over goes on.
+"""Lets each thread of QEMU finish the work that it was handed, before the thread that handed it over goes on.
 
 QEMU tells its guest that an SPI flash write is done at once, and leaves the write of the file to a worker thread. If
 the worker lags, a power cut loses or reorders writes that the firmware has completed. So traced threads take turns,
 and the one that woke up last goes first; and before an ordinary cut, threads that are awake get time to fall asleep.
-A thread that keeps computing, such as an emulated processor, is not waited for. Must not know what threads do.
+A thread that keeps computing, such as an emulated processor, is not waited for. Must not slow down or serialise
+other programs: one that promises before its own worker has written has a bug, which has to show.
 """
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
@@ -33,6 +35,13 @@ def threads_of(processes: Iterable[int]) -> set[int]:
     return {int(task.name) for pid in processes for task in Path(f"/proc/{pid}/task").glob("*")}
 
 
+def is_of_qemu(thread: int) -> bool:
+    try:
+        return os.readlink(f"/proc/{thread}/exe").rpartition("/")[2].startswith("qemu-")  # noqa: PTH115 - at each stop
+    except OSError:
+        return False
+
+
 @dataclass
 class _Awake:
     """A thread since it woke up. ran_ns: its processor time when the wait for it began."""
@@ -55,18 +64,20 @@ class Turns:
         awake.is_busy |= awake.stops > BUSY_STOPS
 
     def due(self, threads: Collection[int]) -> list[int]:
-        """The held threads that may go on: those that woke up no earlier than any other that has work to finish."""
-        if len(threads) == 1:
-            return list(self.held)
+        """The held threads that may go on: those that woke up no earlier than any other that has work to finish.
+
+        threads: those that take turns. All others go on at once.
+        """
         working = self._working(threads)
         if not working:
             return list(self.held)
         last_s = max(awake.since_s for awake in working.values())
-        return [thread for thread, awake in working.items() if thread in self.held and awake.since_s == last_s]
+        first = {thread for thread, awake in working.items() if awake.since_s == last_s}
+        return [thread for thread in self.held if thread in first or thread not in threads]
 
     def are_idle(self, threads: Collection[int]) -> bool:
         """Whether none of these has work to finish for another."""
-        return len(threads) == 1 or not self._working(threads)
+        return not self._working(threads)
 
     def settle(self, threads: Collection[int]) -> None:
         until_s = time.monotonic() + LONGEST_WAIT_S

@@ -16,10 +16,11 @@ from brownout.flashing.board_image import BLOCK_BYTES, read_image
 from brownout.flashing.build import build
 from brownout.flashing.uf2 import to_uf2
 from brownout.labs import emulated
-from brownout.labs.emulated.image import files_image
+from brownout.labs.emulated.image import files_image, flash_of
 from brownout.rig.boards import load_model
 from brownout.rig.file import load_rig
 from brownout.search.explore import drawn_for, explore
+from esp32_images import program, stock
 
 CONFIG = {"cluster": 7, "board": 2, "name": "b2", "bed": "bed", "seed": 1, "roster": [[1, "b1", 1], [2, "b2", 1]]}
 
@@ -31,6 +32,24 @@ def test_campaigns_are_the_same_for_picos_and_go_by_cable() -> None:
     assert notes == ()
     planned = plan(campaign, rig, 1)
     assert [(board.mesh, board.model) for board in planned.boards] == [("serial", "pico")] * 5
+
+
+@pytest.mark.parametrize(
+    ("image", "said"),
+    [
+        (program("esp32", 64), "merge_bin.*--flash merged.bin --run 'qemu-system-xtensa -M esp32 "),
+        ((b"\xff" * 0x1000 + stock(size=64)).ljust(4 << 20, b"\xff"), r"runs it; .*--flash \S+app.bin --run"),
+        (stock(chip="esp32c3", size=64), "qemu-system-riscv32 -M esp32c3"),
+        (stock(chip="esp32s3", size=64), "qemu-system-xtensa -M esp32s3"),
+        (stock(chip="esp32p4", size=64), "new outage --run COMMAND"),
+    ],
+    ids=["application", "whole flash", "C3", "S3", "without an emulator"],
+)
+def test_an_image_for_an_esp32_is_sent_to_its_emulator(tmp_path: Path, image: bytes, said: str) -> None:
+    (tmp_path / "app.bin").write_bytes(image)
+    for read in (flash_of, emulated.image.read_image):
+        with pytest.raises(UsageError, match=f"is an image for an ESP32.*{said}"):
+            read(tmp_path / "app.bin")
 
 
 def test_an_image_is_asked_for_by_a_sentence_that_says_where_there_are_some(tmp_path: Path) -> None:

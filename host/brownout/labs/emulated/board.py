@@ -19,7 +19,7 @@ from ...flashing.build import Firmware
 from ...history.types import Crash
 from ..simulated.board import Powered
 from ..weak_supply import STRONG, Weakness
-from .image import FILES_BYTES, ChipImage, files_image
+from .image import FILES_BYTES, ChipImage, files_image, new_chip
 from .lockstep import NEVER_NS
 
 MOST_WAITING = 64 * 1024  # bytes for a chip that does not take them
@@ -92,7 +92,7 @@ class ChipBoard(Powered):
         self._waiting = bytearray()
         self._text = ""
         self._names = {number: name for name, number in world.roster.items()}
-        self.chip = Chip(self.number.to_bytes(8, "big"))
+        self.chip: Chip = new_chip(self.number.to_bytes(8, "big"))
         self.chip.write_flash(0, image.data)
         self.program_bytes = len(image.data.rstrip(b"\xff"))
         self.write_files()

@@ -7,13 +7,14 @@ files of it. Must not know boards' parts in a run: whoever asks has their config
 from __future__ import annotations
 
 import hashlib
+import shlex
 import struct
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from ...errors import UsageError
+from ...errors import RigError, UsageError, to_install
 from ...flashing.board_image import BLOCK_BYTES, JOURNAL_BLOCKS, journal_image, littlefs_image
 from ...flashing.build import Firmware
 from ...flashing.session import config_file
@@ -24,6 +25,14 @@ RAM_AT = 0x20000000
 FLASH_BYTES = 2 * 1024 * 1024
 FILES_BYTES = 1408 * 1024  # at the end of a Pico's flash, as MicroPython's RPI_PICO has them
 WHERE = "https://micropython.org/download/RPI_PICO/"
+ESP_STARTS = (0, 0x1000, 0x2000)  # where an ESP32's application, or the boot loader of a merged image, begins
+# The chip's number in an image's header -> its emulator in Espressif's QEMU.
+ESP_EMULATORS = {
+    0: "qemu-system-xtensa -M esp32",
+    5: "qemu-system-riscv32 -M esp32c3 -icount 3",
+    9: "qemu-system-xtensa -M esp32s3",
+}
+ELSEWHERE = "`brownout new outage --run COMMAND` cuts the power of any emulator (docs/emulators.md)"
 
 
 @dataclass(frozen=True)
@@ -38,6 +47,16 @@ class ChipImage:
         return hashlib.sha256(self.data).hexdigest()
 
 
+def new_chip(*arguments: Any) -> Any:
+    """An emulated chip; RigError where the extra that runs it is missing."""
+    from brownout_chip.chip import Chip
+
+    try:
+        return Chip(*arguments)
+    except ImportError:
+        raise RigError(f"emulated chips need wasmtime: {to_install('chip')}") from None
+
+
 def read_image(path: Path | None) -> ChipImage:
     """The UF2 of a Pico's MicroPython. UsageError says where there is one."""
     if path is None:
@@ -46,6 +65,7 @@ def read_image(path: Path | None) -> ChipImage:
         uf2 = path.read_bytes()
     except OSError as error:
         raise UsageError(f"--image: {path}: {error.strerror}; {WHERE} has images of MicroPython") from None
+    _refuse_esp32(uf2, path)
     if (chip := check(uf2, str(path))) != "rp2040":
         raise UsageError(f"--image: {path} is for an {chip}; the emulated chip is an RP2040, as on {WHERE}")
     flash = bytearray(b"\xff" * FLASH_BYTES)
@@ -78,6 +98,7 @@ def flash_of(path: Path) -> bytes:
         data = path.read_bytes()
     except OSError as error:
         raise UsageError(f"{path}: {error.strerror}") from None
+    _refuse_esp32(data, path)
     if data[:4] == b"\x7fELF":
         pieces = _loaded(data, path)
     elif data[:4] == b"UF2\n":
@@ -99,11 +120,30 @@ def flash_of(path: Path) -> bytes:
     return bytes(flash)
 
 
+def _refuse_esp32(data: bytes, path: Path) -> None:
+    """UsageError, with the command that tests it, for an image whose header is Espressif's."""
+    for head in (data[at : at + 24] for at in ESP_STARTS if not data[:at].strip(b"\xff")):
+        # The magic byte, the number of segments, the flash mode, and an entry point from 0x40000000 on.
+        if len(head) < 24 or head[0] != 0xE9 or not 1 <= head[1] <= 16 or head[2] > 5 or head[7] >> 4 != 4:
+            continue
+        what = f"{path} is an image for an ESP32, and the built-in chip is an RP2040"
+        emulator = ESP_EMULATORS.get(int.from_bytes(head[12:14], "little"))
+        if emulator is None:
+            raise UsageError(f"{what}; {ELSEWHERE}")
+        is_whole = len(data) >> 20 in (2, 4, 8, 16) and not len(data) % (1 << 20)
+        merge = "" if is_whole else ", on an image of the whole flash (esptool merge_bin --fill-flash-size 4MB)"
+        raise UsageError(
+            f"{what}. Espressif's QEMU runs it{merge}; see docs/emulators.md: brownout new outage "
+            f"--flash {shlex.quote(str(path)) if is_whole else 'merged.bin'} "
+            f"--run '{emulator} -display none -serial stdio -drive if=mtd,format=raw,file={{flash}}'"
+        )
+
+
 def _loaded(data: bytes, path: Path) -> list[tuple[int, bytes]]:
     """What an ELF file puts into the flash: (address, bytes)."""
     try:
         if data[4:6] != b"\1\1" or struct.unpack_from("<H", data, 18)[0] != 40:
-            raise UsageError(f"{path} is an ELF file for another processor; a Pico has a 32-bit ARM")
+            raise UsageError(f"{path} is an ELF file for another processor; a Pico has a 32-bit ARM; {ELSEWHERE}")
         start, size, count = *struct.unpack_from("<I", data, 28), *struct.unpack_from("<2H", data, 42)
         pieces = []
         for number in range(count):

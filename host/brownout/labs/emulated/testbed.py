@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any, cast
 from brownout_node.core import codec, schema
 
 from ...campaign.planner import Plan
-from ...errors import RigError
 from ...faults.kinds import TRAP_ACTIONS
 from ...flashing.build import build
 from ...protocols.registry import DEFAULT
@@ -106,17 +105,14 @@ class ChipTestbed(SimTestbed):
         return ChipWorld(self.flight, self.plan, *arguments)
 
     def _make_board(self, world: Any, _name: str, document: dict[str, Any], *_others: object) -> SimBoard:
-        try:
-            from .board import ChipBoard
+        from .board import ChipBoard
 
-            if self.clock_mhz:
-                document = {**document, "clock_mhz": self.clock_mhz}
-            if self.flight is not None:
-                document = {**document, "flight": 1}
-                self.flight.board(document)
-            board = ChipBoard(world, document, self.image, self.firmware, self.plan.seed)
-        except ImportError as error:
-            raise RigError(str(error)) from None
+        if self.clock_mhz:
+            document = {**document, "clock_mhz": self.clock_mhz}
+        if self.flight is not None:
+            document = {**document, "flight": 1}
+            self.flight.board(document)
+        board = ChipBoard(world, document, self.image, self.firmware, self.plan.seed)
         return cast(SimBoard, board)  # which answers whatever world, testbed and switches ask
 
     def _close(self) -> None:

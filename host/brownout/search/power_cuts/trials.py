@@ -8,10 +8,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 from threading import local
-from typing import Any
 
-from ...errors import RigError
-from ...labs.emulated.image import FLASH_BYTES
+from ...labs.emulated.image import FLASH_BYTES, new_chip
 from .cells import Written
 from .life import STEP_NS, Life, Trouble
 from .memory import Memory, Pair
@@ -20,15 +18,6 @@ from .program import Program
 STARTS_WITHIN_NS = 3_000_000_000
 FINDS_WITHIN_NS = 10_000_000_000
 MARGIN_NS = 3_000  # a chip stops so much later than it is told, at most
-
-
-def new_chip() -> Any:
-    try:
-        from brownout_chip.chip import Chip
-
-        return Chip()
-    except ImportError as error:
-        raise RigError(str(error)) from None
 
 
 @dataclass(frozen=True)
