@@ -358,6 +358,8 @@ def test_campaigns_and_rigs_load(page: Path, tmp_path: Path) -> None:
         path.write_text(text, encoding="utf-8")
         if text.startswith("[rig]"):
             assert read_rig(path).bench is not None
+        elif text.startswith("[virtual]"):
+            assert read_rig(path).place.command is not None
         else:
             assert read_campaign(path).faults
 
