@@ -43,7 +43,9 @@ def check(run: Run) -> Check:
             continue
         what = f"{board}:" if run.history.plan.get("program") else f"the firmware of {board} ended with"
         detail = f"{what} {crash['error']}, at {run.moment(at_ns)}"
-        findings.wrong(detail, *([entry] if is_new else []))
+        # The report of an outage run marks each crash in its timeline.
+        again = [{**entry, "trace": ""}] if run.history.plan.get("under_test") else []
+        findings.wrong(detail, *([entry] if is_new else again))
     check = findings.check("no firmware ended with an error")
     return replace(check, detail=check.detail + _lacking(run))
 

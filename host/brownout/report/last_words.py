@@ -52,7 +52,9 @@ class Said:
         silent = next((place for place in range(said, end) if self._silence_ns(place)), None)
         if silent is None:  # it talks, and does not work
             return {"rows": self._shown({*range(last - AROUND, min(end, last + AROUND))}, marked)}
-        rows = self._shown({*range(last - 2 * NEAR, last), *range(silent - AROUND, silent + NEAR)}, [silent])
+        rows = self._shown(
+            {*range(last - 2 * NEAR, min(last, silent)), *range(silent - AROUND, silent + NEAR)}, [silent]
+        )
         crashes = self._run.crashed_ns.get(self._rows[last].board, ())
         crashed = any(-SAME_SIGN_NS <= self._times[silent] - at_ns <= self._silent_ns for at_ns in crashes)
         return {"rows": rows, "last_words": _text(self._rows[silent]), "crashed": crashed}

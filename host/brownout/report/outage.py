@@ -14,7 +14,6 @@ from markupsafe import Markup
 
 from ..analysis.outside import POWER, events_of, returns, spells, under_test
 from ..analysis.run import Run
-from ..campaign.under_test import SIGNS
 from ..history.folder import load
 from . import figures, incidents, page, svg
 from .last_words import Said
@@ -46,6 +45,7 @@ def render(folder: Path, verdict: Mapping[str, Any]) -> str:
         bound_s=under_test(run).back_within_s,
         strip=incidents.figures(checks),
         groups=groups,
+        headlines=[{**check, "detail": _headline(check)} for check in checks],
         counted=incidents.counted,
         lasted=lasted,
         drawings={"faults": rows, "lanes": _lanes(run, groups, is_night)},
@@ -55,9 +55,15 @@ def render(folder: Path, verdict: Mapping[str, Any]) -> str:
     )
 
 
+def _headline(check: Mapping[str, Any]) -> str:
+    """The earliest of several findings, as below; the verdict names the first board's."""
+    found = incidents.findings(check)
+    return f"{found[0]['detail']} ({incidents.counted(len(found))} in all)" if len(found) > 1 else str(check["detail"])
+
+
 def _stopped(run: Run) -> str:
     """By faults and not by seconds, since faults wait for boards."""
-    if run.finished or run.never_began:
+    if (run.finished and not run.history.manifest.get("not_begun")) or run.never_began:
         return page.stopped(run)
     return f"It ended after {len(run.outages)} of {len(run.history.plan['faults'])} faults."
 
@@ -74,13 +80,17 @@ def _without_traces(verdict: Mapping[str, Any]) -> dict[str, Any]:
 def _groups(run: Run, checks: Sequence[Mapping[str, Any]]) -> dict[str, list[dict[str, Any]]]:
     """Check -> its groups of findings that are alike; each finding with an anchor and what its board said."""
     said = cache(lambda board: Said(run, board))
+    told: set[str] = set()  # last words that an earlier check shows
     groups = {}
     for number, check in enumerate(checks):
         found = incidents.findings(check)
         for place, one in enumerate(found):
-            one |= {"id": f"incident-{number}-{place}", "rows": [], "crashed": False}
+            one |= {"id": f"incident-{number}-{place}", "rows": [], "last_words": "", "crashed": False}
             if one["board"] in run.boards and one["times_s"]:
                 one |= said(one["board"]).around(check["name"], one["times_s"])
+        for one in found:
+            one["is_told"] = one["last_words"] in told
+        told |= {one["last_words"] for one in found} - {""}
         groups[check["name"]] = incidents.alike(found, run.boards)
         firsts = {group["findings"][0]["id"] for group in groups[check["name"]][:MOST_EXCERPTS]}
         for one in found[MOST_EXCERPTS:]:
@@ -91,12 +101,16 @@ def _groups(run: Run, checks: Sequence[Mapping[str, Any]]) -> dict[str, list[dic
 def _facts(run: Run) -> list[tuple[str, str]]:
     """What identifies the run, and what the campaign says of the firmware."""
     wanted = under_test(run)
-    kind, text = wanted.works
+    signs: dict[str, list[str]] = {}
+    for board in run.boards:
+        kind, text = wanted.signs(board)["works"]
+        signs.setdefault(f"{kind} {text.replace(board, '{board}')}", []).append(board)
+    works = "; ".join(sign if len(signs) == 1 else f"{sign} ({', '.join(boards)})" for sign, boards in signs.items())
     facts = [fact for fact in page.facts(run) if fact[0] != "Boards"]
     return [
         *facts,
         ("Boards", ", ".join(run.boards)),
-        ("Works", f"{SIGNS[kind]}: {text}, at least every {wanted.every_s:g} s"),
+        ("Works", f"{works}, at least every {wanted.every_s:g} s"),
         (
             "Allowed",
             f"{wanted.back_within_s:g} s to work again, {wanted.attempts_per_s} attempts to connect in a second",

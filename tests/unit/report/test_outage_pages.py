@@ -123,3 +123,11 @@ def test_last_words_are_found_behind_many_outages_of_the_network(tmp_path: Path)
     assert "taking the lock silent for 35 s" in unfolded(
         write_report(save(shown.history(), tmp_path)).read_text(), "works-alone"
     )
+
+
+def test_a_crash_that_comes_again_is_marked_again(tmp_path: Path) -> None:
+    shown = Shown().works("b1", 0, 5)
+    for second in (6, 12):
+        shown.at(second).line("b1", "*** PANIC ***", "Out of memory").reset("b1").works("b1", second + 1, second + 5)
+    page = write_report(save(shown.history(), tmp_path)).read_text()
+    assert page.count("<title>crashes: ") == 2 and "2 times, on b1." in unfolded(page, "crashes")

@@ -34,7 +34,7 @@ class ProgramTestbed(SimTestbed):
         super().__init__(plan, rig)
         self._transcript = Transcript(directory, self.now_ns)
         for name, board in self.world.boards.items():
-            board.log.listener = self._transcript.of(name)  # type: ignore[attr-defined]
+            board.log.listener = self._transcript.of(name)
         self.world.traced = self.world.network.traced = False  # no two runs are the same
         self.processor = ProcessorTime()
         self._look()
@@ -57,13 +57,13 @@ class ProgramTestbed(SimTestbed):
 
     def _look(self) -> None:
         """See whether programs have to wait for the machine: then they are not to blame for being late."""
-        pids = [pid for board in self.world.boards.values() if (pid := board.pid) is not None]  # type: ignore[attr-defined]
+        pids = [pid for board in self.world.boards.values() if (pid := board.pid) is not None]
         self.processor.look(self.engine.now_ns, pids)
         self.engine.at(self.engine.now_ns + int(LOOK_EVERY_S * 1e9), self._look)
 
     def _close(self) -> None:
         for board in self.world.boards.values():
-            board.close()  # type: ignore[attr-defined]
+            board.close()
         self._transcript.close()
         self.engine.close()
 
