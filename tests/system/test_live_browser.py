@@ -345,7 +345,7 @@ def test_the_pages_of_somebody_elses_firmware_fit_a_phone(browser: Browser, tmp_
     check_run(folder)
     report = write_report(folder)
     browser.ask("Emulation.setDeviceMetricsOverride", width=390, height=900, deviceScaleFactor=1, mobile=True)
-    scrolls = "[document.documentElement, ...document.querySelectorAll('.wide')]"
+    scrolls = "[document.documentElement, ...document.querySelectorAll('.wide, td')]"
     scrolls += ".filter((box) => box.scrollWidth > Math.min(390, box.clientWidth)).map((box) => box.ariaLabel)"
     with served(tmp_path) as told:
         browser.open(told["runs"])

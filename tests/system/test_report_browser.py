@@ -201,12 +201,12 @@ def test_the_transcript_opens_at_the_failing_step_and_the_diagram_follows_it(bro
     browser.open((result.folder / "report.html").as_uri())
     browser.wait("document.querySelector('#diagram').dataset.ready === 'yes'")
     assert browser.run("document.documentElement.scrollWidth") == 390
-    current, box = "document.querySelector('#lines .current')", "document.querySelector('#lines .wide')"
+    current, box = "document.querySelector('#exchange .current')", "document.querySelector('#exchange .wide')"
     assert re.search('wrote.*"reply".*"invented"', browser.run(f"{current}.textContent"))
     below = browser.run(f"{current}.getBoundingClientRect().top - {box}.getBoundingClientRect().top")
     assert 0 < below < browser.run(f"{box}.clientHeight")
     browser.run(
-        "[...document.querySelectorAll('#lines tr.input')].find((row) => /found.*invented/.test(row.textContent))"
+        "[...document.querySelectorAll('#exchange tr.input')].find((row) => /found.*invented/.test(row.textContent))"
         ".querySelector('button').click()"
     )
     assert re.search('b2wrote.*"found".*"invented"', browser.run(f"{current}.textContent"))

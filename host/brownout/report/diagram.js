@@ -292,7 +292,7 @@ function unpacked(data) {
   const bytes = Uint8Array.from(atob(carried.textContent.trim()), (letter) => letter.charCodeAt(0));
   const stream = new Blob([bytes]).stream().pipeThrough(new DecompressionStream("deflate"));
   const diagram = new Diagram(root, await new Response(stream).json());
-  if (diagram.data.transcript) new Transcript(document.getElementById("lines"), diagram);
+  if (diagram.data.transcript) new Transcript(document.getElementById("exchange"), diagram);
   offerToSave(root, "space-time", () => {
     const pen = new SvgPen(diagram.width, diagram.height);
     diagram.paint(pen);
