@@ -13,8 +13,9 @@ GOES_ON = "brownout: degraded"  # firmware/brownout_node/shell.py
 MOST_LINES = 100  # of one traceback
 PLACE = re.compile(r'  File "(?:.*/)?([^"]+)", line (\d+)')
 
-# On a board the firmware's functions have names that mean nothing (flashing/short_names.py). Lines are the sources'.
-NAMELESS = re.compile(r'(  File "(?:.*/)?brownout_node/[^"]+", line \d+), in \S+')
+# In modules that were stripped for a board's heap (NAME.mpy), functions have names that mean nothing; see
+# flashing/short_names.py. Their line numbers are those of the sources.
+NAMELESS = re.compile(r'(  File "(?:.*/)?brownout_node/[^"]+\.mpy", line \d+), in \S+')
 
 
 class Tracebacks:

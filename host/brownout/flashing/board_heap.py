@@ -14,6 +14,7 @@ from .heap_needs import SPARE_KIB, TLS_KIB
 
 OF_64_BITS = 0.70  # heap of a 32-bit board / heap of a 64-bit one, for the same firmware
 CONNECTION_KIB = 36  # free system memory with which ESP32s kept their broker: packets come in bursts of up to 7
+ROMFS_SHARE = 0.4  # of the heap that freezing saves, so much is still needed by modules in ROMFS
 TABLES = 3 / 128  # share of each area of the heap that MicroPython's own tables take
 
 
@@ -28,12 +29,13 @@ class BoardHeap:
     """A board's heap as it reports it, with what it may still grow to.
 
     bits: the size of a word. system: of an ESP32, (free bytes, largest block) of each region of system memory, which
-    Wi-Fi, sockets and the growing heap share.
+    Wi-Fi, sockets and the growing heap share. romfs: its modules run from ROMFS.
     """
 
     size_bytes: int
     bits: int
     system: tuple[tuple[int, int], ...] = ()
+    romfs: bool = False
 
     @property
     def kib(self) -> int:
@@ -80,7 +82,10 @@ def refuse_small_heap(
     keeps = heap.needs(CONNECTION_KIB + tls_kib)
 
     def needs(frozen: bool) -> int:
-        return heap.needs(need_kib(protocols, frozen=frozen, boards=boards) + (0 if shared else tls_kib))
+        kib = need_kib(protocols, frozen=frozen or heap.romfs, boards=boards)
+        if heap.romfs and not frozen:
+            kib += round(ROMFS_SHARE * (need_kib(protocols, frozen=False, boards=boards) - kib))
+        return heap.needs(kib + (0 if shared else tls_kib))
 
     def left(frozen: bool) -> int:
         return heap.left_kib(needs(frozen) - heap.needs(SPARE_KIB))  # the last area that is added has more than needed
@@ -100,7 +105,8 @@ def refuse_small_heap(
         has = f"would keep {left(frozen)} KiB for Wi-Fi and its broker, which take {keeps}: Python's heap grows there"
     else:
         has = f"has a heap of {heap.kib} KiB"
+    source = "" if frozen else ", from ROMFS" if heap.romfs else ", from files"
     raise RigError(
         f"board {board} {has}, and {', '.join(protocols)} need {needs(frozen)} KiB on {boards} boards"
-        f"{'' if frozen else ', from files'}{other}; try {', '.join(ways[:-1])} or {ways[-1]}"
+        f"{source}{other}; try {', '.join(ways[:-1])} or {ways[-1]}"
     )

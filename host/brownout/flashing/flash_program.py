@@ -10,6 +10,7 @@ Board to host, at the start:
                                   `f NAME 0 -`: a file of the board's owner that an earlier flash has renamed
     h BYTES BITS [FREE BLOCK]...  the whole heap, the size of a word; free and largest block of an ESP32's regions
     z VERSION HASH                our firmware, if it is frozen into the image
+    o BYTES                       room for our modules in ROMFS (romfs.py); 0 if it holds files of the board's owner
     r VERSION                     ready
 Host to board: the length of what follows, in 4 digits, and an order:
     x, b                          end; restart
@@ -85,7 +86,7 @@ def _walk(folder, lines):
     for entry in os.ilistdir(folder or "."):
         path = folder + entry[0]
         if entry[1] == 0x4000:
-            if path.startswith("brownout_node"):
+            if folder or path.startswith("brownout_node"):
                 count = len(lines)
                 if len(_walk(path + "/", lines)) == count:
                     lines.append("f %s/ 0 -" % path)
@@ -109,6 +110,15 @@ def _about():
         import brownout_frozen
         lines.append("z %s %s" % (brownout_frozen.VERSION, hexlify(brownout_frozen.HASH).decode()))
     except ImportError:
+        pass
+    try:
+        device = __import__("vfs").rom_ioctl(2, 0)
+        lines.append("o %d" % (device.ioctl(4, 0) * device.ioctl(5, 0)))
+        if os.listdir("/rom") in ([], ["brownout_node"]):
+            _walk("/rom/", lines)
+        else:
+            lines.append("o 0")
+    except (AttributeError, OSError):  # the image has no ROMFS; it is blank
         pass
     return lines + ["r " + sys.version + "\n"]
 def _order_x():

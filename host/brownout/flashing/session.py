@@ -3,7 +3,8 @@
 A power cut at any time does no harm: modules come first, then the journal's genesis, then the files that the board
 starts with. Each of these is written whole and then renamed, just after an owner's file in its place was. Genesis is
 written only where the board has promised nothing yet (first flash, another cluster or board number), or when asked. If
-the image has the same firmware frozen in, only the files beside it are written. Must not try again: flash.py does.
+the image has the same firmware frozen in, only the files beside it are written; if it has a ROMFS with room and
+without an owner's files, the modules go there. Must not try again: flash.py does.
 """
 
 from __future__ import annotations
@@ -15,8 +16,8 @@ import json
 from base64 import b64encode
 from binascii import a2b_base64
 from collections import deque
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from threading import Event
 from typing import Any
 
@@ -25,6 +26,7 @@ from mpremote.transport import TransportError
 from ..errors import RigError
 from ..protocols.registry import DEFAULT
 from ..rig.boards import Model
+from . import romfs
 from .board_heap import BoardHeap, NeedKib, refuse_small_heap
 from .build import ENTRY, Firmware, FirmwareFile
 from .flash_program import FORGET, GUARD, JOURNAL, LOOK, RADIO, ROOM, SERVE, WRITE
@@ -89,6 +91,8 @@ class Session:
     def __post_init__(self) -> None:
         self.heap = BoardHeap(0, 32)
         self._files: dict[str, tuple[int, str]] = {}
+        self._rom_bytes = 0  # of its ROMFS, if that is ours to fill
+        self._in_rom: dict[str, tuple[int, str]] = {}  # as _files
         self._kept: set[str] = set()  # names of an owner's files beside ours
         self._texts: dict[str, bytes] = {}
         self._refused = 0  # why the file system took no more: a number of errno
@@ -99,7 +103,10 @@ class Session:
     def run(self, genesis: str, reset: bool, need_kib: NeedKib | None = None) -> None:
         self._start()
         self._look()
-        wanted = self._wanted()
+        wanted, modules = self._wanted(), self._for_rom()
+        if modules:
+            wanted = tuple(file for file in wanted if not file.path.endswith(".mpy"))
+            self.heap = replace(self.heap, romfs=True)
         if need_kib is not None:
             self._refuse_small_heap(need_kib, reset)
         config = config_file(self.target.config)
@@ -107,7 +114,8 @@ class Session:
         for path in sorted(set(self._files) - paths):
             self._clear(path)
         missing = [file for file in (*wanted, config) if not self._has(file)]
-        self.result.unchanged = len(wanted) + 1 - len(missing)
+        filled = self._fill_rom(modules)
+        self.result.unchanged = len(wanted) + 1 - len(missing) + len(modules) - len(filled)
         self.step = ("writing files", 0, len(missing))
         for file in missing:
             if file.path not in STARTS:
@@ -121,7 +129,8 @@ class Session:
                 self._place(file)
                 self.result.written.append(file.path)
         self._end(reset)
-        self.result.hashes |= {file.path: file.sha256[:16] for file in wanted}
+        self.result.written += filled
+        self.result.hashes |= {file.path: file.sha256[:16] for file in (*wanted, *modules)}
 
     def give_back(self) -> None:
         """Removes our files, and gives the owner's files their names back."""
@@ -136,6 +145,8 @@ class Session:
         for path in sorted(self._files):
             if self._is_ours(path):
                 self._clear(path)
+        self.result.removed += self._in_rom
+        self._fill_rom(())
         self._forget_journal()
         self._end(reset=True)
 
@@ -179,13 +190,17 @@ class Session:
             words = line.split(" ")
             if words[0] == "f" and len(words) >= 4:
                 path, length, digest = line[2:].rsplit(" ", 2)
-                if digest == "-" and not path.endswith("/"):
+                if path.startswith(romfs.MOUNTED):
+                    self._in_rom[path] = (int(length), digest)
+                elif digest == "-" and not path.endswith("/"):
                     self._kept.add(path)
                 else:
                     self._files[path] = (int(length), digest)
             elif words[0] == "h" and len(words) >= 3:
                 size, bits, *system = map(int, words[1:])
                 self.heap = BoardHeap(size, bits, tuple(zip(system[::2], system[1::2], strict=True)))
+            elif words[0] == "o" and len(words) == 2:
+                self._rom_bytes = int(words[1])
             elif words[0] == "z" and len(words) == 3:
                 self.result.frozen = f"{words[1]}+{words[2]}"
             elif words[0] == "r":
@@ -215,6 +230,37 @@ class Session:
         if self.result.frozen and self.target.model.platform != COMPUTER:
             return tuple(file for file in files if file.path not in ENTRY)  # a frozen main.py wins over a file
         return files
+
+    def _for_rom(self) -> tuple[FirmwareFile, ...]:
+        """The modules that the board runs from ROMFS; none where they do not fit, or frozen ones would hide them."""
+        as_written = self.target.firmware.as_written
+        if not self._rom_bytes or self.result.frozen or as_written is None:
+            return ()
+        files = [file for file in as_written().files if file.path.endswith(".mpy")]
+        modules = tuple(replace(file, path=romfs.MOUNTED + file.path) for file in files)
+        return modules if len(romfs.image(modules)) <= self._rom_bytes else ()
+
+    def _fill_rom(self, modules: Sequence[FirmwareFile]) -> list[str]:
+        """Makes these the content of ROMFS, unless they are; returns the paths that it has written."""
+        content = {file.path: (len(file.data), file.sha256) for file in modules}
+        if content == self._in_rom:
+            return []
+        self.step = ("filling ROMFS", 0, 1)
+        data = romfs.image(modules) if modules else b""
+        if modules:
+            self._put(FirmwareFile(DRAFT, data, hashlib.sha256(data).hexdigest()))
+            self._settle()
+        self._write(_order(f"p {len(romfs.PROGRAM)}") + romfs.PROGRAM.encode())
+        self._take_answers()
+        self.prompt.serial.write(_order(f"o {len(data)} {DRAFT}"))
+        if (answer := self.prompt.read_line()) not in ("ok", "worn"):
+            raise self._unexpected(answer)
+        self._write(_order(f"d {DRAFT}"))
+        if answer == "worn":
+            self._end(reset=False)  # it has no modules to start with
+            raise RigError(f"board {self.target.board}: ROMFS reads back as something else; is its flash worn?")
+        self._in_rom = content
+        return list(content)
 
     def _refuse_small_heap(self, need_kib: NeedKib, reset: bool) -> None:
         config = self.target.config
@@ -340,6 +386,7 @@ class Session:
         for path, name in self.result.kept.items():
             self._write(_order(f"m {name} {path}"))
         if not self._is_ours_already():
+            self._fill_rom(())
             self._forget_journal()
         self.result.written.clear()
         self.result.kept.clear()

@@ -51,3 +51,9 @@ def test_where_nothing_is_shared_tls_takes_from_the_heap(mqtt: dict[str, object]
     pico = BoardHeap(190 * KIB, 32)
     assert refuse(pico, kib, mqtt) == ""
     assert "b1 has a heap of 190 KiB" in refuse(pico, kib + 1, mqtt)
+
+
+def test_modules_in_romfs_need_less_than_files_and_more_than_frozen_ones() -> None:
+    assert "has a heap of 100 KiB" in refuse(BoardHeap(100 * KIB, 32), 100, None, frozen_kib=50)
+    assert refuse(BoardHeap(100 * KIB, 32, romfs=True), 100, None, frozen_kib=50) == ""
+    assert "from ROMFS; try an image" in refuse(BoardHeap(65 * KIB, 32, romfs=True), 100, None, frozen_kib=50)

@@ -1,0 +1,71 @@
+"""ROMFS: a read-only file system in a board's flash, from which MicroPython runs modules without loading them.
+
+Images have it where they were built with MICROPY_VFS_ROM; stock images lack it. The flasher sends the whole file system
+as one ordinary file, and PROGRAM copies that into its partition. Must not talk to a board.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from mpremote.romfs import VfsRomWriter
+
+from .build import FirmwareFile
+
+MOUNTED = "/rom/"
+
+# Adds the order `o SIZE PATH`, which fills ROMFS from that file; size 0 empties it. It answers `ok` or `worn`.
+# The first page is erased first and written last: MicroPython mounts nothing without it, so a power cut never leaves a
+# part of the modules.
+PROGRAM = r"""
+import vfs
+def _order_o(size, path):
+    size = int(size)
+    device = vfs.rom_ioctl(2, 0)
+    block = device.ioctl(5, 0)
+    try:
+        vfs.umount("/rom")
+    except OSError:
+        pass
+    for number in range(max(size - 1, 0) // block + 1):
+        device.ioctl(6, number)
+    if size:
+        page, back = _view[:256], _view[256:512]
+        with open(path, "rb") as file:
+            for at in range((size - 1) // 256 * 256, -1, -256):
+                file.seek(at)
+                file.readinto(page)
+                device.writeblocks(at // block, page, at % block)
+                device.readblocks(at // block, back, at % block)
+                if page != back:
+                    return _say("worn\n")
+        vfs.mount(vfs.VfsRom(device), "/rom")
+        if "/rom" not in sys.path:
+            sys.path.append("/rom")
+    _say("ok\n")
+"""
+
+
+def image(files: Iterable[FirmwareFile]) -> bytes:
+    """The file system with these files, whose paths begin with MOUNTED."""
+    tree: dict[str, Any] = {}
+    for file in files:
+        *folders, name = file.path.removeprefix(MOUNTED).split("/")
+        place = tree
+        for folder in folders:
+            place = place.setdefault(folder, {})
+        place[name] = file.data
+    writer = VfsRomWriter()
+    _write(writer, tree)
+    return bytes(writer.finalise())
+
+
+def _write(writer: VfsRomWriter, tree: Mapping[str, Any]) -> None:
+    for name, content in tree.items():
+        if isinstance(content, bytes):
+            writer.mkfile(name, content)
+        else:
+            writer.opendir(name)
+            _write(writer, content)
+            writer.closedir()
