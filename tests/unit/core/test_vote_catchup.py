@@ -60,6 +60,25 @@ def test_who_was_away_for_longer_than_the_log_copies_the_state(board: int) -> No
     assert same_state(cluster)
 
 
+@pytest.mark.parametrize("missed", [30, 2 * schema.LOG_ENTRIES], ids=["entries", "state"])
+def test_a_board_that_comes_back_is_sent_one_message_for_each_of_its_own(missed: int) -> None:
+    """So it sets the pace itself: what a slow board has not read waits in the memory of its Wi-Fi."""
+    cluster = make(3)
+    cluster.power_off(3)
+    fill(cluster, missed)
+    before = len(cluster.sent)
+    cluster.power_on(3)
+    assert same_state(cluster)
+    unanswered = answers = 0
+    for row in cluster.sent[before:]:
+        unanswered += row.source == 3 and row.kind in (schema.FETCH, schema.STATE_FETCH)
+        if row.to == 3 and row.kind in (schema.ENTRIES, schema.STATE_PAGE):
+            unanswered -= 1
+            answers += 1
+        assert unanswered >= 0
+    assert answers > 3
+
+
 def test_a_copy_that_is_cut_short_leaves_the_old_state_or_the_new_one() -> None:
     cluster = make(3)
     fill(cluster, 5)
