@@ -16,6 +16,7 @@ from functools import cache
 from typing import Any, Protocol, Self
 
 from ..campaign.planner import Plan
+from ..campaign.slow_boots import with_time_to_boot
 from ..campaign.workload import WorkloadPlan
 from ..contracts import Progress
 from ..errors import RigError, Unhealed, both
@@ -53,6 +54,8 @@ def cluster_of(seed: int) -> int:
 
 class Record(Protocol):
     """Where a run is recorded: history.folder.RunFolder, or labs.simulated.runs.MemoryRecord."""
+
+    def write_plan(self, plan: Mapping[str, Any]) -> Any: ...
 
     def write_manifest(self, manifest: Mapping[str, Any]) -> Any: ...
 
@@ -171,6 +174,7 @@ class Session:
         self.record.write_manifest(self.manifest)
         with self.testbed as testbed:
             self.manifest |= self._facts()
+            self._leave_time_to_boot()
             self.record.write_manifest(self.manifest)
             testbed.telemetry.subscribe(self.record.append_events)
             self.record.append_events(testbed.telemetry.events())  # those from before; the reader keeps one of each
@@ -200,6 +204,15 @@ class Session:
                 load.close()
                 self.gaps = testbed.telemetry.gaps()
                 self.manifest |= self._last_facts()
+
+    def _leave_time_to_boot(self) -> None:
+        boot_s = self.manifest.get("boot_s", 0.0)
+        paused = with_time_to_boot(self.plan, boot_s)
+        if paused is not self.plan:
+            more_s = paused.duration_s - self.plan.duration_s
+            self.progress(f"boards take {boot_s:g} s to start: {more_s:g} s of pauses after power faults", 1, 1)
+            self.plan = paused
+            self.record.write_plan(paused.to_document())
 
     def _close(self, *, finished: bool, reason: str | None = None) -> None:
         """Write the last manifest; the record is complete from then on."""

@@ -57,6 +57,7 @@ class Testbed(WatchedRig):
         self.own = dict(own or {})
         self.flashed: dict[str, str] = {}
         self._took_power = False
+        self._powered_ns = 0
 
     def __enter__(self) -> Self:
         try:
@@ -104,6 +105,7 @@ class Testbed(WatchedRig):
         self.power.on(self.names)
         if fed:  # their switches lie; they start by their reset pins, and no cut of theirs is proven
             self.power.reset(fed)
+        self._powered_ns = self.now_ns()
         self.talk()
         lab.share(self.hub)
         readiness.wait(self)
@@ -151,7 +153,11 @@ class Testbed(WatchedRig):
         function()
 
     def facts(self) -> dict[str, Any]:
-        return {**super().facts(), "firmware_flashed": {"files": self.flashed}}
+        facts = {**super().facts(), "firmware_flashed": {"files": self.flashed}}
+        if self.rig.place.stretches_campaigns:  # how long the slowest board took from power to work
+            starts = [event.received_ns for event in self.telemetry.events() if event.kind in ("boot", "connected")]
+            facts["boot_s"] = round((max(starts) - self._powered_ns) / 1e9, 1)
+        return facts
 
     def upgrade(self, boards: Sequence[str]) -> Callable[[], None]:
         """Build the next release; what is returned flashes it, and leaves the boards at their prompt."""
