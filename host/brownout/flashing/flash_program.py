@@ -23,7 +23,8 @@ the file system) or an error of Python.
 """
 
 # Frees the heap of interrupted firmware for this program, and lets reads of the terminal wait again, a setting that
-# outlives the process. For boards that are processes; chips are reset instead.
+# outlives the process. For boards that are processes; chips are reset instead. The second part is compiled only once
+# there is room for that.
 FORGET = r"""
 import gc, sys
 for _name in list(sys.modules):
@@ -36,6 +37,7 @@ if _name:
     gc.collect()
     _name.new_event_loop()
 gc.collect()
+exec('''
 try:
     import termios
     _name = termios.tcgetattr(0)
@@ -43,6 +45,7 @@ try:
     termios.tcsetattr(0, termios.TCSANOW, _name)
 except (ImportError, OSError):
     pass
+''')
 """
 
 # A chip's watchdog survives a soft reset, but the program that fed it does not. An RP2's is switched off by a bit of
