@@ -55,6 +55,7 @@ document = json.loads(sys.argv[2])
 try:
     shell.run(document, port)
 except Enough:
+    assert "asyncio" not in sys.modules, "boards have no heap to spare for it"
     print("ticks", port.ticks, file=sys.stderr)
 """
 

@@ -2,6 +2,9 @@
 
 A protocol that boards load only if they are told to has a folder of its own, ../../protocols/NAME. Boards have its
 modules here; a host's Python looks for them there.
+
+The comment `# native` or `# viper` above a function, anywhere in the firmware, makes the build compile that function to
+machine code for boards whose model names an `architecture`, such as the Pico. Everywhere else it is only a comment.
 """
 
 try:

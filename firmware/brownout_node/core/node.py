@@ -97,7 +97,7 @@ class Node:
 
     def random(self, name):
         """The stream of random numbers for `name`. Other names, boards, boots and seeds have others."""
-        # Among the handlers, whose keys are numbers: boards have no room for another dictionary.
+        # Streams share the dictionary of message handlers, to save heap: their keys are texts, the handlers' numbers.
         return self._handlers.setdefault(name, Prng(self.config.seed, self.board, self.boot, name))
 
     # Inputs.

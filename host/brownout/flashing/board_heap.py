@@ -14,7 +14,7 @@ from .heap_needs import SPARE_KIB, TLS_KIB
 
 OF_64_BITS = 0.70  # heap of a 32-bit board / heap of a 64-bit one, for the same firmware
 CONNECTION_KIB = 36  # free system memory with which ESP32s kept their broker: packets come in bursts of up to 7
-ROMFS_SHARE = 0.4  # of the heap that freezing saves, so much is still needed by modules in ROMFS
+ROMFS_SHARE = 0.6  # of the 54 KiB that freezing saves, modules in ROMFS still need so much: a Pico gains 21
 TABLES = 3 / 128  # share of each area of the heap that MicroPython's own tables take
 
 

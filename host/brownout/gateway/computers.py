@@ -30,7 +30,7 @@ ADVICE = (
     "ports/unix/build-standard/micropython to /usr/local/bin; see docs/bench.md"
 )
 _ASK = (
-    "import sys, asyncio, hashlib, socket, ssl, termios; "
+    "import sys, hashlib, select, socket, ssl, termios; "
     "print(sys.implementation[1][0], sys.implementation[1][1], sys.version.split('; ')[-1])"
 )
 
