@@ -1,3 +1,4 @@
+# mypy: disable-error-code="attr-defined"
 """What a board does between two waits. The shell and the simulator both run this, each with its own clock and links.
 
 All that has arrived is received together, followed by one step. A write that a weak supply has spoilt is tried again.
