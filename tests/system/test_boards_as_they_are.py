@@ -14,6 +14,8 @@ from typing import Any
 
 import pytest
 from brownout import load_campaign, load_rig
+from brownout.campaign.fit import fit
+from brownout.campaign.planner import plan
 from brownout.cli import main
 from mqtt_bed import free_port, wait_until
 from stand_ins import RELAYS, Firmware, StandIn, arduino, esp_idf, publisher
@@ -121,6 +123,17 @@ def test_a_relay_is_proven_by_silence_while_the_adapter_keeps_its_power(plug: Pl
     assert code == 0, said
     assert checks(said)["comes back"]["metrics"]["power"] == 1
     assert checks(said)["remembers"]["verdict"] == "valid"
+
+
+def test_new_outage_leaves_out_boards_that_are_set_aside(plug: Plug) -> None:
+    behind_relays(plug(arduino), plug(arduino))
+    rig = Path("rig.toml").read_text().replace('mesh = "serial"', f"mqtt_port = {free_port()}")
+    Path("rig.toml").write_text(f'{rig}[broker]\nhost = "127.0.0.1"\n')
+    assert main(["rig", "set-aside", "b1", "--why", "loose"]) == 0
+    assert main(["new", "outage", "--works", "^measured", "--listen", "0.1"]) == 0
+    desk = load_rig("rig.toml")
+    assert [board.name for board in plan(fit(load_campaign("outage.toml"), desk)[0], desk, 1).boards] == ["b2"]
+    assert Path("relay2").read_text() == "1\n"
 
 
 def test_a_start_that_fails_leaves_the_board_on(plug: Plug, capsys: Any) -> None:

@@ -67,6 +67,7 @@ def outage(
     from ..outage import begin, listening
     from ..replacing import write_text
     from ..rig.file import load_rig
+    from ..rig.ledger import set_aside
 
     if path.exists() and not force:
         raise UsageError(f"--out: {path} is there already; allowed: another name, or --force")
@@ -86,12 +87,14 @@ def outage(
         raise UsageError(
             f"{rig.source}: no boards are there to listen to; `brownout run outage --rig {rig.name}` has some"
         )
+    aside = set_aside(rig.source)
+    rig = replace(rig, chosen=tuple(board.name for board in rig.boards if board.name not in aside))
     heard = listening.listen(rig, for_s, lambda sentence: say(sentence, err=True))
     under_test, idle = begin.interview(heard, given, _ask)
     if rig_name is None:
         rig = replace(rig, boards=tuple(board for board in rig.boards if board.name not in idle))
     for board in idle:
-        what = "is left out" if rig_name is None else f"will fail: {to_type('rig', 'set-aside', board)} leaves it out"
+        what = "is left out" if rig_name is None else "will fail; `brownout rig set-aside` leaves a board out"
         say(f"{board} repeats no line and no topic, and {what}", err=True)
     reach = _reach(rig, heard, [name for name, own in under_test.boards.items() if own.client_id or own.address])
     campaign = begin.campaign_for(under_test, reach, night=night)

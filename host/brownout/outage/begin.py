@@ -158,7 +158,7 @@ def _signs(every: list[Offer], boards: Sequence[str], given: Given, ask: Ask) ->
     if not chosen:
         raise RigError(
             "no board repeated a line or a topic that shows it at work. Listen longer (--listen 120), name a line "
-            "(--works), or set `baud_rate` in the rig file if a console is not at 115200"
+            "(--works), or, if a console is not at 115200, run `brownout rig new` and add `baud_rate` to its board"
         )
     return chosen
 
