@@ -111,6 +111,16 @@ def test_what_a_start_finds_is_what_was_there_unless_something_newer_was_written
     assert remembers(*lives, **about)[0] == verdict, remembers(*lives, **about)
 
 
+@pytest.mark.parametrize("bits", [16, 32])
+@pytest.mark.parametrize(("is_torn", "verdict"), [(True, "invalid"), (False, "valid")])
+def test_a_counter_that_overflows_is_still_judged_as_one(bits: int, is_torn: bool, verdict: str) -> None:
+    def life(first: int) -> str:
+        return "/".join([f"loaded n={first}", *(f"saved n={(first + step) % 2**bits}" for step in range(1, 21))])
+
+    lives = [life(100), life(2**bits - 5)] if is_torn else [life(2**bits - 5), life(16)]
+    assert remembers(*lives, **LOADED)[0] == verdict
+
+
 def test_half_a_line_is_no_promise_and_shows_what_was_stored() -> None:
     def found(value: str) -> str:
         shown = Shown().line("b1", "promised mode economy", "promised mode comfort", "promised mode economy")

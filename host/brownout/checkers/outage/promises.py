@@ -24,6 +24,7 @@ SAID = ("saving", "promised", "found")
 HEARD_WITHIN_NS = 2_000_000_000  # a cable's lines may be read so long after a message that was sent later
 NUMBER = re.compile(r"-?\d+(?:\.\d+)?")
 LEAP = 10  # times what it counts in its longest life: nobody counts so far beyond a promise
+SELDOM = 10  # a number that rises so many times more often than it falls is a counter that overflows
 COMES_AGAIN = "its values come again, so that this one may be old or new"
 NEW_WORDS = "it may have been written just then"
 
@@ -184,8 +185,10 @@ class Known:
             unsure = habit.comes_again and not habit.is_next(found, last)
             return not habit.comes_again, COMES_AGAIN if unsure else ""
         if are_numbers:
-            counts_up = habit.rose > 0 and not habit.fell
-            return counts_up and not 0 < float(found) - float(last) <= LEAP * habit.most, ""
+            step = float(found) - float(last)
+            if habit.fell:  # a counter overflows soon after it has loaded nearly erased cells, and is still a counter
+                return habit.rose > SELDOM * habit.fell and step > LEAP * habit.most, ""
+            return habit.rose > 0 and not 0 < step <= LEAP * habit.most, ""
         if _form(found) in habit.forms:
             return False, ""
         has_new_words = 1 < habit.promised < 2 * len(habit.forms)  # then a value that nobody knows is no surprise
