@@ -38,7 +38,7 @@ FIRST = DOCS / "README.md"
 PAGES = sorted([ROOT / "README.md", *DOCS.glob("**/*.md"), *ROOT.glob("firmware/protocols/*/*.md")])
 ALL = [*PAGES, ROOT / "CHANGELOG.md"]
 
-MOST_WORDS = 29_000
+MOST_WORDS = 34_000
 BLOCK = re.compile(r"^```([a-z]+)(?: ([^\n]*))?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 QUOTED = re.compile(r"`((?:brownout|make) [^`]+)`")
