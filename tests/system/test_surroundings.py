@@ -13,6 +13,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+from bench_bed import TestBench, brownout
 from brownout import resources
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("mosquitto")]
@@ -43,9 +44,20 @@ select = ["b1"]
 at_s = 8.0
 for_s = 0.5
 """
+BANNER = """
+[campaign]
+name = "banner"
+duration_s = 4.0
+boards = 1
+[under_test]
+works = { line = "MicroPython" }
+every_s = 1.0
+back_within_s = 3.0
+"""
 NAMED = {
     "broker killed": "the broker was gone from",
     "broker restarted": "the broker was gone from",
+    "broker stopped": "the broker was there and did not answer from",
     "recorder killed": "so a replay ends there",
     "board killed": "No fault explains that b2",
     "board stopped": "b2 was at a standstill from",
@@ -121,3 +133,18 @@ def test_what_happens_from_outside_is_named_and_accuses_nobody(campaign: str, ac
     assert NAMED[action] in json.dumps(checks["faults"])
     assert "while it had no network" not in json.dumps(checks)
     assert document["verdict"] == "unknown" or action in HARMLESS
+
+
+@pytest.mark.rest
+def test_a_broker_that_allows_the_host_only_the_rig_s_topics_is_not_taken_for_a_slow_host(tmp_path: Path) -> None:
+    """A bench's broker has such an access list. Its boards have no program, and show MicroPython's banner."""
+    campaign = tmp_path / "banner.toml"
+    campaign.write_text(BANNER, encoding="utf-8")
+    bench = TestBench(tmp_path / "bench", {"east": ["b1"]})
+    try:
+        brownout("run", str(campaign), "--rig", bench.rig.source, "--seed", "1", "--out", str(tmp_path / "runs"))
+    finally:
+        bench.close()
+    (manifest,) = (json.loads(path.read_bytes()) for path in (tmp_path / "runs").glob("*/manifest.json"))
+    lasted_ns = manifest["ended_ns"] - manifest["began_ns"]
+    assert sum(until_ns - from_ns for from_ns, until_ns in manifest["host_lag"]["late_ns"]) < lasted_ns / 2

@@ -134,11 +134,17 @@ class AsTheyAre(Shows, WatchedRig):
         signs = [kind for board in self.names for kind, _text in self.under_test.signs(board).values()]
         with nullcontext() if TOPIC in signs else suppress(RigError):  # a bench's broker may keep its topics to itself
             self._listen_to_broker()
+        lag = self.seen.lag = self.seen.lag or HostLag(None, self.now_ns)  # the host is watched without a broker too
+        self.hub.on_late = lag.took
+        lag.start()
+        self._stack.callback(lag.close)
 
     def _listen_to_broker(self) -> None:
         """Hear what boards publish, and by a message of the host's own whether the broker and the host keep up."""
         # Subscribers of # do not get topics that begin with $, so no board has to read these. rumqttd has no such ones.
         own = f"{'$' if self.lab.document['mqtt']['broker'] == 'mosquitto' else ''}brownout/{os.getpid()}"
+        if self.lab.remote:  # a bench's access list allows only topics under the rig's name, and this one to no board
+            own = f"{self.rig.bed}/host/ears-{os.getpid()}"
 
         def hear(topic: str, payload: bytes) -> None:
             if topic == own:
@@ -150,9 +156,6 @@ class AsTheyAre(Shows, WatchedRig):
         self._stack.callback(ears.close)
         lag = self.seen.lag = HostLag(lambda data: ears.publish(own, data), self.now_ns)
         lag.answers = partial(self._broker_answers, self.broker_addresses[0])
-        self.hub.on_late = lag.took
-        lag.start()
-        self._stack.callback(lag.close)
 
     def _end_lines(self, events: list[BoardEvent]) -> None:
         for event in events:

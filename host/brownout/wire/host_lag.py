@@ -28,10 +28,13 @@ Late = tuple[int, int]  # (sent, taken), nanoseconds of the run
 class HostLag:
     """publish(data): sends it to where `arrived` is called with it; False where it cannot. clock: as telemetry's.
 
+    Without `publish`, only the host and the machine are watched.
     answers(): whether the broker takes a new connection, which tells one that has stopped from a host that is slow.
     """
 
-    def __init__(self, publish: Callable[[bytes], bool], clock: Callable[[], int], bound_s: float = BOUND_S) -> None:
+    def __init__(
+        self, publish: Callable[[bytes], bool] | None, clock: Callable[[], int], bound_s: float = BOUND_S
+    ) -> None:
         self.bound_ns = int(bound_s * 1e9)
         self.answers: Callable[[], bool] = lambda: True
         self._publish = publish
@@ -123,6 +126,8 @@ class HostLag:
 
     def probe(self) -> None:
         """Send one; as often as every PERIOD_S once it is started."""
+        if self._publish is None:
+            return
         sent_ns = self._clock()
         data = b"%d" % sent_ns
         with self._lock:

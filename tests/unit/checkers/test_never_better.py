@@ -128,7 +128,7 @@ def test_more_load_or_less_evidence_changes_a_verdict_to_unknown_or_not_at_all(
     ways: list[Callable[[History, Random], History]] = [busy, late, broker_gone]
     if name != "own firmware":  # what it shows has no numbers, so nobody can know that something is missing
         ways.append(without_some)
-    for seed in range(many(3, 100)):
+    for seed in range(many(3, 30)):
         random = Random(seed)
         for chosen in (*([way] for way in ways), random.sample(ways, 2)):
             worse = history

@@ -334,6 +334,16 @@ def test_a_broker_that_is_there_and_does_not_answer_is_no_slow_host():
     assert (stopped.what, stopped.from_ns, stopped.until_ns) == ("broker", SECOND, 2 * SECOND)
 
 
+def test_a_host_without_a_broker_notes_its_own_standstills_and_nothing_else():
+    now = [0]
+    lag = HostLag(None, lambda: now[0])
+    lag.probe()
+    now[0] = 20 * SECOND
+    lag.woke(0, now[0], 0)
+    lag.probe()
+    assert ([one.what for one in lag.troubles()], lag.found()) == (["host"], (0, []))
+
+
 def test_boards_of_the_rig_that_the_run_leaves_alone_are_not_malformed():
     telemetry = Telemetry("bed", boards=["b1"])
     telemetry.spares = frozenset(["b4"])
