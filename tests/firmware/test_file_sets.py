@@ -5,7 +5,6 @@ The stand-ins of tests/firmware/standins take the place of what only the chip ha
 
 from __future__ import annotations
 
-import json
 import subprocess
 from dataclasses import replace
 from pathlib import Path
@@ -51,7 +50,7 @@ class Port(__import__("brownout_node.ports." + sys.argv[1], None, None, ("Port",
 
 port = Port()
 format_genesis(port.flash_region(), 7, 1)
-document = json.loads(sys.argv[2])
+document = {document}
 try:
     shell.run(document, port)
 except Enough:
@@ -63,15 +62,17 @@ except Enough:
 def configuration(mesh: str) -> dict[str, Any]:
     document: dict[str, Any] = {
         "cluster": 7, "board": 1, "name": "b1", "bed": "bed", "seed": 1, "roster": [[1, "b1", 1], [2, "b2", 1]],
-        "mesh": mesh, "telemetry": "serial", "tick_ms": 10,
+        "mesh": "serial" if mesh == "serial" else "mqtt", "telemetry": "serial", "tick_ms": 10,
     }  # fmt: skip
-    if mesh == "mqtt":
+    if mesh == "routes":
+        document["routes"] = [["north"], ["south", "127.0.0.1", 1], ["serial"]]
+    if mesh != "serial":
         document["mqtt"] = {"host": "127.0.0.1", "port": 1}
         document["wifi"] = {"ssid": "lab", "password": "secret"}
     return document
 
 
-@pytest.mark.parametrize("mesh", ["serial", "mqtt"])
+@pytest.mark.parametrize("mesh", ["serial", "mqtt", "routes"])
 @pytest.mark.parametrize("name", resources.shipped(resources.models_directory()))
 def test_what_is_flashed_to_a_model_runs_by_itself(name: str, mesh: str, micropython: str, tmp_path: Path) -> None:
     model = load_model(name)
@@ -81,11 +82,11 @@ def test_what_is_flashed_to_a_model_runs_by_itself(name: str, mesh: str, micropy
         target.parent.mkdir(parents=True, exist_ok=True)
         target.write_bytes(file.data)
     storage = STORAGE[model.platform]
-    head = f"import json, sys\nsys.path[:] = [{str(folder)!r}, {str(STANDINS)!r}, '.frozen']\n"
+    head = f"import sys\nsys.path[:] = [{str(folder)!r}, {str(STANDINS)!r}, '.frozen']\n"
     head += f"import host_folders\n{storage}{MOUNT}" if storage else ""
-    (tmp_path / "run.py").write_text(head + RUN.replace("{ticks}", str(TICKS)))
+    (tmp_path / "run.py").write_text(head + RUN.format(ticks=TICKS, document=configuration(mesh)))
     done = subprocess.run(
-        [micropython, str(tmp_path / "run.py"), model.platform, json.dumps(configuration(mesh))],
+        [micropython, str(tmp_path / "run.py"), model.platform],
         cwd=folder, stdin=subprocess.DEVNULL, capture_output=True, timeout=60,
     )  # fmt: skip
     said = (done.stdout[-2000:] + done.stderr).decode("latin-1")

@@ -79,7 +79,7 @@ def shortened(modules: Mapping[str, bytes], entry: Iterable[bytes] = ()) -> dict
         module = read[path]
         mine = {name: public[name] for name in module.shared if name in public}
         own = module.arguments - set(mine) - kept - IN_FLASH
-        own |= module.globals - kept - _all(one.attributes for one in every) - module.arguments
+        own |= module.globals - kept - _all(one.attributes | one.imported for one in every) - module.arguments
         taken = module.names | module.arguments | set(mine.values())
         mine |= zip(sorted(own), _free(taken), strict=False)
         result[path] = edited(text, _edits(module, mine, public | private[path]))

@@ -191,6 +191,11 @@ def test_what_a_board_knows_of_its_chip_keeps_its_name() -> None:
     assert b".config(), " in after["p/user.py"] and b".options" in after["p/user.py"]
 
 
+def test_a_private_function_that_another_module_imports_keeps_its_name() -> None:
+    given = {"p/base.py": b"def _dial():\n    pass\n", "p/user.py": b"from .base import _dial\n\n_dial()\n"}
+    assert shortened(given) == given
+
+
 def test_where_arguments_come_from_a_table_nothing_is_renamed() -> None:
     text = b"def f(weight):\n    return weight\n\nprint(f(**{'weight': 1}))\n"
     assert shortened({"p/base.py": text}) == {"p/base.py": text}
