@@ -104,6 +104,21 @@ def test_safe_mode_tries_once_more_after_the_next_reset(micropython, folder, pow
     wait_until(lambda: not (folder / "failed_starts.txt").exists(), "a healthy start forgets the failures", 15.0)
 
 
+def test_a_heap_that_is_full_when_a_start_counts_as_healthy_ends_nothing(run_micropython):
+    printed = run_micropython(
+        "from brownout_node import ports, shell\n"
+        "errors = [SystemExit, MemoryError, MemoryError]\n"
+        "def healthy():\n"
+        "    sys.stderr.write('asked ')\n"
+        "    raise errors.pop()\n"
+        "shell.HEALTHY_MS = 0\n"
+        "port = ports.load()\n"
+        "port.console().write = len  # its frames are no text\n"
+        f"shell.run({config(protocols=['vote'])!r}, port, healthy)\n"
+    )
+    assert printed.endswith("asked asked asked ")
+
+
 def test_a_start_that_works_writes_nothing(folder, power):
     before = {path: path.stat().st_mtime_ns for path in folder.rglob("*") if path.name != "journal.bin"}
     power(folder).event("metrics")
