@@ -1,18 +1,19 @@
-"""One replica without its input and output: bytes and `now_ms` in, effects out.
+"""One replica without any I/O: it takes messages and the time (`now_ms`), and returns effects.
 
-A Node owns what its protocols share (clock, randomness, numbers of messages and events, the effects of a step) and
-hands each message to the protocol that takes its kind. It must not wait, read a clock, touch a socket or a flash: the
-shell (or the simulator) feeds it and carries out what `take_ready` returns, in the order that `step.py` fixes.
+A Node holds what its protocols share (the logical clock, random numbers, sequence numbers, the pending effects) and
+passes each message to the protocol that handles its kind. It must not wait, read a clock, or touch a socket or flash:
+the board's event loop (shell.py) or the simulator feeds it, and step.py carries out what `take_ready` returns.
 
 A protocol is a class with:
-    kinds, operations                            tuples: message kinds that it takes, client operations that it serves
-    __init__(node, stored)                       stored.get(journal key) -> bytes or None: the state that was durable
-    on_message(source, kind, fields)             fields as the schema lists them; already checked
-    on_tick()                                    every config.tick_ms
+    kinds, operations                            tuples of the message kinds and client operations that it handles
+    __init__(node, stored)                       stored.get(journal key) -> bytes or None: its durable state
+    on_message(source, kind, fields)             fields in the order of the schema, already validated
+    on_tick()                                    called every config.tick_ms
     on_command(client, request, operation, key, value, expected)
-    digest() -> 8 bytes                          the same on two boards if, and only if, their state is the same
-and acts only through the node: now_ms, config, clock, random(name), persist, send, emit, reply. Its module may have
-MESSAGES, EVENTS and OPERATIONS, rows as in schema.py; OPTIONS for config.options_of; KEYS = True where it needs keys.
+    digest() -> 8 bytes                          equal on two boards if, and only if, their states are equal
+It acts only through the node: now_ms, config, clock, random(name), persist, send, emit, reply. Its module may define
+MESSAGES, EVENTS and OPERATIONS (rows as in schema.py), OPTIONS (for config.options_of), and KEYS = True if it needs
+secret keys. The comment `# native` above a method makes the build compile it to machine code; see __init__.py.
 """
 
 from . import codec, schema
@@ -20,7 +21,7 @@ from .clock import Clock
 from .errors import MessageError
 from .prng import Prng
 
-REJECTED_EVENTS_PER_BOOT = 32  # after that they are only counted: a flood of rubbish must not crowd out other events
+REJECTED_EVENTS_PER_BOOT = 32  # after that they are only counted: bad messages must not crowd out other events
 
 
 class Node:
@@ -35,10 +36,10 @@ class Node:
         self.board = config.board
         self.now_ms = 0
         self.rejected = 0
-        self.newer = 0  # messages with fields of a later release
+        self.newer = 0  # how many messages had extra fields, from a later release
         self._sequence = 0
-        self.heard_boot = self._heard_sequence = 0  # of the message that came last
-        self._event_sequence = 1  # of the boot event, which comes first whatever protocols tell while they are loaded
+        self.heard_boot = self._heard_sequence = 0  # boot and sequence number of the last message
+        self._event_sequence = 1  # 1 is reserved for the boot event, which is emitted after protocols have loaded
         self._records = []
         self._messages = []
         self._events = []
@@ -60,7 +61,7 @@ class Node:
             return codec.unpack("u", packed)[0] + 1
         if stored.get(schema.JOURNAL_GENESIS) is not None:
             return 1
-        # The count is lost with the journal; start far above any count, so that no (boot, sequence) comes twice.
+        # The boot count was lost with the journal. Start far above any real count, so that no boot number is reused.
         return 0x10000000 + entropy * 16
 
     def _load_protocol(self, name, stored):
@@ -76,6 +77,7 @@ class Node:
 
     def _emit_boot(self, about, stamp):
         implementation, version, firmware, cause = about
+        # The durable state, as the last fields of schema.BOOT. Protocols fill in their parts.
         state = [False, 0, 0, -1, None, -1, None, -1, None, 0, 0]
         for protocol in self.protocols:
             fill = getattr(protocol, "fill_boot", None)
@@ -92,12 +94,12 @@ class Node:
         return None
 
     def handle(self, kind, handler):
-        """Let handler(source, kind, fields) take messages of `kind` (the shell's own: traps, telemetry)."""
+        """Registers handler(source, kind, fields) for a kind that no protocol handles, such as acknowledgements."""
         self._handlers[kind] = handler
 
     def random(self, name):
-        """The stream of random numbers for `name`. Other names, boards, boots and seeds have others."""
-        # Streams share the dictionary of message handlers, to save heap: their keys are texts, the handlers' numbers.
+        """The random number generator for `name`. Each name, board, boot and seed gives a different sequence."""
+        # Kept in `_handlers`, since a second dictionary costs heap. Names are strings, so they never clash with kinds.
         return self._handlers.setdefault(name, Prng(self.config.seed, self.board, self.boot, name))
 
     # Inputs.
@@ -118,7 +120,7 @@ class Node:
         if codec.more_fields(data, fields):
             self._note_newer(source, kind)
         if sender == self.board:
-            return  # a group's topic gives a board its own messages back
+            return  # the broker also delivers a broadcast to its sender
         if kind == schema.COMMAND:
             self.command(sender, fields[0], fields[1], fields[2], fields[3], fields[4], now_ms)
             return
@@ -138,7 +140,7 @@ class Node:
             server.on_command(client, request, operation, key, value, expected)
 
     def tick(self, now_ms):
-        """Let time pass: `now_ms` counts from the boot and never falls."""
+        """Advances the time: `now_ms` counts from the boot and never decreases."""
         self.now_ms = now_ms
         for protocol in self.protocols:
             protocol.on_tick()
@@ -150,19 +152,19 @@ class Node:
 
     def _note_newer(self, source, kind):
         self.newer += 1
-        if not self.newer & (self.newer - 1):  # told ever more seldom: the 1st, 2nd, 4th, 8th, ..
+        if not self.newer & (self.newer - 1):  # report only powers of two: the 1st, 2nd, 4th, 8th, ...
             self.emit(schema.NEWER, (source, kind, self.newer))
 
     # Effects, collected until take_ready.
 
     # native
     def persist(self, key, value):
-        """Make `value` (bytes; None forgets it) durable under a journal key before anything of this step is sent."""
+        """Make `value` (bytes; None deletes it) durable under a journal key before anything of this step is sent."""
         self._records.append((key, value))
 
     # native
     def send(self, to, kind, fields):
-        """Send one message to a board id, schema.ALL or schema.VOTERS. It may be lost, repeated or overtaken."""
+        """Send one message to a board id, schema.ALL or schema.VOTERS. It may be lost, duplicated or reordered."""
         self._sequence += 1
         self._messages.append(
             (to, codec.encode_message(self.cluster, self.board, self.boot, self._sequence, kind, fields))

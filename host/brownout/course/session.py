@@ -1,8 +1,8 @@
-"""The course of one run: bring the testbed up, load it, hurt it, heal it, and collect what the boards saw.
+"""Carries out one run: starts the boards, applies the load and the faults, heals them, and collects the boards' events.
 
-The order of the ending matters: every fault healed, then the load goes on for a while (progress after the last heal is
-what liveness asks for), then final reads, then the boards' last events. The same on every rung: it waits only through
-the testbed's clock. Must not judge, and must not know where its record goes.
+A run ends in a fixed order: all faults are healed, the load continues for a while (liveness means progress after the
+last heal), clients read every key, and the boards' last events are collected. The same code runs in real and in
+simulated time, because it waits only through the testbed's clock. Must not judge, or know where the run is recorded.
 """
 
 from __future__ import annotations
@@ -35,11 +35,11 @@ from .program_clients import LinesClients, ProgramClients
 from .watch import DIGEST_PERIOD_MS, PROBE_PERIOD_MS
 
 AFTERWARDS_S = 2.5  # how long the load goes on after the last heal
-TRICKLE_S = 0.5  # how long a load does that has fallen to a trickle
-FAULTS_WITHIN_S = 60.0  # beyond the campaign's time, for boards that come back slowly
+TRICKLE_S = 0.5  # the same, if the workload's `full_s` has already slowed it to a few requests
+FAULTS_WITHIN_S = 60.0  # how long faults may outlast the campaign, for boards that come back slowly
 COLLECT_WITHIN_S = 6.0  # a board sends an unacknowledged event again after 3 s
-LOOK_S = 0.05
-READ_AGAIN_S = 0.5
+LOOK_S = 0.05  # the polling interval
+READ_AGAIN_S = 0.5  # between two rounds of final reads
 
 
 @cache
@@ -48,7 +48,7 @@ def own_version() -> str:
 
 
 def cluster_of(seed: int) -> int:
-    """The number by which boards tell their own run's messages from another's."""
+    """The cluster number of a run. It is in every message, so that boards can reject those of another run."""
     return seed % 0x7FFFFFFF + 1
 
 
@@ -68,23 +68,23 @@ class Record(Protocol):
     def append_operation_complete(self, operation: Operation) -> None: ...
 
     def confirm(self) -> None:
-        """OSError where something that was appended is lost."""
+        """Raises OSError if something that was appended could not be written."""
 
     def finish(self, manifest: Mapping[str, Any], gaps: Iterable[Gap] = ()) -> None: ...
 
 
 class SessionTestbed(FaultTestbed, Protocol):
-    """What a session asks of a testbed, beside what its faults do."""
+    """What a session needs from the boards and their surroundings, in addition to what faults need."""
 
     telemetry: Telemetry
-    described: dict[str, dict[str, str]]
+    described: dict[str, dict[str, str]]  # board -> firmware file -> its hash, as the board reported it
 
     @property
     def crashes(self) -> Sequence[Crash]:
-        """Errors that ended boards' firmware since these have power."""
+        """The errors that have ended a board's firmware during this run."""
 
     def drive(self, function: Callable[[], None]) -> None:
-        """Run `function` where it may wait."""
+        """Calls `function` in a context in which it may wait: directly, or as a task of the simulator."""
 
     def __enter__(self) -> Self: ...
 
@@ -95,15 +95,17 @@ class SessionTestbed(FaultTestbed, Protocol):
     @property
     def connect(self) -> Connect: ...
 
-    def facts(self) -> dict[str, Any]: ...
+    def facts(self) -> dict[str, Any]:
+        """Entries for the manifest, once the boards are up."""
 
-    def last_facts(self) -> dict[str, Any]: ...
+    def last_facts(self) -> dict[str, Any]:
+        """Entries for the manifest, at the end of the run."""
 
     def digests(self) -> dict[str, dict[str, str]]:
-        """Protocol of somebody's own -> board -> the digest of its state, as far as boards say one."""
+        """For users' own protocols: protocol -> board -> the last digest of its state that the board reported."""
 
     def check_standing(self) -> None:
-        """RigError where what the boards need has gone without a fault."""
+        """Raises RigError if something that the boards need, such as the broker, has died by itself."""
 
     def heal(self) -> list[str]: ...
 
@@ -129,7 +131,7 @@ class Session:
         self.manifest: dict[str, Any] = self._first_manifest()
         self.gaps: list[Gap] = []
         self._done = 0  # operations that were answered with ok
-        self._writes: dict[str, Operation] = {}  # board -> the last of its gossip store that was
+        self._writes: dict[str, Operation] = {}  # board -> its last successful gossip operation
 
     def _first_manifest(self) -> dict[str, Any]:
         plan = self.plan
@@ -150,10 +152,10 @@ class Session:
         }
 
     def run(self) -> None:
-        """Carry it out; however it ends, the record is complete then. Raises RigError, KeyboardInterrupt.
+        """Carries out the run. However it ends, the record is complete afterwards.
 
-        OSError where the record could not be kept. A run that broke off after a board's firmware had ended with an
-        error is no failure of the rig: it can be judged.
+        Raises RigError, KeyboardInterrupt, or OSError if the record could not be written. If the run broke off after a
+        firmware crash, nothing is raised: that is the firmware's fault, and the run can be judged.
         """
         try:
             self.testbed.drive(self._run)
@@ -177,7 +179,7 @@ class Session:
             self._leave_time_to_boot()
             self.record.write_manifest(self.manifest)
             testbed.telemetry.subscribe(self.record.append_events)
-            self.record.append_events(testbed.telemetry.events())  # those from before; the reader keeps one of each
+            self.record.append_events(testbed.telemetry.events())  # earlier ones; readers drop duplicates
             load = self._workload()
             start_ns = testbed.now_ns()
             self.manifest["began_ns"] = start_ns
@@ -185,11 +187,11 @@ class Session:
             try:
                 load.start(testbed.connect)
                 injector.start()
-                self.record.write_manifest(self.manifest)  # whoever looks on counts from `began_ns`
+                self.record.write_manifest(self.manifest)  # the live page needs `began_ns`
                 self._pass_time(start_ns)
                 self._end_faults(injector)
                 self._afterwards()
-                testbed.check_standing()  # what has ended answers nobody who waits
+                testbed.check_standing()  # else the clients would wait for a dead broker
                 load.stop()
                 self.record.confirm()
                 self._read_all(load)
@@ -198,7 +200,7 @@ class Session:
             except BaseException as error:
                 injector.abandon()
                 injector.join(FAULTS_WITHIN_S)
-                self._leave_rig_whole(error)
+                self._heal_after(error)
                 raise
             finally:
                 load.close()
@@ -206,6 +208,7 @@ class Session:
                 self.manifest |= self._last_facts()
 
     def _leave_time_to_boot(self) -> None:
+        """If the boards were slow to start, adds a pause of that length to the plan after each power fault."""
         boot_s = self.manifest.get("boot_s", 0.0)
         paused = with_time_to_boot(self.plan, boot_s)
         if paused is not self.plan:
@@ -222,7 +225,7 @@ class Session:
         self.record.finish(self.manifest, self.gaps)
 
     def _read_all(self, load: Workload) -> None:
-        """The reads that end a run. Where boards come to the same answer in time, each is read, until they have."""
+        """Makes the final reads. With eventual consistency it reads from every board, until they agree."""
         clock, checks = self.testbed.clock, self.plan.checks
         within_s = float(checks["progress_within_s"])
         model = MODELS[load.plan.model] if load.plan.model else None
@@ -231,7 +234,7 @@ class Session:
             return
         until_ns = clock.now_ns() + int(float(checks["converge_within_s"]) * 1e9)
         while True:
-            is_last = clock.now_ns() >= until_ns  # so that boards had all their time before they are asked
+            is_last = clock.now_ns() >= until_ns  # checked first, so that the last reads begin after the deadline
             load.final_reads(within_s=within_s, each=True)
             if is_last or not any(problem.late for problem in model.judge(load.operations)):
                 return
@@ -260,10 +263,10 @@ class Session:
             self._writes[operation.board] = operation
         self.record.append_operation_complete(operation)
 
-    # The course of a run.
+    # The phases of a run.
 
     def _pass_time(self, start_ns: int) -> None:
-        """Let the campaign's time pass, and say how far it is."""
+        """Waits for the campaign's duration, and reports progress."""
         duration_s = self.plan.duration_s
         while (passed_s := (self.testbed.now_ns() - start_ns) / 1e9) < duration_s:
             self.progress(f"campaign {self.plan.campaign}", int(passed_s * 10), int(duration_s * 10))
@@ -282,8 +285,8 @@ class Session:
         self.manifest["healed_ns"] = self.testbed.now_ns()
         self.progress("healing", 1, 1)
 
-    def _leave_rig_whole(self, error: BaseException) -> None:
-        """Leave nothing cut off or without power; what cannot be reached is said, beside what went wrong first."""
+    def _heal_after(self, error: BaseException) -> None:
+        """Heals the rig after an error. If healing fails too, the message names both failures."""
         if isinstance(error, Unhealed):
             return
         try:
@@ -295,7 +298,7 @@ class Session:
                 raise RigError(both(error, left), definite=False) from error
 
     def _afterwards(self) -> None:
-        """Progress and convergence after the last heal, waited for no longer than the campaign's bounds."""
+        """Waits for progress after the last heal, at most for the campaign's bound, then lets the load run on."""
         within_s = float(self.plan.checks["progress_within_s"])
         watch = self.testbed.watch
         self.progress("waiting for progress", 0, 1)
@@ -311,7 +314,7 @@ class Session:
         self.progress("waiting for progress", 1, 1)
 
     def _collect(self) -> None:
-        """Wait until all boards have caught up and converged, and the record has no hole that may yet be filled."""
+        """Wait until all boards have caught up and converged, and no missing event can still arrive."""
         testbed, watch = self.testbed, self.testbed.watch
         within_s = float(self.plan.checks["converge_within_s"])
         self.progress("collecting", 0, 3)
@@ -319,7 +322,7 @@ class Session:
         self.progress("collecting", 1, 3)
         period_ms = int(self.plan.timing.get("digest_period_ms", DIGEST_PERIOD_MS))
         watch.wait_for_one_digest(testbed.names, within_s, period_ms=period_ms, writes=self._writes.values())
-        # Whoever holds a board for dead by itself is put right by the next probe, for which either may wait two laps.
+        # A board that was wrongly declared dead is cleared by its next probe, which may take two rounds of all boards.
         laps_s = 2 * len(testbed.names) * int(self.plan.timing.get("probe_period_ms", PROBE_PERIOD_MS)) / 1000
         watch.wait_for_all_alive(testbed.names, max(within_s, laps_s))
         if protocols_that(lambda row: row.holds, self.plan.protocols):
@@ -333,7 +336,7 @@ class Session:
         self.progress("collecting", 3, 3)
 
     def _settle(self, within_s: float) -> None:
-        """Wait until boards hold the same, where their protocol says that they come to it; and note what they hold."""
+        """Waits for equal digests in protocols that promise to converge, and records the digests."""
         testbed, until_ns = self.testbed, self.testbed.now_ns() + int(within_s * 1e9)
         same = protocols_that(lambda row: row.same, self.plan.protocols)
         digests = testbed.digests()
@@ -346,7 +349,7 @@ class Session:
     # The manifest.
 
     def _facts(self) -> dict[str, Any]:
-        """What the boards said of themselves, and what stands around them."""
+        """The boards' versions and firmware files, and the testbed's own entries."""
         boards = []
         for board in self.plan.boards:
             boot = self.testbed.watch.boot(board.name)
