@@ -175,12 +175,12 @@ def hunt(mutant: Mutant, seeds: Sequence[int], time_limit_s: float, shrink_s: fl
             plan = replace(plan, boards=(*weighted, *plan.boards[len(weighted) :]))
         result.seeds += 1
         try:
-            simulated = simulate(plan, rig, weather=weather)
+            simulated = simulate(plan, rig, weather=weather, traced=False)
         except RigError:
             result.unknown += 1
             continue
         result.unknown += simulated.verdict == "unknown"
-        wrong = [check for check in simulated.document["checks"] if check["verdict"] == "invalid"]
+        wrong = [check for check in simulated.checks if check["verdict"] == "invalid"]
         if wrong:
             result.found_by = tuple(check["name"] for check in wrong)
             result.detail = f"seed {seed}: {wrong[0]['detail']}"
