@@ -213,7 +213,7 @@ def _allowed(parameter: Any) -> str:
         return f"{_number(parameter.low)} to {_number(parameter.high)}{unit}"
     if parameter.type == "choice":
         return " or ".join(code(choice) for choice in parameter.choices)
-    named = {"kinds": "names of messages", "ends": "names of boards or `host`"}
+    named = {"kinds": "names of messages", "ends": "names of boards or `host`", "pattern": "fields of a message"}
     return (named | {"site": "name of a site", "sites": "names of two sites that a bridge joins"})[parameter.type]
 
 

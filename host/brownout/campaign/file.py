@@ -5,6 +5,7 @@ Must not know any rig: planner.py checks whether a rig can do what a campaign as
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -223,6 +224,9 @@ def _outage(document: Table) -> Campaign:
 def _common(document: Table, head: Table, example: str) -> dict[str, Any]:
     """The fields that every campaign has, whatever its boards run. example: of a check that may be expected to fail."""
     duration_s = head.seconds("duration_s", 0.5, LONGEST_S)
+    for table in document.tables("fault"):
+        if "body" in table and "program" not in document:
+            raise table.error("body", "only the messages of a [program] have one", "kinds and height")
     checks = document.table("checks", {})
     is_own = "file" in checks and not _ships(checks, checks.text("file", most=200))
     own = dict([_own_file(checks, "file", checks.text("file", most=200))]) if is_own else {}
@@ -397,11 +401,25 @@ def _parameter(table: Table, parameter: kinds.Parameter) -> Any:
         return table.choice(name, parameter.choices, default)
     if parameter.type == "kinds":
         return table.texts(name, default, choices=tuple(registry.MESSAGE_IDS))
+    if parameter.type == "pattern":
+        return _pattern(table, name)
     if parameter.type == "site":
         return table.word(name, default)
     if parameter.type == "sites":
         return table.texts(name, default, what='two sites that are joined, such as ["north", "south"]')
     return table.texts(name, default, what=f'a list of board names, or "{kinds.HOST}"')
+
+
+def _pattern(table: Table, name: str) -> Any:
+    pattern = table.values.get(name)
+    allowed = 'fields that a message must have, such as { type = "append" }, or its first elements, such as ["append"]'
+    try:
+        json.dumps(pattern, allow_nan=False)
+    except (TypeError, ValueError):
+        raise table.error(name, "holds a date, a time, inf or nan, which JSON does not have", allowed) from None
+    if pattern in ({}, []):
+        raise table.error(name, "is empty", allowed)
+    return pattern
 
 
 def _nemesis(table: Table, duration_s: float) -> NemesisSpec:

@@ -58,7 +58,9 @@ def _what_runs(campaign: Campaign) -> list[str]:
     if campaign.sites is not None:
         parts.append(_table("[sites]", vars(campaign.sites)))
     if campaign.program is not None:
-        parts.append(_table("[program]", asdict(campaign.program)))
+        parts.append(
+            _table("[program]", {**asdict(campaign.program), "operations": campaign.program.operations or None})
+        )
     parts += [_table(f"[protocol.{name}]", options) for name, options in campaign.options.items()]
     parts.append(_table("[workload]", _workload(campaign.workload)))
     return parts + [_table("[[operation]]", _operation(entry)) for entry in campaign.workload.operations]

@@ -39,8 +39,9 @@ HOST = "host"  # in `from` and `to`: the controller with its clients
 class Parameter:
     """One key that a kind of fault takes beside the common ones.
 
-    type: integer | number | choice | kinds | ends (board names or "host") | site | sites (two that are joined). low and
-    high bound numbers. drawn: what a seed draws from; moves: a search does so too, in place of what a campaign says.
+    type: integer | number | choice | kinds | pattern (of a program's message) | ends (board names or "host") | site |
+    sites (two that are joined). low and high bound numbers. drawn: what a seed draws from; moves: a search does so too,
+    in place of what a campaign says.
     """
 
     name: str
@@ -104,6 +105,7 @@ class FaultKind:
 _MATCH = (
     Parameter("kinds", "kinds"),
     Parameter("height", "integer", 0, 2**31),
+    Parameter("body", "pattern"),
     Parameter("nth", "integer", 1, 1_000_000),
     Parameter("from", "ends"),
     Parameter("to", "ends"),

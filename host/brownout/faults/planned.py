@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any
@@ -58,6 +59,7 @@ def link_rules(fault: PlannedFault, boards: Sequence[str], names: Sequence[str])
             height=fault.parameters.get("height"),
             nth=fault.parameters.get("nth"),
             amount=amount,
+            body=json.dumps(fault.parameters["body"]) if "body" in fault.parameters else None,
         )
         for number, (sources, targets) in enumerate(cuts, start=1)
     ]

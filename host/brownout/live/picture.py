@@ -361,7 +361,7 @@ class Picture:
                                     "to": target,
                                     "action": rule.action,
                                     "amount": rule.amount,
-                                    "only": bool(rule.kinds or rule.height or rule.nth),
+                                    "only": bool(rule.kinds or rule.height or rule.nth or rule.body),
                                     "fault": number,
                                 }
                             )

@@ -1,10 +1,13 @@
-"""Lets the pieces of a long body cross the simulated network as one message.
+"""The bodies of programs' messages on the simulated network: they cross it whole, and faults can choose by them.
 
 A board's messages hold 512 bytes, so protocol.py cuts a body into pieces. If each piece were lost, delayed or
 duplicated by itself, a long body would hardly ever pass a lossy link, unlike over TCP or MQTT.
 """
 
 from __future__ import annotations
+
+import json
+from typing import Any
 
 from brownout_node.core import codec
 from brownout_node.core.errors import MessageError
@@ -41,3 +44,32 @@ class Bodies:
         body = Body(b"".join(pieces))
         body.pieces = pieces
         return body
+
+
+def has_body(data: bytes, pattern: str) -> bool:
+    """Whether this is a message of a program whose body matches the pattern, which is given as JSON."""
+    try:
+        return matches(_body_of(data), json.loads(pattern))
+    except (MessageError, ValueError, KeyError):
+        return False
+
+
+def _body_of(data: bytes) -> Any:
+    if data.startswith(b"{"):  # a node of Maelstrom sends whole lines
+        return json.loads(data)["body"]
+    messages = [codec.decode_message(piece) for piece in (data.pieces if type(data) is Body else (data,))]
+    return json.loads(b"".join(fields[-1] for *_header, kind, fields in messages if kind == SAID))
+
+
+def matches(value: Any, pattern: Any) -> bool:
+    """Whether a JSON value has all that the pattern names; it may have more.
+
+    `{"type": "append"}` matches an object with that field. `["append", 2]` matches an array that begins so, and
+    `{"1": 2}` an array with that element at index 1. Patterns nest.
+    """
+    if isinstance(pattern, list):
+        return isinstance(value, list) and len(value) >= len(pattern) and all(map(matches, value, pattern))
+    if isinstance(pattern, dict):
+        fields = {str(at): one for at, one in enumerate(value)} if isinstance(value, list) else value
+        return isinstance(fields, dict) and all(key in fields and matches(fields[key], pattern[key]) for key in pattern)
+    return bool(value == pattern) and isinstance(value, bool) == isinstance(pattern, bool)

@@ -3,6 +3,8 @@
     [program]
     run = ["node", "counter.js"]      # paths are as from the campaign's folder; {board} is the board's number
     same = true                       # boards end with equal digests; if left out, where they give any
+    operations = ["grant", "renew"]   # what clients may ask for, beside the operations of a model
+    store_bytes = 1_000_000           # how much it may store
     speaks = "lines"                  # or "maelstrom", and then also:
     latency_ms = 100                  # of each message between nodes, and between a node and a service
     topology = "tree4"                # the neighbours that the workload `broadcast` suggests
@@ -22,6 +24,8 @@ from typing import Any
 from zlib import crc32
 
 from ..document import Table, shown
+from ..protocols import registry
+from .lines import MOST_STORE_BYTES, STORE_BYTES, is_name
 from .maelstrom import TOPOLOGIES
 
 LONGEST_FIRST_LINE = 256  # that Linux reads to find a script's interpreter
@@ -40,6 +44,8 @@ class Program:
     latency_ms: float = 0.0
     topology: str = "grid"
     same: bool | None = None
+    operations: tuple[str, ...] = ()
+    store_bytes: int = STORE_BYTES
 
     @cached_property
     def number(self) -> int:
@@ -82,12 +88,12 @@ class Program:
 
     @classmethod
     def from_document(cls, document: Mapping[str, Any]) -> Program:
-        return cls(**{**document, "run": tuple(document["run"])})
+        return cls(**{**document, "run": tuple(document["run"]), "operations": tuple(document.get("operations", ()))})
 
 
 def read_program(table: Table) -> Program:
     """The table [program] of a campaign. UsageError where there is no such program."""
-    table.only("run", "folder", "speaks", "latency_ms", "topology", "same")
+    table.only("run", "folder", "speaks", "latency_ms", "topology", "same", "operations", "store_bytes")
     beside = Path(table.source).absolute().parent
     folder = beside / Path(table.text("folder", ".", most=1024)).expanduser()
     run = _words(table)
@@ -99,7 +105,11 @@ def read_program(table: Table) -> Program:
     same = table.boolean("same") if "same" in table else None
     if same and speaks == MAELSTROM:
         raise table.error("same", "nodes of Maelstrom give no digests", 'with speaks = "lines"')
-    program = Program(run, str(folder.resolve()), speaks, latency_ms, topology, same)
+    store_bytes = table.integer("store_bytes", 1, MOST_STORE_BYTES, STORE_BYTES)
+    program = Program(run, str(folder.resolve()), speaks, latency_ms, topology, same, _operations(table), store_bytes)
+    for key in ("operations", "store_bytes"):
+        if program.speaks == MAELSTROM and getattr(program, key) != getattr(Program, key):
+            raise table.error(key, "does not apply to nodes of Maelstrom", 'with speaks = "lines"')
     for key in ("latency_ms", "topology"):
         if program.speaks != MAELSTROM and getattr(program, key) != getattr(Program, key):
             raise table.error(key, "only nodes of Maelstrom have one", 'with speaks = "maelstrom"')
@@ -115,6 +125,22 @@ def _words(table: Table) -> tuple[str, ...]:
     if not isinstance(words, list) or not words or not all(isinstance(word, str) and word for word in words):
         raise table.error("run", "is missing" if words is None else shown(words), allowed)
     return tuple(words)
+
+
+def _operations(table: Table) -> tuple[str, ...]:
+    if table.values.get("operations", []) == []:
+        return ()
+    allowed = 'names of small letters, digits and _ that no shipped protocol uses, such as ["grant", "renew"]'
+    names: tuple[str, ...] = table.texts("operations", what=allowed)
+    taken = registry.shipped_operations()
+    for name in names:
+        if name in taken:
+            raise table.error(
+                "operations", f"{shown(name)} is taken", f"a model in [workload] that has it, or {allowed}"
+            )
+        if not is_name(name) or name.startswith("program_"):
+            raise table.error("operations", shown(name), allowed)
+    return tuple(dict.fromkeys(names))
 
 
 def _first_line(path: Path) -> str:

@@ -19,7 +19,8 @@ from typing import Any
 MOST_ANSWER_BYTES = 4 << 20  # of all effects of one input
 DONE = b'"done"'
 HANGS = f"did not write {DONE.decode()}"
-MOST_STORED_BYTES = 40_000  # of all values with their names; a journal holds 53 KB
+STORE_BYTES = 40_000  # of all values with their names, unless a campaign asks for more; a board's journal holds 53 KB
+MOST_STORE_BYTES = 4_000_000
 LONGEST_NAME = 64  # of a stored value
 MOST_SENT_BYTES = 25_600
 MOST_TOLD_BYTES = 400
@@ -58,7 +59,7 @@ EFFECTS = {
     "store": Row(
         (),
         '{"store":{"k1":"x","term":3}}',
-        f"durable, all or none; null forgets. Together {MOST_STORED_BYTES:,} bytes at most",
+        f"durable, all or none; null forgets. Together at most `store_bytes`, by default {STORE_BYTES:,}",
     ),
     "send": Row(
         ("body",),

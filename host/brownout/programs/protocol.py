@@ -8,12 +8,14 @@ from __future__ import annotations
 import sys
 from functools import cache
 from hashlib import sha256
+from types import ModuleType
 from typing import Any
 
 from brownout_node.core import schema
 from brownout_node.core.errors import MessageError
 
 from ..protocols import registry
+from ..protocols.operations import LOG_OPERATIONS
 from . import lines, storing
 from .children import child_for, know
 from .command import Program
@@ -24,13 +26,18 @@ SAID = 180  # in MESSAGES and EVENTS; what clients ask has numbers from there on
 MESSAGES = ((SAID, "program_said", "number:u piece:u pieces:u body:b"),)
 EVENTS = ((SAID, lines.TOLD, "name:k fields:b"),)
 # Beside put, get and cas: what workloads' models have more.
-WORDS = ("add", "read", "append", "next", "echo", "txn", "send", "poll", "commit_offsets", "list_committed_offsets")
+WORDS = (
+    *("add", "read", "append", "next", "echo", "txn"),
+    *("send", "poll", "commit_offsets", "list_committed_offsets", "acquire", "release"),
+)
 FIRST_OPERATION = 180
+FIRST_OWN = 1 << 16  # of the operations that a campaign names in [program]
 OPERATIONS = tuple(
     (number, f"program_{word}", {"means": word, "weight": 0}) for number, word in enumerate(WORDS, FIRST_OPERATION)
 )
 ABOUT = {"same": True}  # if they give digests, and [program] does not say otherwise
-OPTIONS = "number:0:0:2147483647 shows_clock:0:0:1"  # which program; whether each tick is told
+# Which program; whether each tick is told; how much it may store.
+OPTIONS = f"number:0:0:2147483647 shows_clock:0:0:1 store_bytes:{lines.STORE_BYTES}:1:{lines.MOST_STORE_BYTES}"
 PIECE_BYTES = 400  # of a body that one message holds
 MOST_UNDER_WAY = 16  # bodies of which some pieces are still to come
 TAKEN = {row[1] for row in schema.EVENTS}  # names of events that checks know
@@ -41,7 +48,7 @@ class ProgramReplica:
     """One life of a program on one board."""
 
     kinds = (SAID,)
-    operations = (schema.PUT, schema.GET, schema.CAS, *(row[0] for row in OPERATIONS))
+    operations: tuple[int, ...] = (schema.PUT, schema.GET, schema.CAS, *(row[0] for row in OPERATIONS))
 
     def __init__(self, node: Any, stored: Any) -> None:
         self.node = node
@@ -50,7 +57,7 @@ class ProgramReplica:
         child = child_for(options["number"], node.board, getattr(node, "listener", None))
         self._ask, self._refuse = child.ask, child.refuse  # functions: no record of the board's state looks into them
         values = storing.values_in(stored)
-        self._stored = storing.Stored(values)
+        self._stored = storing.Stored(values, options["store_bytes"])
         self._wake_at_ms = -1
         self._said = self._answers = 0  # so far
         self._parts: dict[tuple[int, int, int], list[bytes | None]] = {}  # (source, its life, number) -> pieces
@@ -167,7 +174,6 @@ class ProgramReplica:
 PROTOCOL = ProgramReplica
 
 
-@cache
 def _word(operation: int) -> str:
     """What a program calls it."""
     name = registry.OPERATIONS[operation]
@@ -178,7 +184,30 @@ def load_program(program: Program | None) -> None:
     """Let boards of this process load the protocol `program`, and run this one by it."""
     if program is not None:
         know(program)
-        registry.take_host(PROGRAM, sys.modules[__name__])
+        registry.take_host(PROGRAM, _with_own(program.operations) if program.operations else sys.modules[__name__])
+
+
+@cache
+def _with_own(names: tuple[str, ...]) -> ModuleType:
+    """This protocol with operations of a program's own. Clients ask for `put`, `get` and `cas` only if a model does."""
+    told = [(f"program_{word}", {"means": word, "weight": 0}) for word in LOG_OPERATIONS]
+    told += [(name, {"means": name if name in WORDS else ""}) for name in names]
+    rows = (
+        *(row for row, word in zip(OPERATIONS, WORDS, strict=True) if word not in names),
+        *((number, *row) for number, row in enumerate(told, FIRST_OWN)),
+    )
+
+    class Replica(ProgramReplica):
+        operations = tuple(row[0] for row in rows)
+
+    module = ModuleType(__name__)
+    vars(module).update(MESSAGES=MESSAGES, EVENTS=EVENTS, OPTIONS=OPTIONS, OPERATIONS=rows, PROTOCOL=Replica)
+    return module
+
+
+def store_bytes_of(config: Any) -> int:
+    """How much the program of a board with this configuration may store; 0 where the board runs none."""
+    return config.options_of(PROGRAM, OPTIONS)["store_bytes"] if PROGRAM in config.protocols else 0
 
 
 def program_options(program: Program, *, shows_clock: bool) -> dict[str, dict[str, int]]:
@@ -186,4 +215,4 @@ def program_options(program: Program, *, shows_clock: bool) -> dict[str, dict[st
 
     shows_clock: programs may tell nothing for long, and a fault of a clock is proven by the times of what boards tell.
     """
-    return {PROGRAM: {"number": program.number, "shows_clock": int(shows_clock)}}
+    return {PROGRAM: {"number": program.number, "shows_clock": int(shows_clock), "store_bytes": program.store_bytes}}

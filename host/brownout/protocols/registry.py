@@ -275,6 +275,8 @@ def take_host(name: str, module: ModuleType) -> None:
         return
     if name in PROTOCOLS:
         _forget(name)
+    for other in _in_the_way(module, set()):
+        _forget(other)
     sys.modules[full_name] = module
     _take(name, module, name, "")
 
@@ -378,6 +380,17 @@ def requesting() -> tuple[str, ...]:
 def operations_of(protocols: Iterable[str]) -> tuple[str, ...]:
     """What clients may ask of boards that have loaded these."""
     return tuple(dict.fromkeys(operation for name in protocols for operation in PROTOCOLS[name].operations))
+
+
+def shipped_operations() -> set[str]:
+    """The names of all operations that the firmware has."""
+    PROTOCOLS.load_all()
+    own = {OPERATIONS[row[0]] for name in own_among(PROTOCOLS) for row in _rows_of(name, "OPERATIONS")}
+    return set(OPERATION_IDS) - own
+
+
+def _rows_of(name: str, table: str) -> Sequence[Any]:
+    return getattr(sys.modules[f"{core.__name__}.{name}"], table, ())
 
 
 def row_of(name: str) -> ClientOperation:

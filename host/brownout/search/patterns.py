@@ -5,7 +5,7 @@ Times are seconds of the run; a pattern goes on until `faulty_s`. Pure, with the
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from random import Random
 from typing import Any
@@ -21,6 +21,8 @@ MOST_OPERATIONS = 8  # of a board's flash before power fails in the middle of on
 MOST_BYTES = 160
 MOST_EFFECTS = 30  # that a board stores or sends before it loses power between two of them
 WRITES_SHARE = 0.6
+
+Sort = Mapping[str, Any]  # the parameters by which a fault chooses messages
 
 
 def _fault(kind: str, at_s: float, for_s: float, *boards: str, **parameters: Any) -> FaultSpec:
@@ -130,14 +132,14 @@ def torn_steps(names: Sequence[str], faulty_s: float, random: Random) -> list[Fa
     return _until(faulty_s, faults)
 
 
-def late_messages(names: Sequence[str], faulty_s: float, random: Random, kinds: Sequence[str]) -> list[FaultSpec]:
-    """Keeps messages of one kind back until a board that they come from or go to has restarted."""
+def late_messages(names: Sequence[str], faulty_s: float, random: Random, sorts: Sequence[Sort]) -> list[FaultSpec]:
+    """Keeps messages of one sort back until a board that they come from or go to has restarted."""
     at_s, faults = 0.2, []
     while at_s < faulty_s - BOOT_S:
-        board, end, kind = random.choice(names), random.choice(("from", "to")), random.choice(kinds)
+        board, end, sort = random.choice(names), random.choice(("from", "to")), random.choice(sorts)
         cut_s = at_s + random.uniform(0.05, 0.3)
         until_s = cut_s + BOOT_S + random.uniform(0.05, 0.5)
-        faults.append(_fault("hold", at_s, until_s - at_s, kinds=(kind,), **{end: (board,)}))
+        faults.append(_fault("hold", at_s, until_s - at_s, **sort, **{end: (board,)}))
         faults.append(_fault("cut", cut_s, CUT_S, board))
         at_s = until_s + random.uniform(0.0, 0.3)
     return _until(faulty_s, faults)

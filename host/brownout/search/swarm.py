@@ -60,7 +60,7 @@ class Drawn:
 
 def draw(campaign: Campaign, seed: int) -> Drawn:
     """The run that this seed stands for; the same for the same campaign and seed."""
-    load_own(campaign.checker, campaign.sources)  # another process may have read the campaign
+    load_own(campaign.checker, campaign.sources, campaign.program)  # another process may have read the campaign
     random = Random(f"rarities {campaign.name}:{seed}")
     theme = rarities.choose(campaign, seed, random)
     times = 1.0

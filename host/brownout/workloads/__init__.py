@@ -14,6 +14,7 @@ from ..protocols import registry
 from ..protocols.operations import GOSSIP_OPERATIONS, LOG_OPERATIONS, OF_DEFAULT, ClientOperation
 from . import counter, kafka, lists, log, set
 from .model import ONLY, Model, only
+from .mutex import MUTEX
 from .one_operation import ECHO, UNIQUE
 
 # Registers are judged key by key by `linearizability`, and by `durability`.
@@ -27,6 +28,7 @@ MODELS: dict[str, Model] = {
     "unique-ids": UNIQUE,
     **lists.MODELS,
     "echo": ECHO,
+    "mutex": MUTEX,
 }
 
 

@@ -10,7 +10,8 @@ import math
 from collections.abc import Iterator, Sequence
 
 from ..history.types import Operation
-from .model import Problem, of_kind
+from ..protocols.operations import ClientOperation
+from .model import Model, Problem, of_kind, only
 
 ACQUIRE, RELEASE = "acquire", "release"
 OTHER = {ACQUIRE: RELEASE, RELEASE: ACQUIRE}
@@ -42,3 +43,6 @@ def judge(operations: Sequence[Operation]) -> Iterator[Problem]:
                 heapq.heappop(waiting[due])
             heapq.heappop(mine)
             due, last = OTHER[item.operation], (item,)
+
+
+MUTEX = Model("mutex", tuple(ClientOperation(name, key=only, value=None) for name in (ACQUIRE, RELEASE)), judge)

@@ -62,7 +62,7 @@ def crash_of(folder: Path, program: str) -> dict[str, str]:
         ("print('{\"sent\": 1}')", 'no effect: {"sent":1}; allowed: store, send, reply, wake_ms, tell, digest'),
         ("print('{\"send\": \"b7\"}')", "wrote what cannot be done: {\"send\":\"b7\"}: KeyError: 'b7'"),
         ("print(json.dumps({'send': 'all', 'body': 30000 * 'x'}))", "sends 30002 bytes; 25600 are allowed"),
-        ("print(json.dumps({'store': {'a': 50000 * 'x'}}))", "stores 50004 bytes; 40000 are allowed"),
+        ("print(json.dumps({'store': {'a': 50000 * 'x'}}))", "50004 bytes; store_bytes in [program] allows 40000"),
         ("print(json.dumps({'tell': 'decided'}))", "one of Brownout's own events"),
         ("sys.exit('no term')", "ended with exit code 1; its last words: no term"),
         ("[][1]", "its last words: IndexError: list index out of range"),

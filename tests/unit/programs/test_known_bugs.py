@@ -40,7 +40,7 @@ STALE = (
 @pytest.mark.parametrize(
     ("name", "changes", "first"),
     [
-        pytest.param("registers.js", LATE, 75, marks=pytest.mark.needs("node"), id="stored after the answer"),
+        pytest.param("registers.js", LATE, 14, marks=pytest.mark.needs("node"), id="stored after the answer"),
         pytest.param("registers.py", TWICE, 1, id="a request applied twice"),
         pytest.param("registers.rs", STALE, 1, marks=pytest.mark.needs("rustc"), id="a stale read"),
     ],

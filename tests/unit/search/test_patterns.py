@@ -9,11 +9,12 @@ from brownout.search import patterns, rarities
 from brownout.search.explore import try_seed
 from brownout.search.swarm import draw
 
+SORTS = [{"kinds": ("rumour",)}, {"kinds": ("ping",)}]
 NAMES = ("b1", "b2", "b3")
 PATTERNS = {
     "merges": patterns.merges,
     "torn steps": patterns.torn_steps,
-    "late messages": lambda names, until_s, random: patterns.late_messages(names, until_s, random, ("rumour",)),
+    "late messages": lambda names, until_s, random: patterns.late_messages(names, until_s, random, SORTS[:1]),
 }
 
 
@@ -29,7 +30,7 @@ def test_a_pattern_ends_in_time(name: str) -> None:
 
 def test_late_messages_come_after_the_restart_of_a_board_at_one_of_their_ends() -> None:
     for seed in range(50):
-        faults = patterns.late_messages(NAMES, 3.0, Random(seed), ("rumour", "ping"))
+        faults = patterns.late_messages(NAMES, 3.0, Random(seed), SORTS)
         holds = [fault for fault in faults if fault.kind == "hold" and fault.at_s + fault.for_s < 3.0]
         for hold in holds:
             (board,) = hold.parameters.get("from") or hold.parameters["to"]

@@ -22,7 +22,8 @@ from brownout_node.storage.journal import Journal, format_genesis
 from ...flashing import next_release
 from ...history.types import Crash
 from ...programs.lines import ProgramError
-from ...programs.storing import STORE, unpacked
+from ...programs.protocol import store_bytes_of
+from ...programs.storing import STORE, journal_bytes, unpacked
 from . import SimSpec
 from .engine import Engine
 from .flash import PowerLost
@@ -109,6 +110,7 @@ class SimBoard(Powered, Replica):
         self._parts = parts or Parts()
         self.flash = self._parts.flash(int(spec.program_ms * 1e6), int(spec.erase_ms * 1e6))
         self.flash.blocks = min(self.flash.blocks, self.config.journal_blocks)
+        self.flash.grow(journal_bytes(store_bytes_of(self.config)))
         self.node: Node | Degraded | None = None
         self.journal: Journal | None = None
         self.inbox: Any = []

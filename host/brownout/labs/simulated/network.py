@@ -20,6 +20,7 @@ from random import Random
 from ...contracts import LinkCount
 from ...on_gateway.links.rule import LinkRule
 from ...on_gateway.links.rules import HOST, RuleBook, read_header
+from ...programs.bodies import has_body
 from ...protocols.registry import MESSAGES
 from ...rig.sites import Sites
 from . import SimSpec
@@ -129,7 +130,7 @@ class Network:
         sites: Sites | None = None,
     ) -> None:
         self.engine = engine
-        self.rules = RuleBook(boards, MESSAGES, seed)
+        self.rules = RuleBook(boards, MESSAGES, seed, has_body)
         self.brokers = {site: Hop() for site in (ONE if sites is None else sites.names)}
         self.bridges = {bridge: Hop() for bridge in (() if sites is None else sites.bridges)}
         self.parted: set[tuple[str, str]] = set()  # (board, site) whose link has died

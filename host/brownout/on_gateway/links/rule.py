@@ -12,7 +12,8 @@ class LinkRule:
     action: drop | hold | duplicate | delay | loss | bandwidth | stall | reset
     sources, targets: board names; "host" is the controller with its clients; "*" is everything else.
     kinds: names of schema messages, empty for all; height: only messages of that height; nth: only the n-th match, from
-    1; amount: loss in percent, delay in ms, bandwidth in bytes per second, duplicates, by action.
+    1; amount: loss in percent, delay in ms, bandwidth in bytes per second, duplicates, by action. body: a pattern as
+    JSON, for messages of programs.
     """
 
     id: str
@@ -23,3 +24,4 @@ class LinkRule:
     height: int | None = None
     nth: int | None = None
     amount: float | None = None
+    body: str | None = None

@@ -10,7 +10,7 @@ table of messages comes with the settings: Python 3.9 and its own library.
 from __future__ import annotations
 
 import random
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from typing import Any
 
@@ -46,7 +46,7 @@ class ActiveRule:
 
     @property
     def looks_inside(self) -> bool:
-        return bool(self.kinds) or self.rule.height is not None
+        return bool(self.kinds) or self.rule.height is not None or self.rule.body is not None
 
 
 @dataclass
@@ -124,9 +124,19 @@ def ends_connections(rules: Sequence[LinkRule]) -> bool:
 
 
 class RuleBook:
-    """The rules that stand, and their counts. messages: kind -> its row, of all that rules may name."""
+    """The rules that stand, and their counts. messages: kind -> its row, of all that rules may name.
 
-    def __init__(self, boards: Iterable[str], messages: Mapping[int, Row], seed: int = 0) -> None:
+    has_body(payload, pattern): whether that is a program's message whose body matches a rule's pattern.
+    """
+
+    def __init__(
+        self,
+        boards: Iterable[str],
+        messages: Mapping[int, Row],
+        seed: int = 0,
+        has_body: Callable[[bytes, str], bool] = lambda _payload, _pattern: False,
+    ) -> None:
+        self._has_body = has_body
         self.boards = tuple(boards)
         self._messages = messages
         self._seed = seed
@@ -204,7 +214,9 @@ class RuleBook:
                 continue
             if active.looks_inside and header is None:
                 header = read_header(payload, self._messages)
-            if not self._matches(active, state, header):
+            pattern = active.rule.body
+            is_other = pattern is not None and not self._has_body(payload, pattern)
+            if is_other or not self._matches(active, state, header):
                 state.passed += 1
                 continue
             state.matched += 1
