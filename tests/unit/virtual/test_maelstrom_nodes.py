@@ -54,6 +54,13 @@ def test_nodes_that_keep_their_word_are_valid_through_a_cut_and_a_split(tmp_path
     assert found["linearizability"]["metrics"]["operations"] > 30
 
 
+def test_a_fault_chooses_the_messages_of_nodes_by_their_body(tmp_path: Path) -> None:
+    fault = '[[fault]]\nkind = "duplicate"\nbody = {{ type = "{}" }}\nat_s = 0.1\nfor_s = 1.0\n'
+    found = verdicts(tmp_path, "broadcast", fault.format("broadcast") + fault.format("gossip"))["faults"]
+    assert found["verdict"] == "unknown"
+    assert ("f01" in found["detail"], "f02" in found["detail"]) == (False, True)
+
+
 def test_a_seed_that_would_cut_a_program_of_ours_as_it_stores_cuts_a_node(tmp_path: Path) -> None:
     result = run(read_campaign(campaign(tmp_path, "lin-kv", CUT)), load_rig("virtual"), 2, tmp_path / "runs")
     assert result.document["verdict"] == "valid"
