@@ -11,9 +11,10 @@ A protocol is a class with:
     on_tick()                                    called every config.tick_ms
     on_command(client, request, operation, key, value, expected)
     digest() -> 8 bytes                          equal on two boards if, and only if, their states are equal
-It acts only through the node: now_ms, config, clock, random(name), persist, send, emit, reply. Its module may define
-MESSAGES, EVENTS and OPERATIONS (rows as in schema.py), OPTIONS (for config.options_of), and KEYS = True if it needs
-secret keys. The comment `# native` above a method makes the build compile it to machine code; see __init__.py.
+    fill_boot(state)                             optional: writes its durable state into the boot event
+It acts only through the node: now_ms, config, clock, random, protocol, persist, send, emit and reply. Its module may
+define MESSAGES, EVENTS and OPERATIONS (rows as in schema.py), OPTIONS (for config.options_of), and KEYS = True if it
+needs secret keys. The comment `# native` above a method makes the build compile it to machine code; see __init__.py.
 """
 
 from . import codec, schema
@@ -25,9 +26,10 @@ REJECTED_EVENTS_PER_BOOT = 32  # after that they are only counted: bad messages 
 
 
 class Node:
-    """config: a core.config.Config. stored: an opened journal. entropy: 24 random bits, used only without a journal.
+    """config: a core.config.Config. stored: the opened journal, which holds the board's durable state.
 
     about: (implementation, version, firmware hash of 8 bytes, reset cause), which the boot event carries.
+    entropy: 24 random bits for the boot number, used only if the journal's contents were lost.
     """
 
     def __init__(self, config, stored, about, entropy=0):
@@ -45,7 +47,7 @@ class Node:
         self._events = []
         self._handlers = {}
         self._servers = {}
-        self.condition = stored.condition
+        self.condition = stored.condition  # of the journal at boot: valid, missing or invalid
         self.boot = self._next_boot(stored, entropy)
         self.clock = Clock(self, stored)
         self.persist(schema.JOURNAL_BOOT, codec.pack("u", (self.boot,)))
@@ -77,7 +79,8 @@ class Node:
 
     def _emit_boot(self, about, stamp):
         implementation, version, firmware, cause = about
-        # The durable state, as the last fields of schema.BOOT. Protocols fill in their parts.
+        # Protocols fill in their parts: may_vote, next_height, round, locked_round, locked, prevote_round, prevoted,
+        # precommit_round, precommitted, incarnation, gossip_number.
         state = [False, 0, 0, -1, None, -1, None, -1, None, 0, 0]
         for protocol in self.protocols:
             fill = getattr(protocol, "fill_boot", None)
@@ -159,7 +162,7 @@ class Node:
 
     # native
     def persist(self, key, value):
-        """Make `value` (bytes; None deletes it) durable under a journal key before anything of this step is sent."""
+        """Make `value` (bytes; None deletes it) durable under a journal key before any pending message is sent."""
         self._records.append((key, value))
 
     # native
@@ -176,7 +179,7 @@ class Node:
 
     # native
     def emit(self, kind, fields):
-        """Report one event; it carries the boot, its number in this boot, and both clocks."""
+        """Report one event; it carries the boot, its number in this boot, the uptime and the logical time."""
         self._event_sequence += 1
         self._events.append(
             codec.encode_event(self.boot, self._event_sequence, self.now_ms, self.clock.now(), kind, fields)

@@ -39,7 +39,7 @@ def check(run: Run) -> Check:
     compare(lives_applying(run, run.boots, "applied"), CONTENT, findings)
     deciding = {event.board for event in run.of("decided")}
     findings.metrics |= {"heights_decided": heights, "boards_deciding": len(deciding)}
-    return findings.check(f"{heights} heights, every board decided the same at each")
+    return findings.check(f"{heights} log positions (heights), and all boards agree on each")
 
 
 def lives_applying(run: Run, boards: Iterable[str], kind: str) -> Lives:

@@ -86,7 +86,7 @@ def check(run: Run) -> Check:
                 _take(run.ids.get(board), event, told, findings)
     answers = _answers(run, findings) if run.has_log else 0
     findings.metrics |= {"reboots_held_to_their_promises": reboots, "answers_held": answers}
-    return findings.check(f"{reboots} reboot{'' if reboots == 1 else 's'}, none behind what the board had told before")
+    return findings.check(f"{reboots} reboot{'' if reboots == 1 else 's'}, no board forgot a promise that it had made")
 
 
 def _lost_journal(run: Run, boot: Boot, findings: Findings) -> None:

@@ -2,7 +2,7 @@
 
 A run ends in a fixed order: all faults are healed, the load continues for a while (liveness means progress after the
 last heal), clients read every key, and the boards' last events are collected. The same code runs in real and in
-simulated time, because it waits only through the testbed's clock. Must not judge, or know where the run is recorded.
+simulated time, because it waits only through the testbed's clock. The verdict is left to the checkers.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from .program_clients import LinesClients, ProgramClients
 from .watch import DIGEST_PERIOD_MS, PROBE_PERIOD_MS
 
 AFTERWARDS_S = 2.5  # how long the load goes on after the last heal
-TRICKLE_S = 0.5  # the same, if the workload's `full_s` has already slowed it to a few requests
+TRICKLE_S = 0.5  # replaces AFTERWARDS_S if the workload runs at full rate only for its first `full_s` seconds
 FAULTS_WITHIN_S = 60.0  # how long faults may outlast the campaign, for boards that come back slowly
 COLLECT_WITHIN_S = 6.0  # a board sends an unacknowledged event again after 3 s
 LOOK_S = 0.05  # the polling interval
@@ -138,7 +138,7 @@ class Session:
         return {
             "campaign": plan.campaign,
             "seed": plan.seed,
-            "rung": plan.rung,
+            "rung": plan.rung,  # the kind of rig: sim, chip, virtual or bench
             "rig": plan.rig,
             "rig_file": self.rig.source,
             "started_utc": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
@@ -152,10 +152,11 @@ class Session:
         }
 
     def run(self) -> None:
-        """Carries out the run. However it ends, the record is complete afterwards.
+        """Carries out the run, and completes its record.
 
-        Raises RigError, KeyboardInterrupt, or OSError if the record could not be written. If the run broke off after a
-        firmware crash, nothing is raised: that is the firmware's fault, and the run can be judged.
+        RigError, KeyboardInterrupt and OSError (the record could not be written) are noted in the record and raised
+        again. The exception is a RigError after a firmware crash: the firmware caused it, so the run is judged as it
+        is, unless the rig could not be healed.
         """
         try:
             self.testbed.drive(self._run)
@@ -191,7 +192,7 @@ class Session:
                 self._pass_time(start_ns)
                 self._end_faults(injector)
                 self._afterwards()
-                testbed.check_standing()  # else the clients would wait for a dead broker
+                testbed.check_standing()  # raises if the broker has died, so that clients do not wait for it
                 load.stop()
                 self.record.confirm()
                 self._read_all(load)
@@ -325,6 +326,7 @@ class Session:
         # A board that was wrongly declared dead is cleared by its next probe, which may take two rounds of all boards.
         laps_s = 2 * len(testbed.names) * int(self.plan.timing.get("probe_period_ms", PROBE_PERIOD_MS)) / 1000
         watch.wait_for_all_alive(testbed.names, max(within_s, laps_s))
+        # In some protocols a board reports after each boot what only it has stored, such as its accounts.
         if protocols_that(lambda row: row.holds, self.plan.protocols):
             watch.wait_for_holdings(testbed.names, within_s)
         self._settle(within_s)
@@ -338,13 +340,15 @@ class Session:
     def _settle(self, within_s: float) -> None:
         """Waits for equal digests in protocols that promise to converge, and records the digests."""
         testbed, until_ns = self.testbed, self.testbed.now_ns() + int(within_s * 1e9)
-        same = protocols_that(lambda row: row.same, self.plan.protocols)
+        converging = protocols_that(lambda row: row.same, self.plan.protocols)
         digests = testbed.digests()
-        while any(len({*digests.get(name, {}).values()}) > 1 for name in same) and testbed.now_ns() < until_ns:
+        while any(len({*digests.get(name, {}).values()}) > 1 for name in converging) and testbed.now_ns() < until_ns:
             testbed.clock.sleep(LOOK_S)
             digests = testbed.digests()
         if digests:
-            self.manifest["digests"] = {name: {"same": name in same, "boards": held} for name, held in digests.items()}
+            self.manifest["digests"] = {
+                name: {"same": name in converging, "boards": held} for name, held in digests.items()
+            }
 
     # The manifest.
 
@@ -355,8 +359,8 @@ class Session:
             boot = self.testbed.watch.boot(board.name)
             assert boot is not None, "the testbed is up, so every board has booted"
             about = {"name": board.name, "board": board.board, "weight": board.weight, "mesh": board.mesh}
-            told = {name: boot.fields[name] for name in ("implementation", "version", "firmware")}
-            boards.append({**about, **told, "files": self.testbed.described[board.name]})
+            reported = {name: boot.fields[name] for name in ("implementation", "version", "firmware")}
+            boards.append({**about, **reported, "files": self.testbed.described[board.name]})
         return {"boards": boards, **self.testbed.facts()}
 
     def _last_facts(self) -> dict[str, Any]:

@@ -21,7 +21,7 @@ def unplug(life: Life) -> None:
     life.proof(all(entry["port_gone"] for entry in evidence.values()), evidence)
     taken = {f"cables/{board}/": f"the cable of {board}" for board in life.boards}
     ports = dict(zip(taken, life.boards, strict=True))
-    life.stand(taken, lambda: [path for path, board in ports.items() if not life.testbed.port_gone(board, 0.0)])
+    life.hold(taken, lambda: [path for path, board in ports.items() if not life.testbed.port_gone(board, 0.0)])
     life.testbed.cable.plug(life.boards)
     life.note(FaultStage.HEALED, {"plugged": life.testbed.cable.state(life.boards)})
 
@@ -34,7 +34,7 @@ def malice(life: Life) -> None:
     behaviour = 1 + MALICE.index(life.fault.kind)
     evidence = {board: {"turned": turn(life, board, behaviour, split)} for board in life.boards}
     life.proof(all(entry["turned"] for entry in evidence.values()), evidence)
-    life.stand()
+    life.hold()
     honest = {board: {"honest": turn(life, board, 0, ())} for board in life.boards}
     life.note(FaultStage.HEALED, honest)
 
@@ -55,7 +55,7 @@ def turn(life: Life, board: str, behaviour: int, split: Sequence[str]) -> bool:
 def trap(life: Life) -> None:
     parameters = life.fault.parameters
     boots = life.testbed.watch.boots(life.boards)
-    given_back = life.shared.given_back.count()
+    restored = life.shared.restored.count()
     for board in life.boards:
         life.testbed.arm_trap(board, parameters)
     life.note(FaultStage.APPLIED, {**parameters, "last_boots": boots})
@@ -72,9 +72,9 @@ def trap(life: Life) -> None:
         {board: {"sprung": board in sprung, "on": state.on, **dict(state.evidence)} for board, state in states.items()},
     )
     if power_off:
-        life.stand()
+        life.hold()
     else:
-        life.stand(*halts(life.testbed, sprung, states), given_back)
+        life.hold(*halts(life.testbed, sprung, states), restored)
     for board in set(life.boards) - set(sprung):
         life.testbed.arm_trap(board, {**parameters, "count": 0})  # disarm: it must not spring when all is healed
     if power_off:

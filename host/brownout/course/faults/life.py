@@ -2,9 +2,10 @@
 
     planned -> applied -> proven or unproven -> healed
 
-A fault is proven when an independent observation confirms it, such as a console that falls silent. A proven fault that
-ends early becomes unproven. The code for each kind of fault is in the other files of this folder, whose functions take
-a Life. Must not schedule faults or choose the code for a kind: injector.py does.
+A fault is recorded as planned once its trigger has come and its boards are chosen. It is proven when an independent
+observation confirms it, such as a console that falls silent; if it then ends early, it becomes unproven. The code for
+each kind of fault is in the other files of this folder, whose functions take a Life. Scheduling faults and choosing
+that code belong in injector.py.
 """
 
 from __future__ import annotations
@@ -20,10 +21,10 @@ from ...contracts import Conditions, PowerState, Supply, Support
 from ...errors import RigError
 from ...faults.planned import PlannedFault
 from ...history.types import FaultRecord, FaultStage
-from .standing import GivenBack, Look, PowerHolds, Sinks, lives, power_look, stand, things_look
+from .standing import Poll, PowerHolds, Restored, Sags, boot_paths, poll_power, poll_removed, stand
 from .testbed import FaultTestbed
 
-Switch = TypeVar("Switch")
+Equipment = TypeVar("Equipment")
 PROOF_WITHIN_S = 5.0  # for an independent observation to confirm a fault, or for the event that triggers it
 
 
@@ -36,10 +37,10 @@ class Shared:
         self.start_ns = start_ns  # the campaign's time zero, on the run's clock
         self.next_write_within_s = 0.0  # how much longer `cut_mid_write` waits for any write, after the planned one
         self.holds = PowerHolds()  # which faults keep which boards off
-        self.sinks = Sinks()  # which faults lower which boards' supply voltage
-        self.given_back = GivenBack()  # the cables, brokers and boards that faults have restored so far
-        self.stop = testbed.clock.signal()  # the run is aborted: faults end at once
-        self.hurry = testbed.clock.signal()  # the run ends early: no new fault begins or waits for a write
+        self.sags = Sags()  # which faults lower the supply voltage of which boards
+        self.restored = Restored()  # the cables, brokers and boards that faults have restored so far
+        self.stop = testbed.clock.signal()  # set after an error: faults that are in place end at once
+        self.hurry = testbed.clock.signal()  # set after Ctrl-C: no new fault begins or waits for a write
         self._switches_free = testbed.clock.condition()
         self._switched: set[str] = set()  # boards that a fault is switching right now
 
@@ -98,10 +99,10 @@ class Life:
     def supply(self) -> Supply:
         return self._required(self.testbed.supply, "can set the voltage of boards")
 
-    def _required(self, switch: Switch | None, what: str) -> Switch:
-        if switch is None:
+    def _required(self, equipment: Equipment | None, what: str) -> Equipment:
+        if equipment is None:
             raise RigError(f"fault {self.fault.id}: nothing on this rig {what}")
-        return switch
+        return equipment
 
     def note(self, stage: FaultStage, evidence: Mapping[str, Any]) -> None:
         self.shared.note(self.fault, stage, self.boards, evidence)
@@ -110,29 +111,29 @@ class Life:
         self._proven = proven
         self.note(FaultStage.PROVEN if proven else FaultStage.UNPROVEN, evidence)
 
-    def stand(
+    def hold(
         self,
-        things: Mapping[str, str] | None = None,
-        back: Callable[[], Iterable[str]] = tuple,
-        before: int | None = None,
+        removed: Mapping[str, str] | None = None,
+        present: Callable[[], Iterable[str]] = tuple,
+        restored_before: int | None = None,
     ) -> None:
         """Keeps the fault in place for its duration, or until the run is aborted.
 
         A proven fault is polled meanwhile, and becomes unproven if it ends early. By default the poll checks that the
-        boards which it switched off stay off. A fault that removes something else passes:
+        boards which it switched off stay off. For a fault that removes something else, give these arguments:
 
-        things: what it removed, as path -> name for messages, such as {"cables/b1/": "the cable of b1"}.
-        back: returns the paths that are present again. One that another fault restored on purpose does not count.
-        before: `given_back.count()` when the fault began, if that was earlier than this call.
+        removed: what it removed, as path -> name for messages, such as {"cables/b1/": "the cable of b1"}.
+        present: returns the paths that are there again. One that another fault restored on purpose does not count.
+        restored_before: `restored.count()` when the fault began, if that was earlier than this call.
         """
         shared = self.shared
-        look: Look | None = None
-        if self._proven and things is not None:
-            look = things_look(self.testbed, shared.given_back, things, back, before)
+        poll: Poll | None = None
+        if self._proven and removed is not None:
+            poll = poll_removed(self.testbed, shared.restored, removed, present, restored_before)
         elif self._proven and (held := shared.holds.held_by(self.fault.id)):
-            look = power_look(self.testbed, held, self.switches)
-        stand(self.testbed, shared.stop, self.fault.for_s, look, partial(self.note, FaultStage.UNPROVEN))
-        shared.given_back.note(things or ())
+            poll = poll_power(self.testbed, held, self.switches)
+        stand(self.testbed, shared.stop, self.fault.for_s, poll, partial(self.note, FaultStage.UNPROVEN))
+        shared.restored.note(removed or ())
 
     def begin(self) -> None:
         """Wait for the event that triggers the fault, if any, and choose its boards: only now is the proposer known."""
@@ -165,7 +166,7 @@ class Life:
         with self.shared.switching(names):
             free = self.shared.holds.release(self.fault.id, names)
             if free:
-                self.shared.given_back.note(lives(free))
+                self.shared.restored.note(boot_paths(free))
                 self.testbed.power.on(free)
         return free
 

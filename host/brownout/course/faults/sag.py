@@ -20,7 +20,7 @@ SLACK_V, SLACK = 0.05, 0.02  # by which a reading may be off: so much, or that s
 
 def run(life: Life) -> None:
     parameters, testbed = life.fault.parameters, life.testbed
-    known_v = life.shared.sinks.own_v
+    known_v = life.shared.sags.own_v
     for board, reading in life.supply.read(life.boards).items():
         if reading.volts:  # one that is off reads 0 V
             known_v.setdefault(board, round(reading.volts, 2))  # of the first sag: nothing else changes it
@@ -68,7 +68,7 @@ def _sink(life: Life, own_v: Mapping[str, float], look: Callable[[], None]) -> b
 
 def _set(life: Life, volts: Mapping[str, float]) -> None:
     with life.shared.switching(volts):
-        changed = life.shared.sinks.want(life.fault.id, volts)
+        changed = life.shared.sags.want(life.fault.id, volts)
         for now_v in sorted(set(changed.values())):
             life.supply.set([board for board in changed if changed[board] == now_v], now_v)
 

@@ -30,11 +30,11 @@ class Back:
     since_ns: int
 
 
-Look = Callable[[], Back | None]
+Poll = Callable[[], Back | None]
 
 
 def stand(
-    testbed: FaultTestbed, stop: Signal, for_s: float, look: Look | None, unproven: Callable[[Mapping[str, Any]], None]
+    testbed: FaultTestbed, stop: Signal, for_s: float, look: Poll | None, unproven: Callable[[Mapping[str, Any]], None]
 ) -> None:
     """Let a fault stand for its time, or until `stop`; `unproven` is told once, with the evidence, where it did not.
 
@@ -52,7 +52,7 @@ def stand(
             return
 
 
-def _ended(look: Look, began_ns: int, for_s: float, *, is_last: bool) -> dict[str, str]:
+def _ended(look: Poll, began_ns: int, for_s: float, *, is_last: bool) -> dict[str, str]:
     """The evidence that the fault is over before its time; empty while it stands."""
     try:
         back = look()
@@ -101,7 +101,7 @@ class PowerHolds:
 
 
 @dataclass
-class Sinks:
+class Sags:
     """How low which faults want the supply of which board; the lowest counts."""
 
     own_v: dict[str, float] = field(default_factory=dict)  # board -> its voltage without a fault
@@ -124,7 +124,7 @@ class Sinks:
         return changed
 
 
-def power_look(testbed: FaultTestbed, boards: Sequence[str], dark: Mapping[str, PowerState]) -> Look:
+def poll_power(testbed: FaultTestbed, boards: Sequence[str], dark: Mapping[str, PowerState]) -> Poll:
     """Looks at boards that a fault holds, so that no other one gives them power.
 
     dark: what their switches said when it was proven. Beside these it is the boards' own word that counts: power may
@@ -166,12 +166,12 @@ def has_power(was: PowerState | None, now: PowerState) -> bool:
 def halts(
     testbed: FaultTestbed, boards: Sequence[str], states: Mapping[str, PowerState]
 ) -> tuple[dict[str, str], Callable[[], list[str]]]:
-    """(things, back), as things_look has them, of boards that a trap has halted: silent until they start anew.
+    """(things, back), as poll_removed has them, of boards that a trap has halted: silent until they start anew.
 
     states: what their switches said when it was proven. Beside the boards' own word that of switches counts that count
     starts.
     """
-    boots, paths = testbed.watch.boots(boards), dict(zip(lives(boards), boards, strict=True))
+    boots, paths = testbed.watch.boots(boards), dict(zip(boot_paths(boards), boards, strict=True))
 
     def back() -> list[str]:
         now_boots, now = testbed.watch.boots(boards), testbed.power.state(boards)
@@ -185,8 +185,8 @@ def halts(
     return {path: f"{board}, which was halted," for path, board in paths.items()}, back
 
 
-def lives(boards: Iterable[str]) -> list[str]:
-    """The paths of what boards begin anew when they start."""
+def boot_paths(boards: Iterable[str]) -> list[str]:
+    """The paths that count as restored when these boards restart, which also ends a halt."""
     return [f"lives/{board}/" for board in boards]
 
 
@@ -195,7 +195,7 @@ def lives(boards: Iterable[str]) -> list[str]:
 
 
 @dataclass
-class GivenBack:
+class Restored:
     """What the faults of a run have given back, in that order: paths such as brokers/north/ and cables/b1/."""
 
     paths: list[str] = field(default_factory=list)
@@ -216,21 +216,21 @@ class GivenBack:
             return any(path.startswith(given) or given.startswith(path) for given in self.paths[count:])
 
 
-def things_look(
+def poll_removed(
     testbed: FaultTestbed,
-    given_back: GivenBack,
+    restored: Restored,
     things: Mapping[str, str],
     back: Callable[[], Iterable[str]],
     before: int | None,
-) -> Look:
+) -> Poll:
     """things: path -> its name in a sentence. back: which of them are there again.
 
     before: how much had been given back when the fault began, where what is given back then comes only later.
     """
-    since = given_back.count() if before is None else before
+    since = restored.count() if before is None else before
 
     def look() -> Back | None:
-        found = [path for path in back() if not given_back.since(since, path)]
+        found = [path for path in back() if not restored.since(since, path)]
         return Back(", ".join(things[path] for path in found), testbed.now_ns()) if found else None
 
     return look
