@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import contextlib
-import io
 import json
 import shutil
 from pathlib import Path
 from typing import Any
 
 import pytest
-from brownout.cli import main
 from brownout.flashing.uf2 import to_uf2
+from by_hand import document_of
 from small_images import COMPILER, compiled
 
 CAMPAIGN = """
@@ -49,11 +47,7 @@ def judged(folder: Path, *flags: str, campaign: str = CAMPAIGN) -> dict[str, Any
     """The verdict on two boards with the image that these flags make."""
     (folder / "meter.uf2").write_bytes(to_uf2(compiled("meter", folder, *flags), 0x10000000, "rp2040"))
     (folder / "meters.toml").write_text(campaign)
-    out = io.TextIOWrapper(io.BytesIO(), "utf-8", write_through=True)
-    with contextlib.chdir(folder), contextlib.redirect_stdout(out), contextlib.redirect_stderr(io.StringIO()) as err:
-        code = main(["run", "meters.toml", "--rig", "chip", "--seed", "1", "--json"])
-    assert code in (0, 1), err.getvalue()
-    return json.loads(out.buffer.getvalue())  # type: ignore[attr-defined]
+    return document_of(folder, "run", "meters.toml", "--rig", "chip", "--seed", "1", codes=(0, 1))
 
 
 @pytest.mark.needs(COMPILER)

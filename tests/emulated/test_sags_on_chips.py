@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-import io
 import json
 from dataclasses import replace
 from functools import partial
@@ -12,12 +10,12 @@ from pathlib import Path
 import pytest
 from brownout import runner
 from brownout.campaign.file import load_campaign
-from brownout.cli import main
 from brownout.flashing.uf2 import to_uf2
 from brownout.labs.simulated import SimSpec
 from brownout.labs.weak_supply import CHIPS
 from brownout.rig.file import load_rig
 from brownout.search.sags.find import find
+from by_hand import document_of
 from small_images import COMPILER, compiled
 
 RP2 = CHIPS["rp2"]
@@ -61,11 +59,7 @@ def test_power_goes_once_a_slow_supply_has_got_there_and_before_it_is_back(tmp_p
 def test_the_band_of_a_pico_is_found(tmp_path: Path) -> None:
     (tmp_path / "meter.uf2").write_bytes(to_uf2(compiled("meter", tmp_path), 0x10000000, "rp2040"))
     (tmp_path / "meter.toml").write_text(CAMPAIGN)
-    out = io.TextIOWrapper(io.BytesIO(), "utf-8", write_through=True)
-    with contextlib.chdir(tmp_path), contextlib.redirect_stdout(out), contextlib.redirect_stderr(io.StringIO()) as err:
-        code = main(["sag", "meter.toml", "--rig", "chip", "--trials", "40", "--json"])
-    assert code == 1, err.getvalue()
-    found = json.loads(out.buffer.getvalue())["boards"]["b1"]  # type: ignore[attr-defined]
+    found = document_of(tmp_path, "sag", "meter.toml", "--rig", "chip", "--trials", "40", codes=(1,))["boards"]["b1"]
     assert found["off_v"] == pytest.approx(RP2.detector_v, rel=0.05)
     assert found["rows"][-1]["first_v"] == pytest.approx(RP2.flash_v, rel=0.05)
     assert (tmp_path / found["campaign"]).exists()

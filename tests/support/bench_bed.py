@@ -6,7 +6,6 @@ import json
 import os
 import ssl
 import subprocess
-import sys
 import threading
 from collections import Counter
 from collections.abc import Iterable
@@ -17,10 +16,9 @@ import paho.mqtt.client as paho
 from brownout.labs.bench.lab import BenchLab
 from brownout.labs.virtual.lab import BenchOptions, down, up
 from brownout.rig.file import Rig, read_rig
-from by_hand import here
+from by_hand import BROWNOUT, here
 
 WITHIN_S = 30.0  # only so that what hangs ends: a busy machine is no failure
-BROWNOUT = (sys.executable, "-c", "import sys; from brownout.cli import main; sys.exit(main())")
 CAMPAIGN_WITHIN_S = 120.0
 
 

@@ -12,9 +12,10 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench_bed import BROWNOUT, CAMPAIGN_WITHIN_S, TestBench
+from bench_bed import CAMPAIGN_WITHIN_S, TestBench
 from brownout.labs.bench.lab import BenchLab
 from brownout_virtual.bench.mishaps import ask
+from by_hand import BROWNOUT
 from mqtt_bed import wait_until
 
 GATEWAYS = {"east": ["b1", "b3"], "west": ["b2", "b4"]}  # the broker and the links' proxy are on east

@@ -31,6 +31,13 @@ def here(*words: str, folder: Path | None = None, **environment: str) -> subproc
     return subprocess.CompletedProcess(words, code, out, err)
 
 
+def document_of(folder: Path, *words: str, codes: tuple[int, ...] = (0, 1, 3)) -> Any:
+    """What `brownout WORDS --json` prints in that folder. codes: the exit codes that are allowed."""
+    done = here(*words, "--json", folder=folder)
+    assert done.returncode in codes, done.stderr
+    return json.loads(done.stdout)
+
+
 class Shell:
     """flashed: what the first flash of its lab's boards said."""
 

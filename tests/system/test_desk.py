@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-import io
 import json
 import os
 import re
@@ -13,21 +11,13 @@ import sys
 import tty
 from collections.abc import Iterator
 from pathlib import Path
-from typing import NamedTuple
 
 import pytest
-from brownout.cli import main
 from brownout.flashing.prompt import PROMPT_WITHIN_S, BoardPrompt
 from brownout.labs.virtual.lab import LabOptions, VirtualLab
+from by_hand import here
 
 pytestmark = pytest.mark.system
-
-
-class Said(NamedTuple):
-    """stderr: without the line ends that depend on who looks."""
-
-    stdout: str
-    stderr: str
 
 
 @pytest.fixture(scope="module")
@@ -38,14 +28,12 @@ def ports(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     lab.close()
 
 
-def brownout(folder: Path, *words: str, code: int = 0) -> Said:
-    """The command line in that folder, in this process: starting Python anew takes longer than most commands."""
-    out, err = io.TextIOWrapper(io.BytesIO(), "utf-8", write_through=True), io.StringIO()  # paths are printed as bytes
-    with contextlib.chdir(folder), contextlib.redirect_stdout(out), contextlib.redirect_stderr(err):
-        got = main(list(words))
-    said = out.buffer.getvalue().decode()
-    assert got == code, (words, said, err.getvalue())
-    return Said(said, " ".join(err.getvalue().split()))
+def brownout(folder: Path, *words: str, code: int = 0) -> subprocess.CompletedProcess[str]:
+    """The command line in that folder; its stderr without the line ends that depend on the terminal."""
+    done = here(*words, folder=folder)
+    assert done.returncode == code, done
+    done.stderr = " ".join(done.stderr.split())
+    return done
 
 
 # The split comes first: it is proven between all boards, and on a busy machine one that was cut takes seconds.

@@ -9,7 +9,6 @@ import os
 import re
 import socket
 import subprocess
-import sys
 import threading
 import time
 import urllib.error
@@ -28,6 +27,7 @@ from brownout.labs.virtual.lab import LabOptions, VirtualLab
 from brownout.live.serve import RELOAD_S
 from brownout.report import write_report
 from browser import Browser
+from by_hand import BROWNOUT
 from eventful_runs import eventful, save
 from history_builder import World
 from live_runs import LiveRun
@@ -35,7 +35,6 @@ from outage_nights import BACKTRACE, night
 
 pytestmark = pytest.mark.system
 
-BROWNOUT = [sys.executable, "-c", "import sys; from brownout.cli import main; sys.exit(main())"]
 MOST_LATE = 1  # of the drawings, over a second late: a machine that stands still for others' work draws nothing
 SHORT = """
 [campaign]

@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import io
-import json
 import re
 import shutil
 from pathlib import Path
-from typing import Any
 
 import pytest
 from brownout import resources
-from brownout.cli import main
 from brownout.labs.virtual.lab import LabOptions, VirtualLab
 from brownout.wire.cable import open_port
+from by_hand import document_of, here
 
 pytestmark = pytest.mark.system
 
@@ -66,20 +63,11 @@ while True:
 """
 
 
-def brownout(folder: Path, *words: str) -> dict[str, Any]:
-    """What a command prints as JSON, in that folder."""
-    out, err = io.TextIOWrapper(io.BytesIO(), "utf-8", write_through=True), io.StringIO()
-    with contextlib.chdir(folder), contextlib.redirect_stdout(out), contextlib.redirect_stderr(err):
-        code = main(list(words))
-    assert code in (0, 1, 3), err.getvalue()
-    return json.loads(out.buffer.getvalue())  # type: ignore[attr-defined]
-
-
 def test_the_manuals_example_is_valid_and_shows_each_provision(tmp_path: Path) -> None:
     """The very command of docs/own-firmware.md."""
     page = (resources.firmware_directory().parent / "docs" / "own-firmware.md").read_text()
     (command,) = re.findall(r"^```sh runs-by-itself\nbrownout (.*)\n```$", page, re.MULTILINE)
-    document = brownout(tmp_path, *command.split(), "--json")
+    document = document_of(tmp_path, *command.split())
     checks = {check["name"]: check for check in document["checks"]}
     assert document["verdict"] == "valid", [check for check in document["checks"] if check["verdict"] != "valid"]
     assert {"comes back", "remembers", "works alone", "reconnects"} <= checks.keys()
@@ -97,7 +85,7 @@ def test_each_planted_fault_is_found_by_its_check_with_board_and_moment(tmp_path
         text = text.replace(right, wrong)
     (tmp_path / "app" / "main.py").write_text(text)
     (tmp_path / "short.toml").write_text(CAMPAIGN)
-    document = brownout(tmp_path, "run", "short.toml", "--rig", "virtual", "--seed", "1", "--json")
+    document = document_of(tmp_path, "run", "short.toml", "--rig", "virtual", "--seed", "1")
     wrong = [check for check in document["checks"] if check["verdict"] == "invalid"]
     found = {check["name"]: f"{check['detail']} {check['evidence']}" for check in wrong}
     assert "b1 lost `count`" in found["remembers"]
@@ -136,24 +124,17 @@ def test_boards_at_a_desk_are_taken_as_they_are(tmp_path: Path, monkeypatch: pyt
         (tmp_path / "rig.toml").write_text(
             f'[rig]\nname = "desk"\nrung = "bench"\n[broker]\nhost = "127.0.0.1"\n{boards}'
         )
-        out = io.TextIOWrapper(io.BytesIO(), "utf-8", write_through=True)
-        monkeypatch.setattr(
-            "sys.stdin", io.StringIO("1\nnone\n")
-        )  # the first line shows that it works; nothing is saved
-        with (
-            contextlib.chdir(tmp_path),
-            contextlib.redirect_stdout(out),
-            contextlib.redirect_stderr(io.StringIO()) as err,
-        ):
-            assert main(["new", "outage", "--rig", "rig.toml", "--listen", "2.5"]) == 0, err.getvalue()
-            assert "tick" in err.getvalue().partition("Which line or topic says that a board works?")[2]
-            text = re.sub("duration_s = .*", "duration_s = 8.0", Path("outage.toml").read_text())
-            Path("outage.toml").write_text("[[fault]]".join(text.split("[[fault]]")[:2]))
-            code = main(["run", "outage.toml", "--rig", "rig.toml", "--seed", "1", "--json"])
+        # The first line shows that it works; nothing is saved.
+        monkeypatch.setattr("sys.stdin", io.StringIO("1\nnone\n"))
+        made = here("new", "outage", "--rig", "rig.toml", "--listen", "2.5", folder=tmp_path)
+        assert made.returncode == 0, made.stderr
+        assert "tick" in made.stderr.partition("Which line or topic says that a board works?")[2]
+        text = re.sub("duration_s = .*", "duration_s = 8.0", (tmp_path / "outage.toml").read_text())
+        (tmp_path / "outage.toml").write_text("[[fault]]".join(text.split("[[fault]]")[:2]))
+        ran = here("run", "outage.toml", "--rig", "rig.toml", "--seed", "1", "--json", folder=tmp_path)
         after = [hashlib.sha256(flash.read_bytes()).hexdigest() for flash in flashes]
     finally:
         lab.close()
-    said = out.buffer.getvalue().decode()  # type: ignore[attr-defined]
-    assert code == 0, said
+    assert ran.returncode == 0, ran.stdout
     assert after == before
-    assert "reset" in said
+    assert "reset" in made.stdout + ran.stdout

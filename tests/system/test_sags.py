@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-import contextlib
-import io
-import json
 from pathlib import Path
-from typing import Any
 
 import pytest
-from brownout.cli import main
 from brownout.labs.weak_supply import CHIPS
+from by_hand import document_of
 
 pytestmark = pytest.mark.system
 
@@ -41,20 +37,11 @@ converge_within_s = 8.0
 """
 
 
-def brownout(folder: Path, *words: str) -> dict[str, Any]:
-    """What a command prints as JSON, in that folder."""
-    out, err = io.TextIOWrapper(io.BytesIO(), "utf-8", write_through=True), io.StringIO()
-    with contextlib.chdir(folder), contextlib.redirect_stdout(out), contextlib.redirect_stderr(err):
-        code = main([*words, "--json"])
-    assert code in (0, 1, 3), err.getvalue()
-    return json.loads(out.buffer.getvalue())  # type: ignore[attr-defined]
-
-
 @pytest.mark.long  # test_sag.py has them without boards, test_measured_power.py with a supply that sags
 @pytest.mark.parametrize("seed", [1, 2])
 def test_replicas_keep_every_promise(tmp_path: Path, seed: int) -> None:
     (tmp_path / "replicas.toml").write_text(REPLICAS)
-    document = brownout(tmp_path, "run", "replicas.toml", "--rig", "virtual", "--seed", str(seed))
+    document = document_of(tmp_path, "run", "replicas.toml", "--rig", "virtual", "--seed", str(seed))
     checks = {check["name"]: check for check in document["checks"]}
     assert document["verdict"] != "invalid", [check for check in checks.values() if check["verdict"] == "invalid"]
     assert {checks[name]["verdict"] for name in ("faults", "promises", "durability", "crashes")} == {"valid"}
@@ -74,11 +61,11 @@ def test_the_band_in_which_a_program_forgets_is_found_and_its_worst_trial_repeat
         "--lasts",
         "700ms",
     )
-    document = brownout(tmp_path, *words)
+    document = document_of(tmp_path, *words)
     found = document["boards"]["b1"]
     assert document["verdict"] == "invalid"
     assert found["off_v"] == pytest.approx(ESP32.detector_v, rel=0.05)
     assert found["rows"][-1]["first_v"] == pytest.approx(ESP32.flash_v, rel=0.05)
     assert found["rows"][-1]["forgot"]["count"] > 3
-    repeated = brownout(tmp_path, "run", found["campaign"], "--rig", "virtual")
+    repeated = document_of(tmp_path, "run", found["campaign"], "--rig", "virtual")
     assert {check["name"] for check in repeated["checks"] if check["verdict"] == "invalid"} >= {"remembers"}

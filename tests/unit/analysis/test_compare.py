@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import io
 import json
 import random
 import re
-from contextlib import redirect_stdout
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +16,7 @@ from brownout.cli import main
 from brownout.errors import UsageError
 from brownout.history.types import Operation, Outcome
 from brownout.report.comparison import drawings, metric_figure, summary
+from by_hand import document_of
 from eventful_runs import save
 from history_builder import World
 
@@ -45,10 +44,10 @@ def runs(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
 def compared(runs: list[str], tmp_path_factory: pytest.TempPathFactory) -> tuple[dict[str, Any], str]:
     """What the command says of all twelve, and the page that it draws."""
     page = tmp_path_factory.mktemp("page") / "both.html"
-    said = io.StringIO()
-    with redirect_stdout(said):
-        assert main(["compare", *runs, "--by", "timing.gossip_period_ms", "--out", str(page), "--json"]) == 0
-    return json.loads(said.getvalue()), page.read_text(encoding="utf-8")
+    document = document_of(
+        page.parent, "compare", *runs, "--by", "timing.gossip_period_ms", "--out", str(page), codes=(0,)
+    )
+    return document, page.read_text(encoding="utf-8")
 
 
 def test_what_was_changed_is_found(

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 import tickets
 from brownout.cli import main
+from by_hand import BROWNOUT
 from changed_firmware import changed_firmware
 from small_campaign import write_small
 
-BROWNOUT = [sys.executable, "-c", "from brownout.cli import main; raise SystemExit(main())"]
 QUORUM = "return 2 * weight > self.total_weight"
 ONE_SHORT = "return 2 * weight >= self.node.config.total_weight - 1"
 
