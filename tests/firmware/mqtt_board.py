@@ -73,16 +73,16 @@ main()
 
 
 class Board:
-    """The program above as a process, and the lines that it prints. clock: what it takes for the time, if not ours."""
+    """A program as a process, and the lines that it prints. given: its argument. clock: its time, if not ours."""
 
-    def __init__(self, micropython: str, directory: Path, clock: str | None = None, **options: Any) -> None:
+    def __init__(self, micropython: str, directory: Path, program: str, given: Any, clock: str | None = None) -> None:
         script = directory / "board.py"
-        script.write_text(PROGRAM)
+        script.write_text(program)
         self.lines: queue.Queue[str] = queue.Queue()
         self._process = subprocess.Popen(
             [
                 *(["faketime", "-f", f"@{clock}"] if clock else []),
-                *(micropython, "-X", "heapsize=200k", str(script), str(FIRMWARE), json.dumps(options)),
+                *(micropython, "-X", "heapsize=200k", str(script), str(FIRMWARE), json.dumps(given)),
             ],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -104,7 +104,7 @@ class Board:
         seen = []
         while time.monotonic() < deadline:
             try:
-                line = self.lines.get(timeout=deadline - time.monotonic())
+                line = self.lines.get(timeout=max(0.001, deadline - time.monotonic()))
             except queue.Empty:
                 break
             assert not line.startswith(("Traceback", "blocked")), [line, *list(self.lines.queue)]

@@ -19,7 +19,7 @@ from brownout.on_gateway import mqtt_packets
 from brownout_node.core import schema
 from brownout_node.transport import mqtt
 from mqtt_bed import WITHIN_S, Broker, Client, free_port, wait_until
-from mqtt_board import Board
+from mqtt_board import PROGRAM, Board
 
 MOST_WAKE_UPS = 400  # a second, of a board that beats a hundred times; asking each millisecond makes a thousand more
 
@@ -29,7 +29,7 @@ def board(micropython: str, tmp_path: Path) -> Iterator[Callable[..., Board]]:
     boards: list[Board] = []
 
     def start(**options: Any) -> Board:
-        boards.append(Board(micropython, tmp_path, **{"host": "127.0.0.1", **options}))
+        boards.append(Board(micropython, tmp_path, PROGRAM, {"host": "127.0.0.1", **options}))
         return boards[-1]
 
     yield start

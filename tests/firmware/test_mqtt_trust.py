@@ -18,7 +18,7 @@ import pytest
 from bench_certificates import dated
 from brownout.gateway import certificates
 from mqtt_bed import WITHIN_S
-from mqtt_board import Board
+from mqtt_board import PROGRAM, Board
 
 PASSWORD = "open sesame"
 NOW = datetime.datetime.now(datetime.UTC)
@@ -82,7 +82,7 @@ def meet(micropython: str, tmp_path: Path, keys: Path) -> Iterator[Callable[...,
         trust = {"ca": str(keys / "ca.der"), "server_name": "broker", **tls}
         options = {"host": "127.0.0.1", "port": server.port, "password": PASSWORD}
         told = {name: value for name, value in trust.items() if value is not None}
-        board = Board(micropython, tmp_path, clock, tls=told, **options)
+        board = Board(micropython, tmp_path, PROGRAM, {"tls": told, **options}, clock)
         started.insert(0, board)
         return board, server
 

@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-import json
-import queue
 import signal
 import subprocess
-import threading
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-from mqtt_bed import WITHIN_S, Broker, Client
-
-FIRMWARE = Path(__file__).resolve().parent.parent.parent / "firmware"
+from mqtt_bed import Broker, Client
+from mqtt_board import FIRMWARE, Board
 
 # A board that answers what it is told in `bed/cmd/b1` on `bed/g/b1/all`, and prints what happens to it.
 PROGRAM = """
@@ -68,51 +64,12 @@ asyncio.run(main())
 """
 
 
-class Board:
-    """The program above as a process, and the lines that it prints."""
-
-    def __init__(self, micropython: str, directory: Path, rows: list[Any]) -> None:
-        script = directory / "board.py"
-        script.write_text(PROGRAM)
-        self.lines: queue.Queue[str] = queue.Queue()
-        command = [micropython, "-X", "heapsize=200k", str(script), str(FIRMWARE), json.dumps(rows)]
-        self._process = subprocess.Popen(
-            command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
-        )
-        self._reader = threading.Thread(target=self._read, daemon=True)
-        self._reader.start()
-
-    def _read(self) -> None:
-        assert self._process.stdout is not None
-        for line in self._process.stdout:
-            self.lines.put(line.rstrip())
-
-    def expect(self, start: str, within_s: float = WITHIN_S) -> str:
-        deadline = time.monotonic() + within_s
-        seen: list[str] = []
-        while time.monotonic() < deadline:
-            try:
-                line = self.lines.get(timeout=max(0.001, deadline - time.monotonic()))
-            except queue.Empty:
-                break
-            assert not line.startswith("Traceback"), [line, *list(self.lines.queue)]
-            if line.startswith(start):
-                return line
-            seen.append(line)
-        raise AssertionError(f"no line {start!r}, but {seen[-5:]}")
-
-    def kill(self) -> None:
-        self._process.kill()
-        self._process.wait()
-        self._reader.join(WITHIN_S)
-
-
 @pytest.fixture
 def board(micropython: str, tmp_path: Path) -> Iterator[Callable[..., Board]]:
     boards: list[Board] = []
 
     def start(*rows: Any) -> Board:
-        boards.append(Board(micropython, tmp_path, [list(row) for row in rows]))
+        boards.append(Board(micropython, tmp_path, PROGRAM, rows))
         return boards[-1]
 
     yield start
