@@ -6,6 +6,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from bench_files import RIG as WITH_HUB
 from brownout.cli import main
 from brownout.errors import RigError
 from brownout.gateway.connection import LocalGateway
@@ -16,32 +17,12 @@ from brownout.rig.file import read_rig
 from brownout.rig.ledger import Ledger, SafetySpec
 from brownout.rig.outlets import DRIVERS, OutletsSpec, open_outlets, options_of, proves
 
-RIG = """\
-[rig]
-name = "r"
-rung = "bench"
-[gateway.east]
-transport = "local"
-[broker]
-host = "192.0.2.1"
-gateway = "east"
-ca = "ca.pem"
-passwords = "p.json"
-[links]
-gateway = "east"
-control = "/opt/linkctl"
-[power.own]
-driver = "relays.py"
-gateway = "east"
-device = "rack"
-[[board]]
-name = "b1"
-model = "virtual"
-gateway = "east"
-port = "/dev/x"
-address = "192.0.2.5"
-outlet = "own/3"
-"""
+RIG = (
+    WITH_HUB.replace("[power.hub]", "[power.own]")
+    .replace('"uhubctl"', '"relays.py"')
+    .replace('"1-1"', '"rack"')
+    .replace("hub/1", "own/3")
+)
 # Keeps one file an outlet, as a relay keeps its state.
 RELAYS = """\
 #!/bin/sh

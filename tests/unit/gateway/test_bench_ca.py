@@ -8,37 +8,13 @@ from pathlib import Path
 
 import pytest
 from bench_certificates import dated
+from bench_files import RIG
 from brownout.cli import main
 from brownout.errors import UsageError
 from brownout.gateway import certificates
 
 NOW = datetime.datetime.now(datetime.UTC)
 DAY = datetime.timedelta(days=1)
-RIG = """\
-[rig]
-name = "r"
-rung = "bench"
-[gateway.east]
-transport = "local"
-[broker]
-host = "192.0.2.1"
-gateway = "east"
-ca = "keys/ca.pem"
-passwords = "keys/passwords.json"
-[links]
-gateway = "east"
-control = "/opt/linkctl"
-[power.hub]
-driver = "uhubctl"
-gateway = "east"
-device = "1-1"
-[[board]]
-name = "b1"
-model = "virtual"
-gateway = "east"
-port = "/dev/x"
-outlet = "hub/1"
-"""
 
 
 def make(folder: Path) -> tuple[bool, bool]:
@@ -80,7 +56,7 @@ def test_setup_renews_what_boards_refuse_or_soon_will_and_keeps_the_keys(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], begins: datetime.datetime, ends: datetime.datetime
 ) -> None:
     rig, folder = tmp_path / "rig.toml", tmp_path / "keys"
-    rig.write_text(RIG)
+    rig.write_text(RIG.replace("ca.pem", "keys/ca.pem").replace("p.json", "keys/passwords.json"))
     assert main(["rig", "setup", "--rig", str(rig)]) == 0
     for name in ("server", "ca"):
         dated(folder, name, begins, ends)
