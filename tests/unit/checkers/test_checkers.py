@@ -34,7 +34,7 @@ from brownout.checkers import (
 from brownout.history.folder import RunFolder
 from brownout.history.types import Check, FaultStage, Gap, Outcome, Verdict
 from brownout_node.core import schema
-from history_builder import SECOND, World, healthy, is_event
+from history_builder import SECOND, World, healthy, invalid, is_event, valid
 
 
 def found(checker: Callable[[Run], Check], world: World, **manifest: object) -> Check:
@@ -42,13 +42,7 @@ def found(checker: Callable[[Run], Check], world: World, **manifest: object) -> 
 
 
 def breach(checker: Callable[[Run], Check], world: World, *words: str, **manifest: object) -> Check:
-    """The check is invalid, its text has these words, and its evidence is not empty."""
-    check = found(checker, world, **manifest)
-    assert check.verdict is Verdict.INVALID, check
-    for word in words:
-        assert word in check.detail
-    assert check.evidence
-    return check
+    return invalid(found(checker, world, **manifest), *words)
 
 
 def unsure(checker: Callable[[Run], Check], world: World, *words: str, **manifest: object) -> Check:
@@ -60,9 +54,7 @@ def unsure(checker: Callable[[Run], Check], world: World, *words: str, **manifes
 
 
 def fine(checker: Callable[[Run], Check], world: World, **manifest: object) -> Check:
-    check = found(checker, world, **manifest)
-    assert check.verdict is Verdict.VALID, check
-    return check
+    return valid(found(checker, world, **manifest))
 
 
 @pytest.mark.parametrize(("voters", "learners"), [(3, 0), (5, 2)])

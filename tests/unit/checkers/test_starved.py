@@ -19,7 +19,7 @@ from brownout.protocols import check_hand_over as hand_over
 from brownout.protocols import check_mirror as mirror
 from brownout.protocols import check_sampling as sampling
 from brownout.protocols import check_work as work
-from history_builder import SECOND, World, healthy
+from history_builder import SECOND, World, booted, healthy
 
 Story = Callable[[], World]
 
@@ -31,12 +31,6 @@ def counted(*spells: tuple[int, int]) -> dict[str, Any]:
 
 def judged(checker: Callable[[Run], Check], world: World, *spells: tuple[int, int], **manifest: Any) -> Check:
     return checker(Run(world.history(processor=counted(*spells), **manifest)))
-
-
-def booted() -> World:
-    world = World(3)
-    world.boot()
-    return world
 
 
 def behind() -> World:

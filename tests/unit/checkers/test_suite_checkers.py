@@ -14,7 +14,7 @@ from brownout.protocols import check_sampling as sampling
 from brownout.protocols import check_work as work
 from brownout_node.core import codec
 from brownout_node.core.mirror import COUNTER, ELEMENT, REGISTER
-from history_builder import World, is_event
+from history_builder import World, invalid, is_event, valid
 
 Checker = Callable[[Run], Check]
 
@@ -26,18 +26,11 @@ def judged(checker: Checker, world: World, **options: dict[str, int]) -> Check:
 
 
 def fine(checker: Checker, world: World, **options: dict[str, int]) -> Check:
-    check = judged(checker, world, **options)
-    assert check.verdict is Verdict.VALID, check
-    return check
+    return valid(judged(checker, world, **options))
 
 
 def breach(checker: Checker, world: World, *words: str, **options: dict[str, int]) -> Check:
-    check = judged(checker, world, **options)
-    assert check.verdict is Verdict.INVALID, check
-    for word in words:
-        assert word in check.detail, check.detail
-    assert check.evidence
-    return check
+    return invalid(judged(checker, world, **options), *words)
 
 
 # The mirror.
