@@ -56,7 +56,7 @@ class Child:
 
         def start() -> subprocess.Popen[bytes]:
             return subprocess.Popen(
-                [*_ends_with_its_parent(), *command],
+                [*ends_with_its_parent(), *command],
                 bufsize=0,
                 cwd=program.folder,
                 env=environment,
@@ -238,7 +238,7 @@ def _watcher() -> threading.Thread:
 
 
 @cache
-def _ends_with_its_parent() -> tuple[str, ...]:
+def ends_with_its_parent() -> tuple[str, ...]:
     """What a command begins with so that its process is killed when this one ends, by SIGKILL too."""
     setpriv = shutil.which("setpriv")
     return (setpriv, "--pdeathsig", "KILL", "--") if setpriv else ()

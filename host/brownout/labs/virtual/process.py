@@ -12,11 +12,10 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Callable, Sequence
-from functools import cache
 from pathlib import Path
 from selectors import EVENT_READ, EVENT_WRITE
 
-from ...programs.children import Listener
+from ...programs.children import Listener, ends_with_its_parent
 from ...programs.last_words import SEARCHED_BYTES, last_words, told
 from .real_time import RealTime
 
@@ -96,7 +95,7 @@ class Process:
         self._unread = bytearray()  # by the program
         self._begun = bytearray()  # a line of which the end is still to come
         self._process = subprocess.Popen(
-            [*_dies_with_us(), *command],
+            [*ends_with_its_parent(), *command],
             bufsize=0,
             cwd=folder,
             stdin=subprocess.PIPE,
@@ -180,10 +179,3 @@ class Process:
             if pipe is not None and not pipe.closed:
                 self._engine.listen(pipe.fileno(), 0, self._read)
                 pipe.close()
-
-
-@cache
-def _dies_with_us() -> tuple[str, ...]:
-    """What a command begins with so that its process is killed when this one ends, by SIGKILL too."""
-    setpriv = shutil.which("setpriv")
-    return (setpriv, "--pdeathsig", "KILL", "--") if setpriv else ()
