@@ -13,8 +13,8 @@ from typing import Any
 
 from ..history.collector import without_collector
 from ..linearizability.edn import plain, written
-from ..linearizability.formats import FormatError
-from ..linearizability.histories import by_lines_or_times, form_of, in_columns, text_of
+from ..linearizability.formats import Event
+from ..linearizability.histories import in_columns, read_and_judge
 from ..linearizability.recorded import clients_events
 from . import registers
 from .circles import circles_in
@@ -66,19 +66,14 @@ def judge(
     order: as in histories.judge. initial: the value that every register begins with.
     """
     began = time.perf_counter()
-    try:
-        text = text_of(path)
-        form = form or form_of(path, text)
-        events = clients_events(text, form)
 
-        def found(by_time: bool) -> tuple[Judgement, str]:
-            made = transactions_of(events, model, by_time=by_time)
-            judgement = judged(made if initial is None else [_from_nothing(one, initial) for one in made], level, model)
-            return judgement, judgement.verdict
+    def found(events: list[Event], by_time: bool) -> tuple[Judgement, str]:
+        made = transactions_of(events, model, by_time=by_time)
+        judgement = judged(made if initial is None else [_from_nothing(one, initial) for one in made], level, model)
+        return judgement, judgement.verdict
 
-        judgement: Judgement = by_lines_or_times(events, order, found)
-    except FormatError as error:
-        raise FormatError(f"{path}: {error}") from None
+    judgement: Judgement
+    judgement, form = read_and_judge(path, form, order, clients_events, found)
     judgement.form, judgement.took_s = form, time.perf_counter() - began
     return judgement
 

@@ -17,7 +17,7 @@ from ..history.collector import without_collector
 from ..history.types import Operation, Outcome
 from ..linearizability.edn import KEYWORD, Atom, plain, written
 from ..linearizability.formats import TYPES, Event, FormatError, short
-from ..linearizability.histories import by_lines_or_times, form_of, in_columns, text_of
+from ..linearizability.histories import in_columns, read_and_judge
 from ..linearizability.models import UNTOLD
 from ..linearizability.recorded import clients_events, is_pair, paired, placed
 from ..transactions.recorded import READ, REGISTERS, steps_of
@@ -234,18 +234,13 @@ def judged(events: list[Event], model: str, options: Options, by_time: bool = Fa
 def judge(path: Path, form: str | None, model: str, options: Options, order: str | None = None) -> Judgement:
     """Judges one file. FormatError, which names file and line, if it cannot be read. order: as in histories.judge."""
     began = time.perf_counter()
-    try:
-        text = text_of(path)
-        form = form or form_of(path, text)
-        events = clients_events(text, form)
 
-        def found(by_time: bool) -> tuple[Judgement, str]:
-            judgement = judged(events, model, options, by_time)
-            return judgement, judgement.verdict
+    def found(events: list[Event], by_time: bool) -> tuple[Judgement, str]:
+        judgement = judged(events, model, options, by_time)
+        return judgement, judgement.verdict
 
-        judgement: Judgement = by_lines_or_times(events, order, found)
-    except FormatError as error:
-        raise FormatError(f"{path}: {error}") from None
+    judgement: Judgement
+    judgement, form = read_and_judge(path, form, order, clients_events, found)
     return replace(judgement, form=form, took_s=time.perf_counter() - began)
 
 
