@@ -40,7 +40,7 @@ class Wanted:
     weather: Weather | None
 
 
-class Kind:
+class LabKind:
     """One rig of a kind. What is said here holds unless the kind says otherwise."""
 
     def __init__(self, rig: Rig) -> None:
@@ -87,8 +87,8 @@ def only_in_runs(rig: Rig) -> UsageError:
     )
 
 
-def kind_of(rig: Rig) -> Kind:
-    made: Kind = import_module(f".{rig.place.kind}.kind", __package__).KIND(rig)
+def kind_of(rig: Rig) -> LabKind:
+    made: LabKind = import_module(f".{rig.place.kind}.kind", __package__).KIND(rig)
     return made
 
 
