@@ -19,7 +19,7 @@ from ..contracts import Progress, quiet
 from ..errors import UsageError
 from ..rig.file import Rig
 from ..rig.lock import held
-from .lab import Lab, Order
+from .lab import Lab, LabSetup
 
 if TYPE_CHECKING:
     from ..campaign.planner import Plan
@@ -58,8 +58,8 @@ class LabKind:
         """What carries out the run's plan."""
         raise NotImplementedError
 
-    def lab(self, who: str, order: Order | None = None, *, reads: bool = False) -> AbstractContextManager[Lab]:
-        """The lab in our hands. who: told to others who want it. order: of a run. reads: nothing will be changed."""
+    def lab(self, who: str, setup: LabSetup | None = None, *, reads: bool = False) -> AbstractContextManager[Lab]:
+        """The lab in our hands. who: told to others who want it. setup: of a run. reads: nothing will be changed."""
         raise only_in_runs(self.rig)
 
     def alone(self, who: str) -> AbstractContextManager[None]:

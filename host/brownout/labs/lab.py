@@ -31,7 +31,7 @@ def comes(is_so: Callable[[], bool], within_s: float, look_s: float) -> bool:
 
 
 @dataclass(frozen=True)
-class Order:
+class LabSetup:
     """What a run wants of a lab that is made for it. directory: for the lab. own: its protocols, file name -> text."""
 
     directory: Path

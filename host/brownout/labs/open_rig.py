@@ -31,7 +31,7 @@ from . import cluster_file
 from .bench import budgets
 from .healing import Healing, light
 from .kinds import kind_of
-from .lab import Lab, Order
+from .lab import Lab, LabSetup
 
 MOST_VOTERS = 7  # of boards that are flashed by hand
 
@@ -79,9 +79,9 @@ class OpenRig:
     def __exit__(self, *_exception: object) -> None:
         self._stack.close()
 
-    def take(self, order: Order | None = None) -> Lab:
-        """Have the lab for ourselves. order: of the run that it is for."""
-        lab = self._stack.enter_context(kind_of(self.rig).lab(self.who, order, reads=self._reads))
+    def take(self, setup: LabSetup | None = None) -> Lab:
+        """Have the lab for ourselves. setup: of the run that it is for."""
+        lab = self._stack.enter_context(kind_of(self.rig).lab(self.who, setup, reads=self._reads))
         self.attach(lab)
         return lab
 

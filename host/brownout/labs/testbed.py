@@ -16,7 +16,7 @@ from ..protocols.registry import DEFAULT, keys_of
 from ..rig.file import PlannedBoard, Rig
 from ..rig.sites import routes_of
 from . import readiness
-from .lab import Order
+from .lab import LabSetup
 from .watched_rig import POWER_LOOK_S, WatchedRig
 
 CABLE_WITHIN_S = 10.0  # for a port to come after its power
@@ -89,7 +89,7 @@ class Testbed(WatchedRig):
         return healed
 
     def _come_up(self) -> None:
-        lab = self.take(Order(self.directory / "lab", self.boards, self.seed, self.own, self.sites, self.progress))
+        lab = self.take(LabSetup(self.directory / "lab", self.boards, self.seed, self.own, self.sites, self.progress))
         missing = [board.name for board in self.boards if board.name not in self.names]
         if missing:
             raise UsageError(f"{self.rig.source}: no board {', '.join(missing)}; it has {', '.join(self.names)}")

@@ -20,7 +20,7 @@ from ..errors import RigError
 from ..labs.desk import DeskSpec
 from ..labs.desk.lab import broker_host
 from ..labs.kinds import kind_of
-from ..labs.lab import Order
+from ..labs.lab import LabSetup
 from ..labs.virtual.kind import Virtual
 from ..labs.virtual.lab import LabOptions, VirtualLab
 from ..labs.virtual.switches import VirtualLink
@@ -106,7 +106,7 @@ def listen_to_command(rig: Rig, for_s: float, say: Callable[[str], None]) -> Hea
     heard, client = Heard({name: []}), Client("", [name])
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="brownout-")))
-        lab = stack.enter_context(kind.lab("brownout new outage", Order(folder, boards, 1, {}, None, quiet)))
+        lab = stack.enter_context(kind.lab("brownout new outage", LabSetup(folder, boards, 1, {}, None, quiet)))
         switches = stack.enter_context(closing(lab.switches()))
         hub = SerialHub(
             "",

@@ -26,7 +26,7 @@ from ..contracts import Progress
 from ..errors import RigError
 from ..history.types import BoardEvent
 from ..labs.bench.power import BenchPower
-from ..labs.lab import Order
+from ..labs.lab import LabSetup
 from ..labs.virtual.switches import VirtualLink
 from ..labs.watched_rig import WatchedRig
 from ..rig.file import Rig
@@ -70,8 +70,8 @@ class AsTheyAre(Shows, WatchedRig):
         return self
 
     def _come_up(self) -> None:
-        order = Order(self.directory / "lab", self.boards, self.seed, {}, None, self.progress, self.under_test)
-        lab = self.take(order)
+        setup = LabSetup(self.directory / "lab", self.boards, self.seed, {}, None, self.progress, self.under_test)
+        lab = self.take(setup)
         self.names = tuple(board.name for board in self.boards)
         power = self.power
         self._watch_switches()

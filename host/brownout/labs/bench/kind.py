@@ -13,7 +13,7 @@ from ...rig.file import Rig
 from ...rig.ledger import set_aside
 from ..flashed import Flashed
 from ..kinds import Look
-from ..lab import Lab, Order
+from ..lab import Lab, LabSetup
 from ..speed import stretched
 from . import on_netem
 from .lab import BenchLab
@@ -31,7 +31,7 @@ class Bench(Flashed):
         return stretched(self.rig, took_us) if took_us else self.rig
 
     @contextmanager
-    def lab(self, who: str, order: Order | None = None, *, reads: bool = False) -> Iterator[Lab]:
+    def lab(self, who: str, setup: LabSetup | None = None, *, reads: bool = False) -> Iterator[Lab]:
         """Reading takes it for oneself, too: its serial ports are in use then."""
         with self.alone(who), closing(BenchLab(self.rig)) as lab:
             yield lab

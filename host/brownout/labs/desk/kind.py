@@ -9,7 +9,7 @@ from ...campaign.planner import Plan
 from ...rig.file import Rig
 from ..bench.refusals import refuse
 from ..flashed import Flashed
-from ..lab import Lab, Order
+from ..lab import Lab, LabSetup
 from ..speed import measured
 from .lab import DeskLab
 
@@ -23,13 +23,13 @@ class Desk(Flashed):
         return measured(self.rig, boards)
 
     @contextmanager
-    def lab(self, who: str, order: Order | None = None, *, reads: bool = False) -> Iterator[Lab]:
+    def lab(self, who: str, setup: LabSetup | None = None, *, reads: bool = False) -> Iterator[Lab]:
         """Reading takes it for oneself, too: its serial ports are in use then."""
         with self.alone(who), closing(DeskLab(self.rig)) as lab:
-            if order is not None:
-                order.progress("starting broker and links", 0, 1)
-                lab.start(order)
-                order.progress("starting broker and links", 1, 1)
+            if setup is not None:
+                setup.progress("starting broker and links", 0, 1)
+                lab.start(setup)
+                setup.progress("starting broker and links", 1, 1)
             yield lab
 
 

@@ -40,7 +40,7 @@ from ..bench.jig import Jig, JigCable, JigStorage
 from ..bench.power import Feed
 from ..bench.qualify import staying_ports
 from ..bench.supply import SuppliedPower
-from ..lab import Lab, Order, comes
+from ..lab import Lab, LabSetup, comes
 from ..virtual.lab import LabOptions, VirtualLab
 from . import DeskSpec
 from .carried import CarriedPorts
@@ -124,55 +124,55 @@ class DeskLab(Lab):
             ports |= self._carried.carry(spec, theirs) if theirs else {}
         return ports
 
-    def start(self, order: Order) -> None:
+    def start(self, setup: LabSetup) -> None:
         """Start the broker and the links of a run's boards."""
-        order.directory.mkdir(parents=True, exist_ok=True)
-        networked = [name for name in order.names if name not in order.cabled]
-        self._foreign = order.under_test is not None
+        setup.directory.mkdir(parents=True, exist_ok=True)
+        networked = [name for name in setup.names if name not in setup.cabled]
+        self._foreign = setup.under_test is not None
         known: dict[str, str] = {}
-        if order.under_test is not None:
-            owns = {name: order.under_test.own(name) for name in order.names}
+        if setup.under_test is not None:
+            owns = {name: setup.under_test.own(name) for name in setup.names}
             networked = [name for name, own in owns.items() if name in networked or own.client_id or own.address]
             known = _clients({name: owns[name] for name in networked}, self.rig)
         if networked:
             self._address = broker_host(self.rig, or_loopback=self._foreign)
         self._passwords = {} if self._foreign else {name: secrets.token_urlsafe(12) for name in networked}
-        theirs = [board for board in map(self.rig.board, networked) if self._foreign and self._gets_port(board, order)]
-        passwords = order.directory / "passwords.json"
+        theirs = [board for board in map(self.rig.board, networked) if self._foreign and self._gets_port(board, setup)]
+        passwords = setup.directory / "passwords.json"
         write_bytes(passwords, json.dumps(self._passwords).encode(), private=True)
         options = LabOptions(
-            boards=order.names,
-            serial_only=order.cabled,
+            boards=setup.names,
+            serial_only=setup.cabled,
             bed=self.rig.bed,
-            seed=order.seed,
+            seed=setup.seed,
             local_gateway=True,
-            protocols=order.protocols(),
+            protocols=setup.protocols(),
             real=True,
             listen=self._address,
             passwords=passwords,
             foreign=self._foreign,
-            certificate=order.under_test.certificate if order.under_test else "",
-            key=order.under_test.key if order.under_test else "",
+            certificate=setup.under_test.certificate if setup.under_test else "",
+            key=setup.under_test.key if setup.under_test else "",
             ports={board.name: board.mqtt_port for board in theirs},
             addresses=known,
         )
-        self._lab = VirtualLab.start(order.directory, options)
+        self._lab = VirtualLab.start(setup.directory, options)
 
-    def _gets_port(self, board: BoardSpec, order: Order) -> bool:
+    def _gets_port(self, board: BoardSpec, setup: LabSetup) -> bool:
         """Whether the board's MQTT port is free. If not, only a board that needs no broker goes on."""
-        assert order.under_test is not None
+        assert setup.under_test is not None
         try:
             for host in {self._address, "127.0.0.1"}:
                 socket.create_server((host, board.mqtt_port)).close()
         except OSError as error:
             told = f"the run's broker cannot be at {self._address}:{board.mqtt_port} ({os.strerror(error.errno or 0)})"
-            kinds = [kind for kind, _text in order.under_test.signs(board.name).values()]
-            if TOPIC in kinds or order.under_test.own(board.name).client_id:
+            kinds = [kind for kind, _text in setup.under_test.signs(board.name).values()]
+            if TOPIC in kinds or setup.under_test.own(board.name).client_id:
                 raise RigError(
                     f"{told}; stop what listens there, such as another mosquitto, or change `mqtt_port` of "
                     f"{board.name} or [broker] `host` in {self.rig.source}"
                 ) from error
-            order.progress(f"{told}, so network faults do not reach {board.name}", 1, 1)
+            setup.progress(f"{told}, so network faults do not reach {board.name}", 1, 1)
             return False
         return True
 

@@ -9,19 +9,19 @@ from functools import partial
 from ..flashed import Flashed
 from ..in_use import held, holder
 from ..kinds import Look
-from ..lab import Lab, Order
+from ..lab import Lab, LabSetup
 from ..virtual.kind import Virtual
 from ..virtual.lab import VirtualLab
 
 
 class Kept(Flashed):
     @contextmanager
-    def lab(self, who: str, order: Order | None = None, *, reads: bool = False) -> Iterator[Lab]:
+    def lab(self, who: str, setup: LabSetup | None = None, *, reads: bool = False) -> Iterator[Lab]:
         lab = VirtualLab.attach(self.place.directory)
         if reads:
             yield lab
             return
-        with held(self.place.directory, who, by_hand=order is None):
+        with held(self.place.directory, who, by_hand=setup is None):
             yield lab
 
     def alone(self, who: str) -> AbstractContextManager[None]:
