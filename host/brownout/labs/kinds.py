@@ -30,8 +30,8 @@ Look = tuple[str, Callable[[], str]]  # what is looked at, and what says how it 
 
 
 @dataclass(frozen=True)
-class Wanted:
-    """The run that boards are wanted for. directory: its folder. weather: of simulated networks."""
+class RunSetup:
+    """The run that a testbed is opened for. directory: its folder. weather: of simulated networks."""
 
     plan: Plan
     directory: Path
@@ -54,7 +54,7 @@ class LabKind:
         """The rig, which knows how fast these boards are, where that is not known before."""
         return self.rig
 
-    def testbed(self, run: Wanted) -> SessionTestbed:
+    def testbed(self, run: RunSetup) -> SessionTestbed:
         """What carries out the run's plan."""
         raise NotImplementedError
 
@@ -102,4 +102,4 @@ def open_testbed(
     weather: Weather | None = None,
 ) -> SessionTestbed:
     """What carries out a plan on its rig. directory: the run's folder. weather: of simulated networks."""
-    return kind_of(rig).testbed(Wanted(plan, directory, firmware, progress, weather))
+    return kind_of(rig).testbed(RunSetup(plan, directory, firmware, progress, weather))
