@@ -32,7 +32,7 @@ MOST_LINES = 400  # of a board in a second
 
 
 @dataclass
-class Life:
+class SinceBoot:
     """One board since its last start."""
 
     boot: int = 0
@@ -66,7 +66,7 @@ class Seen(Telemetry):
         self.errors: dict[str, str] = {}  # board -> why it did not answer, the last time that it was asked
         self.ears: list[Callable[[str], None]] = []  # told of each board that a broker has heard
         self.now_ns = self._now_ns = now_ns
-        self._lives = {board: Life() for board in boards}
+        self._lives = {board: SinceBoot() for board in boards}
         self._worked_ns: dict[str, int] = {}
         self._waiting: dict[str, list[str]] = {}  # board that is being reset -> its lines meanwhile
         self._guard = threading.RLock()
@@ -236,7 +236,7 @@ class Seen(Telemetry):
             self._begin(board)
             self._tell(board, name, {}, HOST)
 
-    def _begin(self, board: str, text: str = "") -> Life:
+    def _begin(self, board: str, text: str = "") -> SinceBoot:
         """The board's life that this belongs to, which may begin with it."""
         life, now_ns = self._lives[board], self._now_ns()
         if life.awaits and (now_ns >= life.since_ns or (text and self._is_of_start(text))):
@@ -248,7 +248,7 @@ class Seen(Telemetry):
             self._mean(board, life, text, self._consoles[board].take(text))
         return life
 
-    def _mean(self, board: str, life: Life, text: str, findings: list[Finding]) -> None:
+    def _mean(self, board: str, life: SinceBoot, text: str, findings: list[Finding]) -> None:
         """Note what a line says of a start that nobody planned, of its reason, and of a crash."""
         now_ns = self._now_ns()
         reasons = [one for one in findings if isinstance(one, Reason)]
@@ -270,7 +270,7 @@ class Seen(Telemetry):
             crash = self.crashes[life.crash]
             self.crashes[life.crash] = replace(crash, trace=f"{crash.trace}\n{text}".strip())
 
-    def _start(self, board: str, life: Life, cause: str, now_ns: int) -> None:
+    def _start(self, board: str, life: SinceBoot, cause: str, now_ns: int) -> None:
         is_unheard = life.boot > 0 and self.opened_ns(board) > life.began_ns
         life.boot, life.sequence, life.began_ns = life.boot + 1, 0, now_ns
         life.awaits = ""
@@ -279,7 +279,7 @@ class Seen(Telemetry):
         fields |= {"unheard": True} if is_unheard else {}
         self._tell(board, "boot", {**fields, "implementation": "", "version": "", "firmware": ""}, CABLE)
 
-    def _has_room(self, board: str, life: Life) -> bool:
+    def _has_room(self, board: str, life: SinceBoot) -> bool:
         """Whether this is still one of the lines that are kept of this second; the rest is counted."""
         second = self._now_ns() // 1_000_000_000
         if second != life.second:

@@ -8,13 +8,13 @@ from contextlib import suppress
 from ...errors import Unheard
 from ...faults.kinds import MALICE
 from ...history.types import FaultStage
-from .life import PROOF_WITHIN_S, Life
+from .life import PROOF_WITHIN_S, ActiveFault
 from .standing import halts
 
 TURN_TRIES = 5  # how often a board is told to turn malicious, or honest again, or to hand over
 
 
-def unplug(life: Life) -> None:
+def unplug(life: ActiveFault) -> None:
     life.testbed.cable.unplug(life.boards)
     life.note(FaultStage.APPLIED, {})
     evidence = {board: {"port_gone": life.testbed.port_gone(board, PROOF_WITHIN_S)} for board in life.boards}
@@ -26,7 +26,7 @@ def unplug(life: Life) -> None:
     life.note(FaultStage.HEALED, {"plugged": life.testbed.cable.state(life.boards)})
 
 
-def malice(life: Life) -> None:
+def malice(life: ActiveFault) -> None:
     """The boards behave as a coalition: all do the same, and tell the same other boards another story."""
     others = [name for name in life.testbed.names if name not in life.boards]
     split = tuple(life.fault.parameters.get("to", ())) or tuple(others[: len(others) // 2])
@@ -39,7 +39,7 @@ def malice(life: Life) -> None:
     life.note(FaultStage.HEALED, honest)
 
 
-def turn(life: Life, board: str, behaviour: int, split: Sequence[str]) -> bool:
+def turn(life: ActiveFault, board: str, behaviour: int, split: Sequence[str]) -> bool:
     """Whether the board has said that it behaves so; it is told again, since what it is told may be lost.
 
     So is what it is told while another fault keeps it without power.
@@ -52,7 +52,7 @@ def turn(life: Life, board: str, behaviour: int, split: Sequence[str]) -> bool:
     return False
 
 
-def trap(life: Life) -> None:
+def trap(life: ActiveFault) -> None:
     parameters = life.fault.parameters
     boots = life.testbed.watch.boots(life.boards)
     restored = life.shared.restored.count()

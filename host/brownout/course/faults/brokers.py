@@ -12,7 +12,7 @@ from typing import cast
 
 from ...history.types import FaultStage
 from ...rig.sites import Sites
-from .life import PROOF_WITHIN_S, Life
+from .life import PROOF_WITHIN_S, ActiveFault
 from .standing import BROKERS, serves
 from .testbed import SiteBrokers
 
@@ -22,21 +22,21 @@ JOINED_WITHIN_S = 10.0  # mosquitto's bridges try again each second or two
 MOST_MS = 5000.0
 
 
-def run(life: Life) -> None:
+def run(life: ActiveFault) -> None:
     of_sites = {"broker": _broker, "uplink": _uplink, "bridge": _bridge}
     of_sites.get(life.fault.kind, _only_broker)(life)
 
 
-def _brokers(life: Life) -> SiteBrokers:
+def _brokers(life: ActiveFault) -> SiteBrokers:
     return cast("SiteBrokers", life.testbed.broker)  # only rigs with sites support these kinds
 
 
-def _sites(life: Life) -> Sites:
+def _sites(life: ActiveFault) -> Sites:
     assert life.testbed.sites is not None
     return life.testbed.sites
 
 
-def _broker(life: Life) -> None:
+def _broker(life: ActiveFault) -> None:
     testbed, brokers = life.testbed, _brokers(life)
     site = str(life.fault.parameters["site"])
     others = [name for name in _sites(life).names if name != site]
@@ -55,7 +55,7 @@ def _broker(life: Life) -> None:
     life.note(FaultStage.HEALED, {"site": site, "state": brokers.state(site), "answers_a_connection": back})
 
 
-def _bridge(life: Life) -> None:
+def _bridge(life: ActiveFault) -> None:
     testbed, brokers = life.testbed, _brokers(life)
     first, last = (str(site) for site in life.fault.parameters["between"])
     within_s = PROBE_WITHIN_S + min(MOST_MS, _sites(life).between_ms((first, last))) / 1e3
@@ -76,7 +76,7 @@ def _bridge(life: Life) -> None:
     life.note(FaultStage.HEALED, {"between": [first, last], "crosses_again": joined})
 
 
-def _uplink(life: Life) -> None:
+def _uplink(life: ActiveFault) -> None:
     testbed, brokers = life.testbed, _brokers(life)
     site = str(life.fault.parameters["site"])
     brokers.part(site, life.boards)
@@ -91,7 +91,7 @@ def _uplink(life: Life) -> None:
     life.note(FaultStage.HEALED, {"site": site, "takes_a_connection": back})
 
 
-def _only_broker(life: Life) -> None:
+def _only_broker(life: ActiveFault) -> None:
     broker = life.testbed.broker
     if life.fault.kind == "broker_kill":
         broker.kill()

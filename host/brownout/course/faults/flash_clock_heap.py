@@ -13,7 +13,7 @@ from statistics import median
 from zlib import crc32
 
 from ...history.types import FaultStage
-from .life import Life
+from .life import ActiveFault
 
 BLOCK_BYTES = 4096
 MAGIC = 0x314C4A42  # of a block of the journal: firmware/brownout_node/storage/journal.py
@@ -24,13 +24,13 @@ READINGS = 5  # of a clock; the median counts
 SLACK_MS = 25.0  # what telemetry may add to the difference of two readings, and its median not take away
 
 
-def run(life: Life) -> None:
+def run(life: ActiveFault) -> None:
     """The life of one such fault, after its moment has come."""
     others = {"bitrot": _bitrot, "full": _refuse, "worn": _refuse, "pressure": _pressure}
     others.get(life.fault.kind, _clock)(life)
 
 
-def _bitrot(life: Life) -> None:
+def _bitrot(life: ActiveFault) -> None:
     """The older blocks rot; the board starts anew, since only then it reads them all."""
     parameters = life.fault.parameters
     boots = life.testbed.watch.boots(life.boards)
@@ -62,7 +62,7 @@ def _bitrot(life: Life) -> None:
     life.note(FaultStage.HEALED, evidence)
 
 
-def _refuse(life: Life) -> None:
+def _refuse(life: ActiveFault) -> None:
     """The flash does not do what it is asked; a board that met it stops, says so, and starts anew when it can.
 
     One that is not told of it takes its supply for weak, and tries again for some seconds: it may go on.
@@ -84,7 +84,7 @@ def _refuse(life: Life) -> None:
     life.note(FaultStage.HEALED, evidence | life.boot_evidence([board for board in told if told[board]], boots))
 
 
-def _pressure(life: Life) -> None:
+def _pressure(life: ActiveFault) -> None:
     """The heap is full; a board that met it stops, says so, and starts anew when there is room."""
     parameters = life.fault.parameters
     boots = life.testbed.watch.boots(life.boards)
@@ -131,7 +131,7 @@ def _numbers(header: bytes) -> tuple[int, int] | None:
     return (int(sequence), int(oldest)) if magic == MAGIC and check == crc32(header[:12]) else None
 
 
-def _clock(life: Life) -> None:
+def _clock(life: ActiveFault) -> None:
     kind, parameters = life.fault.kind, life.fault.parameters
     ppm = int(parameters["ppm"]) if kind == "drift" else 0
     ahead_ms = 0 if kind == "drift" else int(parameters["ms"])
@@ -156,7 +156,7 @@ def _clock(life: Life) -> None:
     life.note(FaultStage.HEALED, {"ahead_ms": {board: ms and round(ms, 1) for board, ms in left.items()}})
 
 
-def _reading(life: Life, board: str) -> float | None:
+def _reading(life: ActiveFault, board: str) -> float | None:
     """How far the board's clock is ahead of the run's; None where it does not tell, or starts anew meanwhile."""
     after_ns = life.testbed.now_ns()
     found = []

@@ -16,7 +16,7 @@ from ...faults import kinds
 from ...faults.planned import PlannedFault, link_rules
 from ...history.types import FaultRecord, FaultStage
 from . import boards, brokers, flash_clock_heap, links, power, radio, sag
-from .life import Life, Shared
+from .life import ActiveFault, Shared
 from .testbed import FaultTestbed
 
 
@@ -70,13 +70,13 @@ class Injector(Shared):
         if not self._may_begin(fault):
             return
         try:
-            carry_out(Life(self, fault))
+            carry_out(ActiveFault(self, fault))
         except RigError as error:
             self.errors.append(error)
             self.note(fault, FaultStage.UNPROVEN, (), {"error": str(error)})
 
 
-def carry_out(life: Life) -> None:
+def carry_out(life: ActiveFault) -> None:
     life.begin()
     kind = kinds.KINDS.get(life.fault.kind)
     if kind is None or kind.carried_out_by not in CARRIERS:
@@ -84,7 +84,7 @@ def carry_out(life: Life) -> None:
     CARRIERS[kind.carried_out_by](life)
 
 
-def _links(life: Life) -> None:
+def _links(life: ActiveFault) -> None:
     rules = link_rules(life.fault, life.boards, life.testbed.names)
     if life.fault.kind == "link_flap":
         radio.flap(life, rules)
@@ -92,7 +92,7 @@ def _links(life: Life) -> None:
         (radio if life.testbed.link.silences(rules) else links).run(life, rules)
 
 
-CARRIERS: Mapping[str, Callable[[Life], None]] = {  # what `carried_out_by` in kinds.py names
+CARRIERS: Mapping[str, Callable[[ActiveFault], None]] = {  # what `carried_out_by` in kinds.py names
     kinds.POWER: power.run,
     kinds.SUPPLY: sag.run,
     kinds.LINKS: _links,

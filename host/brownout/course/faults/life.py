@@ -4,8 +4,8 @@
 
 A fault is recorded as planned once its trigger has come and its boards are chosen. It is proven when an independent
 observation confirms it, such as a console that falls silent; if it then ends early, it becomes unproven. The code for
-each kind of fault is in the other files of this folder, whose functions take a Life. Scheduling faults and choosing
-that code belong in injector.py.
+each kind of fault is in the other files of this folder, whose functions take an ActiveFault. Scheduling faults and
+choosing that code belong in injector.py.
 """
 
 from __future__ import annotations
@@ -80,7 +80,7 @@ class Shared:
         )
 
 
-class Life:
+class ActiveFault:
     """One fault from its start until it is healed."""
 
     def __init__(self, shared: Shared, fault: PlannedFault) -> None:

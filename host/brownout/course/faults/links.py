@@ -15,12 +15,12 @@ from ...errors import RigError
 from ...faults.kinds import PAIR_CUTS
 from ...history.types import ENDED_EARLY, FaultStage
 from ...on_gateway.links.rule import LinkRule
-from .life import Life
+from .life import ActiveFault
 
 LOOK_S = 0.2  # between two looks at counters, which cannot notify
 
 
-def run(life: Life, rules: Sequence[LinkRule]) -> None:
+def run(life: ActiveFault, rules: Sequence[LinkRule]) -> None:
     with standing(life, rules):
         life.note(FaultStage.APPLIED, {"rules": len(rules)})
         _prove(life, {rule.id for rule in rules})
@@ -28,7 +28,7 @@ def run(life: Life, rules: Sequence[LinkRule]) -> None:
 
 
 @contextmanager
-def standing(life: Life, rules: Sequence[LinkRule]) -> Iterator[None]:
+def standing(life: ActiveFault, rules: Sequence[LinkRule]) -> Iterator[None]:
     """The rules stand until this is left; where something fails, what stands of them goes at once."""
     link, ids = life.testbed.link, [rule.id for rule in rules]
     try:
@@ -41,7 +41,7 @@ def standing(life: Life, rules: Sequence[LinkRule]) -> Iterator[None]:
     link.clear(ids)
 
 
-def _prove(life: Life, ids: set[str]) -> None:
+def _prove(life: ActiveFault, ids: set[str]) -> None:
     """Wait for the counters to show it, and note it; the fault stands for its time all the same."""
     until_ns = life.testbed.now_ns() + int(life.fault.for_s * 1e9)
     try:
@@ -51,7 +51,7 @@ def _prove(life: Life, ids: set[str]) -> None:
         life.shared.stop.wait(max(0.0, (until_ns - life.testbed.now_ns()) / 1e9))
 
 
-def _watch_counters(life: Life, ids: set[str], until_ns: int) -> None:
+def _watch_counters(life: ActiveFault, ids: set[str], until_ns: int) -> None:
     testbed, stop, kind = life.testbed, life.shared.stop, life.fault.kind
     proven, standing_rules = False, set[str]()
     while not stop.is_set() and testbed.now_ns() < until_ns:

@@ -14,7 +14,7 @@ from typing import Any
 from ...errors import RigError
 from ...history.types import FaultStage
 from ...on_gateway.links.rule import LinkRule
-from .life import PROOF_WITHIN_S, Life
+from .life import PROOF_WITHIN_S, ActiveFault
 from .links import standing
 from .testbed import FaultTestbed
 
@@ -58,7 +58,7 @@ class Ears:
             return (self._testbed.now_ns() - max([since_ns, *self._last_ns.values()])) / 1e9
 
 
-def run(life: Life, rules: Sequence[LinkRule]) -> None:
+def run(life: ActiveFault, rules: Sequence[LinkRule]) -> None:
     testbed = life.testbed
     ears = Ears(testbed)
     with testbed.overhear(life.boards, ears.hear) as listening:
@@ -73,7 +73,7 @@ def run(life: Life, rules: Sequence[LinkRule]) -> None:
         life.note(FaultStage.HEALED, {"heard_again": ears.wait_for(_awake(life), testbed.now_ns(), BACK_WITHIN_S)})
 
 
-def flap(life: Life, rules: Sequence[LinkRule]) -> None:
+def flap(life: ActiveFault, rules: Sequence[LinkRule]) -> None:
     """Takes the links away several times. Counters prove it, unless a board is heard at the end of every cut."""
     testbed, stop = life.testbed, life.shared.stop
     times = int(life.fault.parameters.get("times", 3))
@@ -99,12 +99,12 @@ def flap(life: Life, rules: Sequence[LinkRule]) -> None:
     life.note(FaultStage.HEALED, {})
 
 
-def _awake(life: Life) -> list[str]:
+def _awake(life: ActiveFault) -> list[str]:
     """Those that no other fault keeps without power."""
     return [board for board in life.boards if board not in life.shared.holds.held()]
 
 
-def _prove(life: Life, ears: Ears, listening: Callable[[], bool], rules: Sequence[str]) -> int:
+def _prove(life: ActiveFault, ears: Ears, listening: Callable[[], bool], rules: Sequence[str]) -> int:
     """Wait until every board's link is said to be gone and nobody has been heard for long enough; when, or 0."""
     try:
         return _wait_for_silence(life, ears, listening, rules)
@@ -113,7 +113,7 @@ def _prove(life: Life, ears: Ears, listening: Callable[[], bool], rules: Sequenc
         return 0
 
 
-def _wait_for_silence(life: Life, ears: Ears, listening: Callable[[], bool], rules: Sequence[str]) -> int:
+def _wait_for_silence(life: ActiveFault, ears: Ears, listening: Callable[[], bool], rules: Sequence[str]) -> int:
     testbed, stop = life.testbed, life.shared.stop
     deaf_ns = testbed.now_ns()  # until when silence says nothing
     until_ns = deaf_ns + int(max(life.fault.for_s, PROOF_WITHIN_S) * 1e9)

@@ -12,13 +12,13 @@ from typing import Any
 
 from ...faults.voltage import between, corners, lowest
 from ...history.types import FaultStage
-from .life import Life
+from .life import ActiveFault
 
 STEP_S = 0.01  # a supply that takes longer for a command makes fewer and larger steps
 SLACK_V, SLACK = 0.05, 0.02  # by which a reading may be off: so much, or that share of it
 
 
-def run(life: Life) -> None:
+def run(life: ActiveFault) -> None:
     parameters, testbed = life.fault.parameters, life.testbed
     known_v = life.shared.sags.own_v
     for board, reading in life.supply.read(life.boards).items():
@@ -43,7 +43,7 @@ def run(life: Life) -> None:
     life.note(FaultStage.HEALED, _what_they_did(life, boots, starts, from_ns))
 
 
-def _sink(life: Life, own_v: Mapping[str, float], look: Callable[[], None]) -> bool:
+def _sink(life: ActiveFault, own_v: Mapping[str, float], look: Callable[[], None]) -> bool:
     """One sag; False where the run is broken off. look: called at the lowest point."""
     testbed, stop = life.testbed, life.shared.stop
     began_ns = testbed.now_ns()
@@ -66,14 +66,14 @@ def _sink(life: Life, own_v: Mapping[str, float], look: Callable[[], None]) -> b
     return True
 
 
-def _set(life: Life, volts: Mapping[str, float]) -> None:
+def _set(life: ActiveFault, volts: Mapping[str, float]) -> None:
     with life.shared.switching(volts):
         changed = life.shared.sags.want(life.fault.id, volts)
         for now_v in sorted(set(changed.values())):
             life.supply.set([board for board in changed if changed[board] == now_v], now_v)
 
 
-def _prove(life: Life, own_v: Mapping[str, float]) -> bool:
+def _prove(life: ActiveFault, own_v: Mapping[str, float]) -> bool:
     told = {"dip_v", "to_v"} & set(life.fault.parameters)
     wanted = min(float(life.fault.parameters[name]) for name in told)
     readings = life.supply.read(life.boards)
@@ -92,13 +92,13 @@ def _prove(life: Life, own_v: Mapping[str, float]) -> bool:
     return proven
 
 
-def _starts(life: Life) -> dict[str, Any]:
+def _starts(life: ActiveFault) -> dict[str, Any]:
     """How often each board has started, where its switch counts that."""
     return {board: state.evidence.get("starts") for board, state in life.testbed.power.state(life.boards).items()}
 
 
 def _what_they_did(
-    life: Life, boots: Mapping[str, int], starts: Mapping[str, Any], from_ns: int
+    life: ActiveFault, boots: Mapping[str, int], starts: Mapping[str, Any], from_ns: int
 ) -> dict[str, dict[str, Any]]:
     """Boards that have started since, or have given up and are about to, tell of a new boot; the others went on."""
     now, heard = _starts(life), life.testbed.watch.boots(life.boards)

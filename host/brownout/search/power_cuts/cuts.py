@@ -16,7 +16,7 @@ from dataclasses import dataclass, field, replace
 from ...errors import UsageError
 from ...labs.emulated.image import FLASH_BYTES
 from .cells import State, Written
-from .life import GARBAGE, Life, Trouble
+from .life import GARBAGE, ChipStart, Trouble
 from .memory import Memory, memory_after
 from .program import Program
 from .trials import Result, Trials
@@ -76,7 +76,7 @@ class Source:
 
     cells: bytes
     first: int
-    life: Life
+    life: ChipStart
     written: Sequence[Written]
     memory: Memory
     start: int

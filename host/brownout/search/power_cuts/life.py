@@ -73,7 +73,7 @@ class Console:
         return "\n".join([*self.lines, max((reader.rest for reader in self._readers), key=len)]).strip()
 
 
-class Life:
+class ChipStart:
     """chip: it has power already. writes: keep what it writes too. start: which one it is since the first."""
 
     def __init__(self, chip: Any, program: Program, *, writes: bool, start: int = 1) -> None:

@@ -11,7 +11,7 @@ from threading import local
 
 from ...labs.emulated.image import FLASH_BYTES, new_chip
 from .cells import Written
-from .life import STEP_NS, Life, Trouble
+from .life import STEP_NS, ChipStart, Trouble
 from .memory import Memory, Pair
 from .program import Program
 
@@ -33,12 +33,12 @@ def head_start(program: Program, first: int, last: int) -> HeadStart | None:
 
     program = replace(program, asks=(), presses=(), setup=())
 
-    def started(cells: bytes, until_ns: int) -> Life:
+    def started(cells: bytes, until_ns: int) -> ChipStart:
         chip = new_chip()
         chip.write_flash(0, cells)
         chip.watch_reads(first, last - first)
         chip.power_on(seed=2)
-        life = Life(chip, program, writes=False)
+        life = ChipStart(chip, program, writes=False)
         while chip.now_ns < until_ns and chip.read_ns is None:
             life.go_on(min(until_ns, chip.now_ns + STEP_NS))
         return life
@@ -65,7 +65,7 @@ class Result:
     odd: Pair | None
     text: str
     lacks: tuple[str, ...]
-    life: Life | None = None
+    life: ChipStart | None = None
 
     @property
     def written(self) -> list[Written]:
@@ -94,7 +94,7 @@ class Trials:
         if self._start is None:
             chip.power_on(seed=2)
             chip.hold_pins(0, 0)
-        life = Life(chip, self._program, writes=goes_on, start=start)
+        life = ChipStart(chip, self._program, writes=goes_on, start=start)
         if self._start is not None:
             life.listen(self._start.pieces)
         trouble = life.judge(memory, self.within_ns)

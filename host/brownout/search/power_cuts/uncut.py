@@ -11,7 +11,7 @@ from itertools import pairwise
 
 from ...errors import UsageError
 from .cells import Written
-from .life import CRASHED, FORGOTTEN, STEP_NS, Life, Trouble, named
+from .life import CRASHED, FORGOTTEN, STEP_NS, ChipStart, Trouble, named
 from .memory import FOUND, PROMISED, SAVING, Told, last_found
 from .program import Program
 from .trials import new_chip
@@ -33,8 +33,8 @@ class Uncut:
     """
 
     program: Program
-    first: Life
-    second: Life
+    first: ChipStart
+    second: ChipStart
     between: bytes
     told: list[Told]
     keys: frozenset[str] = frozenset()
@@ -89,7 +89,7 @@ def record(program: Program, lasts_s: float, watcher: Watcher = lambda done, tot
     return seen
 
 
-def _how_to_save(life: Life) -> str:
+def _how_to_save(life: ChipStart) -> str:
     """Advice for a program that wrote nothing."""
     program = life.program
     if not (program.asks or program.presses):
@@ -101,12 +101,12 @@ def _how_to_save(life: Life) -> str:
 
 def start(
     program: Program, flash: bytes, number: int, until_ns: int, watcher: Watcher = lambda done, total: None
-) -> Life:
+) -> ChipStart:
     """Run the program from that flash up to its end, or that time. number: which start it is."""
     chip = new_chip()
     chip.write_flash(0, flash)
     chip.power_on(seed=number)
-    life = Life(chip, program, writes=True, start=number)
+    life = ChipStart(chip, program, writes=True, start=number)
     while chip.now_ns < until_ns and not life.ended()[0] and not life.was_asked:
         life.go_on(min(until_ns, chip.now_ns + STEP_NS))
         watcher(chip.now_ns // 1_000_000, until_ns // 1_000_000)
@@ -122,7 +122,7 @@ def after(flash: bytes, written: Sequence[Written]) -> bytes:
     return bytes(cells)
 
 
-def _whole(life: Life) -> tuple[list[Written], list[Told]]:
+def _whole(life: ChipStart) -> tuple[list[Written], list[Told]]:
     """What it had written and told before a write that it did not end: power would be cut there.
 
     Programs that write all the time pause between writes, and not inside them.
@@ -180,7 +180,7 @@ def _is_next(found: str | None, due: str) -> bool:
     return found is not None and found.isdecimal() and due.isdecimal() and int(found) == int(due) + 1
 
 
-def _start_after(seen: Uncut, promise: Told, until_ns: int) -> Life:
+def _start_after(seen: Uncut, promise: Told, until_ns: int) -> ChipStart:
     """A start with what the flash held when that was promised."""
     heard = seen.first.told.index(promise)
     written = [one for one in seen.first.written if one.heard <= heard]
