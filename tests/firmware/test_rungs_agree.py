@@ -11,20 +11,25 @@ import struct
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from functools import cache
 from itertools import pairwise
 from pathlib import Path
-from typing import NamedTuple
+from random import Random
+from typing import Any, NamedTuple
 
 import pytest
-from brownout.campaign.file import load_campaign
-from brownout.campaign.planner import plan
+from brownout.campaign.file import load_campaign, parse_campaign
+from brownout.campaign.planner import Plan, plan
+from brownout.campaign.workload import PlannedOperation, WorkloadPlan
+from brownout.document import Table
+from brownout.history.types import Outcome
 from brownout.labs.simulated.runs import simulate
 from brownout.labs.simulated.transcript import CUT, Recorder
 from brownout.rig.file import load_rig
 from brownout.search.explore import planned
 from changed_firmware import as_on_boards, changed_firmware, with_bug
-from thorough import LONG
+from thorough import LONG, many
 
 REPLAY = Path(__file__).with_name("rungs_replay.py")
 FIRMWARE = REPLAY.parent.parent.parent / "firmware"
@@ -109,6 +114,66 @@ def test_both_interpreters_make_the_same_of_a_run(name: str, seed: int, drawn: b
         assert f"{len(tags)} items, {tags.count('Y')} steps, " in line
         assert f"{tags.count('A')} appends" in line and tags.count("A") > 20
     assert sum(tag == "R" for data in transcripts.values() for tag in (item.tag for item in items(data))) > 800
+
+
+# Shipped campaign -> what its clients ask here: operation -> values, malformed and non-ASCII ones among them.
+ASKED = {
+    "demo": {"put": "a b ü", "get": "", "cas": "a b", "write": "a b ü", "delete": "", "read": ""},
+    "mirror": {
+        "increment": "7 -3 x",
+        "add": "a b ü",
+        "remove": "a b ü",
+        "assign": "day night",
+        "count": "",
+        "members": "",
+    },
+    "work": {"post": "p q r s t"},
+    "sampling": {"choose": "red green blue", "chosen": ""},
+    "byzantine": {"bput": "a b ü", "bget": ""},
+    "stake": {"bond": "1 3 8 x", "unbond": "1 2 5", "put": "a b ü", "get": ""},
+    "commit": {"transfer": "k1:5 k2:20 k3:90 ü:1 x k4:1 k5:30 k6:9", "balance": ""},
+}
+ASKED["commit-non-blocking"] = ASKED["commit"]
+FAULTS_S = many(6, 16)
+WEIGHTS = (1, 2, 1, 1, 0)  # of the boards of `demo`
+
+
+def scenario(name: str) -> Plan:
+    """The protocols of a shipped campaign under loss, reboots, a wiped journal and each behaviour of an adversary."""
+    faults: list[dict[str, Any]] = [{"kind": "loss", "percent": 10, "at_s": 0, "for_s": FAULTS_S}]
+    faults += [{"kind": "cycle", "select": [f"b{at}"], "at_s": at, "for_s": 0.2} for at in (1, 2, 4)]
+    if not name.startswith("commit"):
+        faults.append({"kind": "wipe", "select": ["b3"], "at_s": 3, "for_s": 0.2})
+    if name == "byzantine":
+        lies = ("silent", "equivocate", "lie", "replay_old", "delay_votes", "corrupt")
+        faults += [{"kind": kind, "at_s": at, "for_s": 0.9} for at, kind in enumerate(lies)]
+    random, operations = Random(1), []
+    for number in range(20 * (FAULTS_S + 1)):
+        operation, values = random.choice(list(ASKED[name].items()))
+        key = f"{'' if name == 'stake' else 'k'}{random.randrange(8)}"  # stakes are named by boards
+        value = random.choice(values.split() or [None])
+        operations.append(PlannedOperation(number / 20, 1 + number % 30, operation, key, value))
+    shipped = load_campaign(name)
+    head = {"name": name, "duration_s": FAULTS_S + 1, "voters": 5, "protocols": list(shipped.protocols)}
+    campaign = parse_campaign(Table({"campaign": head, "fault": faults}, name))
+    workload = WorkloadPlan(clients=30, operations=tuple(operations))
+    made = plan(replace(campaign, options=shipped.options, workload=workload), RIG, 1)
+    if name != "demo":
+        return made
+    boards = zip(made.boards, WEIGHTS, strict=True)
+    return replace(made, boards=tuple(replace(board, weight=weight) for board, weight in boards))
+
+
+@pytest.mark.parametrize("name", [name for name in ASKED if LONG or name != "commit-non-blocking"])
+def test_each_protocol_runs_the_same_with_short_names(name: str, replay: Replay, flashed_firmware: Path) -> None:
+    recorder = Recorder()
+    run = simulate(scenario(name), RIG, parts=recorder.parts)
+    # Listed operations end before the last heal, which leaves liveness unknown for some protocols.
+    assert [check for check in run.found if check.verdict != "valid" and "was tried after" not in check.detail] == []
+    assert sum(operation.outcome is Outcome.OK for operation in run.history.operations) > 5 * FAULTS_S
+    transcripts = {board: bytes(transcript.items) for board, transcript in recorder.transcripts.items()}
+    code, lines = replay(transcripts, firmware=flashed_firmware)
+    assert code == 0 and len(lines) == 5, lines
 
 
 def test_the_runs_met_what_boards_can_meet() -> None:

@@ -49,7 +49,7 @@ def test_its_run_is_shrunk_to_a_few_operations(tmp_path: Path) -> None:
     assert sum("byzantine" in violated(simulated) for simulated in tries) >= 3
 
 
-@pytest.mark.long  # test_protocols_on_micropython.py holds boards to the simulator's, the adversary among them
+@pytest.mark.long  # test_rungs_agree.py holds boards to the simulator's, the adversary among them
 @pytest.mark.system
 @pytest.mark.timeout(300)
 def test_virtual_boards_split_and_the_check_finds_it(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
