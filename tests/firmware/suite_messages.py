@@ -22,11 +22,11 @@ from brownout_node.core.config import Config
 from brownout_node.core.node import Node
 from brownout_node.core.prng import Prng
 from brownout_node.core.step import step
+from brownout_node.ports.unix import FileRegion
 from brownout_node.storage.journal import Journal, format_genesis
 
 BOARDS = (1, 2, 3, 4) if NAME == "byzantine" else (1, 2, 3)
 CLUSTER = 7
-BLOCK = 4096
 BLOCKS = 32
 LOST_OF = 20
 COLLECT_MS = 500
@@ -49,33 +49,6 @@ SUITES = {
 LOADED, OPTIONS, ASKED_KEYS, OPERATIONS = SUITES[NAME]
 
 
-class FileRegion:
-    """A journal's region in a file: what it takes is not on the heap, as on a board."""
-
-    def __init__(self, name):
-        self.file = open(name, "w+b")
-        for _ in range(BLOCKS * 16):
-            self.file.write(b"\xff" * 256)
-
-    def readblocks(self, block, buf, offset=0):
-        self.file.seek(block * BLOCK + offset)
-        self.file.readinto(buf)
-
-    def writeblocks(self, block, buf, offset=0):
-        self.file.seek(block * BLOCK + offset)
-        self.file.write(buf)
-
-    def ioctl(self, operation, argument):
-        if operation == 4:
-            return BLOCKS
-        if operation == 5:
-            return BLOCK
-        if operation == 6:
-            for offset in range(0, BLOCK, 256):
-                self.writeblocks(argument, b"\xff" * 256, offset)
-        return 0
-
-
 class Cluster:
     def __init__(self):
         self.random = Prng(1, 0, 0, "clients")
@@ -89,7 +62,7 @@ class Cluster:
         self.nodes = {}
         roster = [[board, "b%d" % board, 1] for board in BOARDS]
         for board in BOARDS:
-            region = FileRegion("journal%d.bin" % board)
+            region = FileRegion("journal%d.bin" % board, BLOCKS)
             format_genesis(region, CLUSTER, board)
             self.journals[board] = Journal(region)
             self.journals[board].open()

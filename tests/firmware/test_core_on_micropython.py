@@ -51,25 +51,9 @@ def test_a_prevote_is_encoded_and_decoded_in_well_under_100_microseconds(run_mic
 JOURNAL_MEMORY = """
 import gc
 from brownout_node.storage.journal import Journal, format_genesis
+from nor import BLOCK, Nor, Region
 
-class Flash:
-    def __init__(self):
-        self.cells = bytearray(b"\\xff" * 131072)
-    def ioctl(self, operation, argument):
-        if operation == 6:
-            for at in range(argument * 4096, argument * 4096 + 4096):
-                self.cells[at] = 255
-        return 32 if operation == 4 else 4096
-    def readblocks(self, block, buffer, offset):
-        at = block * 4096 + offset
-        buffer[:] = memoryview(self.cells)[at : at + len(buffer)]
-    def writeblocks(self, block, buffer, offset):
-        at = block * 4096 + offset
-        for byte in buffer:
-            self.cells[at] &= byte
-            at += 1
-
-flash = Flash()
+flash = Region(Nor(32), 0, 32 * BLOCK)
 format_genesis(flash, 1, 1)
 journal = Journal(flash)
 journal.open()
@@ -90,6 +74,6 @@ print(filled - empty, gc.mem_alloc() - filled)
 
 
 def test_a_journal_of_200_keys_takes_little_memory_and_does_not_grow(run_micropython: Callable[..., str]) -> None:
-    filled, grown = map(int, run_micropython(JOURNAL_MEMORY).split())
+    filled, grown = map(int, run_micropython(JOURNAL_MEMORY, standins=True).split())
     assert filled < 8192
     assert grown < 1024
