@@ -267,6 +267,23 @@ class SlowLogin(paramiko.ServerInterface):
         return True
 
 
+def test_failed_logins_leave_no_connection_open(sshd: Sshd, tmp_path: Path) -> None:
+    """Once ten connections are open that have not logged in, sshd begins to drop new ones."""
+    (tmp_path / "nobody").write_text("")
+    for spec in [
+        dataclasses.replace(sshd.spec, known_hosts=str(tmp_path / "nobody")),
+        dataclasses.replace(sshd.spec, key=str(sshd.directory / "other_key")),
+    ]:
+        before = {thread for thread in threading.enumerate() if isinstance(thread, paramiko.Transport)}
+        refused(spec)
+        new = [
+            thread
+            for thread in threading.enumerate()
+            if isinstance(thread, paramiko.Transport) and thread not in before
+        ]
+        assert not any(transport.is_active() for transport in new)
+
+
 def test_a_slow_login_is_no_refusal(sshd: Sshd) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listening:
         port = listening.getsockname()[1]

@@ -346,7 +346,8 @@ class SshGateway(_CommandLine):
         try:
             connection.open()
         except Exception as error:
-            connection.close()
+            # Fabric closes only what has logged in. Left open, ten failed attempts make sshd turn new ones away.
+            connection.client.close()
             kind = LoginRefused if isinstance(error, paramiko.AuthenticationException) else RigError
             is_refusal = isinstance(error, _REFUSALS) and not _is_slow(error)
             raise (kind if is_refusal else Away)(self._why(error)) from error
