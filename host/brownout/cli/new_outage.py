@@ -227,7 +227,7 @@ def _ask(question: str, choices: Mapping[str, str], default: str) -> str:
     say(question, err=True)
     for answer, text in choices.items():
         say(f"  {answer:>4}  {text}", err=True)
-    click.echo(f"[{default}] ", nl=False, err=True)
+    say(f"[{default}] ", err=True, end="")
     answer = sys.stdin.readline().strip() or default
     if not sys.stdin.isatty():
         say(answer, err=True)

@@ -43,7 +43,7 @@ ORDER BY at_ns, board, sequence LIMIT {most}
 
 def packed(document: Mapping[str, Any]) -> str:
     """A `document` as base64 of its deflated JSON: what the page carries."""
-    text = json.dumps(document, separators=(",", ":"), ensure_ascii=False)
+    text = json.dumps(document, separators=(",", ":"))  # in ASCII: a program may write half a surrogate pair
     return base64.b64encode(zlib.compress(text.encode(), 9)).decode()
 
 
