@@ -124,6 +124,7 @@ def test_an_erase_leaves_no_half_of_a_sector() -> None:
     assert states[-2].cells.count(0xFF) == 4095  # one cell straggles
 
 
+@pytest.mark.rest
 class TestInC:
     pytestmark = pytest.mark.needs(COMPILER)
 

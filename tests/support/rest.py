@@ -1,15 +1,29 @@
-"""What `make test` leaves to `make test-rest`, which CI runs behind it.
+"""The files that `make test` leaves to `make test-rest`, which CI runs after it. Single tests say `@pytest.mark.rest`.
 
-Each of these files or tests takes long and has a quicker relative in what `make test` runs: a browser beside tests of
-the page's own text, a bench beside tests of its gateways, a whole virtual run beside the same checks on a recorded one.
+These files are slow, and most have a quicker relative in `make test`: the browser tests have tests of the pages' text,
+the benches have tests of their gateways, and whole virtual runs have the same checks on recorded runs.
 """
 
 from __future__ import annotations
 
-REST = frozenset[str]()
+REST = {
+    "tests/system": (
+        "bench_by_sudo", "bench_failures", "bench_leases", "bench_rung", "busy_machine", "chip_image", "cli_by_hand",
+        "command_boards", "computer", "damaged_telemetry", "desk", "esp32_memory", "first_image", "gateway_tools",
+        "killed_host", "lab", "lab_in_use", "live_browser", "measured_power", "owner_files", "owner_script",
+        "power_by_device", "real_pins", "real_sigrok", "report_browser", "restore", "rfc2217", "surroundings", "units",
+    ),
+    "tests/firmware": ("heap_growth", "journal_in_files", "rungs_agree"),
+    "tests/unit/checkers": ("never_better",),
+    "tests/unit/cli": ("export_test", "printed_commands", "several_runs"),
+    "tests/unit/core": ("vote_storm",),
+    "tests/unit/gateway": ("gateway_leases", "hostile_commands"),
+    "tests/unit/programs": ("begin", "known_bugs", "repeated"),
+    "tests/unit/project": ("pytest_plugin",),
+    "tests/unit/search": ("exhaustive", "explore"),
+}  # fmt: skip
+FILES = frozenset(f"{folder}/test_{name}.py" for folder, names in REST.items() for name in names)
 
 
 def is_left(nodeid: str) -> bool:
-    """Whether this test, its function or its whole file is listed."""
-    file, _, name = nodeid.partition("::")
-    return bool(REST & {file, f"{file}::{name.partition('[')[0]}", nodeid})
+    return nodeid.partition("::")[0] in FILES

@@ -296,6 +296,7 @@ def outcomes(tmp_path_factory: pytest.TempPathFactory) -> dict[str, tuple[int, s
 
 
 @pytest.mark.parametrize("number", range(len(RUN_HERE)), ids=lambda number: " ".join(RUN_HERE[number][1][:4]))
+@pytest.mark.rest
 def test_commands_run(number: int, outcomes: dict[str, tuple[int, str, float]]) -> None:
     page, command, wanted = RUN_HERE[number]
     assert command[0] == "brownout", f"{page}: {command[0]} is no command of ours; say why it is not run"
@@ -329,6 +330,7 @@ def test_the_readme_plants_a_bug_that_is_found(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("page", [page for page in PAGES if blocks(page, "python")], ids=name_of)
+@pytest.mark.rest
 def test_python_examples_run(page: Path, tmp_path: Path) -> None:
     for more, text in blocks(page, "python"):
         if not more:
