@@ -37,6 +37,16 @@ for kib in (0, 60, 50, 50):
     except OSError as error:
         print(error.errno)
 """
+DIVIDED = """
+held = [bytearray(1024) for _ in range(100)]
+print(left())
+sockets = divide()
+free = left()
+print(free)
+while left() == free:
+    held.append(bytearray(256))
+print(left())
+"""
 # Events pile up, since the cables are out.
 FULL = """
 [campaign]
@@ -70,6 +80,20 @@ def test_sockets_fail_while_python_has_memory(tmp_path: Path) -> None:
         "40 True socket",
         "0 True 105",
     ]
+
+
+def test_a_heap_that_grows_takes_one_piece_of_the_divided_memory(tmp_path: Path) -> None:
+    source = (resources.firmware_directory() / "brownout_node/ports/esp_memory.py").read_text(encoding="utf-8")
+    divide = source[source.index("import _thread") :].replace("from ..core import const", "")
+    lab = VirtualLab.start(tmp_path / "lab", LabOptions(("b1",), heap="esp32"))
+    try:
+        with BoardPrompt("b1", lab.serial_port("b1")) as prompt:
+            told = prompt.exec(divide + DIVIDED).decode()
+    finally:
+        lab.close()
+    whole, divided, grown = (int(word) * 0.7 / 1024 for word in told.split())
+    assert whole > 39 and divided > whole - 3, "the sockets take little"
+    assert 4 < divided - grown < 12, "without the pieces the heap takes all"
 
 
 @pytest.fixture
@@ -108,6 +132,8 @@ def test_events_that_pile_up_take_a_heap_s_last_room_and_none_from_wifi(
     (folder,) = (rig.parent / "runs").iterdir()
     told = [event for event in load(folder).events if event.kind in ("boot", "metrics")]
     assert {event.boot for event in told} == {1}, "no board started anew"
+    least = min(event.fields["system_least"] for event in told if event.kind == "metrics")
+    assert least > 4 * 1024 / 0.7, "the heap never took all that Wi-Fi had"
     used = max(event.fields["heap_used"] for event in told if event.kind == "metrics")
     assert used > 2 * 56 * 1024 / 0.7 * 0.9, "events have piled up to the end of the two areas that a heap has at first"
 

@@ -14,8 +14,7 @@ import esp32
 from ..core import const
 
 _PACKET = const(2048)  # what the largest takes; with less than that, packets are lost without a word
-_FIRST = const(5120)  # the smallest stack that a thread can have, and some
-_STEP = const(1024)  # each piece is larger than the last, in which it would find its place otherwise
+_PIECE = const(6144)  # holds three packets, and is more than the smallest stack that a thread can have
 _MOST = const(5)
 _KEPT_SOCKETS = const(2)  # for the broker, and for a look at another one
 
@@ -44,9 +43,10 @@ def is_short():
 
 
 def divide():
-    """Cut what is free into pieces of 5 to 9 KB; returns the sockets between them, to be kept and never used.
+    """Cuts the free memory into pieces of 6 KB. Returns the sockets that separate them, to be kept and never used.
 
-    A thread's stack is the piece, and free again once the thread has ended: by then a socket lies behind it.
+    Each piece is the stack of a thread, with a socket allocated behind it. All threads live until the last socket is
+    there: the allocator would put a socket into a piece that is already free, and it would then separate nothing.
     """
     sockets = []
     lock = _thread.allocate_lock()
@@ -55,19 +55,16 @@ def divide():
         with lock:
             pass
 
-    size = _FIRST
-    usual = _thread.stack_size(size)
+    usual = _thread.stack_size(_PIECE)
     try:
-        while len(sockets) < _MOST and _largest() > 2 * size:
-            _thread.stack_size(size)
-            with lock:
+        with lock:
+            while len(sockets) < _MOST and _largest() > 2 * _PIECE:
                 _thread.start_new_thread(wait, ())
                 sockets.append(socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
-            time.sleep_ms(20)  # it ends, and the system clears it away
-            size += _STEP
     except OSError:  # some images have few sockets
         for one in sockets[-_KEPT_SOCKETS:]:
             one.close()
         del sockets[-_KEPT_SOCKETS:]
     _thread.stack_size(usual)
+    time.sleep_ms(20)  # the threads end, and the system frees their stacks
     return sockets
