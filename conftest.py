@@ -165,8 +165,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 @pytest.hookimpl(tryfirst=True, specname="pytest_collection_modifyitems")
-def mark_rest(items: list[pytest.Item]) -> None:
-    """Before pytest chooses by `-m`."""
+def pytest_mark_rest(items: list[pytest.Item]) -> None:
+    """Runs before pytest selects by `-m`. pytest sees only hooks whose names begin with pytest_."""
     for item in items:
         if is_left(item.nodeid):
             item.add_marker(pytest.mark.rest)

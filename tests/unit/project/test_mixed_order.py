@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
+import rest
 from mixed_order import LONGEST, TOGETHER, mixed
 
 
@@ -29,3 +32,10 @@ def test_files_that_share_what_there_is_once_go_to_one_worker(pair: tuple[str, s
 
 def test_all_files_that_it_names_are_there(root: Path) -> None:
     assert [file for file in (*TOGETHER, *TOGETHER.values(), *LONGEST) if not (root / file).exists()] == []
+
+
+def test_the_listed_files_exist_and_are_left_to_make_test_rest(root: Path) -> None:
+    assert [file for file in rest.FILES if not (root / file).is_file()] == []
+    command = [sys.executable, "-m", "pytest", "--collect-only", "-m", "not rest", "tests/unit/core/test_vote_storm.py"]
+    done = subprocess.run(command, cwd=root, capture_output=True, text=True, check=False)
+    assert done.returncode == pytest.ExitCode.NO_TESTS_COLLECTED and "`make test-rest`" in done.stdout, done.stdout
