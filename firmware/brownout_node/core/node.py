@@ -10,11 +10,13 @@ A protocol is a class with:
     on_message(source, kind, fields)             fields in the order of the schema, already validated
     on_tick()                                    called every config.tick_ms
     on_command(client, request, operation, key, value, expected)
-    digest() -> 8 bytes                          equal on two boards if, and only if, their states are equal
+    digest() -> 8 bytes                          a hash of its state, for comparing boards
     fill_boot(state)                             optional: writes its durable state into the boot event
-It acts only through the node: now_ms, config, clock, random, protocol, persist, send, emit and reply. Its module may
-define MESSAGES, EVENTS and OPERATIONS (rows as in schema.py), OPTIONS (for config.options_of), and KEYS = True if it
-needs secret keys. The comment `# native` above a method makes the build compile it to machine code; see __init__.py.
+It acts only through the node: now_ms, config, clock, random, protocol, persist, send, emit and reply. Its module must
+export the class as PROTOCOL. It may define MESSAGES, EVENTS and OPERATIONS (rows as in schema.py), OPTIONS (for
+config.options_of), and KEYS = True if it needs secret keys.
+
+The comment `# native` above a method makes the build compile it to machine code; see __init__.py.
 """
 
 from . import codec, schema
@@ -63,7 +65,7 @@ class Node:
             return codec.unpack("u", packed)[0] + 1
         if stored.get(schema.JOURNAL_GENESIS) is not None:
             return 1
-        # The boot count was lost with the journal. Start far above any real count, so that no boot number is reused.
+        # The boot count was lost with the journal. Start far above any real count, so that reuse is unlikely.
         return 0x10000000 + entropy * 16
 
     def _load_protocol(self, name, stored):
@@ -187,7 +189,7 @@ class Node:
 
     # native
     def take_ready(self):
-        """The effects since the last call, (records, messages, events), each a list in order; None without any."""
+        """The effects since the last call, (records, messages, events), as lists; None if there are none."""
         if not (self._records or self._messages or self._events):
             return None
         ready = (self._records, self._messages, self._events)

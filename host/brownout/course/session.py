@@ -35,7 +35,7 @@ from .program_clients import LinesClients, ProgramClients
 from .watch import DIGEST_PERIOD_MS, PROBE_PERIOD_MS
 
 AFTERWARDS_S = 2.5  # how long the load goes on after the last heal
-TRICKLE_S = 0.5  # replaces AFTERWARDS_S if the workload runs at full rate only for its first `full_s` seconds
+TRICKLE_S = 0.5  # a shorter wait, for workloads that slow to a trickle after `full_s` seconds
 FAULTS_WITHIN_S = 60.0  # how long faults may outlast the campaign, for boards that come back slowly
 COLLECT_WITHIN_S = 6.0  # a board sends an unacknowledged event again after 3 s
 LOOK_S = 0.05  # the polling interval
@@ -105,7 +105,7 @@ class SessionTestbed(FaultTestbed, Protocol):
         """For users' own protocols: protocol -> board -> the last digest of its state that the board reported."""
 
     def check_standing(self) -> None:
-        """Raises RigError if something that the boards need, such as the broker, has died by itself."""
+        """Raises RigError if something that the boards need, such as the broker, has died unexpectedly."""
 
     def heal(self) -> list[str]: ...
 
@@ -155,7 +155,7 @@ class Session:
         """Carries out the run, and completes its record.
 
         RigError, KeyboardInterrupt and OSError (the record could not be written) are noted in the record and raised
-        again. The exception is a RigError after a firmware crash: the firmware caused it, so the run is judged as it
+        again. One case is not: after a firmware crash, a RigError is the firmware's doing, so the run is judged as it
         is, unless the rig could not be healed.
         """
         try:
@@ -299,7 +299,7 @@ class Session:
                 raise RigError(both(error, left), definite=False) from error
 
     def _afterwards(self) -> None:
-        """Waits for progress after the last heal, at most for the campaign's bound, then lets the load run on."""
+        """Waits for progress after the last heal, for up to `progress_within_s`, then lets the load run on."""
         within_s = float(self.plan.checks["progress_within_s"])
         watch = self.testbed.watch
         self.progress("waiting for progress", 0, 1)
@@ -326,7 +326,7 @@ class Session:
         # A board that was wrongly declared dead is cleared by its next probe, which may take two rounds of all boards.
         laps_s = 2 * len(testbed.names) * int(self.plan.timing.get("probe_period_ms", PROBE_PERIOD_MS)) / 1000
         watch.wait_for_all_alive(testbed.names, max(within_s, laps_s))
-        # In some protocols a board reports after each boot what only it has stored, such as its accounts.
+        # Some protocols report board-local state after each boot; wait for those reports.
         if protocols_that(lambda row: row.holds, self.plan.protocols):
             watch.wait_for_holdings(testbed.names, within_s)
         self._settle(within_s)

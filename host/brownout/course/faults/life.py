@@ -21,7 +21,7 @@ from ...contracts import Conditions, PowerState, Supply, Support
 from ...errors import RigError
 from ...faults.planned import PlannedFault
 from ...history.types import FaultRecord, FaultStage
-from .standing import Poll, PowerHolds, Restored, Sags, boot_paths, poll_power, poll_removed, stand
+from .standing import Poll, PowerHolds, Restored, Sags, boot_paths, keep_in_place, poll_power, poll_removed
 from .testbed import FaultTestbed
 
 Equipment = TypeVar("Equipment")
@@ -35,7 +35,7 @@ class Shared:
         self.testbed = testbed
         self.record = record
         self.start_ns = start_ns  # the campaign's time zero, on the run's clock
-        self.next_write_within_s = 0.0  # how much longer `cut_mid_write` waits for any write, after the planned one
+        self.next_write_within_s = 0.0  # if `cut_mid_write`'s planned write never comes, how long to wait for any other
         self.holds = PowerHolds()  # which faults keep which boards off
         self.sags = Sags()  # which faults lower the supply voltage of which boards
         self.restored = Restored()  # the cables, brokers and boards that faults have restored so far
@@ -53,7 +53,7 @@ class Shared:
         wanted = set(boards)
         with self._switches_free:
             while not self._switches_free.wait_for(lambda: not wanted & self._switched):
-                continue  # in virtual time another fault that woke up may have taken them first
+                continue  # in simulated time another fault that woke up may have taken them first
             self._switched |= wanted
         try:
             yield
@@ -122,8 +122,8 @@ class ActiveFault:
         A proven fault is polled meanwhile, and becomes unproven if it ends early. By default the poll checks that the
         boards which it switched off stay off. For a fault that removes something else, give these arguments:
 
-        removed: what it removed, as path -> name for messages, such as {"cables/b1/": "the cable of b1"}.
-        present: returns the paths that are there again. One that another fault restored on purpose does not count.
+        removed: what it removed, as resource key -> name for messages, such as {"cables/b1/": "the cable of b1"}.
+        present: returns the keys of those that have come back. One that another fault restored does not count.
         restored_before: `restored.count()` when the fault began, if that was earlier than this call.
         """
         shared = self.shared
@@ -132,7 +132,7 @@ class ActiveFault:
             poll = poll_removed(self.testbed, shared.restored, removed, present, restored_before)
         elif self._proven and (held := shared.holds.held_by(self.fault.id)):
             poll = poll_power(self.testbed, held, self.switches)
-        stand(self.testbed, shared.stop, self.fault.for_s, poll, partial(self.note, FaultStage.UNPROVEN))
+        keep_in_place(self.testbed, shared.stop, self.fault.for_s, poll, partial(self.note, FaultStage.UNPROVEN))
         shared.restored.note(removed or ())
 
     def begin(self) -> None:

@@ -33,7 +33,7 @@ class Back:
 Poll = Callable[[], Back | None]
 
 
-def stand(
+def keep_in_place(
     testbed: FaultTestbed, stop: Signal, for_s: float, look: Poll | None, unproven: Callable[[Mapping[str, Any]], None]
 ) -> None:
     """Let a fault stand for its time, or until `stop`; `unproven` is told once, with the evidence, where it did not.
