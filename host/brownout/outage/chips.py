@@ -6,7 +6,7 @@ what the images do.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Self
 
@@ -15,7 +15,6 @@ from brownout_chip.chip import FLASH_BYTES
 from ..campaign.planner import Plan
 from ..consoles.lines import LineReader
 from ..contracts import Progress
-from ..course.watch import Watch
 from ..errors import RigError, UsageError
 from ..flashing.board_image import BLOCK_BYTES, littlefs_image
 from ..labs.desk.lab import NoBroker, NoLinks
@@ -25,7 +24,6 @@ from ..labs.emulated.image import FILES_BYTES, ChipImage, flash_of, read_image
 from ..labs.emulated.lockstep import Lockstep
 from ..labs.simulated.engine import Engine
 from ..labs.simulated.supply import SimSupply
-from ..labs.simulated.tasks import VirtualClock
 from ..labs.simulated.testbed import InVirtualTime, SimCable, SimPower, Switch
 from ..labs.weak_supply import CHIPS
 from ..rig.file import Rig
@@ -99,20 +97,14 @@ class ChipsAsTheyAre(Shows, InVirtualTime):
     def __init__(self, rig: Rig, plan: Plan, progress: Progress) -> None:
         assert isinstance(rig.place, ChipSpec)
         assert plan.under_test is not None
-        self.rig, self.plan, self.spec, self.progress = rig, plan, rig.place, progress
-        self.under_test = plan.under_test
-        self.names = tuple(board.name for board in plan.boards)
-        self.engine = Engine()
-        self._tasks = VirtualClock(self.engine)
-        self.clock = self._tasks
-        self._changed = self.clock.condition()
+        super().__init__(plan, rig, Engine())
+        self.spec, self.progress, self.under_test = rig.place, progress, plan.under_test
         self.seen = self.telemetry = Seen(self.names, plan.under_test, self.now_ns)
         self.seen.left_over_ns = 0  # what they said before is here already
-        self.watch = Watch(self.clock)
         self.seen.subscribe(self.watch.take)
         self.world = self  # what boards and switches ask of one
         self.lockstep = Lockstep(self.engine)
-        self.roster = {board.name: board.board for board in plan.boards}
+        self.roster = self.numbers
         self.image, files = firmware_of(rig.place.image, plan.under_test.program)
         self.boards = {
             name: AnyChip(self, name, number, self.image, plan.seed, files) for name, number in self.roster.items()
@@ -131,28 +123,17 @@ class ChipsAsTheyAre(Shows, InVirtualTime):
     def power_changed(self, _board: object) -> None:
         self._changed.notify_all()
 
-    def drive(self, function: Callable[[], None]) -> None:
-        try:
-            self._tasks.run(function)
-        finally:
-            self._tasks.close()
-
     def __enter__(self) -> Self:
         self.power.state(self.names)
         self.power.on(self.names)
         self.begin_work()
         return self
 
-    def __exit__(self, *_exception: object) -> None:
-        for board in self.boards.values():
-            board.power_off()
+    def _close(self) -> None:
         self.lockstep.close()
 
     def connect(self, _topics: object, _handler: object) -> Any:
         raise RigError("emulated chips have no network: ask them by their cable, without a topic")
-
-    def check_standing(self) -> None:
-        """Nothing stands around chips."""
 
     def facts(self) -> dict[str, Any]:
         return {"image": {"name": self.image.path.name, "sha256": self.image.sha256}}

@@ -90,7 +90,8 @@ class FaultTestbed(Protocol):
     def hand_over(self, board: str) -> None:
         """Hand over whatever turn is yours. Raises Unheard."""
 
-    def arm_trap(self, board: str, parameters: Mapping[str, Any]) -> None: ...
+    def arm_trap(self, board: str, parameters: Mapping[str, Any]) -> None:
+        """Set a trap in the firmware. Raises Unheard."""
 
     def upgrade(self, boards: Sequence[str]) -> Callable[[], None]:
         """Get the next release ready; what is returned puts it onto the boards."""
