@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from typing import Any
 
-from ...errors import Unheard
+from ...errors import RigError, Unheard
 from ...faults.kinds import MALICE
 from ...history.types import FaultStage
 from .life import PROOF_WITHIN_S, ActiveFault
 from .standing import halts
 
-TURN_TRIES = 5  # how often a board is told to turn malicious, or honest again, or to hand over
+TURN_TRIES = 5  # how often a command is sent to a board that may not hear it
 
 
 def unplug(life: ActiveFault) -> None:
@@ -54,18 +55,17 @@ def turn(life: ActiveFault, board: str, behaviour: int, split: Sequence[str]) ->
 
 def trap(life: ActiveFault) -> None:
     parameters = life.fault.parameters
+    armed = [board for board in life.boards if _arm(life, board, parameters)]
     boots = life.testbed.watch.boots(life.boards)
     restored = life.shared.restored.count()
-    for board in life.boards:
-        life.testbed.arm_trap(board, parameters)
     life.note(FaultStage.APPLIED, {**parameters, "last_boots": boots})
     power_off = parameters.get("action", "power off") == "power off"
     within_s = max(life.fault.for_s, PROOF_WITHIN_S)
     if power_off:
-        sprung = [board for board in life.boards if life.testbed.wait_for_power(board, on=False, within_s=within_s)]
+        sprung = [board for board in armed if life.testbed.wait_for_power(board, on=False, within_s=within_s)]
         life.shared.holds.hold(life.fault.id, sprung)
     else:
-        sprung = [board for board in life.boards if life.testbed.silent(board, 1.0, within_s)]
+        sprung = [board for board in armed if life.testbed.silent(board, 1.0, within_s)]
     states = life.switches = life.testbed.power.state(life.boards)
     life.proof(
         len(sprung) == len(life.boards),
@@ -75,11 +75,22 @@ def trap(life: ActiveFault) -> None:
         life.hold()
     else:
         life.hold(*halts(life.testbed, sprung, states), restored)
-    for board in set(life.boards) - set(sprung):
-        life.testbed.arm_trap(board, {**parameters, "count": 0})  # disarm: it must not spring when all is healed
+    for board in set(armed) - set(sprung):  # a trap must not spring after all is healed; a power cut removes it too
+        if not _arm(life, board, {**parameters, "count": 0}) and life.testbed.power.state([board])[board].on:
+            raise RigError(f"fault {life.fault.id}: the trap of {board} cannot be removed: its serial port is not open")
     if power_off:
         back = life.on(sprung)
     else:
         back = list(sprung)
         life.testbed.power.reset(back)
     life.note(FaultStage.HEALED, life.boot_evidence(back, boots))
+
+
+def _arm(life: ActiveFault, board: str, parameters: Mapping[str, Any]) -> bool:
+    """Sets or removes a trap. Returns False if the board's port stays closed, as it does while the board is off."""
+    for _ in range(TURN_TRIES):
+        with suppress(Unheard):
+            life.testbed.arm_trap(board, parameters)
+            return True
+        life.shared.stop.wait(PROOF_WITHIN_S / TURN_TRIES)
+    return False
