@@ -41,43 +41,52 @@ INPUTS = {
     "boot": Row(
         ("board", "boards", "life", "seed", "stored"),
         '{"now_ms":0,"input":"boot","board":"b1","boards":["b1","b2","b3"],"life":2,"seed":713,"stored":{"k1":"x"}}',
-        "the board has power again. The same process goes on: forget all but `stored`, null if the board lost it",
+        "The board has booted. The process keeps running, so discard all state except `stored`, "
+        "which is null if the board lost its storage.",
     ),
     "message": Row(
         ("from", "body"),
         '{"now_ms":81,"input":"message","from":"b2","body":[1,"x"]}',
-        "what another board has sent; it may come late, twice or never",
+        "A message from another board. Messages may be delayed, duplicated or lost.",
     ),
     "request": Row(
         ("client", "request", "operation", "key", "value", "expected"),
         '{"now_ms":93,"input":"request","client":1003,"request":7,"operation":"put","key":"k1","value":"x"}',
-        "a client asks, of this board or of several; carry the same `client` and `request` out once. No `value`: none",
+        "A client request. It may reach several boards, so execute each pair of `client` and `request` only once. "
+        "A missing `value` means null.",
     ),
-    "wake": Row((), '{"now_ms":250,"input":"wake"}', "the time that was asked for has come"),
+    "wake": Row((), '{"now_ms":250,"input":"wake"}', "The timer that you set with `wake_ms` has expired."),
 }
 EFFECTS = {
     "store": Row(
         (),
         '{"store":{"k1":"x","term":3}}',
-        f"durable, all or none; null forgets. Together at most `store_bytes`, by default {STORE_BYTES:,}",
+        "Stores the values durably and atomically; null deletes a key. "
+        f"The whole store holds at most `store_bytes`, by default {STORE_BYTES:,}.",
     ),
     "send": Row(
         ("body",),
         '{"send":"b2","body":[1,"x"]}',
-        f"to a board, or to `all` others: any JSON of at most {MOST_SENT_BYTES:,} bytes",
+        f"Sends `body` to one board, or to `all` others. It can be any JSON of up to {MOST_SENT_BYTES:,} bytes.",
     ),
     "reply": Row(
         ("client", "request", "value"),
         '{"reply":"ok","client":1003,"request":7,"value":"x"}',
-        "answers; or `mismatch` where `cas` expected another value, `refused` where nothing has happened nor will",
+        "Replies to a client with `ok`, with `mismatch` if a `cas` found a different value, "
+        "or with `refused` if the request has not taken effect and never will.",
     ),
-    "wake_ms": Row((), '{"wake_ms":150}', "a `wake` in so long, to the next tick (`[timing] tick_ms`), and no other"),
+    "wake_ms": Row(
+        (),
+        '{"wake_ms":150}',
+        "Requests a `wake` after this many milliseconds, rounded up to the next tick (`[timing] tick_ms`). "
+        "It replaces any pending timer.",
+    ),
     "tell": Row(
         None,
         '{"tell":"elected","term":3}',
-        f'an event for checks of your own, `run.of("elected")`; {MOST_TOLD_BYTES} bytes at most',
+        f'Reports an event of up to {MOST_TOLD_BYTES} bytes, which your own check reads with `run.of("elected")`.',
     ),
-    "digest": Row((), '{"digest":"any text"}', "stands for the whole state, where all boards come to hold the same"),
+    "digest": Row((), '{"digest":"any text"}', "Summarises the board's state, to check that all boards converge."),
 }
 TOLD = "program_told"  # the event that carries what a program tells
 MOST_SHOWN = 120  # characters of a wrong line
