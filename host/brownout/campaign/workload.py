@@ -18,15 +18,15 @@ MOST_OPERATIONS = 100_000
 MOST_LATER_S = 86_400  # that a request comes again
 # The keys of an [[operation]]: what each is.
 OPERATION_KEYS = {
-    "at_s": "when, in seconds from the campaign's start; later where the client's last one is not over",
-    "client": "1 to 31, 1 if left out; a client has one operation at a time",
-    "operation": "put, get and cas on the log's registers, write and delete on gossip's items, or a protocol's own",
+    "at_s": "start time in seconds; the operation waits if the client's previous one has not finished",
+    "client": "1 to 31, by default 1; each client runs one operation at a time",
+    "operation": "`put`, `get` or `cas` for the log, `write` or `delete` for gossip, or a protocol's own operation",
     "key": "up to 32 characters",
-    "value": "up to 64 characters, made up and unique if left out; not where the operation has none",
-    "null": "true: null instead of a value, so that a put removes",
-    "expected": "what the client saw last of the key if left out; only where the operation has one",
-    "boards": "who is asked first, in this order; the others follow as the seed draws them",
-    "again": "who gets the same request once more, so many seconds after it began, answered or not: `{ b2 = 0.4 }`",
+    "value": "up to 64 characters, by default a unique value; only for operations that take a value",
+    "null": "if true, sends null instead of a value, so that a `put` deletes the key",
+    "expected": "only for operations such as `cas`; by default the value that the client last saw for the key",
+    "boards": "the boards to try first, in this order; the others follow in random order",
+    "again": "`{ b2 = 0.4 }` sends the same request to b2 0.4 s after the start, even if it was answered",
 }
 
 
