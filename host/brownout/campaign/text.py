@@ -5,13 +5,13 @@ Must not hold rules of its own about what a campaign may say.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict
 from typing import Any
 
 from ..faults.kinds import KINDS
 from ..protocols.registry import DEFAULT
+from ..write_toml import table
 from .file import BOUNDS, TIMINGS, Campaign, FaultSpec
 from .under_test import LINE, UnderTest
 from .workload import PlannedOperation, WorkloadPlan
@@ -27,14 +27,14 @@ def campaign_text(campaign: Campaign, comment: str = "") -> str:
         **(_boards(campaign) if is_ours else {"boards": campaign.voters}),
         "expects": campaign.expects or None,
     }
-    parts = ["".join(f"# {line}\n" for line in comment.splitlines()), _table("[campaign]", head)]
+    parts = ["".join(f"# {line}\n" for line in comment.splitlines()), table("[campaign]", head)]
     parts += _what_runs(campaign) if campaign.under_test is None else [_under_test(campaign.under_test)]
-    parts += [_table("[[fault]]", _fault(fault)) for fault in campaign.faults]
+    parts += [table("[[fault]]", _fault(fault)) for fault in campaign.faults]
     if campaign.nemesis is not None:
-        parts.append(_table("[nemesis]", vars(campaign.nemesis)))
+        parts.append(table("[nemesis]", vars(campaign.nemesis)))
     bounds = {key: value for key, value in vars(campaign.checks).items() if is_ours and value != {}}
     if bounds or campaign.checker:
-        parts.append(_table("[checks]", {**bounds, "file": campaign.checker}))
+        parts.append(table("[checks]", {**bounds, "file": campaign.checker}))
     return "\n".join(part for part in parts if part)
 
 
@@ -54,16 +54,16 @@ def _what_runs(campaign: Campaign) -> list[str]:
     for name, allowed in (("timing", TIMINGS), ("bounds", BOUNDS)):
         numbers = {key: value for key, value in campaign.timing.items() if key in allowed}
         if numbers:
-            parts.append(_table(f"[{name}]", numbers))
+            parts.append(table(f"[{name}]", numbers))
     if campaign.sites is not None:
-        parts.append(_table("[sites]", vars(campaign.sites)))
+        parts.append(table("[sites]", vars(campaign.sites)))
     if campaign.program is not None:
         parts.append(
-            _table("[program]", {**asdict(campaign.program), "operations": campaign.program.operations or None})
+            table("[program]", {**asdict(campaign.program), "operations": campaign.program.operations or None})
         )
-    parts += [_table(f"[protocol.{name}]", options) for name, options in campaign.options.items()]
-    parts.append(_table("[workload]", _workload(campaign.workload)))
-    return parts + [_table("[[operation]]", _operation(entry)) for entry in campaign.workload.operations]
+    parts += [table(f"[protocol.{name}]", options) for name, options in campaign.options.items()]
+    parts.append(table("[workload]", _workload(campaign.workload)))
+    return parts + [table("[[operation]]", _operation(entry)) for entry in campaign.workload.operations]
 
 
 def _under_test(under_test: UnderTest) -> str:
@@ -71,7 +71,7 @@ def _under_test(under_test: UnderTest) -> str:
     boards = rows.pop("boards")
     rows["ask"] = rows["ask"] and {key: value for key, value in rows["ask"].items() if value}
     tables = {"[under_test]": rows} | {f"[under_test.boards.{name}]": own for name, own in boards.items()}
-    return "\n".join(_table(head, _with_signs(table)) for head, table in tables.items())
+    return "\n".join(table(head, _with_signs(keys)) for head, keys in tables.items())
 
 
 def _with_signs(rows: Mapping[str, Any]) -> dict[str, Any]:
@@ -85,30 +85,6 @@ def _with_signs(rows: Mapping[str, Any]) -> dict[str, Any]:
 def _own(campaign: Campaign, name: str) -> str:
     """Returns the protocol's name, or the file of one that is not the firmware's."""
     return f"{name}.py" if f"{name}.py" in campaign.sources else name
-
-
-def _table(head: str, rows: Mapping[str, Any]) -> str:
-    lines = [f"{key} = {_value(value)}\n" for key, value in rows.items() if value is not None]
-    return f"{head}\n{''.join(lines)}"
-
-
-def _key(key: str) -> str:
-    bare = key.isascii() and key.replace("_", "").replace("-", "").isalnum()
-    return key if bare else json.dumps(key, ensure_ascii=False)
-
-
-def _value(value: Any) -> str:
-    if isinstance(value, Mapping):
-        return "{ " + ", ".join(f"{_key(key)} = {_value(entry)}" for key, entry in value.items()) + " }"
-    if isinstance(value, list | tuple):
-        return "[" + ", ".join(map(_value, value)) + "]"
-    if isinstance(value, bool):
-        return str(value).lower()
-    if isinstance(value, float):
-        return repr(round(value, 6))
-    if isinstance(value, str) and "\\" in value and "'" not in value and value.isprintable():
-        return f"'{value}'"  # a regular expression is easier to read as a literal string
-    return str(value) if isinstance(value, int) else json.dumps(str(value), ensure_ascii=False)
 
 
 def _workload(workload: WorkloadPlan) -> dict[str, Any]:

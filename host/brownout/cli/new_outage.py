@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from ..errors import RigError, UsageError, place_for
+from ..write_toml import table
 from .common import NEW_FILE, bench_option, rig_files_here
 from .printing import say, to_type
 from .rig_new import NO_PORTS
@@ -121,8 +122,6 @@ def _close(under_test: UnderTest, reach: Reach, path: Path, rig_name: str | None
 
 
 def _command_rig_text(command: str | None, flash: str | None, *, force: bool) -> str:
-    from ..labs.desk.discover import toml_text
-
     context = click.get_current_context()
     sources = [context.get_parameter_source(name) for name in ("rig_name", "places", "broker")]
     if command is None or click.core.ParameterSource.COMMANDLINE in sources:
@@ -131,9 +130,8 @@ def _command_rig_text(command: str | None, flash: str | None, *, force: bool) ->
         raise UsageError(f"{RIG_FILE} lists real boards; use --run in another folder")
     if RIG_FILE.exists() and not force:
         raise UsageError(f"{RIG_FILE} is there already; allowed: --force, or --rig {RIG_FILE} instead of --run")
-    keys = {"run": command} | ({} if flash is None else {"flash": flash})
-    lines = "".join(f"{key} = {toml_text(value)}\n" for key, value in keys.items())
-    return f"# Each board is this command; docs/emulators.md explains the keys.\n[virtual]\n{lines}"
+    rows = {"run": command, "flash": flash}
+    return f"# Each board is this command; docs/emulators.md explains the keys.\n{table('[virtual]', rows)}"
 
 
 def _begin_with_command(rig: Rig, rig_text: str | None, given: Given, for_s: float, path: Path, *, night: bool) -> None:
@@ -193,14 +191,12 @@ def _rig_at(places: Sequence[str], broker: str | None) -> Rig:
 def _rig_text(rig: Rig, reach: Reach) -> str:
     """A board that never connected gets no MQTT port, so that a run does not need that port to be free."""
     from ..labs.desk import ports
-    from ..labs.desk.discover import toml_text
 
-    lines = [ports.rig_file([], None).rstrip()]
-    lines += [] if rig.broker is None else ["", "[broker]", f"host = {toml_text(rig.broker.host)}"]
+    parts = [ports.HEAD] if rig.broker is None else [ports.HEAD, table("[broker]", {"host": rig.broker.host})]
     for board in rig.boards:
-        lines += ["", "[[board]]", f'name = "{board.name}"', f"port = {toml_text(board.port)}"]
-        lines += [f"mqtt_port = {board.mqtt_port}", *([] if board.name in reach.connected else ['mesh = "serial"'])]
-    return "\n".join(lines) + "\n"
+        rows = {"name": board.name, "port": board.port, "mqtt_port": board.mqtt_port}
+        parts.append(table("[[board]]", rows | {"mesh": None if board.name in reach.connected else "serial"}))
+    return "\n".join(parts)
 
 
 def _reach(rig: Rig, heard: Heard, connected: Sequence[str]) -> Reach:

@@ -5,7 +5,6 @@ Must not start anything.
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
@@ -15,6 +14,7 @@ from string import Template
 from .. import resources
 from ..errors import UsageError
 from ..protocols.skeleton import make_folder, new_registers
+from ..write_toml import table
 
 CAMPAIGN, OF_MAELSTROM = "campaign.txt", "maelstrom.txt"
 # What a node of Maelstrom may have to stand, in Maelstrom's words -> the kind of fault, and the least and most of a
@@ -65,7 +65,7 @@ def maelstrom_campaign(name: str, run: Sequence[str], model: str, folder: Path, 
         kinds, least, most = zip(*(FAULTS[fault] for fault in test.faults), strict=True)
         for_s = [round(min(least) * duration_s, 2), round(max(most) * duration_s, 2)]
         every_s = [round(0.1 * duration_s, 2), round(0.2 * duration_s, 2)]
-        nemesis = f"\n[nemesis]\nkinds = {json.dumps(kinds)}\nevery_s = {every_s}\nfor_s = {for_s}\n"
+        nemesis = "\n" + table("[nemesis]", {"kinds": kinds, "every_s": every_s, "for_s": for_s})
     more = f'consistency = "{test.consistency}"\n' if test.consistency else ""
     if model == "broadcast":  # Maelstrom's mix, or messages for each operation could not be compared
         more += "mix = { add = 1, read = 1 }\n"
@@ -77,8 +77,7 @@ def maelstrom_campaign(name: str, run: Sequence[str], model: str, folder: Path, 
 
 
 def _program(run: Sequence[str], folder: Path | None) -> str:
-    place = "" if folder is None else f"\nfolder = {json.dumps(str(folder), ensure_ascii=False)}"
-    return f"\n[program]\nrun = {json.dumps(list(run), ensure_ascii=False)}{place}"
+    return "\n" + table("[program]", {"run": list(run), "folder": folder}).rstrip()
 
 
 def _filled(file: str, name: str, replicas: str, **values: object) -> str:

@@ -7,7 +7,6 @@ equal samples, 1 for samples that do not overlap. Must not write anything, and m
 
 from __future__ import annotations
 
-import json
 import math
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -28,6 +27,7 @@ from ..labs.simulated import SimSpec, spec_of
 from ..labs.simulated.runs import simulate
 from ..protocols.operations import GOSSIP_OPERATIONS, LOG_OPERATIONS, UNASKED
 from ..rig.file import Rig
+from ..write_toml import table
 
 CONVERGENCE = "gossip until all boards"
 LEAST_SAMPLES = 10  # of a distribution that is fitted to
@@ -247,11 +247,7 @@ def _compare(name: str, fitted_to: bool, values: Sequence[float], before: Sample
 
 def rig_text(rig: Rig, spec: SimSpec, comment: str) -> str:
     """A rig file with that [sim]."""
-    table = {name: getattr(spec, name) for name in SimSpec.__dataclass_fields__ if name != "model"}
+    sim = {name: getattr(spec, name) for name in SimSpec.__dataclass_fields__ if name != "model"}
     head = {"name": "calibrated", "rung": rig.rung, "bed": rig.bed, "description": comment[:400]}
     support = {kind: str(rig.support[kind]) for kind in KINDS if kind in rig.support}
-    tables = {"rig": head, "sim": table, "faults": support}
-    return "\n".join(
-        f"[{name}]\n" + "".join(f"{key} = {json.dumps(value, ensure_ascii=False)}\n" for key, value in entries.items())
-        for name, entries in tables.items()
-    )
+    return "\n".join((table("[rig]", head), table("[sim]", sim), table("[faults]", support)))

@@ -41,6 +41,7 @@ from brownout.on_gateway.lease import WHAT
 from brownout.on_gateway.links.rule import LinkRule
 from brownout.rig.file import load_rig, read_rig
 from brownout.rig.ledger import Ledger, SafetySpec
+from brownout.write_toml import toml_text
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from thorough import many
@@ -330,7 +331,7 @@ def test_a_rig_file_of_hostile_values_is_refused_or_harmless(value: str, where: 
     was, key = where
     with tempfile.TemporaryDirectory(prefix="brownout-rig-") as folder:
         path = Path(folder) / "rig.toml"
-        text = was.split("\n")[0].partition("=")[0] + f"= {discover.toml_text(value)}"
+        text = was.split("\n")[0].partition("=")[0] + f"= {toml_text(value)}"
         path.write_text(RIG.replace(was, "\n".join([text, *was.split("\n")[1:]]), 1), encoding="utf-8")
         try:
             rig = read_rig(path)
@@ -373,7 +374,7 @@ def test_a_campaign_of_hostile_values_is_refused_or_its_names_are_words(value: s
     values = {"name": "c", "id": "f1", "select": "b1"} | {where: value}
     with tempfile.TemporaryDirectory(prefix="brownout-campaign-") as folder:
         path = Path(folder) / "c.toml"
-        path.write_text(CAMPAIGN.format(**{key: discover.toml_text(text) for key, text in values.items()}))
+        path.write_text(CAMPAIGN.format(**{key: toml_text(text) for key, text in values.items()}))
         rig = load_rig("virtual")
         try:
             campaign = read_campaign(path)

@@ -9,7 +9,6 @@ open a port: a board that is opened may be reset by that.
 
 from __future__ import annotations
 
-import json
 import posixpath
 import re
 from collections.abc import Collection, Mapping
@@ -17,7 +16,9 @@ from dataclasses import dataclass
 
 from ...contracts import Gateway
 from ...rig.boards import COMPUTER
+from ...write_toml import table
 
+BY_PATH = "# This adapter has no serial number, so it is named by its USB port: leave it plugged in there.\n"
 BY_ID = "/dev/serial/by-id"  # by-path lies beside it
 # From the vendor's words in the port's name to the model; the first that fits. A CP2102 or CH340 may carry any ESP32.
 MODELS = (
@@ -93,30 +94,17 @@ def model_of(port: str) -> str | None:
     return next((model for words, model in MODELS if words.lower() in port.lower()), None)
 
 
-def toml_text(text: str) -> str:
-    """A TOML string. JSON's own escapes of characters beyond 16 bits are none of TOML's."""
-    return json.dumps(text, ensure_ascii=False).replace("\x7f", "\\u007f")
-
-
 def tables(found: list[Found]) -> str:
-    """[[board]] tables, each with what is still to be filled in."""
-    lines = []
+    """[[board]] tables, with the keys that are still to be filled in as comments."""
+    parts = []
     for number, board in enumerate([board for board in found if board.model], 1):
-        lines += ["[[board]]", f'name = "b{number}"', f"model = {toml_text(str(board.model))}"]
+        rows = {"name": f"b{number}", "model": board.model, "# outlet": "hub/1", "mqtt_port": 9000 + number}
         if board.model == COMPUTER:
-            lines += [
-                '# outlet = "hub/1"',
-                f"mqtt_port = {9000 + number}",
-                "[board.ssh]",
-                f"host = {toml_text(board.port)}",
-            ]
-            lines += ['user = "brownout"', 'key = "keys/host"', 'known_hosts = "keys/known_hosts"', ""]
-            continue
-        lines += [f"gateway = {toml_text(board.gateway)}"]
-        if "/by-path/" in board.port:
-            lines += ["# named by its place, for its adapter has no number of its own: leave it in this USB port"]
-        lines += [f"port = {toml_text(board.port)}"]
-        lines += ['# outlet = "hub/1"', '# address = "192.0.2.101"', f"mqtt_port = {9000 + number}", ""]
+            ssh = {"host": board.port, "user": "brownout", "key": "keys/host", "known_hosts": "keys/known_hosts"}
+            parts.append(table("[[board]]", rows) + table("[board.ssh]", ssh))
+        else:
+            cable = {"# address": "192.0.2.101", "gateway": board.gateway, "port": board.port}
+            parts.append(table("[[board]]", rows | cable) + (BY_PATH if "/by-path/" in board.port else ""))
     for unknown in [board for board in found if not board.model]:
-        lines.append(f"# {unknown.gateway}: {re.sub(r'[^ -~]', '?', unknown.port)} is no board that we know")
-    return "\n".join(lines) + ("\n" if lines else "")
+        parts.append(f"# {unknown.gateway}: {re.sub(r'[^ -~]', '?', unknown.port)} is no board that we know\n")
+    return "\n".join(parts)

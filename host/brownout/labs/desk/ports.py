@@ -28,8 +28,9 @@ from ...gateway.connection import LocalGateway
 from ...on_gateway.serial_agent import Port
 from ...rig.boards import COMPUTER, BoardSpec, GatewaySpec
 from ...wire.cable import open_port
+from ...write_toml import table
 from .carried import CarriedPorts
-from .discover import discover, toml_text
+from .discover import discover
 
 WHO = """
 import json, sys
@@ -51,6 +52,13 @@ try:
 except ImportError:
     pass
 print(json.dumps(said))
+"""
+HEAD = """\
+# docs/boards.md explains the keys, and how to add switched power.
+[rig]
+name = "desk"
+rung = "bench"
+description = "boards at this machine"
 """
 LISTENS_S = 1.5  # before a port is asked
 # What a board's machine is called -> its model; the first that fits. An S2 has one core, and else is an ESP32; other
@@ -221,31 +229,23 @@ def ask_at(spec: GatewaySpec, places: Sequence[str], how: Callable[[str], Answer
 
 def rig_file(answers: Sequence[Answer], wifi: Mapping[str, str] | None, gateway: GatewaySpec | None = None) -> str:
     """The text of a rig file with these boards. gateway: where they hang, if not here."""
-    lines = [
-        "# docs/boards.md says what can stand here, and how switched power comes into it.",
-        "[rig]",
-        'name = "desk"',
-        'rung = "bench"',
-        'description = "boards at this machine"',
-    ]
+    parts = [HEAD]
     if wifi is not None:
-        lines += ["", "[wifi]", *(f"{key} = {toml_text(value)}" for key, value in wifi.items())]
+        parts.append(table("[wifi]", wifi))
     if gateway is not None:
-        lines += ["", f"[gateway.{gateway.name}]", 'transport = "ssh"', f"host = {toml_text(gateway.host)}"]
-        lines += [f"port = {gateway.port}", f"user = {toml_text(gateway.user)}"]
-        lines += [f"key = {toml_text(gateway.key)}", f"known_hosts = {toml_text(gateway.known_hosts)}"]
+        keys = ("transport", "host", "port", "user", "key", "known_hosts")
+        parts.append(table(f"[gateway.{gateway.name}]", {key: getattr(gateway, key) for key in keys}))
     for number, answer in enumerate(answers, 1):
-        lines += ["", "[[board]]", f'name = "b{number}"']
-        if answer.model:
-            lines.append(f'model = "{answer.model}"')
-        if gateway is not None:
-            lines.append(f'gateway = "{gateway.name}"')
-        lines.append(f"port = {toml_text(answer.port)}")
-        if answer.unique_id:
-            lines.append(f'id = "{answer.unique_id}"')
-        if answer.model and not is_networked(answer, wifi):
-            lines.append('mesh = "serial"                    # it takes part by its cable')
-    return "\n".join(lines) + "\n"
+        rows = {
+            "name": f"b{number}",
+            "model": answer.model or None,
+            "gateway": gateway and gateway.name,
+            "port": answer.port,
+            "id": answer.unique_id or None,
+            "mesh": "serial" if answer.model and not is_networked(answer, wifi) else None,
+        }
+        parts.append(table("[[board]]", rows))
+    return "\n".join(parts)
 
 
 def is_networked(answer: Answer, wifi: Mapping[str, str] | None) -> bool:
