@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 import cbor2
 from brownout.protocols import registry
+from brownout.replay import engine
 from brownout_node.core import codec, schema
 from brownout_node.core.config import Config
 from brownout_node.core.errors import MessageError
@@ -63,36 +64,22 @@ class Reply(NamedTuple):
     height: int
 
 
-class MemoryJournal:
-    """What a board's journal promises, on a dict: atomic, durable appends; records as of the last append."""
+class MemoryJournal(engine.MemoryJournal):
+    """A board's journal as the flasher leaves it, in memory. It counts appends, and can be wiped."""
 
-    def __init__(self, board: int) -> None:
-        self.records: dict[int, bytes] = {schema.JOURNAL_GENESIS: codec.pack("uu", (CLUSTER, board))}
-        self.condition = schema.JOURNAL_VALID
+    def __init__(self, board: int, cluster: int = CLUSTER) -> None:
+        super().__init__({schema.JOURNAL_GENESIS: codec.pack("uu", (cluster, board))}, schema.JOURNAL_VALID)
         self.appends = 0
-        self.largest_append = 0
 
     def open(self) -> None:
-        self.condition = schema.JOURNAL_VALID if self.records else schema.JOURNAL_MISSING
+        self.condition = schema.JOURNAL_VALID if self.content else schema.JOURNAL_MISSING
 
     def wipe(self) -> None:
-        self.records.clear()
+        self.content.clear()
 
-    def get(self, key: int) -> bytes | None:
-        return self.records.get(key)
-
-    def keys(self, low: int, high: int) -> list[int]:
-        """Sorted keys from low up to, not including, high."""
-        return sorted(key for key in self.records if low <= key < high)
-
-    def append(self, records: Sequence[tuple[int, bytes | None]]) -> None:
+    def append(self, records: list[tuple[int, bytes | None]]) -> None:
         self.appends += 1
-        self.largest_append = max(self.largest_append, sum(16 + len(value or b"") for _, value in records))
-        for key, value in records:
-            if value is None:
-                self.records.pop(key, None)
-            else:
-                self.records[key] = bytes(value)
+        super().append(records)
 
 
 class Board:

@@ -45,8 +45,7 @@ class Live:
         self.number = number
         self.config = Config({**document, "protocols": ["vote"], **timings})
         self.messages = messages
-        self.journal = MemoryJournal(number)
-        self.journal.records = {schema.JOURNAL_GENESIS: codec.pack("uu", (CLUSTER, number))}
+        self.journal = MemoryJournal(number, CLUSTER)
         self.sent: set[int] = set()
         self.effects_left = -1
         self.start()

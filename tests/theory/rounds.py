@@ -10,27 +10,16 @@ from __future__ import annotations
 
 import copy
 from collections import Counter, deque
-from collections.abc import Sequence
 from typing import Any
 
-from brownout_node.core import codec, schema
+from brownout_node.core import schema
 from brownout_node.core.config import Config
 from brownout_node.core.node import Node
 from brownout_node.core.step import step
+from cluster import ABOUT, CLUSTER, MemoryJournal
 
-CLUSTER = 7
 CLIENT = 5000
 LONGEST_MS = 600_000
-ABOUT = ("theory", "0", b"\0" * 8, "power")
-
-
-class Journal(dict[int, Any]):
-    """Records in memory; power is never cut here."""
-
-    condition = schema.JOURNAL_VALID
-
-    def append(self, records: Sequence[tuple[int, bytes | None]]) -> None:
-        self.update(records)
 
 
 def configurations(count: int, seed: int, **keys: Any) -> list[Config]:
@@ -60,7 +49,7 @@ class Rounds:
     def __init__(self, count: int, seed: int, round_ms: int, gone: int = 0, **keys: Any) -> None:
         self.round_ms = round_ms
         self.nodes: dict[int, Node] = {}
-        self.journals: dict[int, Journal] = {}
+        self.journals: dict[int, MemoryJournal] = {}
         self.watched: str | None = None
         self.events: list[bytes] = []  # of all boards; who only counts messages may clear it
         # Messages that boards sent of their own accord, at a tick, not as an answer: of each to each, and of all.
@@ -69,8 +58,7 @@ class Rounds:
         for config in configurations(count, seed, **keys):
             if config.board == gone:
                 continue
-            journal = Journal({schema.JOURNAL_GENESIS: codec.pack("uu", (CLUSTER, config.board))})
-            self.journals[config.board] = journal
+            journal = self.journals[config.board] = MemoryJournal(config.board)
             self.nodes[config.board] = Node(config, journal, ABOUT)
         # A first tick that comes later than every period brings them all into phase: late ticks are not made up for.
         self.now_ms = 2 * LONGEST_MS

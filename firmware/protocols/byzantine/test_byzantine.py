@@ -349,7 +349,7 @@ def test_a_voter_that_lost_a_value_it_voted_for_votes_again_once_admitted() -> N
     bed.ask(bed.protocol(1).leader(1, 0), 1001)
     bed.cluster.run(15)  # everybody has cast vote-1
     bed.cluster.power_off(2)
-    records = bed.cluster.boards[2].journal.records
+    records = bed.cluster.boards[2].journal.content
     lost = [key for key in records if 0x20400 < key < 0x20420 and key % 16]
     assert lost
     for key in lost:

@@ -1,32 +1,15 @@
 """Sessions by board and client: no command is applied twice, a crowd displaces its own, former logs go on as before."""
 
 import random
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from brownout_node.core import schema
 from brownout_node.core.byzantine_pool import Sessions
 from brownout_node.core.register import Register
+from lone_node import LoneNode
 
 BY_BOARD = 1 << 62
-
-
-class Journal:
-    """What a register needs of its node, and what it finds again."""
-
-    def __init__(self, sessions: int) -> None:
-        self.config = SimpleNamespace(sessions=sessions, store_keys=schema.MAX_KEYS)
-        self.records: dict[int, bytes] = {}
-
-    def persist(self, key: int, value: bytes | None) -> None:
-        if value is None:
-            self.records.pop(key, None)
-        else:
-            self.records[key] = value
-
-    def get(self, key: int) -> bytes | None:
-        return self.records.get(key)
 
 
 def decide(register: Any, commands: list[tuple[int, int, int]]) -> list[tuple[int, int, int]]:
@@ -45,7 +28,7 @@ def decide(register: Any, commands: list[tuple[int, int, int]]) -> list[tuple[in
 @pytest.mark.parametrize("sessions", [9, 12, 32])
 def test_no_command_is_applied_twice_and_the_journal_has_it_all(sessions: int) -> None:
     drawn = random.Random(sessions)
-    journal = Journal(sessions)
+    journal = LoneNode(sessions=sessions)
     register = Sessions(journal, journal)
     register.floor = BY_BOARD
     seen: set[tuple[int, int, int]] = set()
@@ -66,7 +49,7 @@ def test_no_command_is_applied_twice_and_the_journal_has_it_all(sessions: int) -
 
 
 def test_a_crowd_of_one_boards_clients_displaces_its_own() -> None:
-    journal = Journal(schema.MAX_SESSIONS)
+    journal = LoneNode(sessions=schema.MAX_SESSIONS)
     register = Sessions(journal, journal)
     register.floor = BY_BOARD
     for client in range(1000, 1005):
@@ -80,7 +63,7 @@ def test_a_crowd_of_one_boards_clients_displaces_its_own() -> None:
 
 def test_a_log_that_an_older_release_began_goes_on_as_there() -> None:
     drawn = random.Random(1)
-    journals = Journal(12), Journal(12)
+    journals = LoneNode(sessions=12), LoneNode(sessions=12)
     former, today = Register(journals[0], journals[0]), Sessions(journals[1], journals[1])
     for height in range(1, 200):
         commands = [(drawn.randint(1, 4), drawn.randint(1000, 1030), drawn.randint(1, 9)) for _ in range(8)]
@@ -92,4 +75,4 @@ def test_a_log_that_an_older_release_began_goes_on_as_there() -> None:
         former.finish(height)
         assert decide(today, commands) == expected
         assert today.digest() == former.digest()
-        assert journals[0].records == journals[1].records
+        assert journals[0].content == journals[1].content

@@ -29,7 +29,7 @@ def accepted(cluster: GossipCluster, key: str) -> list[str | None]:
 
 def lay_down(cluster: GossipCluster, board: int, key: str, value: str, final: bool, slot: int = 0) -> None:
     """What a board holds when it boots."""
-    cluster.boards[board].journal.records[0x23000 + slot] = codec.pack("kto", (key, value, final))
+    cluster.boards[board].journal.content[0x23000 + slot] = codec.pack("kto", (key, value, final))
 
 
 def first_run(wrong: float, right: float, beta: int) -> float:

@@ -3,15 +3,14 @@
 import itertools
 import random
 from collections import Counter
-from collections.abc import Sequence
 from typing import Any
 
 import pytest
 from brownout_node.core import schema
-from brownout_node.core.config import Config
 from brownout_node.core.errors import ConfigError
 from brownout_node.core.stake import BOND, UNBOND, Stakes, amount_of
 from cluster import Cluster, MemoryJournal
+from lone_node import LoneNode
 from thorough import many
 from vote_checks import Promises
 from vote_cluster import GET, PUT, ask, events, proposer_of, same_state, vote_of, wiped
@@ -102,7 +101,7 @@ class Counting(MemoryJournal):
         super().__init__(board)
         self.decisions: list[int] = []
 
-    def append(self, records: Sequence[tuple[int, bytes | None]]) -> None:
+    def append(self, records: list[tuple[int, bytes | None]]) -> None:
         super().append(records)
         if any(key == schema.JOURNAL_HEIGHT for key, _value in records):
             self.decisions.append(len(records))
@@ -220,30 +219,15 @@ def test_options_and_rosters_that_do_not_fit_are_named() -> None:
 # Turns.
 
 
-class Quiet:
-    """A node for a store alone."""
-
-    def __init__(self, weights: list[int], **options: int) -> None:
-        roster = [[index + 1, f"b{index + 1}", weight] for index, weight in enumerate(weights)]
-        document = {"cluster": 1, "board": 1, "bed": "bed", "seed": 0, "roster": roster}
-        chosen = {"unit": 1, "purse": 60, "epoch": 5, **options}
-        self.config = Config({**document, "protocols": ["stake"], "options": {"stake": chosen}})
-        self.records: dict[int, bytes] = {}
-
-    def get(self, key: int) -> bytes | None:
-        return self.records.get(key)
-
-    def persist(self, key: int, value: bytes) -> None:
-        self.records[key] = value
-
-    def emit(self, kind: int, fields: Any) -> None:
-        pass
+def lone_node(weights: list[int]) -> LoneNode:
+    roster = [[index + 1, f"b{index + 1}", weight] for index, weight in enumerate(weights)]
+    return LoneNode(roster=roster, protocols=["stake"], options={"stake": {"unit": 1, "purse": 60, "epoch": 5}})
 
 
 def test_a_round_of_turns_is_exactly_proportional() -> None:
     """From the first height on, as many turns as there is stake: each has as many as it has stake."""
     for weights in itertools.product(range(1, 6), repeat=3):
-        node = Quiet(list(weights))
+        node = lone_node(list(weights))
         store = Stakes(node, node)
         turns: Counter[int] = Counter()
         for height in range(1, sum(weights) + 1):
@@ -258,7 +242,7 @@ def test_a_round_of_turns_is_exactly_proportional() -> None:
 def test_turns_stay_within_two_of_the_share_whatever_moved_before(seed: int) -> None:
     draw = random.Random(seed)
     count = draw.randint(2, 12)
-    node = Quiet([draw.choice((1, 2, 9)) for _ in range(count)])
+    node = lone_node([draw.choice((1, 2, 9)) for _ in range(count)])
     store = Stakes(node, node)
     turns: Counter[int] = Counter()
     began, worst = 1, 0.0
@@ -277,7 +261,7 @@ def test_turns_stay_within_two_of_the_share_whatever_moved_before(seed: int) -> 
 
 
 def test_turns_go_on_where_they_were_after_a_reboot() -> None:
-    node = Quiet([3, 1, 2])
+    node = lone_node([3, 1, 2])
     store = Stakes(node, node)
     for height in range(1, 40):
         if height % 7 == 0:

@@ -6,23 +6,18 @@ from brownout_node.core import codec, schema
 from brownout_node.core.clock import Clock
 from hypothesis import given
 from hypothesis import strategies as st
+from lone_node import LoneNode
 
 
-class Board:
-    """A node as the clock sees it, with a journal that keeps only what was persisted before a reboot."""
+class Board(LoneNode):
+    """Counts how often the clock persists its ceiling."""
 
-    def __init__(self) -> None:
-        self.now_ms = 0
-        self.stored: dict[int, bytes] = {}
-        self.persists = 0
+    persists = 0
 
-    def persist(self, key: int, value: bytes) -> None:
+    def persist(self, key: int, value: bytes | None) -> None:
         assert key == schema.JOURNAL_CLOCK
-        self.stored[key] = value
         self.persists += 1
-
-    def get(self, key: int) -> bytes | None:
-        return self.stored.get(key)
+        super().persist(key, value)
 
     def boot(self) -> Clock:
         self.now_ms = 0
@@ -30,7 +25,7 @@ class Board:
 
     @property
     def ceiling(self) -> int:
-        return codec.unpack("u", self.stored[schema.JOURNAL_CLOCK])[0]
+        return codec.unpack("u", self.content[schema.JOURNAL_CLOCK])[0]
 
 
 ACTIONS = st.lists(
@@ -58,7 +53,7 @@ def test_stamps_grow_over_reboots_and_above_everything_heard(actions: list[tuple
             highest = stamp
         elif action == "told":
             persists, stamp = board.persists, clock.told()
-            assert highest <= stamp <= (board.ceiling if board.stored else 0)
+            assert highest <= stamp <= (board.ceiling if board.content else 0)
             assert board.persists == persists
             highest = stamp
         elif action == "pass":

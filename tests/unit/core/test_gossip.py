@@ -598,7 +598,7 @@ def test_leftovers_of_a_wiped_board_are_dropped_where_the_tombstone_is_forgotten
     cluster.need(cluster.converged, 5000)
     record = {
         key: value
-        for key, value in cluster.boards[3].journal.records.items()
+        for key, value in cluster.boards[3].journal.content.items()
         if key >= schema.JOURNAL_ITEM and codec.unpack("kvuuu", value)[0] == "a"
     }
     cluster.delete(2, "a")
