@@ -8,8 +8,8 @@ from __future__ import annotations
 import random
 from collections.abc import Iterable
 
-from brownout_node.core import adversary, byzantine, codec, schema
-from cluster import CLUSTER, Cluster, Event, Sent
+from brownout_node.core import adversary, byzantine
+from cluster import Cluster, Reply, Request, Sent, Violation
 
 CONTROLLER = 900000
 PROTOCOLS = ["adversary", "byzantine"]
@@ -23,10 +23,6 @@ KINDS = (
 )
 
 
-class Violation(AssertionError):
-    """Something that must never happen among honest boards."""
-
-
 class Bed:
     """Boards 1..voters; `adversaries` are malicious from the moment that turn() says so."""
 
@@ -37,8 +33,6 @@ class Bed:
         self.adversaries = tuple(adversaries)
         self.honest = [board for board in self.cluster.boards if board not in self.adversaries]
         self.asked: dict[tuple[int, int, int], tuple] = {}  # (board, client, request): operation, key, value
-        self._requests = 0
-        self._turns = 0
         self._said: dict[tuple, bytes] = {}  # what an honest board said in one place of the protocol
         self._reported: dict[tuple[int, int], int] = {}  # (board, height): the highest view that it reported for
         self.cluster.on_sent.append(self._see)
@@ -61,10 +55,7 @@ class Bed:
             self._reported[at] = max(self._reported.get(at, 0), sent.fields[1])
 
     def turn(self, board: int, behaviour: int, split: int = 0, source: int = CONTROLLER) -> None:
-        self._turns += 1
-        fields = (behaviour, split)
-        data = codec.encode_message(CLUSTER, source, 0, self._turns, adversary.TURN, fields)
-        self.cluster.receive(schema.HOST if source >= schema.FIRST_CLIENT else source, board, data)
+        self.cluster.inject(source, board, adversary.TURN, (behaviour, split), boot=0)
 
     def turn_all(self, behaviour: int, split: int | None = None) -> None:
         """The coalition: all adversaries do the same to the same boards."""
@@ -73,18 +64,16 @@ class Bed:
         for board in self.adversaries:
             self.turn(board, behaviour, split)
 
-    def ask(self, board: int, client: int, key: str = "a", value: str | None = "1") -> tuple[int, int]:
-        self._requests += 1
+    def ask(self, board: int, client: int, key: str = "a", value: str | None = "1") -> Request:
+        request = self.cluster.new_request(client)
         operation = byzantine.BGET if value is None else byzantine.BPUT
-        if self.cluster.command(board, client, self._requests, operation, key, value):
-            self.asked[board, client, self._requests] = (operation, key, value)
-        return client, self._requests
+        if self.cluster.command(board, *request, operation, key, value):
+            self.asked[board, *request] = (operation, key, value)
+        return request
 
-    def done(self, board: int, client: int, key: str = "a", value: str | None = "1") -> tuple[int, int]:
+    def done(self, board: int, client: int, key: str = "a", value: str | None = "1") -> Reply:
         """As ask(), and run until there is an answer."""
-        asked = self.ask(board, client, key, value)
-        assert self.cluster.run_until(lambda: self.answered(*asked), 10000), f"{asked} was not answered"
-        return asked
+        return self.cluster.done(self.ask(board, client, key, value), 10000)
 
     def load(self, for_ms: int, period_ms: int = 150) -> None:
         """Clients ask running honest boards now and then, for that long."""
@@ -93,19 +82,12 @@ class Bed:
         def work() -> None:
             board = self.random.choice([*self.honest, *self.adversaries])
             for _ in range(self.random.choice((1, 1, 3))):
-                value = None if self.random.random() < 0.3 else f"value {self._requests}"
+                value = None if self.random.random() < 0.3 else f"value {self.cluster.requests}"
                 self.ask(board, 1000 + self.random.randrange(1, 9), f"key {self.random.randrange(4)}", value)
             if self.cluster.now_ms < end_ms:
                 self.cluster.at(self.cluster.now_ms + self.random.randint(1, 2 * period_ms), work)
 
         work()
-
-    def events(self, name: str, **fields) -> list[Event]:
-        rows = [event for event in self.cluster.events if event.name == name]
-        return [event for event in rows if fields.items() <= event.fields.items()]
-
-    def answered(self, client: int, request: int) -> bool:
-        return any((row.client, row.request) == (client, request) for row in self.cluster.replies)
 
     def check_safety(self) -> None:
         """Agreement and validity among the honest; no honest board is accused."""
@@ -132,8 +114,8 @@ class Bed:
         """New commands are decided at every honest board; how long that took."""
         began_ms = self.cluster.now_ms
         pending = [self.ask(board, 500000 + board, "alive", f"by {board}") for board in self.honest]
-        if not self.cluster.run_until(lambda: all(self.answered(*row) for row in pending), within_ms):
-            missing = [row for row in pending if not self.answered(*row)]
+        if not self.cluster.run_until(lambda: all(map(self.cluster.answer, pending)), within_ms):
+            missing = [row for row in pending if not self.cluster.answer(row)]
             heights = {board: self.protocol(board).register.next_height for board in self.honest}
             raise Violation(f"not answered within {within_ms} ms: {missing}; heights {heights}")
         took_ms = self.cluster.now_ms - began_ms

@@ -23,7 +23,15 @@ from brownout_node.core.node import Node
 from brownout_node.core.step import step as real_step
 
 CLUSTER = 7
+FIRST_NEW_CLIENT = 2000
 ABOUT = ("harness", "0", b"\0" * 8, "power")
+
+
+Request = tuple[int, int]  # a client, and the number of its request
+
+
+class Violation(AssertionError):
+    """Something that must never happen, or that must happen and did not."""
 
 
 class PowerCut(Exception):
@@ -154,6 +162,7 @@ class Cluster:
         self.drop: Callable[[Sent, int], bool] | None = None  # whether this message to this board is lost
         self._queue: list[tuple[int, int, Callable[..., None], tuple[Any, ...]]] = []
         self._order = 0
+        self.requests = 0
         self.boards = {row[0]: Board(row[0], self.random.randrange(1000), journal(row[0])) for row in self.roster}
         if start:
             for board in self.boards:
@@ -191,7 +200,7 @@ class Cluster:
         state.booted_ms = self.now_ms
         state.node = Node(config, state.journal, ABOUT, self.random.getrandbits(24))
         self._carry_out(state)
-        self._at(self.now_ms + 1 + state.phase_ms % config.tick_ms, self._tick, board, state.starts)
+        self.at(self.now_ms + 1 + state.phase_ms % config.tick_ms, self._tick, board, state.starts)
 
     def power_off(self, board: int) -> None:
         self.boards[board].node = None
@@ -247,11 +256,19 @@ class Cluster:
         """The events of that name with these fields."""
         return [event for event in self.events if event.name == name and fields.items() <= event.fields.items()]
 
+    def answers(self, request: Request) -> list[Reply]:
+        return [reply for reply in self.replies if (reply.client, reply.request) == request]
+
+    def answer(self, request: Request) -> Reply | None:
+        """The latest answer so far."""
+        return next(reversed(self.answers(request)), None)
+
     # Time and input.
 
     def at(self, time_ms: int, function: Callable[..., None], *arguments: Any) -> None:
         """Call a function at a virtual time."""
-        self._at(time_ms, function, *arguments)
+        self._order += 1
+        heapq.heappush(self._queue, (time_ms, self._order, function, arguments))
 
     def run(self, for_ms: int) -> None:
         end_ms = self.now_ms + for_ms
@@ -268,6 +285,30 @@ class Cluster:
                 return condition()
             self._next()
         return True
+
+    def need(self, condition: Callable[[], bool], within_ms: int) -> int:
+        """Run until the condition holds and return how long it took; it must hold within the bound."""
+        start_ms = self.now_ms
+        assert self.run_until(condition, within_ms), f"not within {within_ms} ms (seed {self.seed})"
+        return self.now_ms - start_ms
+
+    def done(self, request: Request, within_ms: int = 5000) -> Reply:
+        """Run until the request is answered, and return the latest answer."""
+        self.need(lambda: bool(self.answers(request)), within_ms)
+        return self.answers(request)[-1]
+
+    def new_request(self, client: int | None = None) -> Request:
+        """The next request of that client, or of a new one."""
+        self.requests += 1
+        return client or FIRST_NEW_CLIENT + self.requests, self.requests
+
+    def submit(
+        self, board: int, operation: int, key: str = "k", value: str | None = None, client: int | None = None
+    ) -> Request:
+        """Hand a new request to a board that runs, without waiting for the answer."""
+        request = self.new_request(client)
+        assert self.command(board, *request, operation, key, value)
+        return request
 
     def command(
         self,
@@ -294,9 +335,14 @@ class Cluster:
             state.node.receive(source, data, self.now_ms - state.booted_ms)
             self._carry_out(state)
 
-    def _at(self, time_ms: int, function: Callable[..., None], *arguments: Any) -> None:
-        self._order += 1
-        heapq.heappush(self._queue, (time_ms, self._order, function, arguments))
+    def inject(self, source: int, target: int, kind: int, fields: tuple[Any, ...], boot: int = 1) -> None:
+        """Deliver a made-up message at once. source: a board, or a client, whose messages come through the host."""
+        data = codec.encode_message(CLUSTER, source, boot, 1 << 20, kind, fields)
+        self.receive(schema.HOST if source >= schema.FIRST_CLIENT else source, target, data)
+
+    def send_again(self, sent: Sent, target: int) -> None:
+        """Deliver an earlier message once more, as a network may."""
+        self.inject(sent.source, target, sent.kind, sent.fields, sent.boot)
 
     def _next(self) -> None:
         self.now_ms, _, function, arguments = heapq.heappop(self._queue)
@@ -306,7 +352,7 @@ class Cluster:
         state = self.boards[board]
         if state.node is None or state.starts != start:
             return
-        self._at(self.now_ms + state.node.config.tick_ms, self._tick, board, start)
+        self.at(self.now_ms + state.node.config.tick_ms, self._tick, board, start)
         state.node.tick(self.now_ms - state.booted_ms)
         self._carry_out(state)
 
@@ -320,7 +366,7 @@ class Cluster:
         def strike() -> None:
             if self.now_ms < end_ms:
                 self._strike(self.random.choice(list(self.boards)), may_wipe)
-                self._at(self.now_ms + self.random.randint(1, 2 * period_ms), strike)
+                self.at(self.now_ms + self.random.randint(1, 2 * period_ms), strike)
 
         strike()
         self.run(for_ms)
@@ -330,11 +376,11 @@ class Cluster:
         others = list(self.boards)
         if draw < 5:
             self.power_off_within(board, self.random.randrange(12))
-            self._at(self.now_ms + self.random.randint(50, 1500), self.power_on, board)
+            self.at(self.now_ms + self.random.randint(50, 1500), self.power_on, board)
         elif draw == 5:
             for other in others:
                 self.power_off(other)
-                self._at(self.now_ms + self.random.randint(50, 800), self.power_on, other)
+                self.at(self.now_ms + self.random.randint(50, 800), self.power_on, other)
         elif draw == 6:
             self.isolate(board)
         elif draw == 7:
@@ -343,9 +389,7 @@ class Cluster:
         elif draw == 8:
             self.cut_link(board, self.random.choice(others))
         elif draw == 9 and may_wipe is not None and may_wipe(board):
-            self.power_off(board)
-            self.wipe(board)
-            self.power_on(board)
+            self.reboot(board, wipe=True)
         else:
             self.heal()
 
@@ -392,7 +436,7 @@ class Cluster:
             copies = 1 + (self.random.random() * 100 < self.duplicate_percent)
             for _ in range(copies):
                 if self.random.random() * 100 >= self.loss_percent and (source, target) not in self.cut:
-                    self._at(self.now_ms + self._latency(), self._deliver, source, target, data)
+                    self.at(self.now_ms + self._latency(), self._deliver, source, target, data)
 
     def _latency(self) -> int:
         latency_ms = self.random.randint(*self.latency_ms)

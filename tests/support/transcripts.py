@@ -32,7 +32,7 @@ from brownout.protocols.registry import MESSAGE_IDS, MESSAGES, OPERATION_IDS, OP
 from brownout_node.core import codec, schema
 from brownout_node.core.byzantine_pool import BATCH
 from byzantine_cluster import Bed
-from cluster import CLUSTER, Cluster, Event, Sent
+from cluster import Cluster, Event, Sent
 from vote_checks import Promises, decided_log
 
 DASHES = "----"
@@ -111,16 +111,14 @@ class Player:
         boards = int(words[words.index("by") + 1]) if "by" in words else 1
 
         def told() -> bool:
-            found = [one for one in self.cluster.events if one.name == event]
-            return len({one.board for one in found if fits(one.fields, wanted)}) >= boards
+            return len({one.board for one in self.cluster.told(event) if fits(one.fields, wanted)}) >= boards
 
         assert self.cluster.run_until(told, WITHIN_MS), f"not within {WITHIN_MS} ms: {event} {' '.join(words)}"
 
     def do_again(self, kind: str, _to: str, board: str) -> None:
         target, number = int(board[1:]), MESSAGE_IDS[kind]
         sent = next(one for one in self.cluster.sent if one.kind == number and one.to in (target, schema.VOTERS))
-        data = codec.encode_message(CLUSTER, sent.source, sent.boot, 1 << 20, number, sent.fields)
-        self.cluster.receive(sent.source, target, data)
+        self.cluster.send_again(sent, target)
 
     def do_read(self, key: str) -> None:
         for board in self.cluster.running:

@@ -11,13 +11,9 @@ import random
 from collections import defaultdict
 
 from brownout_node.core import codec, schema
-from cluster import Cluster, Sent
+from cluster import Cluster, Sent, Violation
 
 NAMES = {schema.PREVOTE: "prevote", schema.PRECOMMIT: "precommit", schema.PROPOSAL: "proposal"}
-
-
-class Violation(AssertionError):
-    """Something that must never happen, or that must happen and did not."""
 
 
 class Promises:
@@ -279,8 +275,8 @@ def check_safety(cluster: Cluster, clients: Clients) -> None:
         raise Violation(f"applied twice: {twice}")
 
 
-def height_of(cluster: Cluster, board: int) -> int:
-    return cluster.node(board).protocol(cluster.node(board).protocols[0].name).register.next_height
+def height_of(cluster: Cluster, board: int = 1) -> int:
+    return cluster.node(board).protocols[0].register.next_height
 
 
 def check_liveness(cluster: Cluster, clients: Clients, within_ms: int = 15000) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 
 from brownout_node.core import schema
-from cluster import Cluster, Event, Sent
+from cluster import Cluster, Sent
 from vote_checks import Promises
 
 PUT, GET, CAS = schema.PUT, schema.GET, schema.CAS
@@ -22,10 +22,6 @@ def make(voters: int = 5, learners: int = 0, **options) -> Cluster:
 
 def vote_of(cluster: Cluster, board: int):
     return cluster.node(board).protocol("vote")
-
-
-def events(cluster: Cluster, name: str, **fields) -> list[Event]:
-    return [event for event in cluster.events if event.name == name and fields.items() <= event.fields.items()]
 
 
 def ask(
@@ -60,12 +56,6 @@ def fill(cluster: Cluster, count: int, boards: tuple[int, ...] = (1, 2)) -> None
     for number in range(count):
         key, value = f"key-{number % 40:02}" + "k" * 20, f"{number} " + "v" * 50
         ask(cluster, boards[number % len(boards)], PUT, key, value, client=1001 + number % 30)
-
-
-def wiped(cluster: Cluster, board: int) -> None:
-    cluster.power_off(board)
-    cluster.wipe(board)
-    cluster.power_on(board)
 
 
 def votes_sent(cluster: Cluster, board: int) -> list[Sent]:

@@ -7,10 +7,8 @@ from brownout.analysis.run import Run
 from brownout.history.types import Outcome, Verdict
 from brownout.protocols import check_breaker as checker
 from brownout_node.core import breaker, schema
-from brownout_node.core.config import Config
 from brownout_node.core.errors import ConfigError
-from brownout_node.core.node import Node
-from cluster import ABOUT, Cluster, MemoryJournal
+from cluster import Cluster
 from history_builder import World, booted, invalid, judged_as, valid
 
 # What the check says of each promise on the page, in their order, when it is broken.
@@ -19,83 +17,68 @@ SAID = (
     "majority for; forgot over a reboot"
 )
 
-CLIENT = schema.FIRST_CLIENT
 TRIP, RESET = 160, 161
 BOND = 176
 PROTOCOLS = ["membership", "vote", "breaker"]
 
 
 class Guarded(Cluster):
-    """Five voters behind breakers, and a client that asks once."""
+    """Five voters behind breakers."""
 
     def __init__(self, seed: int = 1, log: str = "vote", **options: Any) -> None:
         chosen = {"breaker": {"quorum_ms": 300, "cooldown_ms": 200, "answer_ms": 800, "window": 4, **options}}
         if log == "stake":
             chosen["stake"] = {"epoch": 4, "unit": 10, "purse": 60}
         super().__init__(seed, 5, protocols=["membership", log, "breaker"], options=chosen, suspicion_ms=600)
-        self.clients = CLIENT
         self.run(500)
 
-    def ask(self, board: int, operation: int, key: str = "k", value: str | None = None) -> int:
-        """A client's number; its answer, if any, is in `answer`."""
-        self.clients += 1
-        assert self.command(board, self.clients, 1, operation, key, value)
-        return self.clients
-
-    def answer(self, client: int) -> Any:
-        return next((reply for reply in self.replies if reply.client == client), None)
-
-    def done(self, client: int, within_ms: int = 5000) -> Any:
-        assert self.run_until(lambda: self.answer(client) is not None, within_ms)
-        return self.answer(client)
-
     def states(self, board: int) -> list[tuple[int, int]]:
-        told = [event.fields for event in self.events if event.board == board and event.name == "breaker"]
+        told = [event.fields for event in self.told("breaker") if event.board == board]
         return [(fields["state"], fields["cause"]) for fields in told]
 
 
 def test_closed_everything_passes() -> None:
     cluster = Guarded()
-    assert cluster.done(cluster.ask(1, schema.PUT, value="v")).status == schema.OK
-    assert cluster.done(cluster.ask(2, schema.GET)).value == "v"
+    assert cluster.done(cluster.submit(1, schema.PUT, value="v")).status == schema.OK
+    assert cluster.done(cluster.submit(2, schema.GET)).value == "v"
     assert cluster.states(1) == []
 
 
 def test_a_minority_opens_refuses_writes_marks_reads_and_closes_again() -> None:
     cluster = Guarded()
-    assert cluster.done(cluster.ask(1, schema.PUT, value="old")).status == schema.OK
+    assert cluster.done(cluster.submit(1, schema.PUT, value="old")).status == schema.OK
     assert cluster.run_until(lambda: cluster.of(1).guarded.register.values.get("k") is not None, 3000)
     cluster.split([[1, 2], [3, 4, 5]])
     assert cluster.run_until(lambda: cluster.of(1).state == breaker.OPEN, 6000)
     assert cluster.states(1) == [(breaker.OPEN, breaker.QUORUM)]
     before = cluster.node(1).protocol("vote").register.next_height
-    assert cluster.answer(cluster.ask(1, schema.PUT, value="lost")).status == schema.REFUSED
-    read = cluster.answer(cluster.ask(1, schema.GET))
+    assert cluster.answer(cluster.submit(1, schema.PUT, value="lost")).status == schema.REFUSED
+    read = cluster.answer(cluster.submit(1, schema.GET))
     assert (read.status, read.value, read.height) == (schema.STALE, "old", before - 1)
     assert cluster.of(3).state == breaker.CLOSED, "the majority serves"
-    assert cluster.done(cluster.ask(3, schema.PUT, value="new")).status == schema.OK
+    assert cluster.done(cluster.submit(3, schema.PUT, value="new")).status == schema.OK
     cluster.heal()
     assert cluster.run_until(lambda: cluster.of(1).state == breaker.HALF_OPEN, 6000)
-    probe = cluster.ask(1, schema.GET)
-    assert cluster.answer(cluster.ask(1, schema.PUT, value="x")).status == schema.REFUSED, "one probe at a time"
+    probe = cluster.submit(1, schema.GET)
+    assert cluster.answer(cluster.submit(1, schema.PUT, value="x")).status == schema.REFUSED, "one probe at a time"
     assert cluster.done(probe).value == "new"
     assert cluster.of(1).state == breaker.CLOSED
     cluster.run(3000)
-    assert cluster.done(cluster.ask(1, schema.GET)).value == "new", "what was refused did not happen"
+    assert cluster.done(cluster.submit(1, schema.GET)).value == "new", "what was refused did not happen"
 
 
 def test_failures_open_it_and_a_failed_probe_opens_it_again() -> None:
     cluster = Guarded(quorum_ms=60000)  # so that membership does not come first
     cluster.split([[1], [2, 3, 4, 5]])
     for number in range(4):
-        cluster.ask(1, schema.PUT, f"k{number}", "v")
+        cluster.submit(1, schema.PUT, f"k{number}", "v")
     assert cluster.run_until(lambda: cluster.of(1).state == breaker.OPEN, 3000)
     assert cluster.states(1) == [(breaker.OPEN, breaker.ERRORS)]
     # Its own view of the others is what lets it probe: give it back for a moment.
     cluster.heal()
     assert cluster.run_until(lambda: cluster.of(1).state == breaker.HALF_OPEN, 5000)
     cluster.split([[1], [2, 3, 4, 5]])
-    cluster.ask(1, schema.PUT, value="v")
+    cluster.submit(1, schema.PUT, value="v")
     assert cluster.run_until(lambda: cluster.of(1).state == breaker.OPEN, 3000)
     assert cluster.states(1)[-1] == (breaker.OPEN, breaker.ERRORS)
 
@@ -104,36 +87,36 @@ def test_more_operations_fail_at_once_than_it_takes_to_open_it() -> None:
     cluster = Guarded(quorum_ms=60000)
     cluster.split([[1], [2, 3, 4, 5]])
     for number in range(7):
-        cluster.ask(1, schema.PUT, f"k{number}", "v")
+        cluster.submit(1, schema.PUT, f"k{number}", "v")
     assert cluster.run_until(lambda: cluster.of(1).state == breaker.OPEN, 3000)
     assert cluster.states(1) == [(breaker.OPEN, breaker.ERRORS)]
 
 
 def test_with_stake_it_counts_what_the_log_has_moved_and_guards_the_moves_too() -> None:
     cluster = Guarded(log="stake")
-    assert cluster.done(cluster.ask(1, BOND, "1", "60")).status == schema.OK
+    assert cluster.done(cluster.submit(1, BOND, "1", "60")).status == schema.OK
     for number in range(5):  # the next epoch has begun then
-        assert cluster.done(cluster.ask(1, schema.PUT, value=str(number))).status == schema.OK
+        assert cluster.done(cluster.submit(1, schema.PUT, value=str(number))).status == schema.OK
     cluster.split([[1], [2, 3, 4, 5]])  # 70 of 110 are alone
     assert cluster.run_until(lambda: cluster.of(3).state == breaker.OPEN, 6000)
-    assert cluster.answer(cluster.ask(3, BOND, "3", "1")).status == schema.REFUSED
+    assert cluster.answer(cluster.submit(3, BOND, "3", "1")).status == schema.REFUSED
     cluster.run(1000)
     assert cluster.of(1).state == breaker.CLOSED
-    assert cluster.done(cluster.ask(1, schema.GET)).value == "4"
+    assert cluster.done(cluster.submit(1, schema.GET)).value == "4"
 
 
 def test_an_operators_trip_outlives_a_power_cut_until_it_is_reset() -> None:
     cluster = Guarded()
-    assert cluster.answer(cluster.ask(1, TRIP)).status == schema.OK
+    assert cluster.answer(cluster.submit(1, TRIP)).status == schema.OK
     cluster.run(2000)
     assert cluster.of(1).state == breaker.OPEN, "no cooldown ends it"
     cluster.reboot(1)
     assert cluster.states(1)[-1] == (breaker.OPEN, breaker.OPERATOR)
     told = [event for event in cluster.events if event.board == 1 and event.boot == 2]
     assert [(event.sequence, event.name) for event in told[:2]] == [(1, "boot"), (2, "breaker")]
-    assert cluster.answer(cluster.ask(1, schema.PUT, value="v")).status == schema.REFUSED
-    cluster.ask(1, RESET)
-    assert cluster.done(cluster.ask(1, schema.PUT, value="v")).status == schema.OK
+    assert cluster.answer(cluster.submit(1, schema.PUT, value="v")).status == schema.REFUSED
+    cluster.submit(1, RESET)
+    assert cluster.done(cluster.submit(1, schema.PUT, value="v")).status == schema.OK
     cluster.reboot(1)
     assert cluster.of(1).state == breaker.CLOSED
 
@@ -141,18 +124,18 @@ def test_an_operators_trip_outlives_a_power_cut_until_it_is_reset() -> None:
 def test_a_register_that_leaves_its_range_opens_it_until_somebody_looks() -> None:
     cluster = Guarded(least=0, most=100)
     for value in ("0", "100", None):
-        assert cluster.done(cluster.ask(1, schema.PUT, value=value)).status == schema.OK
+        assert cluster.done(cluster.submit(1, schema.PUT, value=value)).status == schema.OK
     cluster.run(500)
     assert cluster.states(2) == []
-    cluster.ask(1, schema.PUT, value="101")
+    cluster.submit(1, schema.PUT, value="101")
     assert cluster.run_until(lambda: all(cluster.of(board).state == breaker.OPEN for board in range(1, 6)), 3000)
     assert cluster.states(2) == [(breaker.OPEN, breaker.RANGE)]
-    assert cluster.answer(cluster.ask(2, schema.PUT, value="5")).status == schema.REFUSED
+    assert cluster.answer(cluster.submit(2, schema.PUT, value="5")).status == schema.REFUSED
     cluster.reboot(2)
     assert cluster.states(2)[-1] == (breaker.OPEN, breaker.RANGE)
-    cluster.ask(2, RESET)
-    assert cluster.done(cluster.ask(2, schema.GET)).value == "101", "it may be looked at without being flagged again"
-    assert cluster.done(cluster.ask(2, schema.PUT, value="7")).status == schema.OK
+    cluster.submit(2, RESET)
+    assert cluster.done(cluster.submit(2, schema.GET)).value == "101", "it may be looked at without being flagged again"
+    assert cluster.done(cluster.submit(2, schema.PUT, value="7")).status == schema.OK
     assert cluster.of(2).state == breaker.CLOSED
 
 
@@ -167,22 +150,20 @@ def test_what_is_no_number_is_within_no_range(value: str | None, allowed: bool) 
 
 def test_a_voter_with_another_state_is_noticed_by_itself_and_by_the_others() -> None:
     cluster = Guarded()
-    cluster.done(cluster.ask(1, schema.PUT, value="v"))
+    cluster.done(cluster.submit(1, schema.PUT, value="v"))
     assert cluster.run_until(lambda: "k" in cluster.of(4).guarded.register.values, 3000)
     slot, _ = cluster.of(4).guarded.register.values["k"]
     cluster.of(4).guarded.register.values["k"] = (slot, "V")  # a bit of its memory turned over
     for number in range(20):
-        cluster.done(cluster.ask(1, schema.PUT, "other", str(number)))
+        cluster.done(cluster.submit(1, schema.PUT, "other", str(number)))
         if cluster.of(4).state == breaker.OPEN:
             break
     assert cluster.states(4) == [(breaker.OPEN, breaker.DIVERGENCE)]
 
 
 def test_it_needs_the_vote_before_it() -> None:
-    roster = [[1, "b1", 1]]
-    document = {"cluster": 1, "board": 1, "bed": "t", "seed": 0, "roster": roster, "protocols": ["breaker", "vote"]}
     with pytest.raises(ConfigError, match="breaker; allowed: after vote"):
-        Node(Config(document), MemoryJournal(1), ABOUT, 0)
+        Cluster(protocols=["breaker", "vote"])
 
 
 # The check.
@@ -315,11 +296,11 @@ def test_a_reset_may_have_come_before_the_power_went() -> None:
 def test_a_write_that_was_taken_before_the_breaker_opened_is_not_refused() -> None:
     cluster = Guarded()
     cluster.split([[1], [2, 3, 4, 5]])
-    client = cluster.ask(1, schema.PUT, value="v")  # taken: the breaker is closed
+    request = cluster.submit(1, schema.PUT, value="v")  # taken: the breaker is closed
     assert cluster.run_until(lambda: cluster.of(1).state == breaker.OPEN, 6000)
-    assert cluster.command(1, client, 1, schema.PUT, "k", "v")  # the same again, or the network repeats it
-    refused = [reply for reply in cluster.replies if reply.client == client and reply.status == schema.REFUSED]
+    assert cluster.command(1, *request, schema.PUT, "k", "v")  # the same again, or the network repeats it
+    refused = [reply for reply in cluster.answers(request) if reply.status == schema.REFUSED]
     cluster.heal()
     cluster.run(5000)
-    value = cluster.done(cluster.ask(3, schema.GET)).value
+    value = cluster.done(cluster.submit(3, schema.GET)).value
     assert not (refused and value == "v"), "it was refused, and happened"

@@ -14,8 +14,8 @@ from brownout_node.core.config import Config
 from brownout_node.core.errors import ConfigError, MessageError
 from brownout_node.core.register import PAGE, page_of
 from brownout_node.core.seal import Seal
-from byzantine_cluster import KINDS, Bed, Violation, violates
-from cluster import CLUSTER, send_before_persist
+from byzantine_cluster import KINDS, Bed, violates
+from cluster import CLUSTER, Violation, send_before_persist
 from thorough import many
 
 # What the check says of each promise on the page, in their order, when it is broken.
@@ -34,9 +34,9 @@ def test_a_decision_takes_exactly_five_message_delays(voters: int) -> None:
     bed.cluster.run(1001)
     bed.ask(bed.protocol(1).leader(1, 0), 1001)
     bed.cluster.run(50)
-    (proposed,) = bed.events("byzantine_proposed")
+    (proposed,) = bed.cluster.told("byzantine_proposed")
     assert proposed.time_ms == 1001
-    assert [event.time_ms - proposed.time_ms for event in bed.events("byzantine_decided")] == [50] * voters
+    assert [event.time_ms - proposed.time_ms for event in bed.cluster.told("byzantine_decided")] == [50] * voters
     kinds = [sent.kind for sent in bed.cluster.sent]
     assert kinds.count(byzantine.PROPOSAL) == voters - 1
     assert kinds.count(byzantine.VOTE) == 4 * voters * (voters - 1)
@@ -48,7 +48,7 @@ def test_a_decision_costs_five_durable_writes_at_most() -> None:
     before = {board: state.journal.appends for board, state in bed.cluster.boards.items()}
     bed.ask(2, 1001)
     bed.cluster.run(10)
-    assert len(bed.events("byzantine_decided")) == 4
+    assert len(bed.cluster.told("byzantine_decided")) == 4
     assert max(state.journal.appends - before[board] for board, state in bed.cluster.boards.items()) <= 5
 
 
@@ -86,7 +86,7 @@ def test_a_burst_at_every_board_is_known_to_all_and_takes_no_second_view() -> No
     statuses = Counter(row.status for row in bed.cluster.replies)
     assert statuses[schema.BUSY] > 20
     assert statuses[schema.OK] > 40
-    assert not bed.events("byzantine_view")
+    assert not bed.cluster.told("byzantine_view")
     bed.check_safety()
 
 
@@ -100,7 +100,7 @@ def test_a_command_that_only_the_leader_was_sent_costs_it_one_view() -> None:
     bed.cluster.run(100)
     for number in range(40):
         bed.done(2 + number % 3, 2000, "k", f"v{number}")
-    assert len({(event.fields["height"]) for event in bed.events("byzantine_view")}) <= 3
+    assert len({(event.fields["height"]) for event in bed.cluster.told("byzantine_view")}) <= 3
     bed.check_safety()
 
 
@@ -140,7 +140,7 @@ def storm(
 def test_one_malicious_board_of_four_does_no_harm(behaviour: int) -> None:
     for seed in range(many(1, 4)):
         bed = storm(seed, 4, (1 + (seed + behaviour) % 4,), behaviour)
-        assert {event.fields["behaviour"] for event in bed.events("adversary")} == {behaviour}
+        assert {event.fields["behaviour"] for event in bed.cluster.told("adversary")} == {behaviour}
 
 
 # One board alone does all of them above.
@@ -204,7 +204,7 @@ def test_a_message_whose_seal_is_another_boards_is_rejected() -> None:
 
     def is_rejected(source: int, fields: tuple[object, ...]) -> bool:
         before = two.node.rejected
-        bed.cluster.receive(source, 2, codec.encode_message(CLUSTER, source, 1, 1, byzantine.VOTE, fields))
+        bed.cluster.inject(source, 2, byzantine.VOTE, fields)
         return two.node.rejected == before + 1
 
     assert is_rejected(1, one.seal.close(3, byzantine.VOTE, fields)), "for somebody else"
@@ -254,7 +254,7 @@ def test_a_board_cannot_make_another_one_malicious() -> None:
     bed = Bed()
     bed.cluster.run(100)
     bed.turn(2, adversary.SILENT, source=1)
-    assert not bed.events("adversary")
+    assert not bed.cluster.told("adversary")
     bed.turn(2, adversary.SILENT)
     bed.cluster.reboot(2)
     bed.check_liveness()
@@ -289,7 +289,7 @@ def test_a_board_that_was_away_catches_up_by_what_a_blocking_set_says(behaviour:
         return bed.protocol(4).digest() == bed.protocol(2).digest()
 
     assert cluster.run_until(same, 20000)
-    assert [event.fields["copied"] for event in bed.events("byzantine_caught_up") if event.board == 4][0] is True
+    assert [event.fields["copied"] for event in bed.cluster.told("byzantine_caught_up") if event.board == 4][0] is True
     bed.check_liveness()
     bed.check_safety()
 
@@ -324,7 +324,7 @@ def test_a_state_with_a_wrong_page_is_not_installed() -> None:
 
 def check_votes_since_admission(bed: Bed, board: int, sent: int) -> None:
     """Below the height of its admission nobody knows any more what it has promised."""
-    (admitted,) = bed.events("byzantine_admitted")
+    (admitted,) = bed.cluster.told("byzantine_admitted")
     heights = [row.fields[0] for row in bed.cluster.sent[sent:] if row.source == board and row.kind == byzantine.VOTE]
     assert heights and min(heights) >= admitted.fields["height"]
     assert all(height >= admitted.fields["height"] for height in bed.protocol(board).ballots)
@@ -363,7 +363,7 @@ def test_a_voter_that_lost_a_value_it_voted_for_votes_again_once_admitted() -> N
     height = bed.protocol(2).register.next_height
     vote = (height - 1, 9, 1, b"i" * 32)  # as if the height before went on
     data = bed.protocol(1).seal.close(2, byzantine.VOTE, vote)
-    bed.cluster.receive(1, 2, codec.encode_message(CLUSTER, 1, 1, 1, byzantine.VOTE, data))
+    bed.cluster.inject(1, 2, byzantine.VOTE, data)
     assert height - 1 not in bed.protocol(2).ballots
     bed.check_liveness()
     bed.check_safety()

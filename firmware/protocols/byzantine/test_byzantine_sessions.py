@@ -12,8 +12,9 @@ def test_requests_that_a_malicious_board_invents_do_not_expire_the_clients_of_ot
     for number in range(schema.MAX_SESSIONS + 1):  # clients of its own: nobody can check that there are any
         bed.done(1, 2**61 + number, "b", "x")
     for client in (1001, 500000):  # the one of before, and a new one
-        asked = bed.done(2, client, "a", f"by {client}")
-        assert [reply.status for reply in cluster.replies if (reply.client, reply.request) == asked] == [schema.OK]
+        asked = bed.ask(2, client, "a", f"by {client}")
+        cluster.done(asked, 10000)
+        assert [reply.status for reply in cluster.answers(asked)] == [schema.OK]
 
 
 def test_a_malicious_board_cannot_use_up_a_request_of_another_boards_client() -> None:
@@ -27,8 +28,7 @@ def test_a_malicious_board_cannot_use_up_a_request_of_another_boards_client() ->
     assert asked == (1001, 1)
     cluster.run(5000)
     statuses = [reply.status for reply in cluster.replies if reply.board == 2]
-    read = bed.done(3, 1002, "a", None)
-    value = next(reply.value for reply in cluster.replies if (reply.client, reply.request) == read)
+    value = bed.done(3, 1002, "a", None).value
     assert (statuses, value) == ([schema.OK], "of the honest one")
 
 

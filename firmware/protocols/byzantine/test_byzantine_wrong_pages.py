@@ -34,6 +34,6 @@ def test_one_board_that_names_the_right_state_and_sends_wrong_pages_keeps_nobody
         return bool(bed.protocol(4).digest() == bed.protocol(2).digest())
 
     assert cluster.run_until(same, 120_000), "still behind after two minutes"
-    assert [event for event in bed.events("byzantine_caught_up", copied=True) if event.board == 4]
+    assert [event for event in bed.cluster.told("byzantine_caught_up", copied=True) if event.board == 4]
     assert cluster.now_ms - began_ms < 20_000
     assert schema.OK in {reply.status for reply in cluster.replies}

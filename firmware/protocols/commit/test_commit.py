@@ -6,7 +6,7 @@ import pytest
 from brownout_node.core import codec, schema
 from brownout_node.core.commit import ACK, BALANCE, DECISION, FORWARD, INQUIRE, PREPARE, TRANSFER, VOTE, parsed
 from brownout_node.core.errors import ConfigError
-from cluster import CLUSTER, Cluster, MemoryJournal, Reply
+from cluster import CLUSTER, Cluster, MemoryJournal, Request
 
 # What the check says of each promise on the page, in their order, when it is broken.
 SAID = (
@@ -14,7 +14,6 @@ SAID = (
     "a transfer that had been answered; is still in doubt of transaction"
 )
 
-CLIENT = 2000
 LOW, HIGH = 0x21000, 0x22000  # journal keys of this protocol
 KINDS = (PREPARE, VOTE, DECISION, ACK, INQUIRE, FORWARD)
 
@@ -35,11 +34,10 @@ class CountingJournal(MemoryJournal):
 
 
 class Bank(Cluster):
-    """Boards with accounts; requests are numbered, clients too."""
+    """Boards with accounts. Each request comes from a new client."""
 
     def __init__(self, count: int = 5, seed: int = 1, *, non_blocking: bool = False, **options: Any) -> None:
         chosen = {"non_blocking": int(non_blocking), **options.pop("commit", {})}
-        self.requests = 0
         self.non_blocking = non_blocking
         names = ["vote", "commit"] if non_blocking else ["commit"]
         options.setdefault("journal", CountingJournal)
@@ -54,25 +52,17 @@ class Bank(Cluster):
     def owner(self, key: str) -> int:
         return int(self.of(self.running[0]).shard.owner(key))
 
-    def transfer(self, board: int, source: str, target: str, amount: int, *, again: int = 0, client: int = 0) -> int:
+    def transfer(self, board: int, source: str, target: str, amount: int, *, again: Request | None = None) -> Request:
         """Ask for one; the request, whose answer comes later."""
-        self.requests += not again
-        request = again or self.requests
-        self.command(board, client or CLIENT + request, request, TRANSFER, source, f"{target}:{amount}")
+        request = again or self.new_request()
+        self.command(board, *request, TRANSFER, source, f"{target}:{amount}")
         return request
 
-    def answers(self, request: int) -> list[Reply]:
-        return [reply for reply in self.replies if reply.request == request]
-
-    def answer(self, request: int, within_ms: int = 3000) -> int:
-        assert self.run_until(lambda: bool(self.answers(request)), within_ms), f"seed {self.seed}"
-        return self.answers(request)[-1].status
+    def status(self, request: Request, within_ms: int = 3000) -> int:
+        return self.done(request, within_ms).status
 
     def balance(self, key: str, board: int = 1) -> tuple[int, str | None, int]:
-        self.requests += 1
-        self.command(board, CLIENT + self.requests, self.requests, BALANCE, key)
-        self.answer(self.requests)
-        reply = self.answers(self.requests)[-1]
+        reply = self.done(self.submit(board, BALANCE, key), 3000)
         return reply.status, reply.value, reply.height
 
     def settled(self) -> bool:
@@ -94,7 +84,7 @@ def test_a_transfer_by_two_phases_costs_what_the_page_says() -> None:
     before = {board: state.journal.forced for board, state in bank.boards.items()}
     bank.sent.clear()
     request = bank.transfer(1, source, target, 30)
-    assert bank.answer(request) == schema.OK
+    assert bank.status(request) == schema.OK
     assert bank.answers(request)[0].time_ms - began_ms == 2
     assert bank.run_until(lambda: len(bank.told("commit_applied")) == 2, 100)
     assert bank.now_ms - began_ms == 3
@@ -120,7 +110,7 @@ def test_a_transfer_by_the_log_costs_what_the_page_says() -> None:
         bank.sent.clear()
         proposed = len(bank.told("proposed"))
         request = bank.transfer(1, source, target, 30)
-        assert bank.answer(request) == schema.OK
+        assert bank.status(request) == schema.OK
         delay = bank.answers(request)[0].time_ms - began_ms
         proposer = bank.told("proposed")[proposed].board
         assert delay == (5 if proposer == 1 else 6)
@@ -148,7 +138,7 @@ def test_a_transfer_on_one_board_is_one_write(non_blocking: bool) -> None:
         before = bank.boards[4].journal.forced
         bank.sent.clear()
         request = bank.transfer(asked, source, target, 10)
-        assert bank.answer(request) == schema.OK
+        assert bank.status(request) == schema.OK
         assert bank.boards[4].journal.forced - before == 1
         assert sum(sent.kind in KINDS for sent in bank.sent) == messages
     assert bank.balance(source)[1:] == ("80", 2)
@@ -159,8 +149,8 @@ def test_money_that_is_not_there_is_not_spent_and_the_answer_stays(non_blocking:
     bank = Bank(non_blocking=non_blocking)
     source, target = bank.account(2), bank.account(3)
     request = bank.transfer(1, source, target, 101)
-    assert bank.answer(request) == schema.MISMATCH
-    assert bank.answer(bank.transfer(1, target, source, 50)) == schema.OK
+    assert bank.status(request) == schema.MISMATCH
+    assert bank.status(bank.transfer(1, target, source, 50)) == schema.OK
     assert bank.run_until(bank.settled, 1000)
     bank.transfer(4, source, target, 101, again=request)
     bank.run(500)
@@ -168,7 +158,7 @@ def test_money_that_is_not_there_is_not_spent_and_the_answer_stays(non_blocking:
     assert bank.totals() == (200, 2)
     same = bank.account(2, 1)
     request = bank.transfer(2, source, same, 1000)
-    assert bank.answer(request) == schema.MISMATCH
+    assert bank.status(request) == schema.MISMATCH
 
 
 @both
@@ -199,15 +189,13 @@ def test_a_request_is_carried_out_once_whoever_is_asked(non_blocking: bool) -> N
 def test_nonsense_is_refused(value: str | None) -> None:
     assert parsed(value) is None
     bank = Bank(3)
-    bank.command(1, CLIENT, 1, TRANSFER, "a", value)
-    assert bank.answer(1) == schema.REFUSED
+    assert bank.status(bank.submit(1, TRANSFER, "a", value)) == schema.REFUSED
 
 
 def test_the_account_may_have_a_colon_and_must_be_another() -> None:
     assert parsed("b:c:5") == ("b:c", 5)
     bank = Bank(3)
-    bank.command(1, CLIENT, 1, TRANSFER, "b:c", "b:c:5")
-    assert bank.answer(1) == schema.REFUSED
+    assert bank.status(bank.submit(1, TRANSFER, "b:c", "b:c:5")) == schema.REFUSED
 
 
 def test_the_variant_without_blocking_needs_the_vote_and_room_in_its_log() -> None:
@@ -220,7 +208,7 @@ def test_the_variant_without_blocking_needs_the_vote_and_room_in_its_log() -> No
 # What becomes of a transaction whose boards lose their power or their links.
 
 
-def dark(bank: Bank) -> int:
+def dark(bank: Bank) -> Request:
     """Shards 2 and 3 are prepared, and their coordinator, 1, loses power before it tells them anything."""
     bank.drop = lambda sent, target: sent.kind == VOTE
     request = bank.transfer(1, bank.account(2), bank.account(3), 30)
@@ -235,7 +223,7 @@ def test_a_shard_in_doubt_is_blocked_for_as_long_as_its_coordinator_is_away() ->
     dark(bank)
     bank.run(5000)
     assert bank.balance(bank.account(2), 4)[0] == schema.BUSY
-    assert bank.answer(bank.transfer(4, bank.account(2), bank.account(5), 1)) == schema.BUSY
+    assert bank.status(bank.transfer(4, bank.account(2), bank.account(5), 1)) == schema.BUSY
     assert len(bank.told("commit_blocked")) == 2 and not bank.told("commit_resolved")
     bank.power_on(1)
     assert bank.run_until(bank.settled, 1000)
@@ -254,7 +242,7 @@ def test_the_log_unblocks_a_shard_whose_coordinator_is_away() -> None:
     assert bank.balance(bank.account(2), 4) == (schema.OK, "100", 0)
     bank.power_on(1)
     bank.run(1000)
-    assert bank.answer(bank.transfer(1, bank.account(2), bank.account(3), 30)) == schema.OK  # in the same slot
+    assert bank.status(bank.transfer(1, bank.account(2), bank.account(3), 30)) == schema.OK  # in the same slot
     assert bank.run_until(bank.settled, 1000)
     assert bank.totals() == (200, 2)
 
@@ -281,7 +269,7 @@ def test_who_asks_the_log_first_decides(commits: bool) -> None:
     request = bank.transfer(1, source, target, 30)
     bank.run(3000)
     bank.drop = None
-    assert bank.answer(request) == (schema.OK if commits else schema.BUSY)
+    assert bank.status(request) == (schema.OK if commits else schema.BUSY)
     assert bank.run_until(bank.settled, 3000)
     assert asks.look(1, 0)[1] == ([2, 3] if commits else None)
     assert {event.fields["commit"] for event in bank.told("commit_decided")} == {commits}
@@ -292,7 +280,7 @@ def test_a_coordinator_that_waits_for_votes_hears_of_the_abort_from_the_log() ->
     bank = Bank(non_blocking=True, commit={"vote_timeout_ms": 5000, "doubt_timeout_ms": 100})
     bank.drop = lambda sent, target: sent.kind == VOTE and sent.source == 3
     request = bank.transfer(1, bank.account(2), bank.account(3), 30)
-    assert bank.answer(request, 300) == schema.BUSY
+    assert bank.status(request, 300) == schema.BUSY
     assert bank.run_until(bank.settled, 100)
 
 
@@ -302,10 +290,10 @@ def test_a_shard_that_is_asked_after_the_abort_does_not_stay_in_doubt() -> None:
     bank.drop = lambda sent, target: sent.kind == PREPARE and target == 3
     request = bank.transfer(1, bank.account(2), bank.account(3), 30)
     late = next(sent for sent in bank.sent if sent.kind == PREPARE and sent.to == 3)
-    assert bank.answer(request, 400) == schema.BUSY
+    assert bank.status(request, 400) == schema.BUSY
     assert bank.run_until(bank.settled, 100)
     bank.run(5000)
-    bank.receive(1, 3, codec.encode_message(CLUSTER, 1, late.boot, 999, PREPARE, late.fields))
+    bank.send_again(late, 3)
     assert bank.of(3).shard.prepared
     assert bank.run_until(bank.settled, 200)
     assert bank.balance(bank.account(3)) == (schema.OK, "100", 0)
@@ -353,7 +341,7 @@ def test_in_a_storm_no_money_is_made_or_lost(seed: int, non_blocking: bool) -> N
             bank.at(bank.now_ms + 150, again, source, target, amount, request)
             bank.at(bank.now_ms + 30, ask)
 
-    def again(source: str, target: str, amount: int, request: int) -> None:
+    def again(source: str, target: str, amount: int, request: Request) -> None:
         bank.transfer(bank.random.randint(1, 5), source, target, amount, again=request)
 
     ask()
@@ -366,7 +354,7 @@ def test_in_a_storm_no_money_is_made_or_lost(seed: int, non_blocking: bool) -> N
     assert len(bank.told("commit_applied")) > 10
     for board in bank.running:
         fresh = [bank.account(shard, 20 + board) for shard in (1, 3)]
-        assert bank.answer(bank.transfer(board, *fresh, 5)) == schema.OK
+        assert bank.status(bank.transfer(board, *fresh, 5)) == schema.OK
     assert bank.run_until(bank.settled, 1000)
     for board in bank.running:
         for key, (_slot, balance, version) in bank.of(board).shard.accounts.items():
@@ -383,10 +371,10 @@ def test_a_transfer_that_was_answered_busy_is_not_done_by_a_repeated_message() -
     bank = Bank()
     source, target, other = bank.account(4), bank.account(4, 1), bank.account(3)
     bank.drop = lambda sent, to: sent.kind == DECISION and to == 4
-    assert bank.answer(bank.transfer(2, source, other, 1)) == schema.OK  # board 4 holds the account until it hears
+    assert bank.status(bank.transfer(2, source, other, 1)) == schema.OK  # board 4 holds the account until it hears
     request = bank.transfer(1, source, target, 10)
     sequence = bank.node(1)._sequence
-    assert bank.answer(request) == schema.BUSY
+    assert bank.status(request) == schema.BUSY
     (sent,) = [sent for sent in bank.sent if sent.kind == FORWARD]
     bank.drop = None
     assert bank.run_until(bank.settled, 5000)
@@ -394,7 +382,7 @@ def test_a_transfer_that_was_answered_busy_is_not_done_by_a_repeated_message() -
     bank.receive(1, 4, codec.encode_message(CLUSTER, 1, sent.boot, sequence, FORWARD, sent.fields))
     bank.run(100)
     assert bank.balance(source)[:2] == (schema.OK, "99")
-    assert bank.answer(bank.transfer(1, source, target, 10)) == schema.OK  # asked anew, it is done
+    assert bank.status(bank.transfer(1, source, target, 10)) == schema.OK  # asked anew, it is done
 
 
 # A transfer moves money once, however late a message of it comes again.
@@ -405,9 +393,9 @@ def test_a_shard_that_is_asked_again_after_the_commit_pays_nothing_out() -> None
     bank = Bank(non_blocking=True)
     source, target = bank.account(2), bank.account(3)
     request = bank.transfer(1, source, target, 30)
-    assert bank.answer(request) == schema.OK
+    assert bank.status(request) == schema.OK
     assert bank.run_until(bank.settled, 3000)
     (late,) = [sent for sent in bank.sent if sent.kind == PREPARE and sent.to == 3]
-    bank.receive(1, 3, codec.encode_message(CLUSTER, 1, late.boot, 5, PREPARE, late.fields))
+    bank.send_again(late, 3)
     bank.run(5000)
     assert [bank.balance(key)[:2] for key in (source, target)] == [(schema.OK, "70"), (schema.OK, "130")]

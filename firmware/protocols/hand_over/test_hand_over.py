@@ -3,13 +3,12 @@
 from typing import Any
 
 import pytest
-from brownout_node.core import codec, schema
-from brownout_node.core.config import Config
+from brownout_node.core import schema
 from brownout_node.core.errors import ConfigError
-from brownout_node.core.node import Node
-from cluster import ABOUT, CLUSTER, Cluster, Event, MemoryJournal, Reply, Sent
+from cluster import Cluster, Event, Reply, Request, Sent
 from thorough import many
 from vote_checks import Promises
+from vote_cluster import vote_of
 
 # What the check says of each promise on the page, in their order, when it is broken.
 SAID = (
@@ -37,25 +36,10 @@ class Bench(Cluster):
         )
         if log == "vote":
             Promises(self)
-        self.requests = 0
         self.run(200)
 
-    def vote(self, board: int) -> Any:
-        return self.node(board).protocol("vote")
-
-    def ask(self, board: int, operation: int = schema.PUT, client: int = CLIENT, value: str = "v") -> int:
-        self.requests += 1
-        assert self.command(board, client, self.requests, operation, "k", value)
-        return self.requests
-
-    def answer(self, request: int) -> Reply | None:
-        return next((reply for reply in self.replies if reply.request == request), None)
-
-    def done(self, request: int, within_ms: int = 5000) -> Reply:
-        assert self.run_until(lambda: self.answer(request) is not None, within_ms), f"{request} was not answered"
-        reply = self.answer(request)
-        assert reply is not None
-        return reply
+    def ask(self, board: int, operation: int = schema.PUT, client: int = CLIENT) -> Request:
+        return self.submit(board, operation, "k", "v", client)
 
     def hand_over(self, board: int) -> Reply:
         return self.done(self.ask(board, HAND_OVER, OPERATOR))
@@ -78,8 +62,8 @@ class Bench(Cluster):
         """Let heights be decided until that board's turn to begin one has come, and everybody knows."""
         running = self.running
         asked = next(other for other in running if other != board)
-        while len({self.vote(other).register.next_height for other in running}) > 1 or (
-            self.vote(asked).proposer(0) != board
+        while len({vote_of(self, other).register.next_height for other in running}) > 1 or (
+            vote_of(self, asked).proposer(0) != board
         ):
             self.done(self.ask(asked))
             self.run(5)
@@ -104,7 +88,7 @@ def test_with_a_proposal_in_flight_one_delay_more_than_the_decision() -> None:
     reply = bench.done(handed)
     answer = bench.answer(put)
     assert answer is not None and answer.time_ms <= reply.time_ms, "its client was answered first"
-    assert bench.vote(3).register.next_height == reply.height, "the successor holds the last height it proposed"
+    assert vote_of(bench, 3).register.next_height == reply.height, "the successor holds the last height it proposed"
     assert reply.time_ms - began_ms == 4, "three delays to the successor's decision, one to its promise"
 
 
@@ -116,11 +100,11 @@ def test_a_successor_that_is_behind_is_brought_up_to_date_in_four_delays() -> No
     bench.run(5)
     bench.heal()
     bench.drop = lambda sent, _target: sent.kind == schema.FETCH  # it does not ask by itself
-    behind = bench.vote(3).register.next_height
+    behind = vote_of(bench, 3).register.next_height
     began_ms = bench.now_ms
     reply = bench.hand_over(2)
     assert reply.time_ms - began_ms == 4, "asked and said; sent what it lacks, and said again"
-    assert bench.vote(3).register.next_height >= reply.height > behind
+    assert vote_of(bench, 3).register.next_height >= reply.height > behind
 
 
 @pytest.mark.parametrize("log", ["vote", "stake"])
@@ -147,13 +131,13 @@ def test_it_refuses_new_operations_and_not_what_it_had_taken() -> None:
     put = bench.ask(2)
     handed = bench.ask(2, HAND_OVER, OPERATOR)
     assert bench.done(bench.ask(2)).status == schema.REFUSED
-    bench.command(2, CLIENT, put, schema.PUT, "k", "v")  # the same again
+    bench.command(2, *put, schema.PUT, "k", "v")  # the same again
     bench.run(20)
     assert bench.answer(put) is None and bench.answer(handed) is None
     bench.drop = None
     assert bench.done(put).status == schema.OK
     assert bench.done(handed).status == schema.OK
-    assert len([reply for reply in bench.replies if reply.request == put]) == 1
+    assert len(bench.answers(put)) == 1
 
 
 def test_what_it_has_passed_on_it_does_not_propose() -> None:
@@ -194,7 +178,7 @@ def test_while_it_catches_up_its_turns_stay_with_others() -> None:
     until_ms = bench.now_ms + 1500
     bench.power_on(2)
     waits = []
-    while bench.vote(2).register.next_height < bench.vote(1).register.next_height - 1:
+    while vote_of(bench, 2).register.next_height < vote_of(bench, 1).register.next_height - 1:
         began_ms = bench.now_ms
         waits.append(bench.done(bench.ask(1)).time_ms - began_ms)
         bench.run(10)
@@ -320,10 +304,8 @@ def test_a_breaker_before_the_log_stays_before_it() -> None:
 
 
 def test_it_has_to_come_after_the_vote() -> None:
-    document = {"cluster": 7, "board": 1, "bed": "t", "seed": 1, "roster": [[1, "b1", 1]]}
-    config = Config({**document, "protocols": ["hand_over", "vote"]})
     with pytest.raises(ConfigError, match="after vote or stake"):
-        Node(config, MemoryJournal(1), ABOUT)
+        Cluster(protocols=["hand_over", "vote"])
 
 
 @pytest.mark.parametrize("seed", range(1, many(2, 4)))
@@ -344,7 +326,7 @@ def test_a_storm_of_cuts_and_hand_overs_keeps_every_promise_of_the_vote(seed: in
     assert bench.done(bench.ask(1, client=5000), 10000).status in (schema.OK, schema.REFUSED)
     bench.run(12000)
     assert bench.done(bench.ask(2, client=5000)).status == schema.OK
-    assert bench.run_until(lambda: len({bench.vote(board).digest() for board in bench.boards}) == 1, 8000)
+    assert bench.run_until(lambda: len({vote_of(bench, board).digest() for board in bench.boards}) == 1, 8000)
 
 
 # A board says that its power may go only once a quorum has promised in this very life to leave its turns out.
@@ -363,6 +345,5 @@ def test_promises_that_come_late_do_not_count_for_the_next_hand_over() -> None:
     bench.drop = lambda sent, target: sent.kind == PASS  # nobody hears of the next one
     request = bench.ask(2, HAND_OVER, OPERATOR)
     for sent in late:
-        data = codec.encode_message(CLUSTER, sent.source, sent.boot, 1 << 20, PROMISE, sent.fields)
-        bench.receive(sent.source, 2, data)
+        bench.send_again(sent, 2)
     assert bench.done(request).status == schema.REFUSED

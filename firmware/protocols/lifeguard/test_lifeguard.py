@@ -36,7 +36,7 @@ class Busy(Cluster):
         # In order: nothing overtakes what came before it.
         self.waits[target] = max(self.waits[target], self.now_ms + self.random.randint(0, LATE_MS))
         deliver: Callable[..., None] = super()._deliver
-        self._at(self.waits[target], deliver, source, target, data)
+        self.at(self.waits[target], deliver, source, target, data)
 
     def deaths(self, about: Callable[[int], bool] = lambda board: True) -> list[Any]:
         return [event for event in self.told("member", state=schema.DEAD) if about(event.fields["board"])]

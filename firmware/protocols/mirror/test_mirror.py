@@ -5,7 +5,7 @@ from collections import Counter
 from typing import Any
 
 import pytest
-from brownout_node.core import codec, mirror, schema
+from brownout_node.core import mirror, schema
 from brownout_node.core.mirror import ADD, ASSIGN, COUNT, INCREMENT, MEMBERS, RECALL, REMOVE, amount_of
 from gossip_cluster import CLIENT, GossipCluster
 from nor_journal import NorJournal
@@ -230,9 +230,8 @@ def test_an_update_behind_a_gap_is_left_to_the_pages() -> None:
 
 def test_an_answer_to_an_earlier_life_is_not_taken() -> None:
     cluster = make(2)
-    page = codec.encode_message(7, 2, 1, 9, mirror.PAGE, (5, 1 << 60, True, 1 << 20, [], []))
     cluster.reboot(1, wipe=True)
-    cluster.receive(2, 1, page)
+    cluster.inject(2, 1, mirror.PAGE, (5, 1 << 60, True, 1 << 20, [], []))
     assert not cluster.of(1).ready
 
 

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 from brownout.course.saved_state import CLIENT, SavedState
-from brownout_node.core import codec, recovery, schema
-from cluster import CLUSTER, Cluster
+from brownout_node.core import recovery, schema
+from cluster import Cluster
 from thorough import many
 
 # What the check says of each promise on the page, in their order, when it is broken.
@@ -21,14 +21,13 @@ def make(seed: int = 1, **overrides: Any) -> Cluster:
 
 def put(cluster: Cluster, board: int, request: int, value: str, key: str = "k") -> None:
     cluster.command(board, WRITER, request, schema.PUT, key, value)
-    assert cluster.run_until(lambda: any(reply.request == request for reply in cluster.replies), 5000)
+    cluster.done((WRITER, request))
 
 
 def tell(cluster: Cluster, board: int, kind: int, fields: tuple[Any, ...], source: int = CLIENT) -> tuple[Any, ...]:
     """Send a message from the host, and return the board's answer to it."""
     before = len(cluster.sent)
-    message = codec.encode_message(CLUSTER, source, 0, 1, kind, fields)
-    cluster.receive(schema.HOST, board, message)
+    cluster.inject(source, board, kind, fields, boot=0)
     return next(sent.fields for sent in cluster.sent[before:] if sent.to == source)
 
 
@@ -121,8 +120,7 @@ def test_a_cluster_begins_anew_with_a_saved_state_and_with_no_other() -> None:
     for board in (1, 2, 3):
         assert restore(cluster, board, state)[2] is False
     put(cluster, 1, 8, "new")
-    reply = next(reply for reply in cluster.replies if reply.request == 8)
-    assert reply.height >= state.height
+    assert cluster.done((WRITER, 8)).height >= state.height
     assert cluster.run_until(lambda: all(registers(cluster, board).get("k") == "new" for board in range(1, 6)), 10_000)
     assert registers(cluster, 5) == {**state.registers, "k": "new"}
     # A request from before the save is known as done, and not done again.
@@ -149,7 +147,7 @@ def test_other_boards_restore_nothing() -> None:
     cluster.isolate(3)
     cluster.reboot(3, wipe=True)
     fields = (state.height, 0, len(state.pages), state.check, state.pages[0])
-    cluster.receive(2, 3, codec.encode_message(CLUSTER, 2, 1, 1, recovery.RESTORE, fields))
+    cluster.inject(2, 3, recovery.RESTORE, fields)
     assert cluster.node(3).rejected == 1
     assert registers(cluster, 3) == {}
 

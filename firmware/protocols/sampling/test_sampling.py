@@ -185,13 +185,12 @@ def test_late_answers_and_repeated_ones_do_not_count() -> None:
     cluster.run(60)
     decision = cluster.of(1).keys["x"]
     poll = decision.poll
-    answer = codec.encode_message(7, 2, 1, 9, sampling.ANSWER, (poll, "x", "other"))
-    cluster.receive(2, 1, answer)
-    cluster.receive(2, 1, answer)
+    for _ in range(2):
+        cluster.inject(2, 1, sampling.ANSWER, (poll, "x", "other"))
     assert (decision.polls, decision.answers) == (0, {"other": 1})
     cluster.run(700)
     assert decision.polls == 1 and decision.unclear == 1
-    cluster.receive(3, 1, codec.encode_message(7, 3, 1, 9, sampling.ANSWER, (poll, "x", "other")))
+    cluster.inject(3, 1, sampling.ANSWER, (poll, "x", "other"))
     assert decision.answers == {}
 
 

@@ -12,8 +12,8 @@ from brownout_node.core.stake import BOND, UNBOND, Stakes, amount_of
 from cluster import Cluster, MemoryJournal
 from lone_node import LoneNode
 from thorough import many
-from vote_checks import Promises
-from vote_cluster import GET, PUT, ask, events, proposer_of, same_state, vote_of, wiped
+from vote_checks import Promises, height_of
+from vote_cluster import GET, PUT, ask, proposer_of, same_state, vote_of
 
 # What the check says of each promise on the page, in their order, when it is broken.
 SAID = "in force there are; of stakes and purse; let the last stake go; the next epoch begins at; turns up to height"
@@ -42,10 +42,6 @@ class ByStake(Promises):
 
     def weights_at(self, height: int) -> dict[int, int]:
         return self.epochs[(height - 1) // EPOCH]
-
-
-def height_of(cluster: Cluster, board: int = 1) -> int:
-    return int(vote_of(cluster, board).register.next_height)
 
 
 def fill_epoch(cluster: Cluster, board: int = 1) -> None:
@@ -84,9 +80,9 @@ def test_a_bond_is_decided_in_exactly_three_delays_like_any_command(voters: int,
         cluster.sent.clear()
         assert cluster.command(board, 1001, 1, operation, "1", "5", None)
         cluster.run(60)
-        (proposed,) = events(cluster, "proposed")
+        (proposed,) = cluster.told("proposed")
         assert proposed.time_ms - began == (0 if board == 1 else 10)
-        assert [event.time_ms - proposed.time_ms for event in events(cluster, "decided")] == [10 * delays] * voters
+        assert [event.time_ms - proposed.time_ms for event in cluster.told("decided")] == [10 * delays] * voters
         (reply,) = cluster.replies
         assert reply.time_ms - began == 10 * (delays if board == 1 else delays + 1)
         counts = Counter(row.kind for row in cluster.sent if row.kind in VOTES)
@@ -136,7 +132,7 @@ def test_a_stake_counts_from_the_next_epoch_on_and_not_before_on_every_board() -
         assert vote_of(cluster, board).total_weight == 55
         assert not vote_of(cluster, board).quorum(27)
         assert vote_of(cluster, board).quorum(28)
-    told = {(event.fields["height"], event.fields["stake"]) for event in events(cluster, "staked", board=2)}
+    told = {(event.fields["height"], event.fields["stake"]) for event in cluster.told("staked", board=2)}
     assert told == {(1, 10), (5, 25)}
 
 
@@ -190,7 +186,7 @@ def test_what_cannot_be_moved_is_not(operation: int, key: str, value: str | None
     assert ask(cluster, 1, operation, key, value)[0] == status
     assert ask(cluster, 1, GET, "stake/1") == (schema.OK, "10 10 0")
     assert ask(cluster, 1, GET, "stake/purse") == (schema.OK, "20 0")
-    assert not events(cluster, "bonded")
+    assert not cluster.told("bonded")
 
 
 def test_the_last_of_all_stake_stays() -> None:
@@ -201,7 +197,7 @@ def test_the_last_of_all_stake_stays() -> None:
     assert stakes_of(cluster) == {1: 0, 2: 0, 3: 1}
     for _ in range(6):
         ask(cluster, 1, PUT, "k", "v")
-    turns = [event.fields["board"] for event in events(cluster, "turn") if event.fields["height"] > EPOCH]
+    turns = [event.fields["board"] for event in cluster.told("turn") if event.fields["height"] > EPOCH]
     assert set(turns) == {3}
 
 
@@ -296,7 +292,7 @@ def test_a_learner_far_behind_and_a_wiped_voter_take_the_stakes_with_the_copy() 
         ask(cluster, 1, PUT, f"k{number % 9}", f"v{number}")
     ask(cluster, 1, BOND, "4", "2")  # still to come
     cluster.power_on(5)
-    wiped(cluster, 4)
+    cluster.reboot(4, wipe=True)
     assert same_state(cluster, 20_000)
     for board in (4, 5):
         register, other = vote_of(cluster, board).register, vote_of(cluster, 1).register
@@ -325,7 +321,7 @@ def test_stakes_agree_under_loss_cuts_at_any_effect_and_overtaking(seed: int) ->
     cluster.calm()
     assert same_state(cluster, 60_000)
     told: dict[tuple[int, int], tuple[int, int]] = {}
-    for event in events(cluster, "staked"):
+    for event in cluster.told("staked"):
         fields = event.fields
         row = (fields["stake"], fields["priority"])
         assert told.setdefault((fields["height"], fields["board"]), row) == row

@@ -9,7 +9,6 @@ import pytest
 from brownout_node.core import codec, schema, work
 from brownout_node.core.errors import ConfigError
 from brownout_node.core.work import _HEADER, ASK_POST, ONE, id_of
-from cluster import CLUSTER
 from gossip_cluster import CLIENT, GossipCluster
 from nor_journal import NorJournal
 from thorough import many
@@ -243,8 +242,7 @@ def test_blocks_that_break_a_rule_are_rejected(changed: dict[str, Any], reason: 
     cluster.isolate(1)
     raw = mine(cluster, 1, **changed)
     before = cluster.of(1).best
-    message = codec.encode_message(7, 2, 1, 9, work.BLOCK, (raw,))
-    cluster.receive(2, 1, message)
+    cluster.inject(2, 1, work.BLOCK, (raw,))
     if reason:
         assert cluster.of(1).best == before
         assert reason in cluster.events[-1].fields["reason"]
@@ -256,9 +254,9 @@ def test_a_block_without_its_proof_is_rejected() -> None:
     while work.proven(bytes(raw), cluster.of(1).tip[work._TARGET]):
         raw[-1] ^= 1
         raw[-2] += 1
-    cluster.receive(2, 1, codec.encode_message(7, 2, 1, 9, work.BLOCK, (bytes(raw),)))
+    cluster.inject(2, 1, work.BLOCK, (bytes(raw),))
     assert "no proof" in cluster.events[-1].fields["reason"]
-    cluster.receive(2, 1, codec.encode_message(7, 2, 1, 9, work.BLOCK, (b"rubbish",)))
+    cluster.inject(2, 1, work.BLOCK, (b"rubbish",))
     assert cluster.events[-1].name == "rejected"
     assert height(cluster, 1) == 0
 
@@ -270,7 +268,7 @@ def test_a_post_that_is_in_already_is_not_taken_again() -> None:
     cluster.isolate(1)
     cluster.run(10)
     raw = mine(cluster, 1, posts=[(CLIENT, 1, "once")])
-    cluster.receive(2, 1, codec.encode_message(7, 2, 1, 9, work.BLOCK, (raw,)))
+    cluster.inject(2, 1, work.BLOCK, (raw,))
     assert "a post twice" in cluster.events[-1].fields["reason"]
 
 
@@ -344,7 +342,7 @@ def test_a_post_that_another_board_sent_long_ago_is_not_taken_again() -> None:
     cluster.need(lambda: bool(cluster.replies), 60_000)
     grow(cluster, [1, 2], height(cluster, 1) + 20)
     before = height(cluster, 2)
-    cluster.receive(1, 2, codec.encode_message(CLUSTER, 1, sent.boot, 5, work.POST, sent.fields))
+    cluster.send_again(sent, 2)
     grow(cluster, [1, 2], before + 20)
     again = [event.fields["height"] for event in cluster.told("included") if event.board == 2]
     assert not [at for at in again if at > before], f"in the blocks {again}"

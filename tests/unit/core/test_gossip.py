@@ -7,11 +7,8 @@ from typing import Any
 
 import pytest
 from brownout_node.core import codec, schema
-from brownout_node.core.config import Config
-from brownout_node.core.node import Node
 from brownout_node.core.repair import add_within, line_of, pages_of
-from brownout_node.core.step import step
-from cluster import ABOUT, CLUSTER, MemoryJournal
+from cluster import CLUSTER, Sent
 from gossip_cluster import CLIENT, GossipCluster
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -28,44 +25,25 @@ def boards(count: int, seed: int = 1, **options: Any) -> GossipCluster:
     return GossipCluster(count, seed, protocols=["gossip"], **options)
 
 
-def no_rumours(source: int, to: int, kind: int) -> bool:
-    return kind != RUMOUR
+def rumours(sent: Sent, to: int) -> bool:
+    return sent.kind == RUMOUR
 
 
 # Merging.
 
 
-class Replica:
-    """One board alone: what it is told is carried out at once, what it sends goes nowhere."""
+class Replica(GossipCluster):
+    """Board 1 of four alone: the others are off, and no time passes."""
 
-    def __init__(self, board: int, count: int = 4) -> None:
-        document = {
-            "cluster": CLUSTER,
-            "board": board,
-            "bed": "t",
-            "seed": 1,
-            "roster": [[index, f"b{index}", 1] for index in range(1, count + 1)],
-            "protocols": ["gossip"],
-        }
-        self.config = Config(document)
-        self.journal = MemoryJournal(board)
-        self.boot()
-
-    def boot(self) -> None:
-        self.node = Node(self.config, self.journal, ABOUT)
-        self.gossip: Any = self.node.protocol("gossip")
-        self.settle()
-
-    def settle(self) -> None:
-        while step(self.node, self.journal, lambda to, data: None, lambda data: None):
-            pass
+    def __init__(self) -> None:
+        super().__init__(4, protocols=["gossip"], start=False)
+        self.power_on(1)
 
     def rumour(self, source: int, items: list[tuple[Any, ...]]) -> None:
-        self.node.receive(source, codec.encode_message(CLUSTER, source, 1, 1, RUMOUR, (items,)), self.node.now_ms + 1)
-        self.settle()
+        self.inject(source, 1, RUMOUR, (items,))
 
     def state(self) -> dict[str, tuple[Any, ...]]:
-        return {key: held[0] for key, held in self.gossip.items.items()}
+        return {key: held[0] for key, held in self.gossip(1).items.items()}
 
 
 def make_updates(draws: list[tuple[int, int, bool, int]]) -> list[tuple[Any, ...]]:
@@ -94,14 +72,14 @@ def test_any_order_and_any_repetition_end_in_the_same_state(updates: list[tuple[
             expected[update[0]] = update
     digests = set()
     for _ in range(3):
-        replica = Replica(1)
+        replica = Replica()
         order = data.draw(st.permutations(updates)) + data.draw(st.lists(st.sampled_from(updates), max_size=6))
         for update in order:
             replica.rumour(2, [update])
         assert replica.state() == expected
-        replica.boot()  # and all of it was durable
+        replica.reboot(1)  # and all of it was durable
         assert replica.state() == expected
-        digests.add(replica.gossip.digest())
+        digests.add(replica.gossip(1).digest())
     assert len(digests) == 1
 
 
@@ -121,7 +99,7 @@ def test_writers_everywhere_at_once_converge(script: list[tuple[int, int, int]],
     cluster.calm()
     cluster.need(cluster.converged, 20 * SYNC_MS)
     last: dict[str, tuple[Any, ...]] = {}
-    for event in cluster.named("written"):
+    for event in cluster.told("written"):
         last[event.fields["key"]] = max(
             last.get(event.fields["key"], (0,)), (event.fields["stamp"], event.board, event.fields["value"] or "")
         )
@@ -130,13 +108,13 @@ def test_writers_everywhere_at_once_converge(script: list[tuple[int, int, int]],
 
 
 def test_digests_tell_states_apart() -> None:
-    one, other = Replica(1), Replica(1)
-    assert one.gossip.digest() == other.gossip.digest()
+    one, other = Replica(), Replica()
+    assert one.gossip(1).digest() == other.gossip(1).digest()
     one.rumour(2, [("a", "1", 5, 2, 1)])
     other.rumour(2, [("a", "2", 5, 2, 1)])
-    assert one.gossip.digest() != other.gossip.digest()
+    assert one.gossip(1).digest() != other.gossip(1).digest()
     one.rumour(2, [("a", None, 6, 2, 2)])
-    assert one.gossip.digest() == Replica(1).gossip.digest()
+    assert one.gossip(1).digest() == Replica().gossip(1).digest()
 
 
 def test_a_digest_is_reported_once_for_each_state() -> None:
@@ -147,7 +125,7 @@ def test_a_digest_is_reported_once_for_each_state() -> None:
     cluster.delete(2, "a")
     cluster.run(20_000)
     for board in cluster.boards:
-        reported = [event.fields for event in cluster.named("digest") if event.board == board]
+        reported = [event.fields for event in cluster.told("digest") if event.board == board]
         assert [fields["count"] for fields in reported] == [0, 1, 0]
         assert reported[-1]["digest"] == cluster.gossip(board).digest() == reported[0]["digest"]
 
@@ -198,7 +176,7 @@ def test_rumours_alone_leave_almost_nobody_out() -> None:
     missed = 0
     for seed in range(1, many(2, 6)):
         cluster = boards(50, seed, latency_ms=(5, 5))
-        cluster.passes = lambda source, to, kind: kind == RUMOUR
+        cluster.drop = lambda sent, to: sent.kind != RUMOUR
         for number in range(4):
             cluster.write(cluster.random.randrange(50) + 1, f"k{number}", "x")
             cluster.run(2000)
@@ -224,13 +202,13 @@ def test_news_in_a_flood_does_not_become_a_flood_of_messages() -> None:
 
 
 def test_a_rumour_that_skips_a_number_does_not_hide_the_gap() -> None:
-    replica = Replica(1)
+    replica = Replica()
     replica.rumour(2, [("a", "1", 10, 2, 1), ("c", "3", 30, 2, 3)])
-    assert replica.gossip.vector[2] == 1
+    assert replica.gossip(1).vector[2] == 1
     replica.rumour(2, [("b", "2", 20, 2, 2)])
-    assert replica.gossip.vector[2] == 2  # the third comes with the next repair
+    assert replica.gossip(1).vector[2] == 2  # the third comes with the next repair
     replica.rumour(3, [("d", "9", 40, 3, 2)])
-    assert 3 not in replica.gossip.vector
+    assert 3 not in replica.gossip(1).vector
 
 
 # Anti-entropy.
@@ -239,7 +217,7 @@ def test_a_rumour_that_skips_a_number_does_not_hide_the_gap() -> None:
 @pytest.mark.parametrize("count", [2, 5, pytest.param(50, marks=pytest.mark.long)])
 def test_repair_alone_brings_everything_everywhere(count: int) -> None:
     cluster = boards(count, latency_ms=(1, 10))
-    cluster.passes = no_rumours
+    cluster.drop = rumours
     for number in range(60):
         cluster.write(number % count + 1, f"k{number}", f"v{number}")
     while not cluster.converged():
@@ -247,14 +225,14 @@ def test_repair_alone_brings_everything_everywhere(count: int) -> None:
         assert cluster.now_ms <= 15 * SYNC_MS
     for number in range(60):
         assert cluster.reads(f"k{number}") == {f"v{number}"}
-    assert {event.fields["repair"] for event in cluster.named("merged")} == {True}
+    assert {event.fields["repair"] for event in cluster.told("merged")} == {True}
     cluster.run(1100)
-    assert cluster.named("digest")[-1].fields["count"] == 60
+    assert cluster.told("digest")[-1].fields["count"] == 60
 
 
 def test_repair_survives_heavy_loss() -> None:
     cluster = boards(5, loss_percent=40)
-    cluster.passes = no_rumours
+    cluster.drop = rumours
     for number in range(60):
         cluster.write(number % 5 + 1, f"k{number}", LONG_VALUE)
     cluster.need(cluster.converged, 90 * SYNC_MS)
@@ -265,9 +243,9 @@ def test_behind_a_gap_that_nobody_can_close_items_spread_all_the_same() -> None:
     cluster = boards(4)
     cluster.power_off(1)
     items = [(f"k{number}", "kept", 70 + number, 1, number) for number in range(2, 12)]
-    cluster.passes = no_rumours
+    cluster.drop = rumours
     for at in range(0, len(items), 4):
-        cluster.receive(1, 2, codec.encode_message(CLUSTER, 1, 1, 9, RUMOUR, (items[at : at + 4],)))
+        cluster.inject(1, 2, RUMOUR, (items[at : at + 4],))
     cluster.need(cluster.converged, 20 * SYNC_MS)
     assert all(1 not in cluster.gossip(board).vector for board in cluster.running)
     assert all(len(cluster.gossip(board).items) == 10 for board in cluster.running)
@@ -275,7 +253,7 @@ def test_behind_a_gap_that_nobody_can_close_items_spread_all_the_same() -> None:
 
 def test_pages_are_bounded_and_messages_fit_with_the_longest_of_everything() -> None:
     cluster = boards(50, latency_ms=(1, 3))
-    cluster.passes = no_rumours
+    cluster.drop = rumours
     for board in cluster.boards:
         cluster.write(board, f"{board:02}" + LONG_KEY[1:], LONG_VALUE)
     for number in range(14):
@@ -283,7 +261,7 @@ def test_pages_are_bounded_and_messages_fit_with_the_longest_of_everything() -> 
     while not cluster.converged():
         cluster.run(200)
         assert cluster.now_ms <= 20 * SYNC_MS
-    cluster.passes = lambda source, to, kind: True
+    cluster.drop = None
     cluster.write(1, "00" + LONG_KEY[1:], LONG_VALUE[:-1] + "y")
     cluster.run(3000)
     assert cluster.converged()
@@ -377,12 +355,12 @@ def test_a_blackout_loses_nothing_acknowledged(seed: int) -> None:
     cluster.need(cluster.converged, 20 * SYNC_MS)
     cluster.run(10 * SYNC_MS)  # tombstones do not count for digests: let them arrive too
     for key in acknowledged:
-        told = [e.fields["stamp"] for e in cluster.named("written") if e.fields["key"] == key]
+        told = [e.fields["stamp"] for e in cluster.told("written") if e.fields["key"] == key]
         for board in cluster.boards:
             # There is what was acknowledged last, or what came after it, unless that was a delete and is forgotten.
             held = cluster.gossip(board).items.get(key)
             known = [] if held is None else [held[0][2]]
-            known += [e.fields["stamp"] for e in cluster.named("forgotten") if e.fields["key"] == key]
+            known += [e.fields["stamp"] for e in cluster.told("forgotten") if e.fields["key"] == key]
             assert max(known) >= max(told, default=0), key
             assert acknowledged[key] is not None or held is None or held[0][1] is None or held[0][2] > max(told)
 
@@ -399,18 +377,18 @@ def test_numbers_and_slots_survive_reboots() -> None:
     before = {board: {key: held[0] for key, held in cluster.gossip(board).items.items()} for board in cluster.boards}
     for board in cluster.boards:
         cluster.reboot(board)
-        assert cluster.named("boot")[-1].fields["gossip_number"] == 10
+        assert cluster.told("boot")[-1].fields["gossip_number"] == 10
         gossip = cluster.gossip(board)
         assert {key: held[0] for key, held in gossip.items.items()} == before[board]
         assert sorted(held[1] for held in gossip.items.values()) == list(range(12))
-    numbers = [(e.board, e.fields["number"]) for e in cluster.named("written")]
+    numbers = [(e.board, e.fields["number"]) for e in cluster.told("written")]
     assert len(numbers) == len(set(numbers)) == 30
 
 
 def test_what_a_command_says_is_durable_before_the_answer_leaves() -> None:
-    replica = Replica(1)
-    replica.node.command(CLIENT, 1, schema.WRITE, "a", "1", None, 5)
-    records, messages, _events = replica.node.take_ready()
+    node = Replica().node(1)
+    node.command(CLIENT, 1, schema.WRITE, "a", "1", None, 5)
+    records, messages, _events = node.take_ready()
     assert {schema.JOURNAL_ITEM, schema.JOURNAL_GOSSIP_NUMBER} <= {key for key, _ in records}
     assert codec.unpack("kvuuu", dict(records)[schema.JOURNAL_ITEM])[:2] == ("a", "1")
     assert any(to == CLIENT for to, _ in messages)
@@ -473,7 +451,7 @@ def test_boards_that_fill_up_apart_have_room_for_each_other_up_to_a_bound(each: 
         items = cluster.gossip(board).items
         assert len(items) == 96  # what found no room is not counted as seen, and nothing had to make room for it
         assert sorted(held[1] for held in items.values()) == list(range(96))
-        for event in cluster.named("written"):
+        for event in cluster.told("written"):
             seen = cluster.gossip(board).vector.get(event.board, 0) >= event.fields["number"]
             assert event.fields["key"] in items or not seen
         assert all(f"{board}.{number}" in items for number in range(each))
@@ -503,7 +481,7 @@ def test_a_board_that_was_away_does_not_bring_back_what_was_deleted(seed: int) -
         cluster.reboot(board)
     cluster.run(10_000)
     assert gone(cluster, "a")
-    assert len(cluster.named("forgotten")) == 5
+    assert len(cluster.told("forgotten")) == 5
 
 
 def test_tombstones_go_at_fifty_boards_too() -> None:
@@ -523,22 +501,22 @@ def test_tombstones_go_at_fifty_boards_too() -> None:
 def test_a_message_from_before_a_delete_resurrects_nothing(seed: int) -> None:
     # Rumours of the first value towards board 3 are held back until everybody has forgotten the tombstone.
     cluster = boards(5, seed)
-    cluster.passes = lambda source, to, kind: not (to == 3 and kind == RUMOUR)
+    cluster.drop = lambda sent, to: to == 3 and sent.kind == RUMOUR
     cluster.write(1, "a", "old")
     cluster.run(200)
     cluster.write(2, "a", "older and wiser")
     cluster.run(700)
-    held = [message for message in cluster.held if message[1] == 3]
+    held = [sent for sent in cluster.sent if cluster.drop(sent, sent.to)]
     assert held
-    cluster.passes = lambda source, to, kind: True
+    cluster.drop = None
     cluster.delete(5, "a")
     cluster.need(lambda: cluster.reads("a") == {None}, 10_000)
     cluster.need(lambda: gone(cluster, "a"), 60_000)
     if seed % 2:
         for board in cluster.boards:
             cluster.reboot(board)
-    for source, to, data in held:
-        cluster.receive(source, to, data)
+    for sent in held:
+        cluster.send_again(sent, 3)
     assert gone(cluster, "a")
     cluster.run(5000)
     assert gone(cluster, "a")
@@ -546,20 +524,20 @@ def test_a_message_from_before_a_delete_resurrects_nothing(seed: int) -> None:
 
 def test_a_board_that_lost_its_journal_learns_what_is_from_before_a_delete() -> None:
     cluster = boards(4)
-    cluster.passes = lambda source, to, kind: not (to == 3 and kind == RUMOUR)
+    cluster.drop = lambda sent, to: to == 3 and sent.kind == RUMOUR
     cluster.write(1, "a", "old")
     cluster.run(1000)
-    held = [message for message in cluster.held if message[1] == 3]
-    cluster.passes = lambda source, to, kind: True
+    held = [sent for sent in cluster.sent if cluster.drop(sent, sent.to)]
+    cluster.drop = None
     cluster.delete(2, "a")
     cluster.need(lambda: gone(cluster, "a"), 60_000)
     cluster.reboot(3, wipe=True)
-    for source, to, data in held:
-        cluster.receive(source, to, data)  # it takes no rumours yet
+    for sent in held:
+        cluster.send_again(sent, 3)  # it takes no rumours yet
     cluster.need(lambda: cluster.gossip(3).ready, 3000)
     cluster.reboot(3)
-    for source, to, data in held:
-        cluster.receive(source, to, data)
+    for sent in held:
+        cluster.send_again(sent, 3)
     assert held and gone(cluster, "a")
 
 
@@ -635,11 +613,11 @@ def test_a_board_without_its_journal_serves_nothing_until_one_repair_is_complete
     assert not [m for m in cluster.sent if m.kind == RUMOUR and m.source == 3 and m.time_ms > cluster.now_ms - 3000]
     cluster.write(3, "k1", "new")
     cluster.need(lambda: cluster.reads("k1") == {"new"}, 3000)
-    numbers = [e.fields["number"] for e in cluster.named("written") if e.board == 3]
+    numbers = [e.fields["number"] for e in cluster.told("written") if e.board == 3]
     assert numbers[-1] == cluster.node(3).boot * 2**24 + 1
     cluster.reboot(3)
     cluster.write(3, "k2", "newer")
-    assert cluster.named("written")[-1].fields["number"] == numbers[-1] + 1
+    assert cluster.told("written")[-1].fields["number"] == numbers[-1] + 1
     cluster.need(lambda: cluster.reads("k2") == {"newer"}, 3000)
 
 
@@ -655,16 +633,16 @@ def test_boards_that_all_lost_their_journals_do_not_declare_each_other_complete(
 def test_an_answer_to_an_earlier_life_completes_nothing() -> None:
     cluster = boards(3)
     cluster.write(1, "a", "1")
-    cluster.passes = lambda source, to, kind: not (to == 3 and kind == REPAIR)
+    cluster.drop = lambda sent, to: to == 3 and sent.kind == REPAIR
     cluster.run(10_000)
-    held = [message for message in cluster.held if message[1] == 3]
-    assert {source for source, _, _ in held} == {1, 2}
+    held = [sent for sent in cluster.sent if cluster.drop(sent, sent.to)]
+    assert {sent.source for sent in held} == {1, 2}
     cluster.isolate(3)
     cluster.reboot(3, wipe=True)
     for _ in range(20):
         cluster.run(200)
-        for source, to, data in held:
-            cluster.receive(source, to, data)
+        for sent in held:
+            cluster.send_again(sent, 3)
     assert not cluster.gossip(3).ready
     assert cluster.ask(3, schema.WRITE, "a", "2") == (schema.REFUSED, None)
 
@@ -675,30 +653,30 @@ def test_a_board_that_lost_its_clock_writes_above_all_that_was_forgotten() -> No
         cluster.reboot(2)  # each boot moves its clock on by a minute
     cluster.write(2, "a", "1")
     cluster.delete(2, "a")
-    deleted = cluster.named("written")[-1].fields["stamp"]
+    deleted = cluster.told("written")[-1].fields["stamp"]
     cluster.run(500)
     cluster.need(lambda: gone(cluster, "a"), 60_000)
     cluster.reboot(3, wipe=True)
     cluster.need(lambda: cluster.gossip(3).ready, 3000)
     cluster.write(3, "a", "2")
-    assert cluster.named("written")[-1].fields["stamp"] > deleted
+    assert cluster.told("written")[-1].fields["stamp"] > deleted
 
 
 def test_an_unfinished_write_of_a_lost_life_and_a_new_one_do_not_collide() -> None:
     # Board 3's last update reached only board 2; wiped, it completes a repair from board 1, which has not got it.
     cluster = boards(3)
     cluster.run(1500)
-    cluster.passes = lambda source, to, kind: kind == RUMOUR and to == 2
+    cluster.drop = lambda sent, to: sent.kind != RUMOUR or to != 2
     cluster.write(3, "a", "last words")
     cluster.run(100)
     assert cluster.read(2, "a") == "last words"
     cluster.power_off(3)
     cluster.wipe(3)
-    cluster.passes = lambda source, to, kind: 2 not in (source, to)
+    cluster.drop = lambda sent, to: 2 in (sent.source, to)
     cluster.power_on(3)
     cluster.run(3000)
     cluster.write(3, "b", "first words")
-    cluster.passes = lambda source, to, kind: True
+    cluster.drop = None
     cluster.need(cluster.converged, 10_000)
     assert (cluster.reads("a"), cluster.reads("b")) == ({"last words"}, {"first words"})
 
@@ -741,7 +719,7 @@ def test_storms_of_faults_end_in_one_state(seed: int) -> None:
     assert cluster.converged() and cluster.gossip(1).digest() == digest
     # Nothing from before a delete, where a board that took note of that delete has kept its journal since.
     deletes: dict[str, int] = {}
-    for event in cluster.named("written") + cluster.named("merged"):
+    for event in cluster.told("written") + cluster.told("merged"):
         if event.fields["value"] is None and event.time_ms > wiped_ms.get(event.board, -1):
             deletes[event.fields["key"]] = max(deletes.get(event.fields["key"], 0), event.fields["stamp"])
     for board in cluster.boards:
@@ -750,9 +728,9 @@ def test_storms_of_faults_end_in_one_state(seed: int) -> None:
 
 
 def test_rubbish_changes_nothing() -> None:
-    replica = Replica(1)
+    replica = Replica()
     replica.rumour(2, [("a", "1", 10, 2, 1)])
-    before = replica.state(), dict(replica.gossip.vector)
+    before = replica.state(), dict(replica.gossip(1).vector)
     rubbish = [
         ("x", "1", 10, 99, 1),  # no such writer
         ("x", "1", 10, 2, 0),  # numbers count from 1
@@ -768,9 +746,8 @@ def test_rubbish_changes_nothing() -> None:
         (SYNC, (2, 0, 0, False, [(99, 50)], None)),
         (SYNC, (3, 0, 1, True, [(99, 50), (3, 1 << 62)], bytes(8))),
     ):
-        replica.node.receive(2, codec.encode_message(CLUSTER, 2, 1, 1, kind, fields), replica.node.now_ms + 1)
-        replica.settle()
-    assert (replica.state(), dict(replica.gossip.vector)) == before
+        replica.inject(2, 1, kind, fields)
+    assert (replica.state(), dict(replica.gossip(1).vector)) == before
 
 
 def test_one_seed_is_one_run() -> None:

@@ -18,7 +18,7 @@ Order = tuple[int, int, int]  # stamp, writer, number
 def written(cluster: GossipCluster) -> dict[str, list[tuple[Order, str | None]]]:
     """Every update of each key, by its rank: the last one is what all boards come to hold."""
     updates: dict[str, list[tuple[Order, str | None]]] = {key: [] for key in KEYS}
-    for event in cluster.named("written"):
+    for event in cluster.told("written"):
         fields = event.fields
         updates[fields["key"]].append(((fields["stamp"], event.board, fields["number"]), fields["value"]))
     return {key: sorted(of, key=lambda update: update[0]) for key, of in updates.items()}
@@ -104,14 +104,14 @@ def behind_a_gap(seed: int) -> GossipCluster:
         cluster.run(100)
     cluster.need(cluster.converged, 10000)
     cluster.run(5000)
-    cluster.passes = lambda source, to, kind: 1 not in (source, to)
+    cluster.drop = lambda sent, to: 1 in (sent.source, to)
     cluster.write(1, "unheard", "x")
     cluster.run(3000)
-    cluster.passes = lambda source, to, kind: (source, to, kind) == (1, 2, schema.RUMOUR) or 1 not in (source, to)
+    cluster.drop = lambda sent, to: 1 in (sent.source, to) and (sent.source, to, sent.kind) != (1, 2, schema.RUMOUR)
     for key in KEYS:
         cluster.write(1, key, "new")
         cluster.run(20)
-    cluster.passes = lambda source, to, kind: kind != schema.RUMOUR or source == 1  # the others' rumours are lost
+    cluster.drop = lambda sent, to: sent.kind == schema.RUMOUR and sent.source != 1  # the others' rumours are lost
     cluster.power_off(1)
     return cluster
 
@@ -132,7 +132,7 @@ def test_a_writer_keeps_its_value_where_the_newer_one_is_gone(seed: int) -> None
     cluster = behind_a_gap(seed)
     cluster.run_until(lambda: any(None in cluster.reads(key) for key in KEYS), 20000)
     cluster.power_off(2)  # boards 3 and 4 are left, with whole journals
-    cluster.passes = lambda source, to, kind: True
+    cluster.drop = None
     cluster.run(20000)
     assert [key for key in KEYS if cluster.read(4, key) is None] == []
 
@@ -148,20 +148,20 @@ def test_who_was_away_and_asks_a_board_with_newer_values_misses_none(seed: int) 
         cluster.write(4, key, "old")
         cluster.run(100)
     cluster.run(5000)
-    cluster.passes = lambda source, to, kind: 1 not in (source, to)
+    cluster.drop = lambda sent, to: 1 in (sent.source, to)
     cluster.write(1, "unheard", "x")
     cluster.run(3000)
-    cluster.passes = lambda source, to, kind: (source, to, kind) == (1, 2, schema.RUMOUR) or 1 not in (source, to)
+    cluster.drop = lambda sent, to: 1 in (sent.source, to) and (sent.source, to, sent.kind) != (1, 2, schema.RUMOUR)
     cluster.isolate(4)
     for key in KEYS:
         cluster.write(1, key, "new")
         cluster.run(20)
-    cluster.passes = lambda source, to, kind: kind != schema.RUMOUR or source == 1
+    cluster.drop = lambda sent, to: sent.kind == schema.RUMOUR and sent.source != 1
     cluster.power_off(1)
     cluster.power_on(3)
     cluster.need(lambda: bool(cluster.gossip(3).vector.get(4)), 20000)  # it has what board 4 wrote, it says
     cluster.power_off(2)
     cluster.heal()
-    cluster.passes = lambda source, to, kind: True
+    cluster.drop = None
     cluster.run(20000)
     assert [key for key in KEYS if None in cluster.reads(key)] == []

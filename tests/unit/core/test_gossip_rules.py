@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from brownout_node.core import codec, schema
-from cluster import CLUSTER, Sent
+from brownout_node.core import schema
 from gossip_cluster import GossipCluster
 
 RUMOUR, SYNC, NEWS = schema.RUMOUR, schema.SYNC, schema.NEWS
@@ -43,16 +42,16 @@ def test_without_early_pushes_news_waits_for_the_period() -> None:
 
 def test_who_hears_no_answer_stops_after_the_set_rounds() -> None:
     cluster = boards(5, gossip_fanout=1, gossip_rounds=3, gossip_feedback=1, gossip_early=0)
-    cluster.passes = lambda source, to, kind: False
+    cluster.split()
     cluster.write(1, "k", "x")
     cluster.run(20 * PERIOD_MS)
-    assert cluster.counts[RUMOUR] == 3
+    assert sum(sent.kind == RUMOUR for sent in cluster.sent) == 3
 
 
 def test_every_board_to_which_it_was_news_makes_the_count_begin_anew() -> None:
     for seed in range(1, 9):
         cluster = boards(6, seed, gossip_fanout=1, gossip_rounds=2, gossip_feedback=1, gossip_early=0)
-        cluster.passes = lambda source, to, kind: kind in (RUMOUR, NEWS)
+        cluster.drop = lambda sent, to: sent.kind not in (RUMOUR, NEWS)
         cluster.write(1, "k", "x")
         cluster.run(40 * PERIOD_MS)
         for board in cluster.boards:
@@ -70,16 +69,16 @@ def test_every_board_to_which_it_was_news_makes_the_count_begin_anew() -> None:
 
 def test_feedback_on_another_update_changes_nothing() -> None:
     cluster = boards(3, gossip_rounds=1, gossip_feedback=1, gossip_early=0)
-    cluster.passes = lambda source, to, kind: False
+    cluster.split()
     cluster.write(1, "k", "x")
     cluster.run(3 * PERIOD_MS)
     stamp = cluster.gossip(1).items["k"][0][2]
 
     def pushes_after(updates: list[tuple[str, int]]) -> int:
-        cluster.counts.clear()
-        cluster.receive(2, 1, codec.encode_message(CLUSTER, 2, 1, 1, NEWS, (updates,)))
+        cluster.sent.clear()
+        cluster.inject(2, 1, NEWS, (updates,))
         cluster.run(3 * PERIOD_MS)
-        return cluster.counts.get(RUMOUR, 0)
+        return sum(sent.kind == RUMOUR for sent in cluster.sent)
 
     assert pushes_after([("k", stamp - 1), ("other", stamp)]) == 0
     assert pushes_after([("k", stamp)]) == 2  # one period, to both others
@@ -104,16 +103,13 @@ def test_repairs_draw_their_partner_anew_only_where_that_is_set() -> None:
 def test_a_rumour_that_comes_again_after_the_tombstone_is_gone_brings_nothing_back() -> None:
     cluster = GossipCluster(3, protocols=["gossip"])
     cluster.run(1000)
-    rumours: list[Sent] = []
-    cluster.on_sent.append(lambda sent: rumours.append(sent) if sent.kind == schema.RUMOUR else None)
     cluster.write(1, "k", "old")
     cluster.need(lambda: cluster.reads("k") == {"old"}, 3000)
-    late = next(sent for sent in rumours if sent.source == 1)
+    late = next(sent for sent in cluster.sent if sent.kind == RUMOUR and sent.source == 1)
     cluster.delete(2, "k")
-    cluster.need(lambda: len(cluster.named("forgotten")) >= 3 and cluster.reads("k") == {None}, 20000)
+    cluster.need(lambda: len(cluster.told("forgotten")) >= 3 and cluster.reads("k") == {None}, 20000)
     cluster.need(lambda: not any(cluster.gossip(board).items for board in cluster.boards), 20000)
-    data = codec.encode_message(CLUSTER, 1, late.boot, 5, schema.RUMOUR, late.fields)
-    cluster.receive(1, 3, data)
+    cluster.send_again(late, 3)
     for _ in range(10):
         cluster.run(500)
         assert cluster.reads("k") == {None}

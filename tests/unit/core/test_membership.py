@@ -52,7 +52,7 @@ def test_nobody_is_suspected_while_nothing_is_lost(count: int) -> None:
     cluster = members(count, latency_ms=(1, 60))
     cluster.run(120_000)
     assert cluster.all_alive()
-    assert cluster.named("member") == []
+    assert cluster.told("member") == []
 
 
 @pytest.mark.parametrize(("count", "loss_percent"), [(8, 10), (16, 10), (8, 20)])
@@ -60,7 +60,7 @@ def test_suspicions_of_the_living_are_refuted_under_loss(count: int, loss_percen
     for seed in range(1, many(2, 3)):
         cluster = members(count, seed, loss_percent=loss_percent)
         cluster.run(60_000)
-        changes = cluster.named("member")
+        changes = cluster.told("member")
         assert sum(event.fields["state"] == SUSPECT for event in changes) > 10  # otherwise this tests nothing
         assert not [event for event in changes if event.fields["state"] == DEAD]
         cluster.calm()
@@ -89,11 +89,11 @@ def test_incarnations_are_durable_before_use_and_never_fall(wipe: bool) -> None:
             cluster.wipe(2)
         cluster.power_on(2)
         assert incarnation(cluster, 2) >= (1 if wipe else before + 1)
-        assert cluster.named("boot")[-1].fields["incarnation"] == incarnation(cluster, 2)
+        assert cluster.told("boot")[-1].fields["incarnation"] == incarnation(cluster, 2)
         cluster.need(cluster.all_alive, detection_bound_ms(4))
         cluster.run(2000)
         assert incarnation(cluster, 2) > before or wipe
-    assert cluster.named("member")
+    assert cluster.told("member")
 
 
 def test_a_wiped_board_that_hears_it_is_dead_refutes_above_its_old_incarnation() -> None:
@@ -112,7 +112,7 @@ def test_a_wiped_board_that_hears_it_is_dead_refutes_above_its_old_incarnation()
     assert incarnation(cluster, 3) == 1
     cluster.need(cluster.all_alive, 4 * PROBE_MS)
     assert incarnation(cluster, 3) == old + 1
-    own = [event for event in cluster.named("member") if event.board == 3 and event.fields["board"] == 3]
+    own = [event for event in cluster.told("member") if event.board == 3 and event.fields["board"] == 3]
     assert [(event.fields["state"], event.fields["incarnation"]) for event in own] == [(ALIVE, old + 1)]
 
 
@@ -132,9 +132,9 @@ def test_after_a_partition_heals_everybody_is_alive_again(count: int, bound_ms: 
     while not cluster.all_alive():
         cluster.run(100)
         assert cluster.now_ms < 2000 + detection_bound_ms(count) + bound_ms
-    changes = len(cluster.named("member"))
+    changes = len(cluster.told("member"))
     cluster.run(10_000)
-    assert len(cluster.named("member")) == changes
+    assert len(cluster.told("member")) == changes
 
 
 def test_old_deaths_do_not_bury_the_living() -> None:
@@ -147,7 +147,7 @@ def test_old_deaths_do_not_bury_the_living() -> None:
     healed_ms = cluster.now_ms
     cluster.need(cluster.all_alive, 15_000)
     cluster.run(10_000)
-    buried = [e for e in cluster.named("member") if e.time_ms > healed_ms and e.fields["state"] == DEAD]
+    buried = [e for e in cluster.told("member") if e.time_ms > healed_ms and e.fields["state"] == DEAD]
     assert buried == []
 
 
@@ -157,7 +157,7 @@ def test_helpers_rescue_a_pair_that_does_not_hear_each_other(pair: tuple[tuple[i
     for source, target in pair:
         cluster.cut_link(source, target)
     cluster.run(60_000)
-    assert cluster.named("member") == []
+    assert cluster.told("member") == []
     assert sum(sent.kind == schema.PING_REQUEST for sent in cluster.sent) > 10
 
 
@@ -213,7 +213,7 @@ def test_fifty_boards_send_about_one_probe_each_period() -> None:
     assert 0.8 <= probes / (50 * 20_000 / PROBE_MS) <= 1.05
     assert len(cluster.sent) <= 2.05 * probes  # and its answer
     assert cluster.largest_message <= 100
-    assert cluster.named("member") == []
+    assert cluster.told("member") == []
 
 
 def test_rubbish_changes_nothing() -> None:
@@ -228,7 +228,7 @@ def test_rubbish_changes_nothing() -> None:
         (schema.PING_REQUEST, (1, 99, rubbish)),
         (schema.PING_REQUEST, (1, 1, rubbish)),
     ):
-        cluster.receive(3, 1, codec.encode_message(7, 3, 1, 9, kind, fields))
+        cluster.inject(3, 1, kind, fields)
     assert {board: cluster.membership(board).digest() for board in cluster.boards} == before
     stranger = codec.encode_message(7, 77, 1, 9, schema.PING, (1, [(2, DEAD, 9)]))
     cluster.receive(77, 1, stranger)
@@ -240,7 +240,7 @@ def test_messages_stay_small_with_the_largest_roster_and_incarnations() -> None:
     cluster = members(200)
     cluster.run(700)
     updates = [(board, SUSPECT, (1 << 30) - 2) for board in range(2, 10)]
-    cluster.receive(2, 1, codec.encode_message(7, 2, 1, 9, schema.PING, (1, updates)))
+    cluster.inject(2, 1, schema.PING, (1, updates))
     cluster.run(600)
     assert cluster.largest_message <= schema.MAX_MESSAGE
 

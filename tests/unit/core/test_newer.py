@@ -86,11 +86,11 @@ def test_a_board_takes_them_counts_them_and_goes_on() -> None:
         cluster.receive(2, 1, message(sequence, "next", sequence=sequence))
     cluster.receive(2, 1, message(kind=next_release.NEWS))
     assert (node.newer, node.rejected) == (5, 1)
-    told = [event.fields for event in cluster.events if event.name == "newer"]
+    told = [event.fields for event in cluster.told("newer")]
     assert [row["count"] for row in told] == [1, 2, 4]
     assert told[0] == {"source": 2, "kind": schema.PING, "count": 1}
     assert len([sent for sent in cluster.sent if sent.source == 1 and sent.kind == schema.ACK]) == acks + 5
-    assert any("unknown kind 199" in event.fields["reason"] for event in cluster.events if event.name == "rejected")
+    assert any("unknown kind 199" in event.fields["reason"] for event in cluster.told("rejected"))
 
 
 def test_what_the_simulator_sends_for_the_next_release_is_what_it_sends(tmp_path: Path) -> None:

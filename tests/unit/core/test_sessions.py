@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from brownout_node.core import schema
-from vote_cluster import FAR_MS, PUT, ask, events, make, same_state, vote_of
+from vote_cluster import FAR_MS, PUT, ask, make, same_state, vote_of
 
 FIRST, LAST = 1001, 3000  # clients below and above all that have a session
 
@@ -19,7 +19,7 @@ def test_no_session_gives_way_to_another_of_the_same_batch() -> None:
     assert cluster.run_until(lambda: any(reply.client == LAST for reply in cluster.replies), FAR_MS)
     heights = {
         event.fields["client"]: event.fields["height"]
-        for event in events(cluster, "applied")
+        for event in cluster.told("applied")
         if event.fields["client"] in (FIRST, LAST)
     }
     assert heights[FIRST] == heights[LAST], "both have to be in one batch"
@@ -39,7 +39,7 @@ def test_a_board_that_installed_a_copy_does_not_say_that_nothing_happened() -> N
     for request in range(1, 3 + schema.LOG_ENTRIES // schema.MAX_SESSIONS):
         for client in range(2000, 2000 + schema.MAX_SESSIONS):
             ask(cluster, 1, PUT, "a", "1", client=client, request=request)
-    assert [event.board for event in events(cluster, "applied", client=FIRST)] == [1, 2, 3, 4]
+    assert [event.board for event in cluster.told("applied", client=FIRST)] == [1, 2, 3, 4]
     cluster.heal()
     assert same_state(cluster)
     assert vote_of(cluster, 5).register.base > 1, "it has to have caught up by a copy"

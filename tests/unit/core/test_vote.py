@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 from brownout_node.core import codec, schema
-from cluster import CLUSTER, Sent
-from vote_checks import Clients, Violation, check_liveness, check_safety, height_of
-from vote_cluster import CAS, FAR_MS, GET, PUT, ask, events, make, proposer_of, same_state, vote_of
+from cluster import Sent, Violation
+from vote_checks import Clients, check_liveness, check_safety, height_of
+from vote_cluster import CAS, FAR_MS, GET, PUT, ask, make, proposer_of, same_state, vote_of
 
 # Progress and its price.
 
@@ -18,8 +18,8 @@ def test_a_decision_takes_exactly_three_message_delays(voters: int) -> None:
     proposer = proposer_of(cluster)
     ask(cluster, proposer, PUT, "a", "1")
     cluster.run(10)
-    (proposed,) = events(cluster, "proposed")
-    decided = events(cluster, "decided")
+    (proposed,) = cluster.told("proposed")
+    decided = cluster.told("decided")
     assert proposed.time_ms == 1001
     assert [event.time_ms - proposed.time_ms for event in decided] == [30] * voters
     kinds = [sent.kind for sent in cluster.sent]
@@ -35,8 +35,8 @@ def test_three_voters_decide_in_two_message_delays_and_writes() -> None:
     before = {board: state.journal.appends for board, state in cluster.boards.items()}
     ask(cluster, proposer_of(cluster), PUT, "a", "1")
     cluster.run(10)
-    (proposed,) = events(cluster, "proposed")
-    assert [event.time_ms - proposed.time_ms for event in events(cluster, "decided")] == [20] * 3
+    (proposed,) = cluster.told("proposed")
+    assert [event.time_ms - proposed.time_ms for event in cluster.told("decided")] == [20] * 3
     assert [state.journal.appends - before[board] for board, state in cluster.boards.items()] == [2] * 3
     kinds = [sent.kind for sent in cluster.sent]
     assert [kinds.count(kind) for kind in (schema.PROPOSAL, schema.PREVOTE, schema.PRECOMMIT)] == [1, 0, 3]
@@ -108,17 +108,16 @@ def test_a_dead_proposer_costs_one_time_out() -> None:
     start_ms = cluster.now_ms
     assert ask(cluster, next_one, PUT, "a", "1") == (schema.OK, None)
     assert cluster.now_ms - start_ms < 400 + 2 * 50
-    assert events(cluster, "decided", height=1, round=1)
+    assert cluster.told("decided", height=1, round=1)
 
 
 def test_a_later_round_is_joined_as_soon_as_it_is_heard_of() -> None:
     cluster = make()
     cluster.run(1000)
     vote = vote_of(cluster, 1)
-    message = codec.encode_message(CLUSTER, 3, 1, 9999, schema.PREVOTE, (1, 7, None))
-    cluster.receive(3, 1, message)
+    cluster.inject(3, 1, schema.PREVOTE, (1, 7, None))
     assert (vote.round, vote.active) == (7, True)
-    assert events(cluster, "round", height=1, round=7)[0].board == 1
+    assert cluster.told("round", height=1, round=7)[0].board == 1
 
 
 def test_a_minority_spins_through_no_rounds() -> None:
@@ -152,7 +151,7 @@ def test_a_lost_proposal_is_sent_again() -> None:
     cluster.drop = drop
     ask(cluster, proposer, PUT, "a", "1")
     assert len(lost) == 4
-    assert {event.fields["round"] for event in events(cluster, "decided")} == {0}
+    assert {event.fields["round"] for event in cluster.told("decided")} == {0}
 
 
 def test_who_never_sees_the_proposal_still_learns_the_decision() -> None:
@@ -163,7 +162,7 @@ def test_who_never_sees_the_proposal_still_learns_the_decision() -> None:
     cluster.drop = lambda sent, target: sent.kind == schema.PROPOSAL and target == blind
     ask(cluster, proposer, PUT, "a", "1")
     assert same_state(cluster)
-    assert events(cluster, "decided", height=1, caught_up=True)[0].board == blind
+    assert cluster.told("decided", height=1, caught_up=True)[0].board == blind
 
 
 def test_a_locked_value_is_proposed_with_its_round_by_the_next_proposer() -> None:
@@ -172,15 +171,15 @@ def test_a_locked_value_is_proposed_with_its_round_by_the_next_proposer() -> Non
     first = proposer_of(cluster)
     cluster.drop = lambda sent, target: sent.kind == schema.PRECOMMIT and sent.fields[1] == 0 and target != sent.source
     cluster.command(first, 1001, 1, PUT, "a", "1", None)
-    assert cluster.run_until(lambda: len(events(cluster, "precommitted", round=0)) == 5, FAR_MS)
+    assert cluster.run_until(lambda: len(cluster.told("precommitted", round=0)) == 5, FAR_MS)
     # Somebody who saw no quorum of precommits goes on to round 1.
-    message = codec.encode_message(CLUSTER, first, 1, 9999, schema.PREVOTE, (1, 1, None))
     for board in cluster.voters:
-        cluster.receive(first, board, message) if board != first else None
-    assert cluster.run_until(lambda: len(events(cluster, "decided", height=1)) == 5, FAR_MS)
-    (again,) = events(cluster, "proposed", round=1)
+        if board != first:
+            cluster.inject(first, board, schema.PREVOTE, (1, 1, None))
+    assert cluster.run_until(lambda: len(cluster.told("decided", height=1)) == 5, FAR_MS)
+    (again,) = cluster.told("proposed", round=1)
     assert again.fields["valid_round"] == 0
-    assert len({event.fields["value_id"] for event in events(cluster, "decided", height=1)}) == 1
+    assert len({event.fields["value_id"] for event in cluster.told("decided", height=1)}) == 1
 
 
 def test_a_blackout_at_any_effect_loses_nothing_that_was_answered() -> None:
@@ -225,8 +224,8 @@ def test_a_request_through_several_boards_is_applied_once() -> None:
     assert cluster.run_until(lambda: len(cluster.replies) == 6, FAR_MS)
     assert ask(cluster, 2, CAS, "a", "1", None, client=1001, request=1) == (schema.OK, None)
     assert {(row.status, row.value, row.height) for row in cluster.replies} == {(schema.OK, None, 1)}
-    assert len(events(cluster, "applied")) == 6
-    assert len(events(cluster, "submitted")) == 6
+    assert len(cluster.told("applied")) == 6
+    assert len(cluster.told("submitted")) == 6
 
 
 def test_an_old_request_is_not_applied_again() -> None:
@@ -250,8 +249,7 @@ def test_the_lowest_session_is_evicted_and_expired_for_good() -> None:
     assert ask(cluster, 2, PUT, "a", "never seen", client=1000, request=1) == (schema.EXPIRED, None)
     assert ask(cluster, 3, GET, "a", client=1002, request=2) == (schema.OK, "more")
     assert len(vote_of(cluster, 1).register.sessions) == schema.MAX_SESSIONS
-    cluster.power_off(1)
-    cluster.power_on(1)
+    cluster.reboot(1)
     assert vote_of(cluster, 1).register.floor == 1001
     assert same_state(cluster)
 
@@ -275,8 +273,7 @@ def test_the_store_is_full_at_its_bound() -> None:
     assert ask(cluster, 1, CAS, "one more", "1", None) == (schema.FULL, None)
     assert ask(cluster, 1, PUT, "k3", None) == (schema.OK, None)
     assert ask(cluster, 1, PUT, "one more", "1") == (schema.OK, None)
-    cluster.power_off(2)
-    cluster.power_on(2)
+    cluster.reboot(2)
     assert same_state(cluster)
 
 
@@ -309,8 +306,8 @@ def test_rubbish_from_a_peer_is_refused_and_harms_nothing() -> None:
         (other, schema.ENTRIES, (1, 2, [(b"rubbish",)])),
     ]
     for number, (source, kind, fields) in enumerate(rubbish):
-        cluster.receive(source, target, codec.encode_message(CLUSTER, source, 1, 1000 + number, kind, fields))
-        assert len(events(cluster, "rejected")) == number + 1
+        cluster.inject(source, target, kind, fields)
+        assert len(cluster.told("rejected")) == number + 1
     assert not vote_of(cluster, target).active
     assert ask(cluster, target, PUT, "a", "2") == (schema.OK, None)
 

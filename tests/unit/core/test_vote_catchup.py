@@ -7,20 +7,7 @@ from brownout_node.core import codec, schema
 from cluster import CLUSTER, Sent
 from nor_journal import NorJournal
 from vote_checks import Clients, height_of
-from vote_cluster import (
-    FAR_MS,
-    GET,
-    PUT,
-    VOTES,
-    ask,
-    events,
-    fill,
-    make,
-    same_state,
-    vote_of,
-    votes_sent,
-    wiped,
-)
+from vote_cluster import FAR_MS, GET, PUT, VOTES, ask, fill, make, same_state, vote_of, votes_sent
 
 # Catching up.
 
@@ -53,8 +40,7 @@ def test_who_was_away_for_longer_than_the_log_copies_the_state(board: int) -> No
     cluster.power_on(board)
     assert same_state(cluster)
     assert [row for row in cluster.sent if row.source == board and row.kind == schema.STATE_FETCH]
-    cluster.power_off(board)
-    cluster.power_on(board)
+    cluster.reboot(board)
     assert same_state(cluster, 0), "what was copied is durable"
     fill(cluster, 10)
     assert same_state(cluster)
@@ -126,8 +112,7 @@ def test_the_largest_state_fits_the_journal_and_is_copied_into_it() -> None:
     cluster.power_on(4)
     assert same_state(cluster, 6000)
     for board in cluster.boards:
-        cluster.power_off(board)
-        cluster.power_on(board)
+        cluster.reboot(board)
     assert same_state(cluster, 0)
 
 
@@ -153,13 +138,13 @@ def test_a_decision_is_a_page_program_a_write() -> None:
 def test_a_wiped_voter_is_silent_until_it_is_admitted_through_the_log() -> None:
     cluster = make()
     fill(cluster, 10)
-    wiped(cluster, 2)
+    cluster.reboot(2, wipe=True)
     assert not vote_of(cluster, 2).voting
     boot = cluster.node(2).boot
     before = len(votes_sent(cluster, 2))
     assert cluster.run_until(lambda: vote_of(cluster, 2).voting, FAR_MS)
     assert len(votes_sent(cluster, 2)) == before
-    (admitted,) = events(cluster, "admitted")
+    (admitted,) = cluster.told("admitted")
     assert (admitted.board, admitted.boot, admitted.fields["board"]) == (2, boot, 2)
     # The answer that brought the admission may have brought later entries too.
     assert 10 < admitted.fields["height"] <= height_of(cluster, 2)
@@ -167,8 +152,7 @@ def test_a_wiped_voter_is_silent_until_it_is_admitted_through_the_log() -> None:
     cluster.run(100)
     assert all(row.fields[0] >= admitted.fields["height"] for row in votes_sent(cluster, 2)[before:])
     assert len(votes_sent(cluster, 2)) > before
-    cluster.power_off(2)
-    cluster.power_on(2)
+    cluster.reboot(2)
     assert vote_of(cluster, 2).voting, "standing survives reboots"
 
 
@@ -177,14 +161,14 @@ def test_a_wiped_voter_is_admitted_while_decisions_go_on() -> None:
     fill(cluster, schema.LOG_ENTRIES + 10)
     clients = Clients(cluster, 4, seed=5)
     cluster.run(500)
-    wiped(cluster, 2)
+    cluster.reboot(2, wipe=True)
     assert cluster.run_until(lambda: (clients.collect(), vote_of(cluster, 2).voting)[1], 4000)
 
 
 def test_an_admission_that_another_boot_asked_for_is_void() -> None:
     cluster = make()
     fill(cluster, 3)
-    wiped(cluster, 2)
+    cluster.reboot(2, wipe=True)
     cluster.drop = lambda sent, target: target == 2  # it hears of nothing
     assert cluster.run_until(lambda: height_of(cluster, 1) == 5, FAR_MS), "it is admitted, and does not know"
     cluster.power_off(2)
@@ -200,8 +184,8 @@ def test_an_admission_that_another_boot_asked_for_is_void() -> None:
 def test_without_a_quorum_of_boards_that_remember_nobody_votes() -> None:
     cluster = make(3)
     fill(cluster, 3)
-    wiped(cluster, 1)
-    wiped(cluster, 2)
+    cluster.reboot(1, wipe=True)
+    cluster.reboot(2, wipe=True)
     cluster.run(10000)
     assert not vote_of(cluster, 1).voting
     assert not vote_of(cluster, 2).voting
@@ -223,7 +207,7 @@ def test_a_cluster_whose_majority_was_admitted_again_comes_back_from_a_blackout(
     cluster = make(3)
     fill(cluster, 5)
     for board in (1, 2):
-        wiped(cluster, board)
+        cluster.reboot(board, wipe=True)
         assert cluster.run_until(lambda board=board: vote_of(cluster, board).voting, FAR_MS)
         assert ask(cluster, 3, PUT, "a", f"after {board}") == (schema.OK, None)
         cluster.run(200)
@@ -266,8 +250,7 @@ def test_a_repeated_message_leaves_the_copy_whole_over_a_reboot() -> None:
     def repeat(sent: Sent) -> None:
         if sent.kind == schema.STATE_FETCH and sent.fields[1] == 3 and not repeated:
             repeated.append(sent)
-            data = codec.encode_message(CLUSTER, sent.source, sent.boot, 1 << 20, sent.kind, sent.fields)
-            cluster.at(cluster.now_ms + 1, cluster.receive, sent.source, sent.to, data)
+            cluster.at(cluster.now_ms + 1, cluster.send_again, sent, sent.to)
 
     cluster.on_sent.append(repeat)
     cluster.power_on(3)
@@ -278,7 +261,6 @@ def test_a_repeated_message_leaves_the_copy_whole_over_a_reboot() -> None:
         assert ask(cluster, 1, PUT, key, "new", client=3001) == (schema.OK, None)
         expected[key] = "new"
     assert same_state(cluster)
-    cluster.power_off(3)
-    cluster.power_on(3)
+    cluster.reboot(3)
     found = {key: ask(cluster, 3, GET, key, client=3002)[1] for key in expected}
     assert found == expected

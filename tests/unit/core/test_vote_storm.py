@@ -12,11 +12,11 @@ from types import ModuleType
 
 import pytest
 from brownout_node.core import schema, vote
-from cluster import Cluster, send_before_persist
+from cluster import Cluster, Violation, send_before_persist
 from mutants import mutated, read_mutant
 from nor_journal import NorJournal
 from thorough import many
-from vote_checks import Clients, Promises, Violation, check_liveness, check_safety
+from vote_checks import Clients, Promises, check_liveness, check_safety
 
 WEATHER = {"latency_ms": (1, 30), "loss_percent": 20, "duplicate_percent": 10, "late_percent": 5, "late_ms": 800}
 CASES = {
