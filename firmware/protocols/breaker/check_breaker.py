@@ -15,7 +15,6 @@ from brownout.history.types import BoardEvent, Check
 from . import check_breaker_answers
 
 PLACE = 100
-NEEDS = "breaker"
 CLOSED, OPEN, HALF_OPEN = range(3)
 CAUSES = {0: "none", 1: "loss of quorum", 2: "divergence", 3: "errors", 4: "an operator", 5: "a register out of range"}
 LASTING = (2, 4, 5)  # causes that only a reset ends

@@ -22,7 +22,6 @@ from brownout.protocols.registry import OPERATIONS
 from . import check_byzantine_answers, check_byzantine_steps
 
 PLACE = 90
-NEEDS = "byzantine"
 EVIDENCE_AT_MOST = 8  # of contradictions by malicious boards
 VOTED = "byzantine_voted"
 CONTENT = ("origin", "client", "request", "operation", "key", "value", "status", "result")

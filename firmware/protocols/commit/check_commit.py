@@ -18,7 +18,6 @@ from brownout.history.types import BoardEvent, Check, Operation, Outcome
 from brownout_node.core import commit, schema
 
 PLACE = 140
-NEEDS = "commit"
 Name = tuple[int, int]  # coordinator and number
 Request = tuple[int, int]  # client and request
 

@@ -14,7 +14,6 @@ from brownout.faults.kinds import OFF, SPRUNG, kinds_that
 from brownout.history.types import BoardEvent, Check, FaultStage, Operation
 
 PLACE = 160
-NEEDS = "hand_over"
 TOLD_WITHIN_NS = 2_000_000_000  # what a board tells later than this it did not do before
 SLACK_NS = 500_000_000  # how far off the time may be at which a board did what it tells
 LATE_MS = 2000  # after its time, a board that has much to do may take its turns back

@@ -18,7 +18,6 @@ from brownout_node.core import codec
 from brownout_node.core.mirror import COUNTER, ELEMENT, REGISTER
 
 PLACE = 110
-NEEDS = "mirror"
 FRESH_NS = 2_000_000_000  # a read right after an update may come before it
 SYNC_PERIOD_MS = 1000  # unless the campaign has another
 Dot = tuple[int, int]

@@ -15,7 +15,6 @@ from brownout.checkers.evidence import Findings
 from brownout.history.types import BoardEvent, Check
 
 PLACE = 130
-NEEDS = "sampling"
 ASKING = ("choose",)
 
 

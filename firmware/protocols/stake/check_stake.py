@@ -16,7 +16,6 @@ from brownout.checkers.evidence import Findings, step
 from brownout.history.types import BoardEvent, Check
 
 PLACE = 150
-NEEDS = "stake"
 TURNS = 2  # stake.md says where that comes from
 
 

@@ -12,7 +12,6 @@ from brownout.checkers.evidence import Findings
 from brownout.history.types import BoardEvent, Check, Operation, Outcome
 
 PLACE = 120
-NEEDS = "work"
 ONE = 1 << 30  # of which a target is a part; a block's work is the one divided by the other
 FRESH_NS = 2_000_000_000
 SLACK_NS = 500_000_000  # how far off the time may be at which a board did what it tells

@@ -5,11 +5,11 @@ Checkers are pure: they read a History, through its index `Run`, and nothing els
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable
 from functools import cache
 from importlib import import_module
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 from .. import resources
@@ -21,44 +21,60 @@ from ..history.collector import without_collector
 from ..history.folder import VERDICT, RunFolder, load
 from ..history.parts import read_verdict
 from ..history.types import Check, History, Verdict
+from ..protocols.operations import LOG_OPERATIONS
 from ..protocols.registry import PROTOCOLS
-from . import crashes, liveness, telemetry, under_load, workload
+from . import crashes, telemetry, under_load, workload
 from .outage import provisions
 
-OUTAGE = "outage"  # what the checks need that judge firmware which is not ours
-PROTOCOLS_PACKAGE = __name__.replace("checkers", "protocols")
-# The lines by which a check says where it stands in a verdict, and what boards must have loaded, or served to clients,
-# for it to say anything: one of the names; every run if there are none. They are read before it is loaded.
-SAID = re.compile(r'^PLACE = (\d+)\n(?:NEEDS = "([\w ]+)"\n)?', re.MULTILINE)
-
-
-@cache
-def _known() -> list[tuple[int, str, frozenset[str]]]:
-    """(place, name of the module, what it needs) of each check, here or beside a protocol, in the verdict's order."""
-    here = Path(__file__).parent
-    files = {f"{__name__}.{file.stem}": file for file in here.glob("*.py")}
-    files |= {f"{__name__}.outage.{file.stem}": file for file in here.glob("outage/*.py")}
-    beside = [file for folder in resources.protocol_folders() for file in folder.glob("check_*.py")]
-    files |= {f"{PROTOCOLS_PACKAGE}.{file.stem}": file for file in beside}
-    said = [(name, SAID.search(file.read_text(encoding="utf-8"))) for name, file in files.items()]
-    return sorted((int(found[1]), name, frozenset((found[2] or "").split())) for name, found in said if found)
+# The modules that check a run, in the order of the verdict. Each runs if boards have loaded one of the protocols, or
+# served one of the operations, that are listed with it; with none listed it always runs. Modules are loaded on demand.
+FIRST = {
+    "agreement": ("vote",),
+    "promises": ("vote", "membership"),
+    "voting": ("vote",),
+    "validity": ("vote", "gossip"),
+    "durability": ("vote", "gossip", *LOG_OPERATIONS),
+    "register": ("vote", *LOG_OPERATIONS),
+    "gossip": ("gossip",),
+    "membership": ("membership",),
+}
+# The checks in protocols' own folders (check_NAME.py) come between these two tables, sorted by their PLACE.
+LAST = {"liveness": (), "majority": ("vote",), "recovery": ("vote",), "crashes": (), "faults": (), "telemetry": ()}
+# An outage test has these instead.
+OF_OUTAGES = (
+    *("crashes", "faults", "telemetry"),
+    *("outage.comes_back", "outage.remembers", "outage.reconnects", "outage.works_alone", "outage.reset_reasons"),
+)
 
 
 def checks_of(protocols: Iterable[str], served: Iterable[str] = ()) -> list[Callable[[Run], Check]]:
     """The checks for boards that have loaded these, in the order of the verdict. served: operations of clients."""
     names = tuple(protocols)
     there = {*names, *served, *(PROTOCOLS[name].acts_as for name in names if name in PROTOCOLS)}
-    speaking = [name for _, name, needs in _known() if not needs or needs & there]
-    return [import_module(name).check for name in speaking]
+    first, last = (
+        [_module(name) for name, needs in table.items() if not needs or there.intersection(needs)]
+        for table in (FIRST, LAST)
+    )
+    own = [import_module(f"..protocols.check_{name}", __name__) for name in sorted(there & _with_own_check())]
+    return [module.check for module in (*first, *sorted(own, key=lambda module: module.PLACE), *last)]
+
+
+def _module(name: str) -> ModuleType:
+    return import_module(f"{__name__}.{name}")
+
+
+@cache
+def _with_own_check() -> set[str]:
+    """The protocols that have a check in their folder."""
+    return {folder.name for folder in resources.protocol_folders() if (folder / f"check_{folder.name}.py").exists()}
 
 
 def _checks(history: History, run: Run) -> list[Check]:
-    """Those of the boards' protocols that have something to judge."""
+    """Runs the checks of the boards' protocols, or those of an outage test."""
+    if history.plan.get("under_test"):
+        return [found for name in OF_OUTAGES if (found := _module(name).check(run)) is not None]
     blind = "crashes" not in history.manifest  # then "no firmware ended with an error" would be a guess
     served = {operation.operation for operation in history.operations}
-    if history.plan.get("under_test"):
-        judges = [check for check in checks_of((), {OUTAGE}) if check is not liveness.check]  # nobody has asked them
-        return [found for check in judges if (found := check(run)) is not None]
     return [check(run) for check in checks_of(run.protocols, served) if not (blind and check is crashes.check)]
 
 

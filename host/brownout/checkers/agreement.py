@@ -3,8 +3,7 @@
 Each boot of a board (a "life") counts separately, so a board also has to agree with its own earlier boots. Must not
 check whether a decision had a quorum: voting.py does.
 
-PLACE is this check's position in the verdict, NEEDS the protocol that boards must have loaded for it to run, and WRONG
-what `invalid` means, for the manual. Every checker has them; see __init__.py.
+WRONG says what `invalid` means; the manual's table of checks is generated from it.
 """
 
 from __future__ import annotations
@@ -18,8 +17,6 @@ from ..analysis.run import Run
 from ..history.types import BoardEvent, Check
 from .evidence import Findings, agree
 
-PLACE = 10
-NEEDS = "vote"
 WRONG = "boards decided different values at a height, applied different commands, or reached different states"
 CONTENT = ("operation", "client", "request", "key", "value", "expected", "status", "result")
 Life = tuple[Boot, list[BoardEvent]]

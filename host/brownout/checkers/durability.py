@@ -19,8 +19,6 @@ from ..protocols.operations import GOSSIP_OPERATIONS
 from .evidence import Findings, operation
 from .items import Item, final_items, gossip_digests, items_after, items_at, same_at_the_end, updates
 
-PLACE = 50
-NEEDS = "vote gossip put get cas"
 WRONG = "an acknowledged write is lost"
 FRESH_NS = 2_000_000_000  # events of the last moments may not have arrived
 Items = dict[str, Item]  # by key

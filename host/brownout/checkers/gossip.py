@@ -12,8 +12,6 @@ from .convergence import converged
 from .evidence import Findings, step
 from .items import Item, final_items, gossip_digests, updates
 
-PLACE = 70
-NEEDS = "gossip"
 WRONG = "a deleted key came back, an item fell back, or boards still differ a bound after the last heal"
 
 

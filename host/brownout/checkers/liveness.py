@@ -10,7 +10,6 @@ from ..history.types import Check, Operation, Outcome
 from ..protocols.operations import GOSSIP_OPERATIONS, UNASKED
 from .evidence import Findings, step
 
-PLACE = 170
 WRONG = "after the last heal nothing succeeded, or a voter did not catch up, within the bound"
 BY_ONE_BOARD = (*GOSSIP_OPERATIONS, *UNASKED)  # a board answers these by itself, whatever happens to the others
 

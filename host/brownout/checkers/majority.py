@@ -18,8 +18,6 @@ from ..history.types import Check
 from ..protocols.operations import LOG_OPERATIONS
 from .evidence import Findings
 
-PLACE = 180
-NEEDS = "vote"
 WRONG = "nothing was decided for longer than the bound, though a majority was left in peace"
 AWAY_KINDS = DARK_KINDS | frozenset(kinds_that(lambda kind: kind.separates == BOARDS))
 Lapses = Mapping[str, list[tuple[int, int]]]  # voter -> when it could not vote

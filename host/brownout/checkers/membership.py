@@ -19,8 +19,6 @@ from ..analysis.run import Run
 from ..history.types import BoardEvent, Check
 from .evidence import Findings
 
-PLACE = 80
-NEEDS = "membership"
 WRONG = (
     "a live board is still held for dead at the end, nobody noticed a long outage, or a suspect had too little time "
     "to refute it"

@@ -22,8 +22,6 @@ from ..history.types import BoardEvent, Check, FaultRecord, FaultStage, Operatio
 from ..protocols.operations import LOG_OPERATIONS
 from .evidence import Findings, step
 
-PLACE = 20
-NEEDS = "vote membership"
 WRONG = "a reboot took back what a board had told: heights, votes, lock, clock, answers to clients"
 # Proven while the board is off, and it comes back with the firmware and the journal that it had.
 OFF_KINDS = frozenset(

@@ -14,8 +14,6 @@ from ..history.types import BoardEvent, Check, Operation
 from ..protocols.operations import LOG_OPERATIONS
 from .evidence import Findings, operation
 
-PLACE = 190
-NEEDS = "vote"
 WRONG = (
     "a board voted from a restored state before the log admitted it; or so many journals were lost that acknowledged "
     "writes are gone, which it then names"

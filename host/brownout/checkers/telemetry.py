@@ -18,7 +18,6 @@ from ..analysis.run import Run
 from ..history.types import BoardEvent, Check, Outcome
 from .evidence import Findings, step
 
-PLACE = 220
 OPERATIONS_AT_LEAST = 10
 LESSER = "none of them a safety event"  # how a gap says that it can only hide membership and metrics
 BOOT_SLACK_NS = 15_000_000_000  # a life that could not speak may end so long after the fault that ended it

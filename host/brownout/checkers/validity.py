@@ -14,8 +14,6 @@ from ..history.types import BoardEvent, Check, Operation, Outcome
 from ..protocols.registry import OPERATIONS
 from .evidence import Findings
 
-PLACE = 40
-NEEDS = "vote gossip"
 WRONG = "a board applied what no client asked, or twice, or told a client something else"
 
 

@@ -17,8 +17,6 @@ from . import voting_steps
 from .evidence import Findings
 from .voting_steps import VOTES
 
-PLACE = 30
-NEEDS = "vote"
 WRONG = "a board voted twice in a round, against its lock or without standing, or acted without a majority"
 # Proven while the board is off; a trap may leave it its power.
 PROVEN_DARK = frozenset(kinds_that(lambda kind: kind.darkens in (OFF, SPRUNG) and kind.group != "board"))

@@ -26,8 +26,6 @@ from ...consoles.reading import kind_of
 from ...history.types import Check
 from ..evidence import Findings, Shown
 
-PLACE = 300
-NEEDS = "outage"
 WRONG = "a board did not work again in time after an outage, or stopped working without one"
 NAMES = {POWER: "power cut", NETWORK: "network outage", BAD_NETWORK: "bad network"}
 FLAPS = ("power_flap", "link_flap")

@@ -12,8 +12,6 @@ from ...analysis.run import Run
 from ...history.types import Check
 from ..evidence import Findings
 
-PLACE = 320
-NEEDS = "outage"
 WRONG = "a board tried to connect to its broker more often in a second than the campaign allows"
 SECOND_NS = 1_000_000_000
 

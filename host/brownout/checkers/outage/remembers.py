@@ -17,8 +17,6 @@ from ..evidence import Findings
 from .consoles import lines_there
 from .promises import LOOKED_AT, Habit, Look, habits, looks
 
-PLACE = 310
-NEEDS = "outage"
 WRONG = "after a start a board did not know any more what it had promised to remember"
 MOMENTS_S = (0.1, 0.5, 1.0, 5.0, 30.0)  # between a promise and the cut that followed it
 ANNOUNCE = "let it count up, or print `saving KEY VALUE` before each write"

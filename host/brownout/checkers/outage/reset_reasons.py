@@ -12,8 +12,6 @@ from ...consoles.reading import fits_power
 from ...history.types import BoardEvent, Check
 from ..evidence import Findings
 
-PLACE = 340
-NEEDS = "outage"
 WRONG = "a board gave another reason for its start than the one that it had"
 
 

@@ -12,8 +12,6 @@ from ...history.types import Check
 from ..evidence import Findings, Shown
 from .consoles import lines_there
 
-PLACE = 330
-NEEDS = "outage"
 WRONG = "a board stopped its local work while it had no network"
 SLACK_NS = 1_000_000_000
 
