@@ -50,7 +50,8 @@ OF_OUTAGES = (
 def checks_of(protocols: Iterable[str], served: Iterable[str] = ()) -> list[Callable[[Run], Check]]:
     """The checks for boards that have loaded these, in the order of the verdict. served: operations of clients."""
     names = tuple(protocols)
-    there = {*names, *served, *(PROTOCOLS[name].acts_as for name in names if name in PROTOCOLS)}
+    there = {*names, *(PROTOCOLS[name].acts_as for name in names if name in PROTOCOLS)}
+    there |= set(served).intersection(LOG_OPERATIONS)  # any other operation may share its name with a protocol
     first, last = (
         [_module(name) for name, needs in table.items() if not needs or there.intersection(needs)]
         for table in (FIRST, LAST)

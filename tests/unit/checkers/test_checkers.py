@@ -34,7 +34,7 @@ from brownout.checkers import (
 from brownout.history.folder import RunFolder
 from brownout.history.types import Check, FaultStage, Gap, Outcome, Verdict
 from brownout_node.core import schema
-from history_builder import SECOND, World, healthy, invalid, is_event, valid
+from history_builder import SECOND, World, booted, healthy, invalid, is_event, valid
 
 
 def found(checker: Callable[[Run], Check], world: World, **manifest: object) -> Check:
@@ -85,6 +85,17 @@ def test_an_empty_history_is_unknown_and_breaks_no_checker() -> None:
     assert judge(world.history())["verdict"] == "unknown"
     history = replace(world.history(), manifest={})
     assert judge(history)["verdict"] == "unknown"
+
+
+@pytest.mark.parametrize("operation", ["commit", "stake", "vote"])
+def test_an_operation_that_is_named_like_a_protocol_does_not_bring_in_its_checks(operation: str) -> None:
+    world = booted()
+    for _ in range(12):
+        world.answer(world.ask(operation, "k", "v"), "ok", None, None)
+    checks = judge(world.history(protocols=["own"]))["checks"]
+    assert {check["name"]: check["verdict"] for check in checks} == dict.fromkeys(
+        ("liveness", "faults", "telemetry"), "valid"
+    )
 
 
 def test_invalid_outranks_unknown() -> None:
