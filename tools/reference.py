@@ -101,8 +101,7 @@ def fault_tables() -> str:
             if kind.group == group
         ]
         tables.append(
-            f"### {group.capitalize()}\n\n"
-            + table(("kind", "what happens", "`select`", "`for_s`", "its own keys"), rows)
+            f"### {group.capitalize()}\n\n" + table(("kind", "what happens", "`select`", "`for_s`", "other keys"), rows)
         )
     return "\n".join(
         (
@@ -110,7 +109,7 @@ def fault_tables() -> str:
             f"- `select` takes {kinds.SELECTORS}.",
             f"- `when` takes `{'`, `'.join(kinds.MOMENTS)}`.",
             f"- A split takes `groups`, or a `shape`: `{'`, `'.join(kinds.SHAPES)}`.",
-            f"- A nemesis draws {', '.join(map(code, kinds.NEMESIS_KINDS))}.\n",
+            f"- A random nemesis chooses from {', '.join(map(code, kinds.NEMESIS_KINDS))}.\n",
         )
     )
 
@@ -203,7 +202,7 @@ def operations_page() -> str:
 
 def _duration(kind: Any) -> str:
     if not kind.lasts:
-        return "does not last"
+        return "not used"
     return "required" if kind.for_s is None else f"{kind.for_s:g}"
 
 
@@ -213,8 +212,8 @@ def _allowed(parameter: Any) -> str:
         return f"{_number(parameter.low)} to {_number(parameter.high)}{unit}"
     if parameter.type == "choice":
         return " or ".join(code(choice) for choice in parameter.choices)
-    named = {"kinds": "names of messages", "ends": "names of boards or `host`", "pattern": "fields of a message"}
-    return (named | {"site": "name of a site", "sites": "names of two sites that a bridge joins"})[parameter.type]
+    named = {"kinds": "message names", "ends": "board names or `host`", "pattern": "message fields"}
+    return (named | {"site": "a site name", "sites": "the two sites that the bridge joins"})[parameter.type]
 
 
 def _number(value: float) -> str:
@@ -242,8 +241,8 @@ def heap_table() -> str:
 OWN_DRIVER = """
 ## A driver of your own
 
-`driver = "relays.py"` in `[power.NAME]` is a file beside the rig file. The gateway runs a driver's words, and the
-driver reads what they print, however they ended.
+`driver = "relays.py"` in `[power.NAME]` loads that file from the rig file's folder. The driver returns commands, the
+gateway runs them, and the driver parses their output, whatever their exit codes.
 
 ```python
 {}```
@@ -265,11 +264,13 @@ def drivers_page() -> str:
         rows.append((code(name), reaches, ", ".join(map(code, options_of(name))), proves(name)))
         samples.append(f"\n## {name}\n\n```toml\n{sample}\n```\n")
         if rules := udev_rules([name]):
-            samples.append("\nudev's rules, for users in `dialout`:\n\n```text\n" + "\n".join(rules) + "\n```\n")
+            samples.append(
+                "\nThese udev rules give the group `dialout` access:\n\n```text\n" + "\n".join(rules) + "\n```\n"
+            )
     return "".join(
         (
             "# Power drivers\n\n" + NOTE + "\nSource: the files in `host/brownout/drivers/`.\n\n",
-            table(("driver", "reaches", "keys of its own", "proves"), rows),
+            table(("driver", "controls", "extra keys", "reads back"), rows),
             *samples,
             OWN_DRIVER.format((ROOT / "tools" / "relays.py").read_text(encoding="utf-8")),
         )

@@ -1,7 +1,7 @@
-"""Relays of our own: `relays NUMBER on|off` switches one, `relays NUMBER` prints which it is."""
+"""A custom relay board: `relays NUMBER on|off` switches a relay, and `relays NUMBER` prints its state."""
 
-OPTIONS = ("command",)  # keys of its own in [power.NAME], beside driver, gateway and device
-PROVES = "the relay's own word"
+OPTIONS = ("command",)  # extra keys in [power.NAME], besides driver, gateway and device
+PROVES = "the state that the relay reports"
 
 
 class Relays:
@@ -12,10 +12,10 @@ class Relays:
     def switch(self, numbers, on):  # commands for the gateway, each a list of words
         return [[self.command, str(number), "on" if on else "off"] for number in numbers]
 
-    def query(self, numbers):  # those that read the outlets back; none where the switch cannot
+    def query(self, numbers):  # commands that read the outlets back; none if the switch cannot
         return [[self.command, str(number)] for number in numbers]
 
-    def read(self, texts, numbers):  # what they printed, as {number: whether it is on}
+    def read(self, texts, numbers):  # parses their output into {number: whether it is on}
         return {number: text.strip() == "on" for number, text in zip(numbers, texts, strict=True)}
 
 

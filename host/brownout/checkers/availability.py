@@ -9,7 +9,7 @@ from ..analysis.run import Run
 from ..history.types import Check, Operation, Outcome
 from .evidence import Findings
 
-WRONG = "a smaller share of operations succeeded than the campaign's `availability`, if it has one"
+WRONG = "the fraction of operations that succeeded is below the campaign's `availability`, if it sets one"
 
 
 def check(run: Run) -> Check:

@@ -15,7 +15,7 @@ from ..analysis.unplanned import RECOVERS_NS
 from ..history.types import Check
 from .evidence import Findings
 
-WRONG = "a board's firmware ended with an error, by the traceback on its console; also before the campaign began"
+WRONG = "a board's console shows that its firmware crashed, even if that was before the campaign began"
 NO_MEMORY = ("MemoryError", "no memory")
 FOR_WIFI = re.compile(r"no memory for (Wi-Fi: \d+ bytes left)")  # firmware/brownout_node/shell.py
 MORE_ROOM = (

@@ -14,7 +14,7 @@ from ..programs.protocol import PROGRAM
 from ..workloads.model import ended_ns
 from .evidence import Findings
 
-WRONG = "boards still hold different things after `converge_within_s`, though your protocol says they come to the same"
+WRONG = "the boards' states still differ after `converge_within_s`, although your protocol says that they converge"
 
 
 def check(run: Run) -> Check:

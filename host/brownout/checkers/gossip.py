@@ -12,7 +12,7 @@ from .convergence import converged
 from .evidence import Findings, step
 from .items import Item, final_items, gossip_digests, updates
 
-WRONG = "a deleted key came back, an item fell back, or boards still differ a bound after the last heal"
+WRONG = "a deleted key came back, an item reverted to an older version, or boards did not converge in time"
 
 
 def check(run: Run) -> Check:

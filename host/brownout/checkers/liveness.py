@@ -10,7 +10,7 @@ from ..history.types import Check, Operation, Outcome
 from ..protocols.operations import GOSSIP_OPERATIONS, UNASKED
 from .evidence import Findings, step
 
-WRONG = "after the last heal nothing succeeded, or a voter did not catch up, within the bound"
+WRONG = "after the last fault was healed, no operation succeeded in time, or a voter did not catch up in time"
 BY_ONE_BOARD = (*GOSSIP_OPERATIONS, *UNASKED)  # a board answers these by itself, whatever happens to the others
 
 

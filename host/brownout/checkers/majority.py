@@ -18,7 +18,7 @@ from ..history.types import Check
 from ..protocols.operations import LOG_OPERATIONS
 from .evidence import Findings
 
-WRONG = "nothing was decided for longer than the bound, though a majority was left in peace"
+WRONG = "nothing was decided within the deadline, although a majority of the voters was up and connected"
 AWAY_KINDS = DARK_KINDS | frozenset(kinds_that(lambda kind: kind.separates == BOARDS))
 Lapses = Mapping[str, list[tuple[int, int]]]  # voter -> when it could not vote
 

@@ -20,8 +20,8 @@ from ..history.types import BoardEvent, Check
 from .evidence import Findings
 
 WRONG = (
-    "a live board is still held for dead at the end, nobody noticed a long outage, or a suspect had too little time "
-    "to refute it"
+    "a live board is still considered dead at the end, no board detected a long outage, or a suspected board had too "
+    "little time to refute the suspicion"
 )
 SLACK_NS = 500_000_000  # late ticks, and a switch that takes its time
 DEFAULT_TIMING = {"probe_period_ms": 500, "suspicion_ms": 2000}

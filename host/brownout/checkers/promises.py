@@ -22,7 +22,7 @@ from ..history.types import BoardEvent, Check, FaultRecord, FaultStage, Operatio
 from ..protocols.operations import LOG_OPERATIONS
 from .evidence import Findings, step
 
-WRONG = "a reboot took back what a board had told: heights, votes, lock, clock, answers to clients"
+WRONG = "after a reboot, a board forgot something it had announced: its height, votes, lock, clock or client replies"
 # Proven while the board is off, and it comes back with the firmware and the journal that it had.
 OFF_KINDS = frozenset(
     kinds_that(lambda kind: kind.darkens in (OFF, SPRUNG) and not kind.journal and kind.group != "firmware")

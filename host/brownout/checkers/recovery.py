@@ -15,8 +15,8 @@ from ..protocols.operations import LOG_OPERATIONS
 from .evidence import Findings, operation
 
 WRONG = (
-    "a board voted from a restored state before the log admitted it; or so many journals were lost that acknowledged "
-    "writes are gone, which it then names"
+    "a restored board voted before it was readmitted, or so many journals were lost that acknowledged writes are gone "
+    "(the check lists them)"
 )
 VOTES = ("prevoted", "precommitted")
 NAMED_AT_MOST = 30  # lost operations in the evidence; the metrics count them all

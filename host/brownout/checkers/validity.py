@@ -14,7 +14,7 @@ from ..history.types import BoardEvent, Check, Operation, Outcome
 from ..protocols.registry import OPERATIONS
 from .evidence import Findings
 
-WRONG = "a board applied what no client asked, or twice, or told a client something else"
+WRONG = "a board applied a command that no client sent, applied one twice, or gave a client the wrong result"
 
 
 def check(run: Run) -> Check:

@@ -17,7 +17,7 @@ from . import voting_steps
 from .evidence import Findings
 from .voting_steps import VOTES
 
-WRONG = "a board voted twice in a round, against its lock or without standing, or acted without a majority"
+WRONG = "a board voted twice in a round, against its lock or without the right to vote, or acted without a majority"
 # Proven while the board is off; a trap may leave it its power.
 PROVEN_DARK = frozenset(kinds_that(lambda kind: kind.darkens in (OFF, SPRUNG) and kind.group != "board"))
 

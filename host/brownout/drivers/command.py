@@ -1,4 +1,4 @@
-"""Any switch that has a command: templates in the rig file, each word one argument, which no shell reads.
+"""Any switch with a command-line tool. Each word of a template in the rig file is one argument; no shell is used.
 
     [power.own]
     driver = "command"
@@ -6,7 +6,7 @@
     device = "rack 3"
     on = ["rackswitch", "{device}", "{outlet}", "on"]
     off = ["rackswitch", "{device}", "{outlet}", "off"]
-    state = ["rackswitch", "{device}", "{outlet}"]    # may be left out; prints 1 or on, 0 or off
+    state = ["rackswitch", "{device}", "{outlet}"]    # optional; prints 1 or on, 0 or off
 
 Proves: what `state` prints; nothing without it.
 """
@@ -20,7 +20,7 @@ from typing import Any
 from ..errors import RigError, UsageError
 
 OPTIONS = ("on", "off", "state")
-PROVES = "what its `state` prints; nothing without it"
+PROVES = "the output of `state`, if that is set"
 STATES = {"1": True, "on": True, "0": False, "off": False}
 NAMES = ("device", "outlet", "board", "port", "operation", "byte")  # all names that templates of any kind may have
 _NAMED = re.compile(r"\{(\w+)\}", re.ASCII)

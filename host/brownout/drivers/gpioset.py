@@ -1,11 +1,11 @@
-"""Transistors and relays at a gateway's own pins, by libgpiod 1 or 2: https://libgpiod.readthedocs.io
+"""Transistors and relays on a gateway's GPIO pins, through libgpiod 1 or 2: https://libgpiod.readthedocs.io
 
     [power.pins]
     driver = "gpioset"
     gateway = "east"
     device = "gpiochip0"
-    libgpiod = 2              # `gpioset --version`; the two take other options
-    active_low = false        # true where a low pin feeds the board
+    libgpiod = 2              # see `gpioset --version`; the two versions take different options
+    active_low = false        # true if a low level powers the board
 
 A pin keeps its level for as long as somebody holds it: a gpioset stays in the background for each, until the next one
 takes its place. Where the gateway restarts, or logind ends it (`KillUserProcesses=yes`), pins are as after its boot:
@@ -22,7 +22,7 @@ from collections.abc import Mapping, Sequence
 from ..errors import RigError
 
 OPTIONS = ("libgpiod", "active_low")
-PROVES = "that the pin is held, and at which level"
+PROVES = "whether the pin is driven, and at which level"
 UDEV = ('SUBSYSTEM=="gpio", KERNEL=="gpiochip*", MODE="0660", GROUP="dialout"',)
 # Finds the process that holds a pin by our own words, whatever the level, and prints its id and level.
 # gpioset of libgpiod 2 ends the pin's number inside its own arguments: others see `17 1` where it was told `17=1`.

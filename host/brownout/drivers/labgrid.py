@@ -1,11 +1,11 @@
-"""Every PDU that labgrid knows, through its own power back ends: https://labgrid.readthedocs.io (extra `labgrid`)
+"""Any PDU that labgrid supports, through its power back ends: https://labgrid.readthedocs.io (extra `labgrid`)
 
     [power.pdu]
     driver = "labgrid"
-    gateway = "east"          # labgrid is installed there: pip install --user labgrid, pipx install labgrid
+    gateway = "east"          # install labgrid there: pip install --user labgrid, or pipx install labgrid
     device = "192.0.2.9"
     backend = "netio"         # a module of labgrid.driver.power
-    python = "python3"        # of that gateway; without labgrid, that of its user's `labgrid-client` is taken
+    python = "python3"        # on the gateway; if it lacks labgrid, the Python of `labgrid-client` is used
 
 Proves: what the back end's power_get answers.
 """
@@ -17,7 +17,7 @@ from collections.abc import Mapping, Sequence
 from ..errors import RigError
 
 OPTIONS = ("backend", "python")
-PROVES = "what the PDU itself answers"
+PROVES = "the state that the PDU reports"
 PROGRAM = """\
 import sys
 sys.path[:] = [path for path in sys.path if path]

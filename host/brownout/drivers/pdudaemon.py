@@ -1,9 +1,9 @@
-"""Whatever PDUDaemon switches, by its HTTP listener: https://github.com/pdudaemon/pdudaemon
+"""Any PDU that PDUDaemon supports, through its HTTP listener: https://github.com/pdudaemon/pdudaemon
 
     [power.rack]
     driver = "pdudaemon"
     gateway = "east"
-    device = "pdu01"          # as its configuration names it
+    device = "pdu01"          # its name in PDUDaemon's configuration
     url = "http://localhost:16421"
 
 Proves: nothing; the daemon queues requests and answers before they are carried out.

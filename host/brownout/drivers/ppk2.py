@@ -1,8 +1,8 @@
-"""A Nordic Power Profiler Kit II as a board's supply, by ppk2-api 0.9.2: https://pypi.org/project/ppk2-api
+"""A Nordic Power Profiler Kit II as a board's supply, through ppk2-api 0.9.2: https://pypi.org/project/ppk2-api
 
     [power.kit]
     driver = "ppk2"
-    gateway = "east"          # there: python3 -m venv ppk2; ppk2/bin/pip install ppk2-api
+    gateway = "east"          # run there: python3 -m venv ppk2; ppk2/bin/pip install ppk2-api
     device = "/dev/serial/by-id/usb-Nordic_Semiconductor_PPK2_C6D8EA1B2F4A-if01"
     volts = 3.3               # 0.8 to 5.0 V, in steps of a millivolt, 1 A at most
     python = "/home/pi/ppk2/bin/python"
@@ -23,7 +23,7 @@ from ..contracts import Reading
 from ..errors import RigError, UsageError
 
 OPTIONS = ("volts", "python")
-PROVES = "what the kit was told, the voltage that it says it is set to, and the current that it measures"
+PROVES = "the last command sent to the kit, its voltage setting, and the measured current"
 LEAST_V, MOST_V = 0.8, 5.0  # ppk2-api sets the nearest of these instead, and does not say so
 HOLDER = Path(__file__).parent.parent / "on_gateway" / "ppk2_holder.py"
 # Asks the process that holds the kit. Without one the kit gives no power.

@@ -1,9 +1,9 @@
-"""Shelly sockets and relays, by HTTP from the gateway: https://shelly-api-docs.shelly.cloud
+"""Shelly plugs and relays, over HTTP from the gateway: https://shelly-api-docs.shelly.cloud
 
     [power.socket]
     driver = "shelly"
     gateway = "east"
-    device = "192.0.2.8"      # its password, if it has one, belongs into ~/.netrc on the gateway, for the user admin
+    device = "192.0.2.8"      # if it has a password, put that in ~/.netrc on the gateway, for the user admin
     generation = 2            # 1: /relay/N, 2 and later: /rpc
 
 Outlets count from 0, as the device does. Proves: the device's own word.
@@ -18,7 +18,7 @@ from urllib.parse import quote
 from ..errors import RigError
 
 OPTIONS = ("generation",)
-PROVES = "the device's own word"
+PROVES = "the state that the device reports"
 
 
 class Shelly:

@@ -1,12 +1,12 @@
-"""Laboratory supplies, by sigrok-cli 0.7.2: https://sigrok.org/wiki/Supported_hardware#Power_supplies
+"""Lab power supplies, through sigrok-cli 0.7.2: https://sigrok.org/wiki/Supported_hardware#Power_supplies
 
     [power.lab]
     driver = "sigrok"
     gateway = "east"
     device = "/dev/serial/by-id/usb-Nuvoton_USB_Virtual_COM_A02014090305-if00"    # or whatever sigrok takes as `conn`
     model = "korad-kaxxxxp"   # sigrok's driver: this one for a Korad KA3005P and its clones; rdtech-dps, scpi-pps, ...
-    serial = "9600/8n1"       # where the supply does not have the speed that sigrok supposes
-    channels = false          # true where outlets are channels, as with scpi-pps
+    serial = "9600/8n1"       # only if the supply does not use sigrok's default settings
+    channels = false          # true if outlets are channels, as with scpi-pps
     volts = 3.3
 
 The output stays as it is when sigrok-cli ends. Each command looks for the supply anew: at a Korad it waits a hundred
@@ -22,7 +22,7 @@ from ..contracts import Reading
 from ..errors import RigError
 
 OPTIONS = ("model", "serial", "channels", "volts")
-PROVES = "the supply's own word, and the voltage and current that it measures"
+PROVES = "the output state that the supply reports, and the measured voltage and current"
 ASKED = ("enabled", "voltage", "current")
 NOTHING_A = 0.005  # that a supply may measure at an output that is off
 # sigrok knows serial ports by the kernel's names, and takes the colons in other names for its own.

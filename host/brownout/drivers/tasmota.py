@@ -1,10 +1,10 @@
-"""Sockets with Tasmota, by HTTP or MQTT from the gateway: https://tasmota.github.io/docs/Commands/
+"""Smart plugs with Tasmota, over HTTP or MQTT from the gateway: https://tasmota.github.io/docs/Commands/
 
     [power.socket]
     driver = "tasmota"
     gateway = "east"
-    device = "192.0.2.7"      # the socket's address; its topic where over = "mqtt"
-    over = "http"             # or "mqtt"; a password belongs into ~/.netrc or ~/.config/mosquitto_pub on the gateway
+    device = "192.0.2.7"      # the plug's address, or its topic if over = "mqtt"
+    over = "http"             # or "mqtt"; put a password in ~/.netrc or ~/.config/mosquitto_pub on the gateway
 
 From 15.5 on it answers commands by HTTP only if they come from its own pages, as far as it can tell: `device` has to be
 its address, or the host name that it goes by. Proves: the socket's own word, by HTTP; nothing by MQTT.
@@ -19,7 +19,7 @@ from urllib.parse import quote
 from ..errors import RigError
 
 OPTIONS = ("over",)
-PROVES = "the socket's own word (http); nothing (mqtt)"
+PROVES = "the state that the plug reports (http); nothing (mqtt)"
 
 
 class Tasmota:

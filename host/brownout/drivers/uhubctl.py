@@ -1,4 +1,4 @@
-"""USB hubs with switched ports, by uhubctl 2.5 or later: https://github.com/mvp/uhubctl
+"""USB hubs with switched ports, through uhubctl 2.5 or later: https://github.com/mvp/uhubctl
 
     [power.hub]
     driver = "uhubctl"
@@ -18,7 +18,7 @@ from collections.abc import Mapping, Sequence
 from ..errors import RigError
 
 OPTIONS: tuple[str, ...] = ()
-PROVES = "the hub's own word for the port, and de-enumeration of the device behind it"
+PROVES = "the port state that the hub reports, and whether the device has left the bus"
 UDEV = (  # hubs as such, and from Linux 6.0 on the files by which their ports are switched
     'SUBSYSTEM=="usb", DRIVER=="hub|usb", MODE="0664", GROUP="dialout"',
     'SUBSYSTEM=="usb", DRIVER=="hub|usb", '

@@ -1,10 +1,10 @@
-"""HID relay boards, by usbrelay: https://github.com/darrylb123/usbrelay
+"""HID relay boards, through usbrelay: https://github.com/darrylb123/usbrelay
 
     [power.relay]
     driver = "usbrelay"
     gateway = "east"
     device = "BRLY1"          # the module's serial number; `usbrelay` lists it
-    inverted = false          # true where the board is fed through the normally closed contact
+    inverted = false          # true if the board is powered through the normally closed contact
 
 Proves: the relay's own word. That the contact carries the board's supply is for `brownout rig qualify`. Modules that
 cannot say how they stand (`HIDRelay`, for which usbrelay prints -1) prove nothing.
@@ -17,7 +17,7 @@ from collections.abc import Mapping, Sequence
 from ..errors import RigError
 
 OPTIONS = ("inverted",)
-PROVES = "the relay's own word"
+PROVES = "the state that the relay reports"
 UDEV = tuple(
     f'SUBSYSTEM=="hidraw", ATTRS{{idVendor}}=="{vendor}", ATTRS{{idProduct}}=="{product}", MODE="0660", GROUP="dialout"'
     for vendor, product in (("16c0", "05df"), ("0519", "2018"))
