@@ -1,6 +1,6 @@
 """The command line: one module a noun. Maps every foreseeable failure to a message and an exit code.
 
-0 valid or done, 1 invalid, 2 usage or configuration, 3 unknown, 4 rig failure, 70 a mistake in brownout itself, 130
+0 valid or done, 1 invalid, 2 usage or configuration, 3 unknown, 4 rig failure, 70 internal error, 130
 interrupted. Must not do any work: commands import what they need when they run, so that `brownout --help` is instant.
 """
 
@@ -30,8 +30,9 @@ USAGE, RIG_FAILURE, MISTAKE, INTERRUPTED, CLOSED_PIPE = 2, 4, 70, 130, 141
 DUCKDB_INTERRUPTED = "Query interrupted"  # a RuntimeError in the place of KeyboardInterrupt
 
 CODES = (
-    "`brownout COMMAND --help` has examples, `brownout --version` the version. Exit codes: 0 valid or done, 1 invalid, "
-    "2 usage or configuration, 3 unknown, 4 rig failure, 70 a mistake in brownout itself, 130 interrupted."
+    "`brownout COMMAND --help` shows examples, and `brownout --version` the version. Exit codes: 0 valid or done, 1 "
+    "invalid, "
+    "2 usage or configuration, 3 unknown, 4 rig failure, 70 internal error, 130 interrupted."
 )
 
 
@@ -198,7 +199,7 @@ def _carry_out(arguments: Sequence[str] | None) -> int:
             return INTERRUPTED
         # Python's own exit code would be 1, which says that a run violated something.
         say(traceback.format_exc(), err=True, end="")
-        _say("this is a mistake in brownout itself, and no verdict")
+        _say("this is a bug in brownout, not a verdict")
         return MISTAKE
 
 

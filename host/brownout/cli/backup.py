@@ -54,8 +54,8 @@ def backup(rig_name: str, boards: str, folder: Path, cluster: int | None, as_jso
 @rig_option("lab")
 @boards_option
 @click.option("--from", "source", help="The board whose state to use [default: the most recent one].")
-@click.option("--discard-later", is_flag=True, help="Discard the data that boards have beyond the backup.")
-@firmware_option("Flash another firmware than the one shipped")
+@click.option("--discard-later", is_flag=True, help="Discard any data on the boards that is newer than the backup.")
+@firmware_option("Flash this firmware instead of the built-in one")
 @plain_option
 @json_option
 def restore(
@@ -69,8 +69,9 @@ def restore(
 ) -> int:
     """Restore boards from the backup in FOLDER.
 
-    Without --boards the whole cluster begins anew, as another cluster, with one state; every journal is made anew. With
-    --boards these lose their journals and get the state without a vote, until the others admit them through the log.
+    Without --boards, the whole cluster restarts as a new cluster from one saved state, and every journal is recreated.
+    With --boards, only those boards lose their journals and get the saved state. They cannot vote until the others
+    readmit them through the log.
     """
     import_firmware(firmware)
     import tempfile

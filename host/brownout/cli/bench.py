@@ -14,15 +14,15 @@ from .printing import out
 
 @click.command()
 @click.argument("names", nargs=-1)
-@click.option("--histories", type=FOLDER, metavar="FOLDER", help="checkers: the histories of porcupine's test_data/kv.")
-@click.option("--image", type=FILE, help="chip: a UF2 of MicroPython for the Raspberry Pi Pico.")
+@click.option("--histories", type=FOLDER, metavar="FOLDER", help="For `checkers`: porcupine's test_data/kv folder.")
+@click.option("--image", type=FILE, help="For `chip`: the MicroPython UF2 image for the Raspberry Pi Pico.")
 @click.option(
     "--beside",
     type=FOLDER,
     metavar="FOLDER",
-    help="sim: another commit of this repository, checked out there, to search the same seeds in turns.",
+    help="For `sim`: a checkout of another commit to compare with. The two take turns on the same seeds.",
 )
-@firmware_option("Measure another firmware than the one shipped")
+@firmware_option("Measure this firmware instead of the built-in one")
 @json_option
 def benchmark(
     names: tuple[str, ...],
@@ -34,8 +34,8 @@ def benchmark(
 ) -> int:
     """Run the benchmarks on this machine.
 
-    All of them, or those that NAMES name, each part as soon as it is measured and beside what it is compared to. A part
-    that fails costs its own figures alone; exit code 4 then.
+    Runs the benchmarks in NAMES, or all of them, and prints each result next to its baseline as soon as it is measured.
+    If one fails, the others still run, and the exit code is 4.
     """
     import_firmware(firmware)
     from ..benchmarks import main

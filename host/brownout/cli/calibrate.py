@@ -23,17 +23,20 @@ if TYPE_CHECKING:
 @click.command()
 @run_argument
 @rig_option("sim")
-@click.option("--out", "file", type=PATH, default=Path("calibrated.toml"), show_default=True)
-@firmware_option("Simulate another firmware than the one shipped")
+@click.option(
+    "--out", "file", type=PATH, default=Path("calibrated.toml"), show_default=True, help="The rig file to write."
+)
+@firmware_option("Simulate this firmware instead of the built-in one")
 @plain_option
 @json_option
 def calibrate(run: Path, rig_name: str, file: Path, as_json: bool, firmware: Path | None = None) -> int:
     """Calibrate the simulator's timing to a RUN.
 
-    The run was on virtual or real boards; the times are written as a rig file.
+    RUN must come from virtual or real boards. The command simulates its campaign and seed a few dozen times, and writes
+    the timings that fit best to a rig file.
 
-    Prints how far apart the distributions of both rungs are, before and after, as Kolmogorov-Smirnov distance: 0 is the
-    same, 1 nowhere overlaps. The campaign and seed of the run are simulated some dozens of times.
+    It prints the Kolmogorov-Smirnov distance between the measured and the simulated distributions, before and after: 0
+    means identical, 1 means no overlap.
     """
     import_firmware(firmware)
     from ..rig.file import load_rig

@@ -18,7 +18,7 @@ from .progress import LiveProgress
 def chip() -> None:
     """Write images to chips.
 
-    MicroPython itself, a file system, a journal.
+    An image can hold MicroPython itself, a file system or a journal.
     """
 
 
@@ -26,14 +26,14 @@ def chip() -> None:
 @click.argument("image", type=FILE)
 @click.argument("boards", nargs=-1, required=True, metavar="BOARD=PORT...")
 @click.option("--chip", "family", required=True, help="esp32, esp32s2, esp32s3, esp32c3, esp32c6, rp2040 or rp2350.")
-@click.option("--offset", help="Where the image goes, such as 0x200000; without it where the chip's own begins.")
+@click.option("--offset", help="The flash offset, such as 0x200000; by default where the chip's firmware starts.")
 @click.option(
     "--jobs", type=click.IntRange(1, 64), default=8, show_default=True, help="Number of boards written in parallel."
 )
 @click.option("--no-reset", is_flag=True, help="The boards are already in their boot loaders; leave them there.")
 @click.option(
     "--done", "record", type=NEW_FILE,
-    help="A file of what was written: boards that have this image are skipped, and the rest goes on.",
+    help="A progress file, for resuming: boards that it lists with this image are skipped.",
 )  # fmt: skip
 @plain_option
 @json_option
@@ -43,9 +43,9 @@ def write(
 ) -> None:  # fmt: skip
     """Write IMAGE to boards and verify it.
 
-    By esptool at a serial port, by picotool at a USB serial number. Boards are sent into their boot loaders first,
-    whether MicroPython runs on them or not. A Pico may be named by its port as well,
-    /dev/serial/by-id/usb-MicroPython_..., whose name has the number.
+    Uses esptool for a serial port, and picotool for a USB serial number. The command first puts the boards into their
+    boot loaders, whether or not they run MicroPython. You can also name a Pico by its port,
+    /dev/serial/by-id/usb-MicroPython_..., which contains the serial number.
     """
     from dataclasses import asdict
 
@@ -88,8 +88,8 @@ def _number(option: str, text: str, example: str) -> int:
 def journal(image: Path, target: Path) -> None:
     """Add a journal partition to IMAGE.
 
-    IMAGE is a stock MicroPython for an ESP32. The new image begins with an empty file system: a board that it is
-    written to loses its files and its journal, and is flashed again (`brownout flash`).
+    IMAGE is a stock MicroPython image for an ESP32. The new image has an empty file system, so writing it erases a
+    board's files and journal. Run `brownout flash` afterwards.
     """
     from ..flashing.partitions import make_room
 
@@ -110,7 +110,7 @@ def journal(image: Path, target: Path) -> None:
 @click.argument("image", type=FILE)
 @click.option(
     "--drive", type=FOLDER,
-    help="Where the board's drive is mounted; without it every drive below /media, /run/media and /mnt.",
+    help="The mount point of the board's drive; by default every drive under /media, /run/media and /mnt.",
 )  # fmt: skip
 def uf2(image: Path, drive: Path | None) -> None:
     """Copy a UF2 IMAGE to boards in BOOTSEL mode.
@@ -132,12 +132,12 @@ def uf2(image: Path, drive: Path | None) -> None:
 @chip.command()
 @click.argument("image", type=FILE)
 @click.option("--chip", "family", type=click.Choice(["rp2040", "rp2350"]), required=True)
-@click.option("--address", required=True, help="Where it goes, such as 0x10100000.")
+@click.option("--address", required=True, help="The flash address, such as 0x10100000.")
 @click.option("--out", "target", type=NEW_FILE, required=True)
 def pack(image: Path, family: str, address: str, target: Path) -> None:
     """Convert IMAGE to a UF2 file.
 
-    Such as a file system of `brownout flash --as-image`.
+    IMAGE can be a file system from `brownout flash --as-image`, for example.
     """
     from ..flashing.uf2 import PAYLOAD_BYTES, to_uf2
 

@@ -26,8 +26,8 @@ def compare(runs: tuple[Path, ...], by: str, page: Path | None, as_json: bool) -
 
     RUNS: run folders, or a folder that contains runs (default: runs).
 
-    A key of their manifests tells the groups apart, such as timing.gossip_period_ms. A run counts once in each metric,
-    by its median; six runs a group or more can show something.
+    The runs are grouped by a key of their manifests, such as timing.gossip_period_ms. Each run counts once per metric,
+    by its median. Use at least six runs per group.
     """
     from ..analysis.compare import compare as compare_runs
     from ..analysis.compare import summary

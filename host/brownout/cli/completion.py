@@ -24,7 +24,7 @@ BEGIN_ZSH = "(( $+functions[compdef] )) || { autoload -Uz compinit && compinit }
 def completion(context: click.Context, shell: str | None, show: bool) -> None:
     """Install shell completion.
 
-    For SHELL, by default the current one. It takes effect in new terminals.
+    SHELL defaults to your current shell. Completion takes effect in new terminals.
     """
     name = shell or Path(os.environ.get("SHELL", "")).name
     if name not in SHELLS:

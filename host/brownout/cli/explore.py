@@ -39,8 +39,8 @@ WIDTH, HEIGHT = 60, 6  # of a curve
     "--dask", metavar="ADDRESS", help="Distribute the search over a Dask cluster with this scheduler: tcp://host:8786."
 )
 @click.option("--rig", "rig_name", default="sim", show_default=True, help="A simulated rig.")
-@click.option("--image", type=NEW_FILE, help="The UF2 of MicroPython that emulated chips run (--rig chip).")
-@firmware_option("Search another firmware than the one shipped")
+@click.option("--image", type=NEW_FILE, help="The MicroPython UF2 image for emulated chips (--rig chip).")
+@firmware_option("Search this firmware instead of the built-in one")
 @out_option
 @plain_option
 @json_option
@@ -150,7 +150,7 @@ def show_found(found: Found, campaign: str, rig: str, image: Path | None = None)
         console.print(f"         {replay_command(campaign, rig, tried.seed, image)}")
     for tried in found.errors:
         console.print(coloured("error", "red"), f"   seed {tried.seed}: {tried.detail}")
-        console.print("         a mistake in brownout itself, and no verdict; all of it:")
+        console.print("         this is a bug in brownout, not a verdict; to see the traceback:")
         console.print(f"         {replay_command(campaign, rig, tried.seed, image)}")
     for name, count in found.checks_unknown.most_common():
         example = next(tried for tried in found.unknown if name in tried.unknown)

@@ -23,9 +23,11 @@ FORMATS = ("test", *MODULES)
 @run_argument
 @click.option("--as", "form", type=click.Choice(FORMATS), required=True, help="The format.")
 @click.option("--out", type=PATH, help="The file to write; by default named after the run.")
-@click.option("--check", help="test: the check to violate; the first that the run violated if left out.")
-@click.option("--time-limit", default="2m", show_default=True, help="test: shrink no longer than that.")
-@firmware_option("test: shrink with another one than the run's")
+@click.option(
+    "--check", help="With --as test: the check that must fail; by default the first one that the run violated."
+)
+@click.option("--time-limit", default="2m", show_default=True, help="With --as test: stop shrinking after this time.")
+@firmware_option("With --as test: shrink with this firmware instead of the run's")
 @plain_option
 def export(
     run: Path, form: str, out: Path | None, check: str | None, time_limit: str, firmware: Path | None = None
@@ -34,12 +36,12 @@ def export(
 
     Prints the path of the file.
 
-    test: a pytest file that carries the smallest campaign out which violates what the run violated, on simulated
-    boards. It fails with the firmware that the run's boards had, and passes with one that is mended.
+    test: a pytest file that runs the smallest campaign that reproduces the violation, on simulated boards. The test
+    fails with the run's firmware, and passes once the bug is fixed.
 
     jepsen-edn, jsonl: the operations on registers, for `brownout check FILE --model cas-register`. elle-edn: the same
-    as transactions. csv, parquet: every event, with the host's time by its board's clock. shiviz: vector clocks.
-    perfetto: a trace of boards, clients and faults.
+    as transactions. csv, parquet: every event, with its board's timestamp converted to host time. shiviz: vector
+    clocks. perfetto: a trace of boards, clients and faults.
     """
     if form != "test":
         for option, value in (("--check", check), ("--firmware", firmware)):

@@ -19,12 +19,12 @@ class Elsewhere(Exception):
 
 
 def firmware_option(what: str) -> Callable[[Command], Command]:
-    """The option --firmware. what: how its help begins, such as "Flash another firmware than the one shipped"."""
+    """The option --firmware. what: the first sentence of its help, without the full stop."""
     return click.option(
         "--firmware",
         type=FOLDER,
         metavar="FOLDER",
-        help=f"{what}: a folder like `firmware/`, or a run for what its boards had.",
+        help=f"{what}. FOLDER is a copy of `firmware/`, or a run whose firmware you want.",
     )
 
 

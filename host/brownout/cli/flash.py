@@ -25,21 +25,22 @@ if TYPE_CHECKING:
 @plain_option
 @json_option
 @force_option
-@firmware_option("Flash another firmware than the one shipped")
+@firmware_option("Flash this firmware instead of the built-in one")
 @click.option(
     "--give-back", "backwards", is_flag=True,
     help="Remove the firmware from the boards, and restore the files that it replaced.",
 )  # fmt: skip
 @click.option(
     "--as-image", "folder", type=click.Path(path_type=Path, file_okay=False),
-    help="Write each board's file system and new journal as images there instead; `brownout chip write` takes them.",
+    help="Instead of flashing, save each board's file system and a new journal to this folder, as images for "
+    "`brownout chip write`.",
 )  # fmt: skip
 @click.option(
     "--blocks",
     type=click.IntRange(8, 65536),
     default=512,
     show_default=True,
-    help="Of the file system, 4096 bytes each.",
+    help="The size of the file system, in blocks of 4096 bytes.",
 )
 def flash(
     boards: tuple[str, ...],

@@ -116,10 +116,10 @@ def write_sections(sections: Mapping[str, Sequence[click.Command]], formatter: c
 GUESSES = {
     "list": "`brownout runs` lists what was run, `brownout campaign list` the campaigns, `brownout rig list` the rigs",
     "ls": "`brownout runs` lists what was run, `brownout campaign list` the campaigns, `brownout rig list` the rigs",
-    "status": "`brownout lab status` is of the virtual lab, `brownout power state all` of a rig",
-    "logs": "`brownout console{rest}` shows what a board says; of a run it is in its folder, serial/BOARD.log",
+    "status": "`brownout lab status` shows the virtual lab, `brownout power state all` a rig's boards",
+    "logs": "`brownout console{rest}` shows a board's output; a run keeps it in serial/BOARD.log",
     "show": "`brownout campaign show{rest}` shows a campaign, `brownout rig show{rest}` a rig, `brownout report` a run",
-    "init": "`brownout rig new` writes the file of your boards, `brownout new protocol NAME` a protocol",
+    "init": "`brownout rig new` writes a rig file for your boards, `brownout new protocol NAME` a protocol",
     "stop": "Ctrl-C stops a run, `brownout lab down` the virtual lab; `brownout heal` undoes what a killed run left",
 }
 

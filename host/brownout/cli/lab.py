@@ -16,7 +16,7 @@ from .common import PATH, json_option, names_in
 from .printing import answer, out, print_document, say
 
 directory_option = click.option(
-    "--directory", type=PATH, help="Its folder [default: where the rig `lab` looks for it]."
+    "--directory", type=PATH, help="The lab's folder [default: where the rig `lab` looks for it]."
 )
 
 
@@ -30,7 +30,7 @@ def _directory(given: Path | None) -> Path:
 def lab() -> None:
     """Start and stop a persistent virtual lab.
 
-    For experiments by hand. Other commands use it with `--rig lab`.
+    Use it to experiment by hand. Other commands reach it with `--rig lab`.
     """
 
 
@@ -46,18 +46,27 @@ def lab() -> None:
     "--heap",
     default="224k",
     show_default=True,
-    help="Of each board; 64-bit objects are twice as large. esp32: memory as one has it.",
+    help="The heap size of each board; objects are twice as large as on a 32-bit chip. `esp32` models an ESP32's "
+    "memory.",
 )
-@click.option("--real-timings", is_flag=True, help="Flash as slow as on a real board.")
-@click.option("--erase", is_flag=True, help="Start with empty flash, whatever an earlier lab left.")
-@click.option("--local-gateway", is_flag=True, help="No sshd: switch power and links by local commands.")
-@click.option("--bench", is_flag=True, help="A bench of network namespaces: sshd, TLS broker, nftables. Needs root.")
-@click.option("--gateways", type=click.IntRange(1, 4), default=2, show_default=True, help="Of a bench.")
-@click.option("--pi", "computers", default="", help="Boards of a bench that are Raspberry Pis, parted by commas.")
-@click.option("--liar", help="The board of a bench whose hub says that it is off and feeds it all the same.")
+@click.option("--real-timings", is_flag=True, help="Make flash operations as slow as on a real board.")
+@click.option("--erase", is_flag=True, help="Erase any flash contents that an earlier lab left.")
+@click.option("--local-gateway", is_flag=True, help="Switch power and links with local commands instead of over SSH.")
+@click.option(
+    "--bench",
+    is_flag=True,
+    help="Build a bench from network namespaces, with sshd, a TLS broker and nftables. Needs root.",
+)
+@click.option(
+    "--gateways", type=click.IntRange(1, 4), default=2, show_default=True, help="With --bench: the number of gateways."
+)
+@click.option(
+    "--pi", "computers", default="", help="With --bench: the boards that are Raspberry Pis, separated by commas."
+)
+@click.option("--liar", help="With --bench: a board whose hub reports off but keeps powering it.")
 @click.option(
     "--weak-hub",
-    help="The gateway of a bench whose boards all hang at a hub that browns out when two of them start at once.",
+    help="With --bench: a gateway whose boards share a hub that browns out when two of them start at once.",
 )
 @directory_option
 @json_option

@@ -42,7 +42,7 @@ def _named(rig_name: str, boards: tuple[str, ...], where: str | None) -> list[st
 def isolate(boards: tuple[str, ...], rig_name: str, as_json: bool, where: str | None = None) -> None:
     """Isolate BOARDS from the network.
 
-    No message from or to them passes, not even between them or to the host.
+    All messages to and from them are dropped, including those between them and to the host.
     """
     _apply(rig_name, as_json, "isolate", _named(rig_name, boards, where), {})
 
@@ -106,7 +106,10 @@ def loss(boards: tuple[str, ...], percent: float, rig_name: str, as_json: bool, 
     _apply(rig_name, as_json, "loss", _named(rig_name, boards, where), {"percent": percent})
 
 
-@on_boards(link, click.option("--ms", type=Time(1, 60_000, "ms"), required=True, help="Milliseconds, or a time."))
+@on_boards(
+    link,
+    click.option("--ms", type=Time(1, 60_000, "ms"), required=True, help="The delay, in milliseconds or with a unit."),
+)
 def delay(boards: tuple[str, ...], ms: float, rig_name: str, as_json: bool, where: str | None = None) -> None:
     """Delay the messages of BOARDS."""
     _apply(rig_name, as_json, "delay", _named(rig_name, boards, where), {"ms": ms})

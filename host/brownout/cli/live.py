@@ -44,14 +44,16 @@ def live_page(folder: Path, wanted: bool, port: int) -> Iterator[None]:
     "--bind",
     default=LOOPBACK,
     show_default=True,
-    help="The address to listen on. Anything but the default is reachable by others.",
+    help="The address to listen on. The default keeps other machines out.",
 )
 @click.option("--rig", "rig_name", help="The rig whose power and links --control switches.")
-@click.option("--control", is_flag=True, help="Add buttons for the power and the links of --rig, protected by a token.")
+@click.option(
+    "--control", is_flag=True, help="Add buttons that switch the power and links of --rig, protected by a token."
+)
 def serve(runs: Path, port: int, bind: str, rig_name: str | None, control: bool) -> None:
     """Show RUNS on a live web page.
 
-    Shows current and past runs, compares groups of runs, and serves /metrics. Ctrl-C stops it. Needs the extra `live`.
+    Shows current and past runs, compares groups of runs, and serves /metrics. Ctrl-C stops it. Needs the `live` extra.
     """
     if control != (rig_name is not None):
         raise UsageError("serve: --control and --rig go together; the switches are those of that rig")
@@ -75,8 +77,8 @@ def serve(runs: Path, port: int, bind: str, rig_name: str | None, control: bool)
 def watch(run: Path, once: bool) -> None:
     """Follow a RUN in the terminal.
 
-    RUN: the folder of a run, or a folder of runs, whose newest one is shown. If the output is not a terminal, events
-    are printed line by line.
+    RUN: the folder of a run, or a folder of runs to follow the newest. If the output is not a terminal, events are
+    printed line by line.
     """
     from ..live.follow import Follower
     from ..live.terminal import watch as show

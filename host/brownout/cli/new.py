@@ -23,12 +23,13 @@ def new() -> None:
 @new.command()
 @click.argument("name")
 @click.option("--out", "folder", type=PATH, help="The new folder; by default NAME.")
-@click.option("--language", type=click.Choice(LANGUAGES), help="Write registers in it.")
+@click.option("--language", type=click.Choice(LANGUAGES), help="Write replicated registers in this language.")
 def protocol(name: str, folder: Path | None, language: str | None = None) -> int:
     """Create a working protocol NAME.
 
-    To be changed; with a campaign, a check and a test. With --language it is registers that a majority keeps, with a
-    campaign, and needs no check: a file for boards in MicroPython, a program for simulated boards in any other.
+    Writes a starting point for your own protocol, with a campaign, a check and a test. With --language, it writes
+    majority-replicated registers and a campaign instead, which need no check of their own. In MicroPython that is a
+    file for boards; in any other language it is a program for simulated boards.
     """
     from ..protocols.skeleton import new_protocol
 
@@ -48,7 +49,7 @@ def protocol(name: str, folder: Path | None, language: str | None = None) -> int
 def example(name: str, bug: str | None, folder: Path | None) -> int:
     """Create an example protocol: raft.
 
-    With its campaigns and its check, and optionally with a bug that real implementations have had.
+    It comes with its campaigns and its check. --bug plants a bug that real implementations have had.
     """
     from ..protocols.examples import new_example
 

@@ -100,7 +100,7 @@ def cycle(
 
 @on_boards(power)
 def reset(boards: tuple[str, ...], rig_name: str, as_json: bool, where: str | None = None) -> None:
-    """Pull the reset pin of BOARDS.
+    """Assert the reset pin of BOARDS.
 
     The power stays on.
     """

@@ -29,11 +29,20 @@ LINE_ENDS = {ENTER: b"\r\n", "cr": b"\r", "lf": b"\n"}
 @click.argument("files", nargs=-1, required=True, type=click.Path(path_type=Path), metavar="PROGRAM...")
 @click.option(
     "--image", type=NEW_FILE,
-    help="The UF2 of MicroPython for a PROGRAM.py; further files and folders lie beside it.",
+    help="The MicroPython UF2 image for a PROGRAM.py. Any further files and folders are copied next to the program.",
 )  # fmt: skip
-@click.option("--promised", metavar="REGEX", help="What a promise looks like: a group for the key, one for the value.")
-@click.option("--found", metavar="REGEX", help="How the program says after a start what it knows.")
-@click.option("--saving", metavar="REGEX", help="A line that announces a write: a promise once the write is complete.")
+@click.option(
+    "--promised",
+    metavar="REGEX",
+    help="A regular expression for the line that reports a stored value, with groups for the key and the value.",
+)
+@click.option("--found", metavar="REGEX", help="A regular expression for the line that reports a value loaded at boot.")
+@click.option(
+    "--saving",
+    metavar="REGEX",
+    help="A regular expression for the line that announces a write; the value counts as stored once the write "
+    "completes.",
+)
 @click.option(
     "--ask",
     "asks",
@@ -41,16 +50,33 @@ LINE_ENDS = {ENTER: b"\r\n", "cr": b"\r", "lf": b"\n"}
     metavar="LINE",
     help="Type LINE whenever the program is idle. {count} in it stands for a number that grows.",
 )
-@click.option("--setup", multiple=True, metavar="LINE", help="Type LINE once, at the beginning of the first start.")
+@click.option("--setup", multiple=True, metavar="LINE", help="Type LINE once, right after the first boot.")
 @click.option(
-    "--enter", type=click.Choice(list(LINE_ENDS)), default=ENTER, show_default=True, help="What ends a typed line."
+    "--enter",
+    type=click.Choice(list(LINE_ENDS)),
+    default=ENTER,
+    show_default=True,
+    help="The line ending for typed lines.",
 )
 @click.option(
     "--press", "presses", multiple=True, type=click.IntRange(0, 29), metavar="GPIO", help="Press the button at GPIO."
 )
-@click.option("--lasts", default=LASTS, show_default=True, help="How long it runs at most, on the chip's clock.")
-@click.option("--depth", type=click.IntRange(1, 2), default=1, show_default=True, help="2: cut again after each cut.")
-@click.option("--cut", "only", metavar="CUT", help="This cut alone, as 14.5, with all that the program says after it.")
+@click.option(
+    "--lasts",
+    default=LASTS,
+    show_default=True,
+    help="The longest that the program runs after each boot, in emulated time.",
+)
+@click.option(
+    "--depth",
+    type=click.IntRange(1, 2),
+    default=1,
+    show_default=True,
+    help="With 2, also cut the writes that follow each cut.",
+)
+@click.option(
+    "--cut", "only", metavar="CUT", help="Repeat only this cut, such as 14.5, and show the program's output after it."
+)
 @click.option("--time-limit", help="Stop after this time: 90s, 20m.")
 @click.option("--has-to-end", is_flag=True, hidden=True)  # as `explore --power-cuts` wanted it
 @plain_option
@@ -62,9 +88,9 @@ def power_cuts(
 ) -> int:  # fmt: skip
     """Cut power inside each write of PROGRAM.
 
-    PROGRAM is an image for the Raspberry Pi Pico (UF2, ELF, BIN), or a program in MicroPython with the --image that it
-    runs on. It runs on an emulated chip, and prints `promised KEY VALUE` once that is durable, `found KEY VALUE` after
-    each start.
+    PROGRAM is an image for the Raspberry Pi Pico (UF2, ELF or BIN), or a MicroPython program together with the --image
+    that it runs on. It runs on an emulated chip. It must print `promised KEY VALUE` once a value is durable, and `found
+    KEY VALUE` after each boot.
     """
     from ..labs.emulated.image import read_image
     from ..search.power_cuts.program import any_image, micropython

@@ -27,13 +27,15 @@ FAITHFUL, DIFFERS, UNKNOWN = 0, 1, 3
 @click.option("--board", help="Follow only this board, and show its state.")
 @click.option("--until", help="Stop at this time of the campaign, as shown in reports: 12.4s.")
 @click.option("--lines", is_flag=True, help="Print the lines that programs read (<) and wrote (>); ! marks evidence.")
-@click.option("--break", "expression", help="Stop at the first step that changes it or makes it true: 'vote.locked'.")
+@click.option(
+    "--break", "expression", help="Stop at the first step that changes this expression or makes it true: 'vote.locked'."
+)
 @click.option(
     "--interactive", is_flag=True, help="Open a prompt to inspect the board's state and step forward and back."
 )
 @click.option("--pdb", "debug", is_flag=True, help="Open Python's debugger inside the protocol at that step.")
 @click.option("--own-firmware", is_flag=True, help="Use the installed firmware instead of the run's.")
-@firmware_option("Replay with another one than the run's")
+@firmware_option("Replay with this firmware instead of the run's")
 @plain_option
 @json_option
 def replay(
@@ -50,9 +52,9 @@ def replay(
 ) -> int:
     """Replay the boards of a RUN on this machine.
 
-    Each board gets the same inputs again, and its state, output and events are compared with the recording. Exit code 0
-    where every step that was recorded is the same (faithful), 1 where a board differs, 3 where not all of the recording
-    could be replayed. With --board: 0 where the step asked for was reached, else 3.
+    Each board gets the same inputs again, and its state, output and events are compared with the recording. The exit
+    code is 0 if every recorded step matches (faithful), 1 if a board differs, and 3 if only part of the recording could
+    be replayed. With --board, it is 0 if the requested step was reached, and 3 otherwise.
     """
     from ..recording import recording
 

@@ -65,7 +65,7 @@ def list_rigs(as_json: bool) -> None:
 def show(rig_name: str, as_json: bool, where: str | None = None) -> None:
     """Show the boards and faults of rig NAME.
 
-    Which it can do, and how. NAME: that of a shipped one, or a rig file.
+    Lists which faults the rig can inject, and how. NAME: a shipped rig or a rig file.
     """
     from ..rig.file import load_rig
     from ..rig.tags import tags_of
@@ -97,7 +97,7 @@ def show(rig_name: str, as_json: bool, where: str | None = None) -> None:
 def doctor(rig_name: str, as_json: bool) -> None:
     """Check that rig NAME has everything it needs.
 
-    Exit code 4 if something is missing, with advice on how to fix it.
+    If something is missing, says how to fix it and exits with code 4.
     """
     from ..labs.doctor import compiler
     from ..labs.kinds import kind_of
@@ -125,7 +125,8 @@ def doctor(rig_name: str, as_json: bool) -> None:
 def qualify(rig_name: str, as_json: bool, force: bool) -> None:
     """Verify the power switch of each board.
 
-    Its power is cut, to see that the switch means what it says and that the hub feeds all. Exit code 4 where not.
+    Cuts each board's power to check that the switch really turns it off, and that the hub can power all boards. Exits
+    with code 4 if not.
     """
     from dataclasses import asdict
 
@@ -200,8 +201,8 @@ def _bench(rig_name: str) -> tuple[Rig, BenchSpec]:
 def discover(rig_name: str) -> None:
     """Find the boards connected to the gateways.
 
-    By their USB serial numbers, and Raspberry Pis by their network cards' addresses. Prints them as tables for the rig
-    file.
+    Identifies boards by their USB serial numbers and Raspberry Pis by their MAC addresses, and prints them as tables
+    for the rig file.
     """
     from ..gateway.connection import open_gateway
     from ..labs.desk.discover import discover as look
@@ -226,8 +227,8 @@ def discover(rig_name: str) -> None:
 def setup_gateway(rig_name: str, dry_run: bool, names: tuple[str, ...]) -> None:
     """Install software on gateways NAMES, or all.
 
-    The links' proxy is started. What is there is left alone. Raspberry Pis that are boards count as gateways, and get
-    the unit that makes boards of them.
+    Also starts the link proxy. Anything that is already installed is left alone. Raspberry Pis that serve as boards
+    count as gateways here, and get the systemd unit that runs them as boards.
     """
     from ..gateway.computers import setup_computer
     from ..gateway.connection import open_gateway
@@ -266,7 +267,7 @@ def setup_gateway(rig_name: str, dry_run: bool, names: tuple[str, ...]) -> None:
 def setup(rig_name: str) -> None:
     """Create certificates and passwords.
 
-    The certificate authority, the broker's certificate, and a password for each board.
+    Creates the certificate authority, the broker's certificate, and a password for each board.
     """
     from ..gateway import certificates
     from ..labs.bench.owner import write_scripts
@@ -298,12 +299,14 @@ def setup(rig_name: str) -> None:
 @rig_argument
 @bench_option()
 @click.option("--purpose", default="", help="The purpose, shown to others.")
-@click.option("--hours", type=Time(0.01, 168, "h"), default=4.0, show_default=True, help="Hours, or a time.")
+@click.option(
+    "--hours", type=Time(0.01, 168, "h"), default=4.0, show_default=True, help="How long, in hours or with a unit."
+)
 @click.option("--wait", is_flag=True, help="Wait in the queue if somebody else has it; Ctrl-C leaves the queue.")
 def lock(rig_name: str, purpose: str, hours: float, wait: bool = False) -> None:
     """Reserve the bench.
 
-    Until you unlock it or the time has passed.
+    The reservation lasts until you unlock it or it expires.
     """
     from ..rig.lock import describe, take, wait_and_take
 

@@ -26,16 +26,16 @@ NOT_OURS = "MicroPython answered, on no board that Brownout knows"
 @click.option("--wifi", "ssid", help="The Wi-Fi network for the boards; prompts for its password.")
 @click.option("--port", "places", multiple=True, help="A serial port, or a folder of ports, instead of all ports.")
 @click.option(
-    "--ask", is_flag=True, help="Interrupt boards that are printing, too, to find MicroPython; as --wifi does."
+    "--ask", is_flag=True, help="Also interrupt boards that are printing, to detect MicroPython. --wifi implies this."
 )
 @click.option("--gateway", "where", help="The machine that has the boards, as USER@HOST or USER@HOST:PORT.")
-@click.option("--key", type=PATH, help="The private SSH key for it, if not the one in ~/.ssh.")
+@click.option("--key", type=PATH, help="The private SSH key for --gateway; by default the one in ~/.ssh.")
 @click.option(
     "--known-hosts",
     type=PATH,
     default=Path("~/.ssh/known_hosts"),
     show_default=True,
-    help="The known_hosts file with its host key.",
+    help="The known_hosts file with the gateway's host key.",
 )
 @click.option(
     "--out", "path", type=NEW_FILE, default=Path("rig.toml"), show_default=True, help="The rig file to write."
@@ -53,9 +53,8 @@ def new(
 ) -> None:
     """Write a rig file for this machine's boards.
 
-    A port that prints lines of its own firmware is only listened to. Any other gets Ctrl-C, to find MicroPython.
-
-    brownout rig new --wifi home    then: brownout run demo --rig rig.toml
+    If other firmware is printing on a port, the command only listens. It sends Ctrl-C to all other ports to detect
+    MicroPython. Afterwards, try `brownout run demo --rig rig.toml`.
     """
     from ..campaign.fit import LEAST
     from ..flashing.first_image import waiting

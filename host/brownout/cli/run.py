@@ -61,7 +61,7 @@ live_option = together(plain_option, _former_plain)  # --plain, with the names t
 @click.command()
 @click.option("--seed", default=DEMO_SEED, show_default=True, help="A different seed varies the run.")
 @out_option
-@firmware_option("Give the boards another firmware than the one shipped")
+@firmware_option("Run this firmware instead of the built-in one")
 @json_option
 @live_option
 @page_option
@@ -71,7 +71,7 @@ def demo(
 ) -> int:
     """Run five virtual boards with three faults.
 
-    A power cut during a vote, a network partition and a torn flash write, followed by a verdict.
+    Injects a power cut during a vote, a network partition and a torn flash write, then prints the verdict.
     """
     assert run.callback is not None
     code: int = run.callback(
@@ -93,11 +93,13 @@ def demo(
 @click.option(
     "--notify", metavar="COMMAND", help="Run this shell command if a run is not valid; BROWNOUT_FOUND has the reason."
 )
-@click.option("--for", "how_long", metavar="TIME", help="Run this long instead, such as 8h; listed faults repeat.")
+@click.option(
+    "--for", "how_long", metavar="TIME", help="Override the campaign's duration, such as 8h; its faults repeat."
+)
 @where_option
 @out_option
-@firmware_option("Give the boards another firmware than the one shipped")
-@click.option("--image", type=NEW_FILE, help="The UF2 of MicroPython that emulated chips run (--rig chip).")
+@firmware_option("Run this firmware instead of the built-in one")
+@click.option("--image", type=NEW_FILE, help="The MicroPython UF2 image for emulated chips (--rig chip).")
 @click.option("--trust-switches", is_flag=True, help="Also use power switches that `rig qualify` could not verify.")
 @force_option
 @json_option
@@ -268,7 +270,7 @@ def show_verdict(document: dict[str, Any]) -> None:
 def report(run: Path, form: str) -> None:
     """Write or print the report of a RUN.
 
-    With the verdict, its evidence and all metrics (docs/report.md).
+    The report has the verdict, its evidence and all metrics (docs/report.md).
     """
     if form == "html":
         from ..report import write_report
@@ -284,7 +286,7 @@ def report(run: Path, form: str) -> None:
 
 @click.command()
 @click.argument("runs", type=PATH, required=False)
-@click.option("--rig", "rig_name", help="Heal this rig by hand instead: links, broker, cables and power of all boards.")
+@click.option("--rig", "rig_name", help="Heal this whole rig instead: its links, broker, cables and power.")
 @json_option
 def heal(runs: Path | None, rig_name: str | None, as_json: bool) -> None:
     """Undo faults that a killed run left behind.

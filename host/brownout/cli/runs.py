@@ -24,11 +24,11 @@ YEARS_H = 24.0 * 365 * 10
 @click.option("--campaign", help="Only runs of this campaign.")
 @click.option("--firmware", help="Only runs with this firmware: the name of its folder, or `shipped`.")
 @click.option("--verdict", type=click.Choice(VERDICTS), help="Only runs with this verdict.")
-@click.option("--since", type=Time(0, YEARS_H, "h"), help="Only runs of the last hours, such as 12h.")
+@click.option("--since", type=Time(0, YEARS_H, "h"), help="Only runs newer than this, such as 12h.")
 @click.option(
     "--by-campaign", is_flag=True, help="Show per campaign how often it fails, since when, and its flaky seeds."
 )
-@click.option("--all", "every", is_flag=True, help=f"More than the newest {MOST}.")
+@click.option("--all", "every", is_flag=True, help=f"List all runs, not just the newest {MOST}.")
 @json_option
 def runs(
     folder: Path,

@@ -22,12 +22,16 @@ if TYPE_CHECKING:
 @click.command()
 @click.argument("campaign", default="outage", shell_complete=complete_campaigns)
 @click.option("--rig", "rig_name", default="virtual", show_default=True, help="A shipped rig's name, or a rig file.")
-@click.option("--image", type=NEW_FILE, help="The UF2 that emulated chips run (--rig chip).")
-@click.option("--boards", default="", help="Which, as b1,b2; all if left out.")
+@click.option("--image", type=NEW_FILE, help="The UF2 image for emulated chips (--rig chip).")
+@click.option("--boards", default="", help="The boards to test, such as b1,b2; by default all.")
 @click.option(
-    "--trials", type=click.IntRange(1, 1_000_000), default=100, show_default=True, help="Power cuts of each board."
+    "--trials",
+    type=click.IntRange(1, 1_000_000),
+    default=100,
+    show_default=True,
+    help="The number of power cuts per board.",
 )
-@click.option("--lasts", default="2s", show_default=True, help="How long voltages stay low.")
+@click.option("--lasts", default="2s", show_default=True, help="How long the voltage stays low.")
 @click.option("--time-limit", help="Stop after this time: 90s, 20m, 8h.")
 @out_option
 @plain_option
@@ -38,8 +42,8 @@ def sag(
 ) -> int:  # fmt: skip
     """Find the voltages at which boards lose data.
 
-    CAMPAIGN says in [under_test] what the boards' firmware promises. Exit code 3: no board lost anything, but not all
-    trials were made.
+    The [under_test] table of CAMPAIGN describes how the firmware reports stored data. Exit code 3 means that no board
+    lost data, but not all trials were run.
     """
     from .. import load_campaign, load_rig, runner
     from ..search.sags import find

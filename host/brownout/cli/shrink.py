@@ -25,7 +25,7 @@ DEFAULT_LIMIT = "5m"
 @click.command()
 @run_argument
 @click.option("--out", "file", type=PATH, default=Path("minimal.toml"), show_default=True)
-@click.option("--check", help="The check to violate; by default the first one that the run violated.")
+@click.option("--check", help="The check that must fail; by default the first one that the run violated.")
 @click.option(
     "--time-limit",
     default=DEFAULT_LIMIT,
@@ -39,8 +39,8 @@ DEFAULT_LIMIT = "5m"
     help="Run the result this many times on --rig, and count the failures.",
 )
 @click.option("--rig", "rig_name", default="virtual", show_default=True, help="The rig for --verify.")
-@firmware_option("What --verify gives the boards, and what the run had if it was not recorded")
-@click.option("--runs", "folder", type=PATH, default=Path("runs"), help="Where they go.")
+@firmware_option("The firmware for --verify, and for shrinking if the run did not record its own")
+@click.option("--runs", "folder", type=PATH, default=Path("runs"), help="The folder for the runs of --verify.")
 @plain_option
 @json_option
 def shrink(
@@ -56,9 +56,9 @@ def shrink(
 ) -> int:
     """Reduce a failing RUN to a minimal campaign.
 
-    That is a campaign with as few faults, operations, boards and seconds as still violate. It is shrunk with the
-    firmware that its boards ran, which its recording holds. Exit code 1 where the campaign that is written violates the
-    check, 2 where the run does not violate it again in the simulator.
+    Removes as many faults, operations, boards and seconds as it can while the check still fails. It uses the firmware
+    stored in the run's recording. The exit code is 1 if the campaign that it writes violates the check, and 2 if the
+    simulator cannot reproduce the violation.
     """
     import_firmware(firmware_of(run) or firmware)
     from ..campaign.text import campaign_text

@@ -50,15 +50,19 @@ FAULTS = ("partition", "kill", "none")
     "--nemesis",
     type=click.Choice(FAULTS),
     multiple=True,
-    help="What a node of Maelstrom has to stand; repeatable. partition if left out.",
+    help="A fault to inject into Maelstrom nodes; repeatable. The default is partition.",
 )
-@click.option("--time-limit", help="How long a node of Maelstrom runs, such as 90s. 30s if left out.")
+@click.option("--time-limit", help="How long Maelstrom nodes run, such as 90s; 30s by default.")
 @click.option(
     "--rate",
     type=click.FloatRange(0, 1000, min_open=True),
     help="Requests per second to Maelstrom nodes, 30 by default.",
 )
-@click.option("--concurrency", metavar="N|Nn", help="Clients of Maelstrom nodes, at most 31; 2n means two per node.")
+@click.option(
+    "--concurrency",
+    metavar="N|Nn",
+    help="The number of clients for Maelstrom nodes, at most 31; 2n means two per node.",
+)
 @click.option("--latency", metavar="MS", type=click.FloatRange(0, 10_000), help="Delay between Maelstrom nodes.")
 @click.option("--topology", help="Neighbours for broadcast: grid (the default), line, tree2, tree3, tree4 or total.")
 @click.option(
@@ -76,7 +80,7 @@ FAULTS = ("partition", "kill", "none")
     show_default=True,
     help="Number of boards that run the program; more than 16 only for Maelstrom nodes.",
 )
-@click.option("--seeds", help=f"Which to try: A..B or A-B. {SEEDS} if left out; 1 for a node of Maelstrom.")
+@click.option("--seeds", help=f"The seeds to try: A..B or A-B. The default is {SEEDS}, or 1 for Maelstrom nodes.")
 @click.option("--jobs", type=click.IntRange(1, 1024), help="Number of processes, by default one per core.")
 @out_option
 @plain_option
@@ -94,12 +98,12 @@ def test(
 ) -> int:
     """Test a replica written in any language.
 
-    Simulated boards run it under power cuts, lost links and load, which each seed draws anew. What it says and hears is
-    in docs/programs.md. Ends with the verdict of the first seed that violates something, and the command that repeats
-    it. The campaign is kept, to be changed.
+    Runs the program on simulated boards under power cuts, network faults and load, which vary with each seed.
+    docs/programs.md describes its input and output. The command prints the verdict of the first seed that finds a
+    violation, and how to repeat it. It keeps the campaign file so that you can edit it.
 
-    With --speaks maelstrom it is a node of Maelstrom's as it is. It runs in real time, on virtual boards, once for each
-    seed.
+    With --speaks maelstrom, the program is an unmodified Maelstrom node. It runs in real time on virtual boards, once
+    per seed.
     """
     from .. import UsageError, load_campaign, load_rig
     from ..programs.begin import campaign_for, maelstrom_campaign

@@ -238,7 +238,7 @@ def test_what_is_no_verdict_has_not_the_exit_code_of_one() -> None:
     """1 says that a run violated something; Python and click end with it as well."""
     mistake = another("slip")
     assert mistake.returncode == 70
-    assert "ZeroDivisionError" in mistake.stderr and "no verdict" in mistake.stderr
+    assert "ZeroDivisionError" in mistake.stderr and "not a verdict" in mistake.stderr
     interrupted = another("count")
     assert (interrupted.returncode, interrupted.stderr) == (130, "\nbrownout: interrupted\n")
     reading, writing = os.pipe()

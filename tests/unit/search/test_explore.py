@@ -132,7 +132,7 @@ def test_an_error_of_the_simulator_is_named_and_no_violation(capsys: pytest.Capt
     assert (found.ended, found.violations, tried.verdict, tried.violated) == ("error", [], "error", ())
     assert "TypeError" in tried.detail and ".py:" in tried.detail
     show_found(found, "demo", "sim")
-    assert "a mistake in brownout itself, and no verdict" in capsys.readouterr().out
+    assert "this is a bug in brownout, not a verdict" in capsys.readouterr().out
 
 
 def test_a_rig_of_boards_cannot_be_explored() -> None:
