@@ -74,7 +74,7 @@ def schema_page() -> str:
             f"expected), at most {schema.MAX_BATCH_BYTES} bytes.\n",
             "\n## Events\n\n" + table(("id", "name", "fields"), events),
             "\n## Options of protocols\n\nA campaign sets them in `[protocol.NAME]`; they are integers.\n\n"
-            + table(("protocol", "option", "default", "least", "most"), options),
+            + table(("protocol", "option", "default", "minimum", "maximum"), options),
             "\n## Journal keys\n\n" + table(("constant", "key", "record"), keys),
             "\n## Bounds\n\n"
             + table(
@@ -125,7 +125,7 @@ def configuration_table() -> str:
 
     usual = lone_config({})
     rows = [(code(name), getattr(usual, name), told) for name, (_, _, told) in (TIMINGS | BOUNDS).items()]
-    return table(("name", "default", "what it is"), rows)
+    return table(("name", "default", "meaning"), rows)
 
 
 def campaign_table() -> str:
@@ -172,7 +172,7 @@ def program_tables() -> str:
     from brownout.programs.lines import EFFECTS, INPUTS
 
     return "\n".join(
-        table((head, "what it is"), [(code(row.example), row.told) for row in rows.values()])
+        table((head, "meaning"), [(code(row.example), row.told) for row in rows.values()])
         for head, rows in (("input", INPUTS), ("effect", EFFECTS))
     )
 
@@ -182,7 +182,7 @@ def bug_table() -> str:
     from brownout.protocols.examples import bugs_of
 
     rows = [(code(bug["name"]), bug["what"], bug["found"]) for bug in bugs_of("raft").values()]
-    return table(("bug", "what is wrong", "found by, in seconds of a processor"), rows)
+    return table(("bug", "what is wrong", "found by, and CPU time"), rows)
 
 
 def operations_page() -> str:
@@ -192,10 +192,10 @@ def operations_page() -> str:
     return "".join(
         (
             "# Listed operations\n\n" + NOTE + "\nSource: `host/brownout/campaign/workload.py`.\n\n",
-            "A campaign with `[[operation]]` tables has no load of its own: its clients do what is listed, and the run "
-            "ends with a read of each key, as every run does. `[workload]` then takes `model` and "
-            "`operation_timeout_s` alone.\n\n",
-            table(("key", "what it is"), rows),
+            "A campaign with `[[operation]]` tables generates no random load. Its clients run the listed operations, "
+            "and the run ends with a read of each key, as every run does. `[workload]` then accepts only `model`, "
+            "`consistency`, `availability` and `operation_timeout_s`.\n\n",
+            table(("key", "meaning"), rows),
         )
     )
 
@@ -231,7 +231,7 @@ def heap_table() -> str:
     from brownout.flashing.heap_needs import BOARD_KIB, NEEDS, ROSTER
 
     rows = [(row.replace(" ", ", "), files, frozen) for row, (files, frozen) in NEEDS.items()]
-    more = (f"each board that a roster has more than {ROSTER}", f"{BOARD_KIB:.2f}", f"{BOARD_KIB:.2f}")
+    more = (f"extra for each board beyond {ROSTER}", f"{BOARD_KIB:.2f}", f"{BOARD_KIB:.2f}")
     return table(("protocols", "firmware as files, KiB", "frozen, KiB"), [*rows, more])
 
 
