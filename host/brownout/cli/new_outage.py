@@ -30,15 +30,22 @@ UNSWITCHED = "nothing switches the boards' power, so no power is cut; docs/board
 @click.command()
 @bench_option(optional=True)
 @click.option("--port", "places", multiple=True, help="For a new rig file: a serial port, or a folder of ports.")
-@click.option("--broker", metavar="[HOST:]PORT", help="For a new rig file: where the boards look for their broker.")
-@click.option("--run", "command", metavar="COMMAND", help="For a new rig file: an emulator or a program as the board.")
-@click.option("--flash", metavar="FILE|SIZE", help="With --run: the image that {flash} is a copy of, or a size: 64k.")
-@click.option("--night", is_flag=True, help="Eight hours of faults, drawn at random, one about every minute.")
-@click.option("--works", help="A regular expression for the console line that shows a board at work.")
-@click.option("--promised", help="One for the line that reports a stored value: (?P<key>...) and (?P<value>...).")
-@click.option("--found", help="One for the line that reports, after a restart, the value that was loaded.")
+@click.option(
+    "--broker", metavar="[HOST:]PORT", help="For a new rig file: the port on which the boards expect their broker."
+)
+@click.option(
+    "--run", "command", metavar="COMMAND", help="For a new rig file: run this emulator or program as the board."
+)
+@click.option("--flash", metavar="FILE|SIZE", help="With --run: an image to copy to {flash}, or a size such as 64k.")
+@click.option("--night", is_flag=True, help="Plan eight hours of random faults, about one a minute.")
+@click.option("--works", help="A regular expression for the console line that shows a board is working.")
+@click.option(
+    "--promised",
+    help="A regular expression for the line that reports a stored value, with (?P<key>...) and (?P<value>...).",
+)
+@click.option("--found", help="A regular expression for the line that reports the value loaded after a restart.")
 @click.option("--listen", "for_s", type=click.FloatRange(0.1, 3600), default=LISTENS_S, show_default=True,
-              help="Seconds.")  # fmt: skip
+              help="How many seconds to listen.")  # fmt: skip
 @click.option("--out", "path", type=NEW_FILE, default=Path("outage.toml"),
               show_default=True, help="The campaign to write.")  # fmt: skip
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
@@ -58,8 +65,8 @@ def outage(
 ) -> None:
     """Create a campaign for your own firmware.
 
-    It listens to the boards' consoles and MQTT topics, and asks which of them shows that a board works. Without a rig
-    file it writes one for this machine's serial ports. Nothing is sent to a console.
+    Listens to the boards' consoles and MQTT topics, and asks which line or topic shows that a board is working. If
+    there is no rig file, it writes one for this machine's serial ports. Nothing is sent to a console.
 
     With --run you need no board. COMMAND may use {flash}, {host}, {port}, {name}, {number} and {free}; see
     docs/emulators.md.
