@@ -80,16 +80,13 @@ def watch(run: Path, once: bool) -> None:
     RUN: the folder of a run, or a folder of runs to follow the newest. If the output is not a terminal, events are
     printed line by line.
     """
+    from ..history.runs import folders
     from ..live.follow import Follower
     from ..live.terminal import watch as show
 
-    folder = run
-    if not (run / "manifest.json").exists():
-        found = sorted(path.parent for path in run.glob("*/manifest.json"))
-        if not found:
-            raise UsageError(f"{run}: no run to watch; give the folder of a run, or one that holds runs")
-        folder = found[-1]
-    follower = Follower(folder)
+    if not (found := [run] if (run / "manifest.json").exists() else folders(run)):
+        raise UsageError(f"{run}: no run to watch; give the folder of a run, or one that holds runs")
+    follower = Follower(found[0])
     try:
         show(follower, out(), once=once)
     finally:

@@ -149,9 +149,6 @@ class Testbed(WatchedRig):
         for result in self.write(targets, genesis="always", reset=False, progress=self.progress):
             self.flashed |= result.hashes
 
-    def drive(self, function: Callable[[], None]) -> None:
-        function()
-
     def facts(self) -> dict[str, Any]:
         facts = {**super().facts(), "firmware_flashed": {"files": self.flashed}}
         if self.rig.place.stretches_campaigns:  # how long the slowest board took from power to work

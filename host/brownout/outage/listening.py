@@ -26,10 +26,9 @@ from ..labs.virtual.lab import LabOptions, VirtualLab
 from ..labs.virtual.switches import VirtualLink
 from ..on_gateway import mqtt_packets
 from ..rig.file import Rig, choose_boards
-from ..wire.cables import SerialHub
 from ..wire.mqtt import connected
 from ..wire.telemetry import Telemetry
-from .testbed import untouched
+from .testbed import consoles, untouched
 
 LOOPBACK = "127.0.0.1"
 LOOK_S = 0.1
@@ -60,6 +59,9 @@ class Heard:
         if text.strip() and len(kept) < MOST_KEPT:
             kept.append((time.monotonic() - self.began_s, text.strip()))
 
+    def line(self, board: str, text: str) -> None:
+        self.keep(self.lines[board], text)
+
 
 def listen(rig: Rig, for_s: float, say: Callable[[str], None]) -> Heard:
     """Listens for that long. Boards with a power switch are restarted first; the user is asked to restart others."""
@@ -71,17 +73,7 @@ def listen(rig: Rig, for_s: float, say: Callable[[str], None]) -> Heard:
         lab = stack.enter_context(kind_of(rig).lab("brownout new outage", reads=True))
         if isinstance(rig.place, DeskSpec):
             stack.enter_context(_broker(rig, heard, say))
-        hub = SerialHub(
-            "",
-            1,
-            {name: lab.serial_port(name) for name in names},
-            Telemetry(""),
-            on_line=lambda board, text: heard.keep(heard.lines[board], text),
-            starting=names if is_switched else (),
-            framed=False,
-        )
-        for name in names:
-            hub.cables[name].baud_rate = rig.board(name).console_rate
+        hub = consoles(rig, lab, names, Telemetry(""), on_line=heard.line, starting=names if is_switched else ())
         stack.enter_context(closing(hub)).start()
         if is_switched:
             say(f"Switching the boards off and on, so that their first lines are heard; listening for {for_s:g} s ...")
@@ -108,14 +100,7 @@ def listen_to_command(rig: Rig, for_s: float, say: Callable[[str], None]) -> Hea
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="brownout-")))
         lab = stack.enter_context(kind.lab("brownout new outage", LabSetup(folder, boards, 1, {}, None, quiet)))
         switches = stack.enter_context(closing(lab.switches()))
-        hub = SerialHub(
-            "",
-            1,
-            {name: lab.serial_port(name)},
-            Telemetry(""),
-            on_line=lambda board, text: heard.keep(heard.lines[board], text),
-            framed=False,
-        )
+        hub = consoles(rig, lab, [name], Telemetry(""), on_line=heard.line)
         stack.enter_context(closing(hub)).start()
         ears = connected("ears", [lab.broker_address()], [("#", 0)], lambda topic, _: heard.keep(client.topics, topic))
         stack.callback(ears.close)

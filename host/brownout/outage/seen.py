@@ -15,6 +15,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from brownout_node.core import schema
+from paho.mqtt.client import topic_matches_sub
 
 from ..campaign.under_test import LINE, TOPIC, UnderTest
 from ..consoles.lines import HalfLine
@@ -208,7 +209,7 @@ class Seen(Telemetry):
         if not (board := self._sender(topic)):
             return
         text = payload[:LONGEST].decode(errors="backslashreplace")
-        signs = [name for name, wanted in self._topics[board].items() if fits(wanted, topic)]
+        signs = [name for name, wanted in self._topics[board].items() if topic_matches_sub(wanted, topic)]
         with self._guard:
             life = self._begin(board)
             for name in signs:
@@ -224,9 +225,13 @@ class Seen(Telemetry):
         boards = [
             board
             for board in self._lives
-            if not (self._asked and fits(self._under_test.topic(board, self._asked), topic))
+            if not (self._asked and topic_matches_sub(self._under_test.topic(board, self._asked), topic))
         ]
-        by_sign = (board for board in boards if any(fits(wanted, topic) for wanted in self._topics[board].values()))
+        by_sign = (
+            board
+            for board in boards
+            if any(topic_matches_sub(wanted, topic) for wanted in self._topics[board].values())
+        )
         by_name = (board for board in boards if self._under_test.topic(board, "{board}") in topic.split("/"))
         return next(by_sign, "") or next(by_name, "")
 
@@ -322,11 +327,3 @@ class Seen(Telemetry):
 
     def last_lines(self) -> dict[str, str]:
         return {board: life.around[-1] for board, life in self._lives.items() if life.around}
-
-
-def fits(wanted: str, topic: str) -> bool:
-    """Whether a topic is the one that is wanted, in which + stands for one level and # for all that follow."""
-    ours, theirs = wanted.split("/"), topic.split("/")
-    if ours[-1] == "#":
-        ours, theirs = ours[:-1], theirs[: len(ours) - 1]
-    return len(ours) == len(theirs) and all(one in ("+", other) for one, other in zip(ours, theirs, strict=True))

@@ -12,7 +12,7 @@ import ssl
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import cache, partial
@@ -26,13 +26,14 @@ from ..contracts import Progress
 from ..errors import RigError
 from ..history.types import BoardEvent
 from ..labs.bench.power import BenchPower
-from ..labs.lab import LabSetup
+from ..labs.lab import Lab, LabSetup
 from ..labs.virtual.switches import VirtualLink
 from ..labs.watched_rig import WatchedRig
 from ..rig.file import Rig
 from ..wire.cables import SerialHub
 from ..wire.host_lag import HostLag
 from ..wire.mqtt import connected
+from ..wire.telemetry import Telemetry
 from .seen import Seen
 from .shows import Shows
 from .switches import FADES_NS, SeenBroker, SeenLink, SeenPower, SeenSupply
@@ -55,9 +56,6 @@ class AsTheyAre(Shows, WatchedRig):
         self.telemetry = self.seen
         self._over = self.clock.signal()
         self._took_power = False  # of boards that outlive the run
-
-    def drive(self, function: Callable[[], None]) -> None:
-        function()
 
     def __enter__(self) -> Self:
         try:
@@ -116,20 +114,8 @@ class AsTheyAre(Shows, WatchedRig):
         self.switches = replace(self.switches, power=self.power, link=self.link, broker=self.broker, supply=self.supply)
 
     def listen(self) -> None:
-        self.hub = SerialHub(
-            "",
-            self.cluster,
-            {board.name: self.places[board.name].serial for board in self.boards},
-            self.seen,
-            directory=self.directory / "serial",
-            on_line=self.seen.line,
-            clock=self.now_ns,
-            starting=self.names,
-            framed=False,
-        )
-        for board in self.rig.boards:
-            if board.name in self.names:
-                self.hub.cables[board.name].baud_rate = board.console_rate
+        logged = {"directory": self.directory / "serial", "on_line": self.seen.line, "clock": self.now_ns}
+        self.hub = consoles(self.rig, self.lab, self.names, self.seen, starting=self.names, **logged)
         self.seen.subscribe(self._end_lines)
         signs = [kind for board in self.names for kind, _text in self.under_test.signs(board).values()]
         with nullcontext() if TOPIC in signs else suppress(RigError):  # a bench's broker may keep its topics to itself
@@ -211,6 +197,15 @@ class AsTheyAre(Shows, WatchedRig):
     def say(self, board: str, text: str) -> None:
         """A line for a board, by its cable."""
         self.hub.write(board, text.encode() + b"\n")
+
+
+def consoles(rig: Rig, lab: Lab, names: Sequence[str], telemetry: Telemetry, **options: Any) -> SerialHub:
+    """A hub that reads these boards' consoles as plain text, each at its own baud rate. options: of SerialHub."""
+    hub = SerialHub("", 1, {name: lab.serial_port(name) for name in names}, telemetry, framed=False, **options)
+    for board in rig.boards:
+        if board.name in names:
+            hub.cables[board.name].baud_rate = board.console_rate
+    return hub
 
 
 def untouched(rig: Rig) -> Rig:
