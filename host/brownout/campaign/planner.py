@@ -1,7 +1,8 @@
-"""The planner: campaign, rig and seed in, plan out. Pure and deterministic: the same three give the same plan.json.
+"""Turns a campaign, a rig and a seed into a plan. The same three always give the same plan.json.
 
-What a seed can decide is decided here (times, boards, groups); what only the run can know (`proposer`, `when`) stays in
-the plan by name. A campaign that the rig cannot carry out is refused here, before anything starts. Must not act.
+A campaign may say "cut one voter at about 2 s"; the plan says "cut b3 at 2.147 s". The seed decides times, boards and
+groups here. What only the run can know, such as which board is the `proposer`, stays in the plan by name. A campaign
+that the rig cannot carry out is refused here, before anything starts.
 """
 
 from __future__ import annotations
@@ -31,9 +32,9 @@ from .fit import fit, support_of
 from .under_test import UnderTest
 
 PROPOSER = "proposer"
-AS_IN_CAMPAIGN = ("protocols", "options", "checker", "sources", "sites", "under_test", "program")  # fields of plans
-NEMESIS = "nemesis"  # place of what the seed has drawn
-LEAST_DRIFT_MS = 50  # a smaller drift is lost in the delays of telemetry
+AS_IN_CAMPAIGN = ("protocols", "options", "checker", "sources", "sites", "under_test", "program")  # copied to the plan
+NEMESIS = "nemesis"  # the table that draws random faults; error messages name it as their place
+LEAST_DRIFT_MS = 50  # a smaller clock drift cannot be told from delays of telemetry
 
 
 @dataclass(frozen=True)
@@ -43,7 +44,7 @@ class Plan:
     campaign: str
     seed: int
     rig: str
-    rung: str
+    rung: str  # the kind of rig: sim, chip, virtual or bench
     duration_s: float
     boards: tuple[PlannedBoard, ...]
     timing: Mapping[str, int]
@@ -52,21 +53,21 @@ class Plan:
     workload: Mapping[str, Any]
     checks: Mapping[str, Any]
     faults: tuple[PlannedFault, ...]
-    checker: str | None = None  # the file of a check of its own
-    sources: Mapping[str, str] = field(default_factory=dict)  # of its own protocols and checker: file name -> text
+    checker: str | None = None  # the file name of the user's own check
+    sources: Mapping[str, str] = field(default_factory=dict)  # the user's protocols and check: file name -> text
     sites: Sites | None = None
     under_test: UnderTest | None = None  # the firmware of the boards, if it is not ours
-    program: Program | None = None  # what answers for each board in place of protocols
+    program: Program | None = None  # a program that each board runs instead of protocols
 
     @property
     def configuration(self) -> dict[str, Any]:
-        """What the boards' configuration holds for this plan, the same for all."""
+        """The part of config.json that all boards of this plan share."""
         clocks = any(fault.kind in kinds.CLOCK_KINDS for fault in self.faults)
         own = {} if self.program is None else program_options(self.program, shows_clock=clocks)
         return {**self.timing, **configuration(self.protocols, {**self.options, **own})}
 
     def to_document(self) -> dict[str, Any]:
-        apart = ("sites", "under_test", "program")  # which few runs have
+        apart = ("sites", "under_test", "program")  # written only if they are set
         document = {name: _as_plain(value) for name, value in vars(self).items() if name not in apart}
         document["boards"] = [asdict(board) for board in self.boards]
         document["faults"] = [fault.to_document() for fault in self.faults]
@@ -123,7 +124,7 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
 
 
 def load_own(checker: str | None, sources: Mapping[str, str], program: Program | None = None) -> None:
-    """Make a campaign's own protocols known to this process, which may not be the one that read the campaign."""
+    """Loads the user's protocols or program. This process may be a worker that has not read the campaign."""
     load_program(program)
     own = [file for file in sources if file != checker]
     for at, file in enumerate(own):
@@ -165,7 +166,7 @@ def check_support(campaign: Campaign, rig: Rig) -> None:
 
 
 def names_that_fit(rig: Rig) -> list[str]:
-    """The shipped campaigns that this rig can do, smaller perhaps, and that promise a valid run."""
+    """The shipped campaigns that can run on this rig, with fewer boards if need be, and should end `valid`."""
     fitting = []
     for name in resources.campaigns():
         campaign, _notes = fit(load_campaign(name), rig)
@@ -178,7 +179,7 @@ def names_that_fit(rig: Rig) -> list[str]:
 
 
 class Planner:
-    """Turns specifications into planned faults, drawing what they leave open."""
+    """Turns a campaign's faults into planned ones, choosing at random whatever the campaign leaves open."""
 
     def __init__(
         self,
@@ -188,7 +189,7 @@ class Planner:
         aside: Mapping[str, str] = {},
         access_points: Mapping[str, str] = {},
     ) -> None:
-        """aside: board -> why it is not to be used. access_points: board -> its own, empty where nobody knows it."""
+        """aside: board -> why it is out of service. access_points: board -> its Wi-Fi access point, if known."""
         self._aside = aside
         self._access_points = access_points
         self.campaign = campaign
@@ -201,7 +202,7 @@ class Planner:
 
     @cached_property
     def malicious(self) -> list[str]:
-        """As many voters as weigh less than a third of all together, drawn once for the whole plan."""
+        """Random voters with less than a third of the total weight, which Byzantine agreement must tolerate."""
         drawn: set[str] = set()
         weight = 0
         for name in self.random.sample(self.voters, len(self.voters)):
@@ -212,20 +213,20 @@ class Planner:
 
     @cached_property
     def beyond(self) -> list[str]:
-        """The malicious voters and one more: together they weigh a third or more, and nothing is promised."""
+        """The malicious voters and one more. With a third of the weight or more, they can break agreement."""
         drawn = [*self.malicious, self.random.choice([name for name in self.voters if name not in self.malicious])]
         return [name for name in self.names if name in drawn]
 
     @cached_property
     def _is_led(self) -> bool:
-        """Whether boards tell who proposes or leads."""
+        """Whether the protocols report which board is the proposer or leader."""
         return bool(protocols_that(lambda row: row.proposing, self.campaign.protocols))
 
     def _error(self, spec: FaultSpec, key: str, what: str, allowed: str) -> UsageError:
         return UsageError(f"{self.campaign.source}: {spec.place}.{key}: {what}; allowed: {allowed}")
 
     def check_operations(self) -> None:
-        """Refuse an operation that asks a board that is not there."""
+        """Refuses a client operation that names an unknown board."""
         for number, operation in enumerate(self.campaign.workload.operations):
             for name in (*operation.boards, *operation.again):
                 if name not in self.names:
@@ -235,7 +236,7 @@ class Planner:
                     )
 
     def draft(self, spec: FaultSpec) -> PlannedFault:
-        """The fault with everything settled that can be, except its id."""
+        """Checks a fault and chooses its time, boards and parameters. It gets its id later, once all are sorted."""
         if spec.kind in kinds.MALICE and not protocols_that(lambda row: row.malice, self.campaign.protocols):
             first = ", ".join(protocols_that(lambda row: row.malice, PROTOCOLS))
             allowed = f"protocols that begin with {first}, in [campaign], or other kinds than {', '.join(kinds.MALICE)}"
@@ -300,7 +301,7 @@ class Planner:
         return {}
 
     def _check_roaming(self, spec: FaultSpec) -> None:
-        """Refuses `roaming` if its boards are known only in the run, or if cables would stand in for their radios."""
+        """Refuses `roaming` (an access point goes down) for the proposer, or if boards would fall back to serial."""
         if spec.select == PROPOSER:
             raise self._error(spec, "select", "'proposer' is known only when the run is under way", "other selectors")
         if self.campaign.sites is not None and self.campaign.sites.serial:
@@ -340,7 +341,7 @@ class Planner:
             raise self._error(spec, key, f"unknown board {name!r}{nearest(name, allowed)}", ", ".join(allowed))
 
     def _select(self, spec: FaultSpec, select: Selector) -> tuple[str, ...]:
-        """The boards that a selector comes to, in the order of the rig."""
+        """Returns the boards that a selector such as `minority` chooses, in the rig's order."""
         if not isinstance(select, str):
             for name in select:
                 self._check_name(spec, "select", name, self.names)
@@ -388,13 +389,13 @@ class Planner:
         return [name for name in names if name in drawn]
 
     def _split(self, spec: FaultSpec) -> tuple[tuple[str, ...], dict[str, Any]]:
-        """The boards that a split concerns, and its parameters: shape, groups and cuts."""
+        """Returns the boards of a network partition, and its parameters: shape, groups, and the links to cut."""
         if spec.groups is not None:
             for at, group in enumerate(spec.groups):
                 for name in group:
                     self._check_name(spec, f"groups[{at}]", name, self.names)
             return self._cut_apart("groups", spec.groups)
-        assert spec.shape is not None, "campaign_file asks for either shape or groups"
+        assert spec.shape is not None, "file.py requires either shape or groups"
         if len(self.names) < 2:
             key = "kind" if spec.place != NEMESIS else "kinds"
             raise self._error(spec, key, "'split' needs 2 boards; there are 1", "other kinds, or more boards")
@@ -419,7 +420,7 @@ class Planner:
         return concerned, {"shape": shape, "groups": [list(group) for group in groups], "cuts": cuts}
 
     def draw(self, nemesis: NemesisSpec) -> list[FaultSpec]:
-        """Faults drawn by the seed until the campaign's time is used up."""
+        """Draws the random faults of a [nemesis] table, until the campaign's duration is filled."""
         specs: list[FaultSpec] = []
         at_s = self.random.uniform(*nemesis.every_s)
         while True:

@@ -1,9 +1,9 @@
-"""What commands and runs ask of a lab, whichever kind it is. Each folder here answers by `KIND` of its kind.py.
+"""The interface through which commands and runs open any kind of lab. Each folder here implements it in kind.py.
 
     with open_testbed(plan, rig, folder) as testbed: ...    boards that are flashed, watched and ready
-    with kind_of(rig).lab("me") as lab: ...                 the switches of a rig that stands by itself
+    with kind_of(rig).lab("me") as lab: ...                 the switches of a rig that exists outside a run
 
-Must not load a kind before a rig needs it.
+A kind is imported only when a rig needs it, so that commands start quickly.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ if TYPE_CHECKING:
     from ..course.session import SessionTestbed
     from .simulated.network import Weather
 
-Look = tuple[str, Callable[[], str]]  # what is looked at, and what says how it is or raises RigError
+Look = tuple[str, Callable[[], str]]  # a check of `rig doctor`: its name, and a function that may raise RigError
 
 
 @dataclass(frozen=True)
 class RunSetup:
-    """The run that a testbed is opened for. directory: its folder. weather: of simulated networks."""
+    """The run that a testbed is opened for. directory: its folder. weather: random loss and delay in a simulation."""
 
     plan: Plan
     directory: Path
@@ -41,33 +41,36 @@ class RunSetup:
 
 
 class LabKind:
-    """One rig of a kind. What is said here holds unless the kind says otherwise."""
+    """What can be done with a rig before its lab is open. These are the defaults; each kind overrides some."""
 
     def __init__(self, rig: Rig) -> None:
         self.rig = rig
         self.place: Any = rig.place
 
     def check(self, plan: Plan, *, trusted: bool) -> None:
-        """UsageError or RigError where the plan cannot be carried out here. trusted: by switches that nobody proved."""
+        """Raises UsageError or RigError if the plan cannot run here. trusted: accept switches that are unverified."""
 
     def measured(self, boards: Sequence[str]) -> Rig:
-        """The rig, which knows how fast these boards are, where that is not known before."""
+        """Returns the rig with the measured speed of these boards, if the rig file does not state it."""
         return self.rig
 
     def testbed(self, run: RunSetup) -> SessionTestbed:
-        """What carries out the run's plan."""
+        """Returns the testbed for a run."""
         raise NotImplementedError
 
     def lab(self, who: str, setup: LabSetup | None = None, *, reads: bool = False) -> AbstractContextManager[Lab]:
-        """The lab in our hands. who: told to others who want it. setup: of a run. reads: nothing will be changed."""
+        """Opens and locks the lab.
+
+        who: shown to others who want it meanwhile. setup: given if it is for a run. reads: nothing will be changed.
+        """
         raise only_in_runs(self.rig)
 
     def alone(self, who: str) -> AbstractContextManager[None]:
-        """Have the boards for oneself."""
+        """Locks the boards against other users."""
         return held(self.rig.source, who)
 
     def holder(self) -> str:
-        """Who else has them; empty where nobody does, or nobody can say."""
+        """Returns who holds the lock; empty if nobody does, or if that is unknown."""
         return ""
 
     @contextmanager
@@ -76,7 +79,7 @@ class LabKind:
         yield self.rig.board(board).port
 
     def looks(self) -> Iterator[Look]:
-        """At what there has to be."""
+        """Yields the checks of `brownout rig doctor`."""
         return iter(())
 
 
@@ -101,5 +104,5 @@ def open_testbed(
     progress: Progress = quiet,
     weather: Weather | None = None,
 ) -> SessionTestbed:
-    """What carries out a plan on its rig. directory: the run's folder. weather: of simulated networks."""
+    """Returns the testbed for a plan on its rig. The other arguments are those of RunSetup."""
     return kind_of(rig).testbed(RunSetup(plan, directory, firmware, progress, weather))

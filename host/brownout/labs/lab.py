@@ -1,4 +1,4 @@
-"""What an open rig asks of a lab that is up, whichever kind it is, and what a run says to one that is made for it."""
+"""The interface of an open lab, and the settings with which a run starts one."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 def comes(is_so: Callable[[], bool], within_s: float, look_s: float) -> bool:
-    """Whether it gets so in time, by a look every `look_s`."""
+    """Polls `is_so` every `look_s` seconds. Returns False if it is not true within `within_s`."""
     until_s = time.monotonic() + within_s
     while not is_so():
         if time.monotonic() > until_s:
@@ -32,7 +32,7 @@ def comes(is_so: Callable[[], bool], within_s: float, look_s: float) -> bool:
 
 @dataclass(frozen=True)
 class LabSetup:
-    """What a run wants of a lab that is made for it. directory: for the lab. own: its protocols, file name -> text."""
+    """The settings of a lab that a run starts. directory: the lab's own. own: user protocols, file name -> text."""
 
     directory: Path
     boards: Sequence[PlannedBoard]
@@ -52,7 +52,7 @@ class LabSetup:
         return tuple(board.name for board in self.boards if board.mesh == "serial")
 
     def protocols(self) -> tuple[Path, ...]:
-        """Its own protocols as files beside the lab, whose links have to know their messages."""
+        """Writes the user's protocols beside the lab, so that the link proxy can parse their messages."""
         folder = self.directory.parent / "own"
         if self.own:
             folder.mkdir()
@@ -62,21 +62,18 @@ class LabSetup:
 
 
 class Lab:
-    """Boards that can be reached, and what stands around them. What is said here holds unless the lab says otherwise.
+    """The ports, broker and switches of a running rig. These are the defaults; each kind of lab overrides some."""
 
-    remote: its gateways are machines of their own, which may be away for a while, and know more than this process may.
-    ports_come_late: a board's serial port is there some time after its power. left_powered: its boards get their power
-    back where a run could not begin. stood: it was there before this process, so somebody else may have left faults on
-    it. ledger: what its boards have borne; None where nothing wears out.
-    """
-
-    remote = ports_come_late = left_powered = stood = False
+    remote = False  # its gateways are other machines: they may be down for a while, and hold faults that others set
+    ports_come_late = False  # a board's serial port appears some time after its power
+    left_powered = False  # if a run fails to start, its boards must be switched on again
+    stood = False  # it was running before this process, so somebody else may have left faults in it
     directory: Path
-    ledger: Ledger | None = None
+    ledger: Ledger | None = None  # the wear of its boards; None if nothing wears out
 
     @property
     def document(self) -> dict[str, Any]:
-        """Its lab.json."""
+        """The content of the lab's lab.json."""
         raise NotImplementedError
 
     def serial_port(self, board: str) -> str:
@@ -98,31 +95,31 @@ class Lab:
         return {}
 
     def mqtt_options(self, board: str) -> dict[str, Any]:
-        """What a board's configuration says beside the broker's address."""
+        """The MQTT settings of a board besides the broker's address, such as its password."""
         return {}
 
     def board_files(self) -> list[FirmwareFile]:
-        """What boards need beside the firmware."""
+        """Files that boards need besides the firmware, such as a CA certificate."""
         return []
 
     def gateways_of(self, board: str) -> tuple[str, ...]:
-        """The names of the gateways that a board and its switch hang at; empty where one machine has them all."""
+        """The gateways that a board and its switch are connected to; empty if one machine has all boards."""
         return ()
 
     def missing_ports(self, boards: Sequence[str]) -> list[str]:
-        """The boards whose serial ports do not come in time."""
+        """Waits for the serial ports of these boards, and returns the boards whose ports did not appear."""
         return []
 
     def why_missing(self, boards: Sequence[str]) -> str:
-        """Why these ports did not come, and what to do; empty where the lab does not know."""
+        """Why these ports did not appear, and what to do; empty if the lab does not know."""
         return ""
 
     def troubles(self) -> list[Trouble]:
-        """When parts of the lab that the host cannot watch were gone or stood still, by its monotonic clock."""
+        """Outages and stalls of lab parts that the host cannot watch, timed by the host's monotonic clock."""
         return []
 
     def share(self, hub: SerialHub) -> None:
-        """Who has the boards' ports open from now on."""
+        """Tells the lab which hub has the serial ports open, so that it can borrow a port for a reset."""
 
     def bridge(self, boards: Sequence[str]) -> None:
-        """These boards run without their network."""
+        """Tells the lab that these boards use their serial cable instead of the network."""

@@ -1,7 +1,6 @@
-"""A rig's gateways and switches by hand: power, links, flashing and healing, without a campaign.
+"""Operates a rig without a campaign: switches power and links, flashes boards, and heals faults.
 
-Must not watch boards or take telemetry: testbed.py does, for a run. Must not ask which rung it is on after the lab is
-up.
+It works the same on every kind of lab. Listening to the boards is left to watched_rig.py.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ from .healing import Healing, light
 from .kinds import kind_of
 from .lab import Lab, LabSetup
 
-MOST_VOTERS = 7  # of boards that are flashed by hand
+MOST_VOTERS = 7  # among boards that `brownout flash` flashes
 
 
 @dataclass(frozen=True)
@@ -47,7 +46,7 @@ class BoardPlace:
 
 
 def by_hand(rig: Rig) -> tuple[PlannedBoard, ...]:
-    """The parts of the boards of a lab that stays."""
+    """Returns the roles of the boards outside a run: the first seven vote, and the others are learners."""
     aside = set_aside(rig.source)
     rig = rig.to_flash()
     boards = [board for board in rig.boards if board.model and board.name not in aside]
@@ -58,8 +57,8 @@ def by_hand(rig: Rig) -> tuple[PlannedBoard, ...]:
 class OpenRig:
     """The switches of a rig that is up: what `brownout power`, `link`, `flash` and `heal` use.
 
-    who: told to others who want the rig meanwhile. reads: nothing will be changed, so that a lab that stays may be in
-    use; a bench is taken all the same, since its serial ports are.
+    who: shown to others who want the rig meanwhile. reads: nothing will be changed, so a persistent virtual lab is not
+    locked. A bench is locked even then, because its serial ports are opened.
     """
 
     def __init__(self, rig: Rig, *, who: str = "brownout at work", reads: bool = False) -> None:
@@ -80,14 +79,14 @@ class OpenRig:
         self._stack.close()
 
     def take(self, setup: LabSetup | None = None) -> Lab:
-        """Have the lab for ourselves. setup: of the run that it is for."""
+        """Opens and locks the lab. setup: given if it is for a run."""
         lab = self._stack.enter_context(kind_of(self.rig).lab(self.who, setup, reads=self._reads))
         self.attach(lab)
         return lab
 
     def attach(self, lab: Lab) -> None:
         self.lab = lab
-        aside = set_aside(self.rig.source)  # by hand, these have to be named
+        aside = set_aside(self.rig.source)  # left out of `all`; a command has to name them
         self.names: tuple[str, ...] = tuple(name for name in lab.document["boards"] if name not in aside)
         self.places = {
             name: BoardPlace(name, lab.serial_port(name), *lab.broker_address(name)) for name in lab.document["boards"]
@@ -113,10 +112,9 @@ class OpenRig:
     def flash(
         self, progress: Progress = quiet, boards: Sequence[str] | None = None, also: Sequence[str] = ()
     ) -> list[FlashResult]:
-        """Flash the boards of a lab that stays, for use by hand: the first seven vote, the others learn.
+        """Flashes boards outside a run, and keeps their journals.
 
-        What they had promised before is kept. also: protocols beside those that they have. RigError names every board
-        that could not be flashed.
+        also: protocols to add to those that they have. RigError names every board that could not be flashed.
         """
         return self.write(self.flash_targets(boards, also), progress=progress)
 
@@ -137,7 +135,7 @@ class OpenRig:
         return results
 
     def give_back(self, progress: Progress = quiet, boards: Sequence[str] | None = None) -> list[FlashResult]:
-        """Take the firmware off boards, and put back what `flash` kept of their owners'."""
+        """Removes the firmware from boards, and restores the user's files that `flash` had replaced."""
         results = give_back(self.flash_targets(boards), rescue=self._rescue, progress=progress)
         raise_failures(results)
         return results
@@ -146,7 +144,7 @@ class OpenRig:
         self.power.reset([board])
 
     def _make_boards(self, names: Sequence[str], progress: Progress) -> None:
-        """Computers among these get what makes boards of them. RigError where one does not answer."""
+        """Installs the board service on the Raspberry Pis among these. Raises RigError if one does not answer."""
         computers = [name for name in names if name in self.rig.computers]
         if computers:
             progress("setting up computers", 0, len(computers))
@@ -175,7 +173,7 @@ class OpenRig:
         own: Mapping[str, str] | None = None,
         protocols: Sequence[str] = DEFAULT,
     ) -> list[FlashTarget]:
-        """What the flasher is told of each board. firmware: a folder, instead of ours. own: texts of others."""
+        """Builds each board's firmware. firmware: a folder to use instead of ours. own: the user's protocols."""
         models = {name: load_model(name) for name in sorted({board.model for board in boards})}
         built = {name: build(model, firmware, own, protocols) for name, model in models.items()}
         return [
@@ -191,12 +189,12 @@ class OpenRig:
         ]
 
     def _port_here(self, board: str) -> str:
-        """Its port as this machine's tools know it; empty where it hangs at another one."""
+        """The board's serial port on this machine; empty if it is connected to another one."""
         spec = self.rig.gateways.get(self.rig.board(board).gateway) if self.rig.boards else None
         return "" if spec is not None and spec.transport != "local" else self.places[board].serial
 
     def _with_board_files(self, firmware: Firmware) -> Firmware:
-        """What a bench's boards need beside the firmware: its certificate authority."""
+        """Adds the files that this lab's boards need, such as a bench's CA certificate."""
         more = self.lab.board_files()
         if not more:
             return firmware
@@ -228,26 +226,26 @@ class OpenRig:
         return document
 
     def settle(self, boards: Sequence[str]) -> None:
-        """Wait for the ports of boards whose switches are on, where these take their time."""
+        """Waits for the serial ports of the boards whose switches are on."""
         if self.lab.ports_come_late:
             states = self.power.state(boards).items()
             self.lab.missing_ports([board for board, state in states if state.evidence["switch"] != "off"])
 
     def light(self, boards: Sequence[str]) -> list[str]:
-        """Give power to those of these boards that have none; which they were. RigError names those that stay dark."""
+        """Switches on those of these boards that are off, and returns them. RigError names any that stay off."""
         return light(self.power, boards, self.settle)
 
     @property
     def heals(self) -> str:
-        """The command that undoes what is left, for a sentence."""
+        """The command that heals this rig, for error messages."""
         return f"brownout heal --rig {shlex.quote(self.rig.source)}"
 
     def heal(self) -> list[str]:
-        """Undo everything that a fault may have left; sentences about what was undone."""
+        """Undoes everything that a fault may have left, and returns a sentence for each thing undone."""
         return heal(self)
 
     def groups(self) -> list[Sequence[str]]:
-        """The boards by the gateways that they and their switches hang at."""
+        """Groups the boards by the gateways that they and their switches are connected to."""
         groups: dict[tuple[str, ...], list[str]] = {}
         for board in self.names:
             groups.setdefault(self.lab.gateways_of(board), []).append(board)
@@ -255,14 +253,16 @@ class OpenRig:
 
 
 def heal(opened: OpenRig, within_s: float | None = None, again: str = "") -> list[str]:
-    """What OpenRig.heal does. within_s: how long what fails is tried again. again: the command that does the same."""
+    """OpenRig.heal with options. within_s: how long to retry. again: the command to suggest if healing fails."""
     healing = Healing(opened.switches, opened.groups(), opened.settle, opened.lab.remote)
     return healing.run(within_s, again or opened.heals)
 
 
 def bend(hand: OpenRig, kind: str, boards: Sequence[str], parameters: Mapping[str, Any]) -> list[str]:
-    """Set the rules of one kind of fault, as a campaign would; their ids. The same kind on the same boards
-    replaces itself."""
+    """Applies a link fault as a campaign would, and returns the ids of its rules.
+
+    It replaces an earlier fault of the same kind on the same boards.
+    """
     ends = (*boards, *parameters.get("from", ()), *parameters.get("to", ()))
     for board in ends:
         if board != HOST:

@@ -1,7 +1,7 @@
-"""A rig at work for a campaign: flashed, watched and ready.
+"""Prepares real or virtual boards for a campaign.
 
-Brings a rig up in the order in which nothing is lost: flash, power off, listen, power on. Must not know which campaign
-runs on it, and must not ask which rung it is on after the lab is up: boards, ports and switches are all it sees.
+It flashes them, switches them off, starts listening, and switches them on; in that order no event is lost. It sees only
+boards, ports and switches, so it works with any campaign and any kind of lab.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from . import readiness
 from .lab import LabSetup
 from .watched_rig import POWER_LOOK_S, WatchedRig
 
-CABLE_WITHIN_S = 10.0  # for a port to come after its power
+CABLE_WITHIN_S = 10.0  # for a serial port to appear after power-on
 PORT_ADVICE = (
     "is the board plugged in, and is `port` right? /dev/ttyUSB0 may come back under another name: "
     "brownout rig discover shows the names that stay"
@@ -27,7 +27,7 @@ PORT_ADVICE = (
 
 
 def without_password(configuration: Mapping[str, Any]) -> dict[str, Any]:
-    """A board's configuration as it may be kept in a run's folder."""
+    """Returns a board's configuration without passwords, for the run's folder."""
     kept = dict(configuration)
     if kept.get("mqtt"):
         kept["mqtt"] = {key: value for key, value in kept["mqtt"].items() if key != "password"}
@@ -39,8 +39,8 @@ def without_password(configuration: Mapping[str, Any]) -> dict[str, Any]:
 class Testbed(WatchedRig):
     """A rig that is flashed, watched and ready. Use as a context manager; leaving it takes an ephemeral lab down.
 
-    settings: what all boards' configurations hold. directory: also for the lab of a rig that is made for the run.
-    firmware: a folder of firmware to flash instead of ours. own: protocols that do not lie in it, file name -> text.
+    settings: the configuration that all boards share. own: the user's protocols, file name -> text. The other
+    arguments are those of WatchedRig. A lab that is started for the run lives in a subfolder of `directory`.
     """
 
     def __init__(
@@ -68,7 +68,7 @@ class Testbed(WatchedRig):
         return self
 
     def _leave_powered(self, error: BaseException) -> None:
-        """A bench whose boards were switched off to come up is not left so."""
+        """After a failed start, switches real boards on again and closes the lab."""
         try:
             if self._took_power:
                 self.heal()
@@ -83,7 +83,7 @@ class Testbed(WatchedRig):
         return f"brownout heal {shlex.quote(str(self.directory))}"
 
     def heal(self) -> list[str]:
-        """As by hand; and then every board of a bench has its serial port, or the record has lost its voice."""
+        """Heals the rig. Raises RigError if a serial port stays away, since its events would be lost."""
         healed = super().heal()
         self._require_ports(healed)
         return healed
@@ -95,7 +95,7 @@ class Testbed(WatchedRig):
             raise UsageError(f"{self.rig.source}: no board {', '.join(missing)}; it has {', '.join(self.names)}")
         self.names = tuple(board.name for board in self.boards)
         lab.bridge([board.name for board in self.boards if board.mesh == "serial"])
-        if lab.stood:  # a run that was killed may have left something; and boards are flashed with power and port
+        if lab.stood:  # a killed run may have left faults, and flashing needs power and ports
             self._require_ports(super().heal())
         self._flash()
         self._took_power = lab.left_powered
@@ -103,7 +103,7 @@ class Testbed(WatchedRig):
         fed = [name for name, state in self.power.state(self.names).items() if state.on]
         self.listen()
         self.power.on(self.names)
-        if fed:  # their switches lie; they start by their reset pins, and no cut of theirs is proven
+        if fed:  # their switches do not cut power, so they are reset instead; no cut of theirs will be proven
             self.power.reset(fed)
         self._powered_ns = self.now_ns()
         self.talk()
@@ -157,7 +157,7 @@ class Testbed(WatchedRig):
         return facts
 
     def upgrade(self, boards: Sequence[str]) -> Callable[[], None]:
-        """Build the next release; what is returned flashes it, and leaves the boards at their prompt."""
+        """Builds the next release. Returns a function that flashes it and leaves the boards at their prompt."""
         folder = self.directory / "next-release" / "-".join(boards)
         next_release.make(folder, self.firmware)
         chosen = [board for board in self.boards if board.name in boards]
@@ -171,7 +171,7 @@ class Testbed(WatchedRig):
         return flash_next
 
     def reconnect(self, boards: Sequence[str]) -> None:
-        """Take the cables of boards that have power again: a port comes a moment after its power."""
+        """Reopens the serial ports of boards that have power again, waiting for each port to appear."""
         for name in boards:
             until_ns = self.now_ns() + int(max(CABLE_WITHIN_S, self.rig.boots_within_s(name)) * 1e9)
             while not self.hub.is_open(name):

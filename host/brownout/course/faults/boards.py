@@ -1,4 +1,4 @@
-"""Faults of single boards beside their power: a cable that is pulled, malice, and traps in the firmware."""
+"""Faults of single boards other than power: an unplugged cable, malicious behaviour, and traps in the firmware."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def unplug(life: ActiveFault) -> None:
 
 
 def malice(life: ActiveFault) -> None:
-    """The boards behave as a coalition: all do the same, and tell the same other boards another story."""
+    """Makes the boards malicious. They act as a coalition: all do the same, and lie to the same other boards."""
     others = [name for name in life.testbed.names if name not in life.boards]
     split = tuple(life.fault.parameters.get("to", ())) or tuple(others[: len(others) // 2])
     life.note(FaultStage.APPLIED, {"to": list(split)})
@@ -41,9 +41,9 @@ def malice(life: ActiveFault) -> None:
 
 
 def turn(life: ActiveFault, board: str, behaviour: int, split: Sequence[str]) -> bool:
-    """Whether the board has said that it behaves so; it is told again, since what it is told may be lost.
+    """Sets a board's behaviour, and returns whether it confirmed that.
 
-    So is what it is told while another fault keeps it without power.
+    The command is repeated, since it may be lost, or another fault may keep the board off.
     """
     for _ in range(TURN_TRIES):
         with suppress(Unheard):

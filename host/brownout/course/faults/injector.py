@@ -1,8 +1,7 @@
-"""Carries out a plan's faults: apply, prove from a second side, heal, and confirm the healing.
+"""Schedules a plan's faults, and hands each to the code that applies, proves and heals its kind.
 
-Every fault lives in a task of its own, and each stage of its life is one line of faults.jsonl with its evidence. Must
-not judge: a fault that could not be proven is recorded as such, and a checker says `unknown`. Boards that several
-faults keep without power come back with the last of them.
+Each fault runs in its own task, and each of its stages (see life.py) becomes one line of faults.jsonl. A fault that
+cannot be proven is only recorded here; the check `faults` then makes the run `unknown`.
 """
 
 from __future__ import annotations
@@ -40,11 +39,11 @@ class Injector(Shared):
             self.add(fault)
 
     def add(self, fault: PlannedFault) -> None:
-        """One more, while others live."""
+        """Starts the task of a fault; this may be called while others run."""
         self._lives.append(self.testbed.clock.start(partial(self._live, fault), f"fault {fault.id}"))
 
     def join(self, timeout_s: float | None = None) -> bool:
-        """Wait until every fault has lived its life; False if the time ran out first."""
+        """Waits until every fault has ended. Returns False if the time ran out first."""
         deadline = None if timeout_s is None else self.testbed.now_ns() + int(timeout_s * 1e9)
         for life in self._lives:
             left = None if deadline is None else max(0.0, (deadline - self.testbed.now_ns()) / 1e9)
@@ -54,12 +53,12 @@ class Injector(Shared):
         return True
 
     def abandon(self) -> None:
-        """Stop waiting: every fault heals at once."""
+        """Aborts all faults: active ones are healed at once, and no more begin."""
         self.stop.set()
         self.hurry.set()
 
     def wait_for(self, fault: PlannedFault) -> None:
-        """Wait for the fault's time, or until the run is broken off."""
+        """Waits for the fault's start time, or until the run is aborted."""
         self.stop.wait(max(0.0, fault.at_s - (self.testbed.now_ns() - self.start_ns) / 1e9))
 
     def _may_begin(self, _fault: PlannedFault) -> bool:

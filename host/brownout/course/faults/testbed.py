@@ -1,6 +1,6 @@
-"""What faults ask of a testbed, whether its boards are real, virtual or simulated.
+"""What faults need from a testbed, whether its boards are real, virtual or simulated.
 
-Faults act through the switches, and prove themselves by what else can be asked. This file holds types, no behaviour.
+A fault acts through the switches, and is proven by an independent observation. This file holds only types.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from ..watch import Watch
 
 
 class FaultTestbed(Protocol):
-    """Boards that run, the switches of everything around them, and second sides that show what a switch has done."""
+    """Running boards, the switches around them, and ways to observe what a switch has done."""
 
     clock: Clock
-    looks_every_s: float  # at what a fault has changed, while it stands; infinite where nothing ends it by itself
+    looks_every_s: float  # how often an active fault is checked; infinite if it cannot end by itself
     may_store_nothing: bool  # the boards' firmware is not ours, and may write nothing for hours
     may_send_nothing: bool  # the boards run a program, which need not talk to other boards
 
@@ -59,10 +59,10 @@ class FaultTestbed(Protocol):
     @property
     def supply(self) -> Supply | None: ...
 
-    # Second sides.
+    # Observations.
 
     def silent(self, board: str, for_s: float, within_s: float) -> bool:
-        """Whether nothing comes by the board's cable for so long."""
+        """Waits up to `within_s` for the board's console to be silent for `for_s`."""
 
     def port_gone(self, board: str, within_s: float) -> bool: ...
 
@@ -75,29 +75,29 @@ class FaultTestbed(Protocol):
     def uplink_answers(self, board: str, site: str) -> bool: ...
 
     def crosses(self, source: str, target: str, within_s: float) -> bool:
-        """Whether a message that the host puts to one site's broker comes out at the other's."""
+        """Whether a message published at one site's broker arrives at the other's."""
 
     def overhear(
         self, boards: Sequence[str], hear: Callable[[str], None]
     ) -> AbstractContextManager[Callable[[], bool]]:
-        """Call hear(board) whenever one of these says something to others; what comes is whether a broker serves."""
+        """Calls hear(board) whenever one of these boards sends a message to another.
 
-    # What boards themselves are told.
+        The context yields a function that returns whether the host is connected to a broker, and so could hear them.
+        """
 
-    def turn(self, board: str, behaviour: int, split: Sequence[str]) -> None:
-        """Behave so from now on, and tell another story to those of `split`. Raises Unheard."""
+    # Commands to the boards; commands.py describes the first three.
 
-    def hand_over(self, board: str) -> None:
-        """Hand over whatever turn is yours. Raises Unheard."""
+    def turn(self, board: str, behaviour: int, split: Sequence[str]) -> None: ...
 
-    def arm_trap(self, board: str, parameters: Mapping[str, Any]) -> None:
-        """Set a trap in the firmware. Raises Unheard."""
+    def hand_over(self, board: str) -> None: ...
+
+    def arm_trap(self, board: str, parameters: Mapping[str, Any]) -> None: ...
 
     def upgrade(self, boards: Sequence[str]) -> Callable[[], None]:
-        """Get the next release ready; what is returned puts it onto the boards."""
+        """Builds the next release, and returns a function that flashes it."""
 
     def reconnect(self, boards: Sequence[str]) -> None:
-        """Take the cables of boards that have power again."""
+        """Reopens the serial ports of boards that have power again."""
 
     def states(self) -> AbstractContextManager[StateClient]:
         """A way to save boards' states and to give them back."""
@@ -119,9 +119,9 @@ class SiteBrokers(Broker, Protocol):
     def joined(self, between: Sequence[str]) -> bool: ...
 
     def part(self, site: str, boards: Sequence[str]) -> None:
-        """These boards cannot reach that site's broker."""
+        """Cuts these boards off from that site's broker."""
 
     def rejoin(self, site: str, boards: Sequence[str]) -> None: ...
 
     def reached_by(self, site: str, boards: Sequence[str]) -> list[str]:
-        """Those of these boards whose way to that site's broker is whole."""
+        """Returns those of these boards that can reach that site's broker."""
