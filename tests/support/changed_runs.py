@@ -8,21 +8,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
-from brownout.campaign.file import parse_campaign
-from brownout.campaign.planner import plan
-from brownout.document import Table, parse_document
 from brownout.history.types import BoardEvent, History
-from brownout.labs.simulated.runs import simulate
-from brownout.rig.file import load_rig
+from on_sim import parse, run_on_sim
 
 SEEDS_AT_MOST = 60  # until a run fits: a firmware that moves on has other ones
 
 
 def recorded(campaign: str, fits: Callable[[History], bool], seed: int = 1) -> History:
     """The first run from this seed on that fits. campaign: the text of its file."""
-    rig = load_rig("sim")
-    read = parse_campaign(Table(parse_document(campaign.encode(), "test.toml"), "test.toml"))
-    runs = (simulate(plan(read, rig, number), rig).history for number in range(seed, seed + SEEDS_AT_MOST))
+    read = parse(campaign)
+    runs = (run_on_sim(read, number).history for number in range(seed, seed + SEEDS_AT_MOST))
     return next(history for history in runs if fits(history))
 
 

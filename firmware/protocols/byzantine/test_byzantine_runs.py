@@ -4,18 +4,16 @@ from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
-from brownout.campaign.file import Campaign, load_campaign, parse_campaign
+from brownout.campaign.file import load_campaign
 from brownout.campaign.planner import plan
-from brownout.document import Table, parse_document
 from brownout.errors import UsageError
 from brownout.faults.kinds import MALICE
 from brownout.history.types import FaultStage
 from brownout.labs.simulated.network import Weather
-from brownout.labs.simulated.runs import Simulated, simulate
-from brownout.rig.file import load_rig
+from brownout.labs.simulated.runs import Simulated
+from on_sim import RIG, check_of, parse, run_on_sim
 from thorough import many
 
-RIG = load_rig("sim")
 HEAD = """
 [campaign]
 name = "malice"
@@ -27,18 +25,6 @@ clients = 3
 operations_per_s = 12.0
 mix = {{ bput = 3, bget = 1 }}
 """
-
-
-def parse(text: str) -> Campaign:
-    return parse_campaign(Table(parse_document(text.encode(), "test.toml"), "test.toml"))
-
-
-def run(text: str, seed: int = 1, weather: Weather | None = None) -> Simulated:
-    return simulate(plan(parse(text), RIG, seed), RIG, weather=weather)
-
-
-def check_of(simulated: Simulated, name: str) -> dict:
-    return next(check for check in simulated.document["checks"] if check["name"] == name)
 
 
 @pytest.mark.parametrize("voters", [4, 5, 7])
@@ -76,7 +62,7 @@ def test_malice_needs_boards_that_can_turn() -> None:
 
 
 def test_a_turned_board_says_so_and_turns_back() -> None:
-    simulated = run(HEAD.format(voters=4) + '[[fault]]\nkind = "lie"\nat_s = 1.0\nfor_s = 1.0\n')
+    simulated = run_on_sim(parse(HEAD.format(voters=4) + '[[fault]]\nkind = "lie"\nat_s = 1.0\nfor_s = 1.0\n'))
     stages = [record.stage for record in simulated.history.faults]
     assert stages == [FaultStage.PLANNED, FaultStage.APPLIED, FaultStage.PROVEN, FaultStage.HEALED]
     (board,) = simulated.history.faults[0].boards
@@ -90,7 +76,9 @@ def test_a_turned_board_says_so_and_turns_back() -> None:
 
 def test_what_is_corrupt_may_be_struck_by_the_weather_too() -> None:
     weather = Weather(loss_percent=10, duplicate_percent=10, late_percent=10)
-    simulated = run(HEAD.format(voters=4) + '[[fault]]\nkind = "corrupt"\nat_s = 0.5\nfor_s = 3.0\n', weather=weather)
+    simulated = run_on_sim(
+        parse(HEAD.format(voters=4) + '[[fault]]\nkind = "corrupt"\nat_s = 0.5\nfor_s = 3.0\n'), weather=weather
+    )
     assert check_of(simulated, "crashes")["verdict"] == "valid"
     assert check_of(simulated, "byzantine")["verdict"] == "valid"
 
@@ -106,13 +94,13 @@ def test_contradictions_of_a_malicious_board_are_evidence(simulated: Callable[..
 @pytest.mark.parametrize("kind", MALICE)
 def test_every_malice_is_seen_to_act(kind: str) -> None:
     head = HEAD.format(voters=4).replace("duration_s = 4.0", "duration_s = 1.5")
-    simulated = run(head + f'[[fault]]\nkind = "{kind}"\nat_s = 0.2\nfor_s = 1.0\n')
+    simulated = run_on_sim(parse(head + f'[[fault]]\nkind = "{kind}"\nat_s = 0.2\nfor_s = 1.0\n'))
     assert list(check_of(simulated, "byzantine")["metrics"]["acted"]) == [kind]
     assert simulated.verdict == "valid"
 
 
 def test_answers_of_honest_boards_are_judged_while_one_is_malicious() -> None:
-    simulated = run(HEAD.format(voters=4) + '[[fault]]\nkind = "lie"\nat_s = 0.2\nfor_s = 3.5\n')
+    simulated = run_on_sim(parse(HEAD.format(voters=4) + '[[fault]]\nkind = "lie"\nat_s = 0.2\nfor_s = 3.5\n'))
     found = check_of(simulated, "byzantine")
     (malicious,) = found["metrics"]["malicious_boards"]
     done = [item for item in simulated.history.operations if item.outcome == "ok"]
@@ -137,6 +125,6 @@ def test_a_coalition_of_too_many_is_found_to_split_the_log(seed: int, simulated:
 
 def test_with_one_malicious_board_fewer_the_same_campaign_is_valid() -> None:
     borne = replace(BEYOND, faults=tuple(replace(fault, select="malicious") for fault in BEYOND.faults))
-    simulated = simulate(plan(borne, RIG, 1), RIG)
+    simulated = run_on_sim(borne)
     assert simulated.verdict == "valid"
     assert not BEYOND.came_true(simulated.document)

@@ -11,12 +11,12 @@ from brownout.campaign.planner import plan
 from brownout.document import Table
 from brownout.errors import UsageError
 from brownout.history.types import BoardEvent, Verdict
-from brownout.labs.simulated.runs import simulate
 from brownout.protocols import check_hand_over as checker
 from brownout.report import write_report
 from brownout.rig.file import load_rig
 from eventful_runs import save
 from history_builder import MILLISECOND, World, booted, invalid, judged_as, valid
+from on_sim import run_on_sim
 
 PROTOCOLS = ["membership", "vote", "hand_over"]
 
@@ -187,11 +187,10 @@ def restarts(*firsts: str | None, protocols: list[str] | None = None) -> Table:
 
 
 def test_a_planned_restart_costs_less_than_a_crash(tmp_path: Path) -> None:
-    rig = load_rig("sim")
     table = restarts(None, "hand over")
     for fault in table.values["fault"]:
         fault |= {"select": "proposer", "when": "proposal in flight"}
-    done = simulate(plan(parse_campaign(table), rig, 3), rig)
+    done = run_on_sim(parse_campaign(table), 3)
     assert done.verdict == "valid", done.document["checks"]
     crash, planned = failovers(done.history)
     assert (crash.planned, planned.planned) == (False, True)
@@ -207,10 +206,9 @@ def test_a_planned_restart_costs_less_than_a_crash(tmp_path: Path) -> None:
 
 
 def test_a_board_that_cannot_hand_over_loses_its_power_anyway() -> None:
-    rig = load_rig("sim")
     table = restarts("hand over")
     table.values["fault"].append({"kind": "isolate", "select": ["b2"], "at_s": 0.5, "for_s": 5.5})
-    done = simulate(plan(parse_campaign(table), rig, 1), rig)
+    done = run_on_sim(parse_campaign(table))
     applied = next(r for r in done.history.faults if r.kind == "cut" and "handed_over" in r.evidence)
     assert applied.evidence["handed_over"] == {"b2": None}
 

@@ -10,12 +10,12 @@ import time
 from pathlib import Path
 
 import pytest
-from brownout import UsageError, load_rig, plan, read_campaign, simulate
+from brownout import UsageError
 from brownout.programs.children import Child, know
 from brownout.programs.command import Program
 from brownout.programs.lines import ProgramError
+from on_sim import check_of, run_on_sim
 
-RIG = load_rig("sim")
 CAMPAIGN = """
 [campaign]
 name = "bad"
@@ -47,8 +47,8 @@ def crash_of(folder: Path, program: str) -> dict[str, str]:
     """The first crash of a run whose boards run this program."""
     (folder / "bad.py").write_text(program)
     (folder / "bad.toml").write_text(CAMPAIGN)
-    run = simulate(plan(read_campaign(folder / "bad.toml"), RIG, 1), RIG)
-    crashes = next(check for check in run.checks if check["name"] == "crashes")
+    run = run_on_sim(folder / "bad.toml")
+    crashes = check_of(run, "crashes")
     assert crashes["verdict"] == "invalid"
     evidence: dict[str, str] = crashes["evidence"][0]
     assert evidence["error"] in crashes["detail"]

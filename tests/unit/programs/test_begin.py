@@ -8,12 +8,11 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from brownout import load_rig, plan, read_campaign, simulate
 from brownout.cli import main
 from brownout.cli.new import LANGUAGES
 from brownout.programs import begin
+from on_sim import run_on_sim
 
-RIG = load_rig("sim")
 TOOLS = {"micropython": "python3", "python": "python3", "javascript": "node", "rust": "rustc", "c": "cc", "go": "go"}
 SLOW = {"rust": [pytest.mark.long], "go": [pytest.mark.rest]}
 
@@ -37,7 +36,7 @@ def test_a_new_program_is_valid_under_its_campaign(
     build = re.search(r"^build it  (.*)$", capsys.readouterr().out, re.M)
     if build is not None:
         subprocess.run(build[1], shell=True, check=True, timeout=120)
-    run = simulate(plan(read_campaign(folder / "mine.toml"), RIG, 1), RIG)
+    run = run_on_sim(folder / "mine.toml")
     assert run.verdict == "valid", run.checks
     assert {"linearizability", "durability"} <= {check["name"] for check in run.checks}
 

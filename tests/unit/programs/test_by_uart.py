@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from brownout import load_rig, plan, read_campaign, simulate
 from brownout.cli import main
+from on_sim import check_of, run_on_sim
 
 pytestmark = pytest.mark.needs("cc", "socat")
 BOARDS = 3
@@ -44,8 +44,7 @@ def campaign(tmp_path: Path) -> Iterator[Path]:
 
 
 def test_boards_at_serial_ports_are_replicas(campaign: Path) -> None:
-    rig = load_rig("sim")
-    run = simulate(plan(read_campaign(campaign), rig, 1), rig)
+    run = run_on_sim(campaign)
     assert run.verdict == "valid", run.checks
-    (told,) = [check["detail"] for check in run.checks if check["name"] == "linearizability"]
+    told = check_of(run, "linearizability")["detail"]
     assert int(told.split()[0]) > 50, told

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from brownout import load_rig, plan, read_campaign, simulate
 from nodes import campaign_of
+from on_sim import run_on_sim
 
 CLOCKS = """
 [[fault]]
@@ -35,8 +35,7 @@ def test_they_are_proven_while_nobody_asks_for_anything(tmp_path: Path) -> None:
     path = tmp_path / "registers.toml"
     head, *_ = path.read_text().replace("operations_per_s = 20.0", "operations_per_s = 0.2").split("[[fault]]")
     path.write_text(head + CLOCKS + "\n[checks]\noperations_at_least = 0\n")
-    rig = load_rig("sim")
-    run = simulate(plan(read_campaign(path), rig, 1), rig)
+    run = run_on_sim(path)
     stages = [record.stage.value for record in run.history.faults]
     assert stages.count("proven") == 3, [(record.kind, record.stage, record.evidence) for record in run.history.faults]
     assert run.verdict == "valid"

@@ -8,7 +8,7 @@ from random import Random
 from typing import Any
 
 import pytest
-from brownout import Campaign, UsageError, load_rig, plan, read_campaign, simulate
+from brownout import Campaign, UsageError, read_campaign
 from brownout.campaign.text import campaign_text
 from brownout.labs.simulated.runs import Simulated
 from brownout.programs.bodies import has_body, matches
@@ -16,9 +16,9 @@ from brownout.programs.lines import effects_in, text_of
 from brownout.search import rarities
 from brownout.search.explore import explore
 from nodes import changed
+from on_sim import RIG, run_on_sim, verdicts_of
 from thorough import many
 
-RIG = load_rig("sim")
 LOCK = (Path(__file__).parent / "own" / "lock.py").read_text(encoding="utf-8")
 HEAD = """
 [campaign]
@@ -43,12 +43,8 @@ def campaign_of(folder: Path, text: str, program: str = LOCK) -> Campaign:
     return read_campaign(folder / "lock.toml")
 
 
-def run(campaign: Campaign) -> Simulated:
-    return simulate(plan(campaign, RIG, 1), RIG)
-
-
 def not_valid(simulated: Simulated) -> dict[str, str]:
-    return {check["name"]: check["verdict"] for check in simulated.checks if check["verdict"] != "valid"}
+    return {name: verdict for name, verdict in verdicts_of(simulated).items() if verdict != "valid"}
 
 
 def script(*operations: tuple[float, str, str]) -> str:
@@ -66,7 +62,7 @@ def test_a_held_message_that_is_chosen_by_its_body_shows_a_planted_bug(tmp_path:
     late = fault("hold", '{ type = "ask", asked = { operation = "acquire" } }')
 
     def violated(text: str, program: str) -> list[str]:
-        checks = not_valid(run(campaign_of(tmp_path, MUTEX + asked + text, program)))
+        checks = not_valid(run_on_sim(campaign_of(tmp_path, MUTEX + asked + text, program)))
         return [name for name, verdict in checks.items() if verdict == "invalid"]
 
     assert violated(late, LOCK) == []
@@ -77,13 +73,14 @@ def test_a_held_message_that_is_chosen_by_its_body_shows_a_planted_bug(tmp_path:
 @pytest.mark.parametrize("kind", ["drop", "hold", "duplicate"])
 def test_a_fault_meets_only_the_messages_that_match(tmp_path: Path, kind: str) -> None:
     asked = script((0.3, "acquire", "b2"), (0.4, "release", "b2")).replace("0.4\n", "0.4\nclient = 2\n")
-    history = run(campaign_of(tmp_path, MUTEX + asked + fault(kind, '{ asked.operation = "release" }'))).history
+    history = run_on_sim(campaign_of(tmp_path, MUTEX + asked + fault(kind, '{ asked.operation = "release" }'))).history
     (proof,) = (record.evidence for record in history.faults if record.stage == "proven")
     assert proof["b2 -> b1"] == {"matched": 1, "passed": 1}
 
 
 def test_a_fault_that_matches_nothing_is_unproven(tmp_path: Path) -> None:
-    assert not_valid(run(campaign_of(tmp_path, MUTEX + fault("drop", '{ type = "aks" }')))) == {"faults": "unknown"}
+    campaign = campaign_of(tmp_path, MUTEX + fault("drop", '{ type = "aks" }'))
+    assert not_valid(run_on_sim(campaign)) == {"faults": "unknown"}
 
 
 @pytest.mark.parametrize(
@@ -149,7 +146,7 @@ def test_clients_ask_for_the_operations_of_the_program_and_of_a_model(tmp_path: 
         ('operations = ["renew"]\n', {"renew"}),
     ]
     for campaign, names in [(campaign_of(tmp_path, text), names) for text, names in cases]:
-        operations = run(campaign).history.operations
+        operations = run_on_sim(campaign).history.operations
         assert {item.operation for item in operations if item.status == "ok"} == names
     assert {item.status for item in operations} == {"ok"}, "the program was told `renew`, which always succeeds"
 
@@ -194,7 +191,7 @@ def test_a_large_store_survives_power_cuts(tmp_path: Path) -> None:
     cuts = "".join(f'[[fault]]\nkind = "reset"\nselect = ["b1"]\nat_s = {at_s}\n' for at_s in (0.5, 1.2, 1.9))
     text = "store_bytes = 190_000\n[workload]\nclients = 0\n[checks]\nprogress_within_s = 0.1\n" + cuts
     campaign = campaign_of(tmp_path, text, LARGE)
-    events = run(campaign).history.events
+    events = run_on_sim(campaign).history.events
     found = [event.fields["whole"] for event in events if (event.board, event.kind) == ("b1", "found")]
     assert found == [False, True, True, True]
 

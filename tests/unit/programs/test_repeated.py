@@ -9,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from brownout import Campaign, load_rig, plan, read_campaign, run, simulate
+from brownout import Campaign, plan, read_campaign, run, simulate
 from brownout.campaign.file import load_campaign
 from brownout.campaign.text import campaign_text
 from brownout.campaign.workload import PlannedOperation
@@ -19,6 +19,7 @@ from brownout.resources import nodes
 from brownout.search.explicit import Recorded, explicit
 from brownout.search.smaller import asked_again
 from nodes import campaign_of, changed
+from on_sim import RIG, run_on_sim
 
 TWICE = ("    if client in done and done[client][0] >= number:\n", "    if False:\n")
 ONCE_MORE = """
@@ -44,7 +45,7 @@ def unsaved(tmp_path: Path) -> tuple[Campaign, Path]:
     campaign = campaign_of(tmp_path, "registers.py")
     node = tmp_path / "registers.py"
     node.write_text(changed(node.read_text(), (STORES, "")))
-    result = run(campaign, load_rig("sim"), 1, tmp_path / "runs")
+    result = run(campaign, RIG, 1, tmp_path / "runs")
     assert result.verdict == "invalid"
     return campaign, result.folder
 
@@ -60,8 +61,8 @@ def test_a_run_is_replayed_and_shrunk(
     campaign = load_campaign(str(small))
     assert campaign.program == whole.program
     assert len(campaign.faults) <= 3
-    rig = load_rig("sim")  # power goes at the same moments, whatever the run's seed is
-    assert {simulate(plan(campaign, rig, seed), rig).verdict for seed in range(50, 55)} == {"invalid"}
+    # Power goes at the same moments, whatever the run's seed is.
+    assert {run_on_sim(campaign, seed).verdict for seed in range(50, 55)} == {"invalid"}
 
 
 @pytest.mark.long  # test_export_test.py keeps a run of the firmware
@@ -85,8 +86,7 @@ def test_a_request_may_come_again_after_its_answer(
     head, _, _ = path.read_text().partition("clients = 3")
     path.write_text(head + ONCE_MORE)
     campaign = read_campaign(path)
-    rig = load_rig("sim")
-    assert simulate(plan(campaign, rig, 1), rig).verdict == verdict
+    assert run_on_sim(campaign).verdict == verdict
     (tmp_path / "again.toml").write_text(campaign_text(campaign))
     assert read_campaign(tmp_path / "again.toml").workload == campaign.workload
 
@@ -101,15 +101,14 @@ def test_requests_that_come_again_take_the_place_of_faults(
     checks = replace(campaign.checks, operations_at_least=0)
     again = asked_again(replace(campaign, workload=replace(campaign.workload, operations=writes), checks=checks))
     assert not again.faults
-    rig = load_rig("sim")
-    assert simulate(plan(again, rig, 1), rig).verdict == verdict
+    assert run_on_sim(again).verdict == verdict
 
 
 def test_old_requests_of_a_run_are_a_part_of_what_is_shrunk(tmp_path: Path) -> None:
     campaign = campaign_of(tmp_path, "registers.py")
     campaign = replace(campaign, faults=(), workload=replace(campaign.workload, odd=0.9, operations_per_s=40.0))
-    the_plan = plan(campaign, load_rig("sim"), 1)
-    history = simulate(the_plan, load_rig("sim")).history
+    the_plan = plan(campaign, RIG, 1)
+    history = simulate(the_plan, RIG).history
     listed = explicit(Recorded(dict(history.plan), Weather(), history, ("durability",)), the_plan).workload.operations
     repeated = [entry.again for entry in listed if entry.again]
     assert any(len(boards) > 1 for boards in repeated), "asked of several boards at once"

@@ -6,12 +6,11 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from brownout import load_rig, plan, read_campaign, simulate
+from brownout import read_campaign
 from brownout.campaign.text import campaign_text
 from brownout.cli import main
-from brownout.labs.simulated.runs import Simulated
+from on_sim import run_on_sim, verdicts_of
 
-RIG = load_rig("sim")
 CAMPAIGN = """
 [campaign]
 name = "small"
@@ -57,12 +56,9 @@ def written(folder: Path, does: str, more: str = "", voters: int = 3) -> Path:
     return folder / "small.toml"
 
 
-def run(path: Path) -> Simulated:
-    return simulate(plan(read_campaign(path), RIG, 1), RIG)
-
-
 def test_a_long_body_is_lost_no_more_often_than_a_short_one(tmp_path: Path) -> None:
-    events = run(written(tmp_path, SENDS_TWO_SIZES, FAULT.format("loss", "percent = 30"), voters=2)).history.events
+    path = written(tmp_path, SENDS_TWO_SIZES, FAULT.format("loss", "percent = 30"), voters=2)
+    events = run_on_sim(path).history.events
     came = Counter(event.fields["size"] for event in events if event.kind == "came")
     sent = len({event.fields["sent"] for event in events if event.kind == "came"})
     assert sent / 2 < came[8000] < sent, "in 20 pieces, each lost by itself, one in a thousand would come"
@@ -88,8 +84,7 @@ def test_explore_says_whether_a_program_depends_on_chance(
 )
 def test_links_can_be_cut_between_boards_that_never_talk(tmp_path: Path, kind: str, more: str, verdict: str) -> None:
     """A fault that has to act on a message is still unproven without one."""
-    checks = run(written(tmp_path, "pass", FAULT.format(kind, more))).checks
-    assert [check["verdict"] for check in checks if check["name"] == "faults"] == [verdict]
+    assert verdicts_of(run_on_sim(written(tmp_path, "pass", FAULT.format(kind, more))))["faults"] == verdict
 
 
 DIFFERS = 'if kind == "boot": say(digest=me == "b2")'
@@ -113,6 +108,6 @@ def test_digests_must_agree_in_the_end(tmp_path: Path, does: str, same: str, ver
     path = written(tmp_path, does, same)
     path.write_text(path.read_text().replace("converge_within_s = 0.5", "converge_within_s = 2.0"))
     path.write_text(campaign_text(read_campaign(path)))  # as shrinking writes it
-    result = run(path)
+    result = run_on_sim(path)
     assert result.verdict == verdict
     assert "".join(check["detail"] for check in result.checks if check["name"] == "digests").startswith(said)

@@ -5,14 +5,14 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from brownout import Campaign, UsageError, load_rig, plan, read_campaign, simulate
+from brownout import Campaign, UsageError, read_campaign
 from brownout.campaign.text import campaign_text
 from brownout.programs.lines import Joined, pieces_of
 from brownout.search.explore import explore
 from nodes import campaign_of
+from on_sim import RIG, check_of, run_on_sim
 from thorough import many
 
-RIG = load_rig("sim")
 # The shipped registers hold one value for each key. Here that of the one key is all lists, and a request changes some.
 LISTS = (
     """    fits = operation != "cas" or value == asked.get("expected")
@@ -53,11 +53,11 @@ def lists(folder: Path, *changes: tuple[str, str]) -> Campaign:
 
 
 def test_answers_are_longer_than_a_reply_and_judged(tmp_path: Path) -> None:
-    run = simulate(plan(lists(tmp_path), RIG, 1), RIG)
+    run = run_on_sim(lists(tmp_path))
     operations = [item for item in run.history.operations if item.operation == "txn"]
     assert max(len(item.result or "") for item in operations) > 100
     assert max(len(item.value or "") for item in operations) <= 64
-    assert [check["verdict"] for check in run.checks if check["name"] == "list-append"] == ["valid"]
+    assert check_of(run, "list-append")["verdict"] == "valid"
 
 
 def test_sound_lists_are_valid_whatever_befalls_them(tmp_path: Path) -> None:

@@ -6,14 +6,14 @@ import shutil
 from pathlib import Path
 
 import pytest
-from brownout import UsageError, load_rig, plan, read_campaign, simulate
+from brownout import UsageError, read_campaign
 from brownout.cli import main
 from brownout.protocols.imports import check_imports, check_rows
 from brownout.search.explore import explore
+from on_sim import RIG, run_on_sim, verdicts_of
 from thorough import many
 
 OWN = Path(__file__).parent / "own"
-RIG = load_rig("sim")
 # A write, a blackout, and nothing after it but the last reads.
 LOSING = """
 [campaign]
@@ -43,11 +43,6 @@ def changed(folder: Path, old: str = "", new: str = "") -> Path:
     return folder / "registers.toml"
 
 
-def verdicts(campaign: Path, seed: int = 1) -> dict[str, str]:
-    run = simulate(plan(read_campaign(campaign), RIG, seed), RIG)
-    return {check["name"]: check["verdict"] for check in run.checks}
-
-
 def test_a_sound_one_is_valid_whatever_befalls_it() -> None:
     found = explore(read_campaign(OWN / "registers.toml"), range(1, many(8, 150) + 1), RIG, jobs=1, stop_at_first=False)
     assert [(tried.seed, tried.violated, tried.detail) for tried in found.violations] == []
@@ -58,13 +53,13 @@ def test_a_sound_one_is_valid_whatever_befalls_it() -> None:
 def test_it_gets_the_checks_of_a_register_and_those_of_every_board(tmp_path: Path) -> None:
     (changed(tmp_path).parent / "losing.toml").write_text(LOSING)
     names = "promises durability linearizability membership liveness crashes faults telemetry digests"
-    assert verdicts(tmp_path / "losing.toml") == dict.fromkeys(names.split(), "valid")
+    assert verdicts_of(run_on_sim(tmp_path / "losing.toml")) == dict.fromkeys(names.split(), "valid")
 
 
 def test_a_forgotten_write_is_found(tmp_path: Path) -> None:
     keep = "self.node.persist(_KEPT, codec.pack(_STATE, (self.version,) + self._rows()))"
     (changed(tmp_path, keep, "pass").parent / "losing.toml").write_text(LOSING)
-    found = verdicts(tmp_path / "losing.toml")
+    found = verdicts_of(run_on_sim(tmp_path / "losing.toml"))
     assert {name for name, verdict in found.items() if verdict == "invalid"} == {"durability", "linearizability"}
 
 
@@ -96,7 +91,7 @@ def test_heights_of_its_own_are_no_heights_of_the_log(tmp_path: Path) -> None:
     digest = "    def digest(self):"
     told = f"    def fill_boot(self, state):\n        state[1] = 1000 - self.node.boot * self.node.board\n\n{digest}"
     (changed(tmp_path, digest, told).parent / "losing.toml").write_text(LOSING)
-    assert set(verdicts(tmp_path / "losing.toml").values()) == {"valid"}
+    assert set(verdicts_of(run_on_sim(tmp_path / "losing.toml")).values()) == {"valid"}
 
 
 # What it may import, and ask of rows.

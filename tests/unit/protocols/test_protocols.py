@@ -10,11 +10,10 @@ from pathlib import Path
 
 import pytest
 import tickets
-from brownout.campaign.file import parse_campaign, read_campaign
+from brownout.campaign.file import read_campaign
 from brownout.campaign.plan_file import read_plan
 from brownout.campaign.planner import plan
 from brownout.campaign.text import campaign_text
-from brownout.document import Table, parse_document
 from brownout.errors import UsageError
 from brownout.labs.simulated.runs import simulate
 from brownout.protocols import registry
@@ -26,6 +25,7 @@ from brownout_node.core.errors import ConfigError
 from by_hand import here
 from hypothesis import given
 from hypothesis import strategies as st
+from on_sim import parse
 
 BOARD = {"cluster": 1, "board": 1, "bed": "bed", "seed": 0, "roster": [[1, "b1", 1], [2, "b2", 1]]}
 
@@ -91,10 +91,6 @@ for_s = 1.0
 """
 
 
-def campaign(text: str, source: str = "own.toml"):  # noqa: ANN201
-    return parse_campaign(Table(parse_document(text.encode(), source), source))
-
-
 @pytest.fixture(scope="module", autouse=True)
 def forgotten() -> Iterator[None]:
     """Other files of this process do not find the protocols that were made here."""
@@ -103,14 +99,10 @@ def forgotten() -> Iterator[None]:
         registry._forget(name)
 
 
-def brownout(folder: Path, *words: str) -> subprocess.CompletedProcess[str]:
-    return here(*words, folder=folder)
-
-
 def test_a_file_beside_the_campaign_is_a_protocol(tmp_path: Path) -> None:
     (tmp_path / "own.toml").write_text(CAMPAIGN)
     (tmp_path / "counter.py").write_text(COUNTER)
-    ended = brownout(tmp_path, "run", "own.toml", "--rig", "sim", "--seed", "1", "--json")
+    ended = here("run", "own.toml", "--rig", "sim", "--seed", "1", "--json", folder=tmp_path)
     assert ended.returncode == 0, ended.stdout + ended.stderr
     verdict = json.loads(ended.stdout)
     assert verdict["verdict"] == "valid"
@@ -238,7 +230,7 @@ def test_protocols_without_keys_get_none() -> None:
 )
 def test_what_a_campaign_cannot_say_of_protocols(text: str, message: str) -> None:
     with pytest.raises(UsageError) as refused:
-        campaign(f'[campaign]\nname = "own"\nduration_s = 4.0\n{text}\n')
+        parse(f'[campaign]\nname = "own"\nduration_s = 4.0\n{text}\n', "own.toml")
     assert message in str(refused.value)
 
 
@@ -253,10 +245,10 @@ def test_operations_follow_from_the_protocols() -> None:
 
 def test_a_campaign_and_a_plan_keep_their_protocols() -> None:
     text = CAMPAIGN.replace('"counter.py"', '"vote"').replace("[protocol.counter]\nstep = 7\n", "")
-    read = campaign(text)
+    read = parse(text)
     assert read.protocols == ("membership", "vote")
     assert read.workload.rumours_per_s == 0, "nobody takes rumours"
-    assert campaign(campaign_text(read)) == read
+    assert parse(campaign_text(read)) == read
     planned = plan(read, load_rig("sim"), 1)
     assert planned.configuration["protocols"] == ["membership", "vote"]
     assert read_plan(json.loads(json.dumps(planned.to_document()))).protocols == planned.protocols
@@ -264,7 +256,7 @@ def test_a_campaign_and_a_plan_keep_their_protocols() -> None:
 
 def test_a_new_protocol_runs_at_once_and_its_check_can_fail(tmp_path: Path) -> None:
     folder = tmp_path / "last_word"
-    begun = brownout(tmp_path, "new", "protocol", "last_word")
+    begun = here("new", "protocol", "last_word", folder=tmp_path)
     assert begun.returncode == 0, begun.stderr
     assert sorted(path.name for path in folder.iterdir()) == [
         "check_last_word.py",
@@ -274,23 +266,23 @@ def test_a_new_protocol_runs_at_once_and_its_check_can_fail(tmp_path: Path) -> N
         "test_last_word.py",
     ]
     run = ("run", "last_word/last_word.toml", "--rig", "sim", "--seed", "1")
-    assert brownout(tmp_path, *run).returncode == 0
-    explored = brownout(tmp_path, "explore", "last_word/last_word.toml", "--seeds", "1..2", "--jobs", "1")
+    assert here(*run, folder=tmp_path).returncode == 0
+    explored = here("explore", "last_word/last_word.toml", "--seeds", "1..2", "--jobs", "1", folder=tmp_path)
     assert explored.returncode == 0, explored.stdout + explored.stderr
 
     source = (folder / "last_word.py").read_text()
     (folder / "last_word.py").write_text(source.replace("            self._keep(fields)", "            pass"))
-    ended = brownout(tmp_path, *run, "--json")
+    ended = here(*run, "--json", folder=tmp_path)
     assert ended.returncode == 1, "a board that ignores what it is told"
     verdicts = {entry["name"]: entry["verdict"] for entry in json.loads(ended.stdout)["checks"]}
     assert verdicts["last_word"] == "invalid"
     newest = max((tmp_path / "runs").iterdir(), key=lambda path: path.stat().st_mtime)
-    assert brownout(tmp_path, "check", str(newest)).returncode == 1, "the folder holds what judges it"
-    shrunk = brownout(
-        tmp_path, "shrink", str(newest), "--check", "last_word", "--out", "least.toml", "--time-limit", "3s"
+    assert here("check", str(newest), folder=tmp_path).returncode == 1, "the folder holds what judges it"
+    shrunk = here(
+        "shrink", str(newest), "--check", "last_word", "--out", "least.toml", "--time-limit", "3s", folder=tmp_path
     )
     assert shrunk.returncode == 1, shrunk.stdout + shrunk.stderr
-    assert brownout(tmp_path, "run", "least.toml", "--rig", "sim").returncode == 1
+    assert here("run", "least.toml", "--rig", "sim", folder=tmp_path).returncode == 1
 
 
 @pytest.mark.parametrize(
@@ -306,7 +298,7 @@ def test_a_check_that_fails_is_named_with_its_line(check: str, message: str, tmp
     (tmp_path / "own.toml").write_text(
         '[campaign]\nname = "own"\nduration_s = 1.0\nvoters = 3\n[checks]\nfile = "check.py"\n'
     )
-    ended = brownout(tmp_path, "run", "own.toml", "--rig", "sim", "--seed", "1")
+    ended = here("run", "own.toml", "--rig", "sim", "--seed", "1", folder=tmp_path)
     assert ended.returncode == 2, ended.stdout + ended.stderr
     assert message in ended.stderr and "Traceback" not in ended.stderr
 

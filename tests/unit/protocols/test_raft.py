@@ -6,15 +6,13 @@ from pathlib import Path
 
 import pytest
 from brownout.campaign.file import Campaign, read_campaign
-from brownout.campaign.planner import plan
 from brownout.errors import UsageError
-from brownout.labs.simulated.runs import simulate
 from brownout.protocols.examples import bugs_of, new_example
-from brownout.rig.file import load_rig
 from brownout.search.explore import explore
+from brownout.search.shrink import violated
+from on_sim import RIG, run_on_sim
 from thorough import many
 
-RIG = load_rig("sim")
 BY_SCRIPT = {"older-term-committed": "figure-8", "cuts-at-each-append": "late-append"}
 # The manual searches for the two others, and test_manual.py does what it says.
 FOUND_SOON = many(("log-not-compared",), ("votes-twice", "log-not-compared", "saved-too-late"))
@@ -23,10 +21,6 @@ FOUND_SOON = many(("log-not-compared",), ("votes-twice", "log-not-compared", "sa
 def example(folder: Path, campaign: str = "raft", bug: str | None = None) -> Campaign:
     new_example("raft", folder / "raft", bug)
     return read_campaign(folder / "raft" / f"{campaign}.toml")
-
-
-def violated(campaign: Campaign, seed: int = 1) -> list[str]:
-    return [check["name"] for check in simulate(plan(campaign, RIG, seed), RIG).checks if check["verdict"] == "invalid"]
 
 
 def test_no_seed_accuses_the_sound_one(tmp_path: Path) -> None:
@@ -42,8 +36,8 @@ def test_the_search_finds_bugs(bug: str, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("bug", "script"), BY_SCRIPT.items())
 def test_scripts_show_the_deepest_bugs_alone(bug: str, script: str, tmp_path: Path) -> None:
-    assert violated(example(tmp_path / "sound", script)) == []
-    assert "raft" in violated(example(tmp_path / "broken", script, bug))
+    assert violated(run_on_sim(example(tmp_path / "sound", script))) == []
+    assert "raft" in violated(run_on_sim(example(tmp_path / "broken", script, bug)))
 
 
 def test_a_board_that_lost_its_journal_gets_the_log_anew(tmp_path: Path) -> None:
@@ -55,7 +49,7 @@ def test_a_board_that_lost_its_journal_gets_the_log_anew(tmp_path: Path) -> None
         for board, at_s in (("b1", 2.0), ("b2", 4.0))  # one of which does not lead
     )
     campaign.write_text(before + wipes + "[checks]\n", encoding="utf-8")
-    assert violated(read_campaign(campaign)) == []
+    assert violated(run_on_sim(campaign)) == []
 
 
 def test_boards_keep_their_random_times_where_a_campaign_names_their_seed(tmp_path: Path) -> None:
@@ -64,7 +58,7 @@ def test_boards_keep_their_random_times_where_a_campaign_names_their_seed(tmp_pa
     first = {}
     for timing in ("", "\n[timing]\nseed = 5\n"):
         campaign.write_text(campaign.read_text(encoding="utf-8") + timing, encoding="utf-8")
-        runs = [simulate(plan(read_campaign(campaign), RIG, seed), RIG).history for seed in (1, 2)]
+        runs = [run_on_sim(campaign, seed).history for seed in (1, 2)]
         stood = [[event for event in run.events if event.kind == "raft_stood"] for run in runs]
         soonest = [min(events, key=lambda event: event.received_ns) for events in stood]
         first[timing] = len({(event.board, event.now_ms) for event in soonest})
@@ -74,7 +68,7 @@ def test_boards_keep_their_random_times_where_a_campaign_names_their_seed(tmp_pa
 def test_a_fault_of_the_proposer_meets_who_leads(tmp_path: Path) -> None:
     met = set()
     for seed in range(1, many(4, 5)):
-        history = simulate(plan(example(tmp_path / str(seed)), RIG, seed), RIG).history
+        history = run_on_sim(example(tmp_path / str(seed)), seed).history
         cut = next(record for record in history.faults if record.kind == "cut" and record.stage == "applied")
         led = [event.board for event in history.events if event.kind == "raft_led" and event.received_ns < cut.at_ns]
         assert cut.boards == (led[-1],)

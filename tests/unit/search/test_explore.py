@@ -12,11 +12,10 @@ from pathlib import Path
 import pytest
 from brownout import resources
 from brownout.analysis.run import Run
-from brownout.campaign.file import load_campaign, parse_campaign
+from brownout.campaign.file import load_campaign
 from brownout.campaign.planner import plan
 from brownout.checkers import majority
 from brownout.cli.explore import show_found
-from brownout.document import Table, parse_document
 from brownout.errors import UsageError
 from brownout.faults.kinds import MALICE
 from brownout.history.types import Verdict
@@ -26,14 +25,15 @@ from brownout.protocols.registry import lone_config
 from brownout.rig.file import load_rig
 from brownout.search.explore import AHEAD, Found, Tried, explore, planned, try_seed
 from brownout.search.swarm import LONGEST_S, MOST_LEARNERS, PROGRESS_WITHIN_S, REROUTE_WITHIN_S, draw
+from by_hand import BROWNOUT
 from changed_firmware import changed_firmware
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from on_sim import RIG, parse, run_on_sim
 from small_campaign import write_small
 from thorough import many
 
 CAMPAIGNS = list(resources.campaigns())
-RIG = load_rig("sim")
 
 
 @settings(max_examples=many(60, 200))
@@ -116,7 +116,7 @@ def test_a_trap_that_did_not_spring_is_disarmed(tmp_path: Path) -> None:
         "[[fault]]\nkind = 'trap'\nselect = ['b2']\nat_s = 0.1\nfor_s = 0.1\ncount = 40\n"
         "[[fault]]\nkind = 'isolate'\nselect = ['b2']\nat_s = 0.1\nfor_s = 1.8\n"
     )
-    simulated = simulate(plan(parse_campaign(Table.read(path)), RIG, 1), RIG)
+    simulated = run_on_sim(path)
     assert not [event for event in simulated.history.events if event.kind == "trapped"]
 
 
@@ -145,8 +145,8 @@ def test_a_majority_that_stands_still_while_a_minority_is_away_is_found(kind: st
     """The checker on a run whose decisions during the outage are left out of the record."""
     text = "[campaign]\nname = 'core'\nduration_s = 8.0\nvoters = 3\n[[fault]]\nselect = ['b3']\n"
     text += f"kind = '{kind}'\nat_s = 1.0\nfor_s = 6.0\n[checks]\nprogress_within_s = 5.0\n"
-    campaign = parse_campaign(Table(parse_document(text.encode(), "core"), "core"))
-    history = simulate(plan(campaign, RIG, 1), RIG).history
+    campaign = parse(text)
+    history = run_on_sim(campaign).history
     check = majority.check(Run(history))
     assert check.verdict is Verdict.VALID
     assert check.metrics["outages_of_a_minority_checked"] == 1
@@ -160,8 +160,6 @@ def test_a_majority_that_stands_still_while_a_minority_is_away_is_found(kind: st
 
 
 # The command.
-
-BROWNOUT = [sys.executable, "-c", "from brownout.cli import main; raise SystemExit(main())"]
 
 
 def command(*arguments: str, firmware: Path | None = None) -> subprocess.CompletedProcess[str]:
@@ -315,4 +313,4 @@ def test_where_answers_wait_for_luck_there_is_time_for_bad_luck() -> None:
 def test_sound_boards_are_not_accused(name: str, seed: int, weather: Weather) -> None:
     """Runs that once were false alarms, as a search drew them then."""
     accused = load_campaign(str(Path(__file__).with_name("accused") / f"{name}.toml"))
-    assert simulate(plan(accused, RIG, seed), RIG, weather=weather).verdict == "valid"
+    assert run_on_sim(accused, seed, weather=weather).verdict == "valid"

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Callable
 from dataclasses import replace
@@ -16,36 +15,31 @@ import pytest
 import tickets
 from brownout import resources
 from brownout import runner as runner
-from brownout.campaign.file import Campaign, load_campaign, parse_campaign
+from brownout.campaign.file import Campaign, load_campaign
 from brownout.campaign.plan_file import read_plan
 from brownout.campaign.planner import plan
 from brownout.campaign.text import campaign_text
 from brownout.cli import main
 from brownout.cli.shrink import _keep_others
-from brownout.document import Table, parse_document
 from brownout.errors import UsageError
 from brownout.history.folder import load
 from brownout.history.types import Outcome
 from brownout.labs.simulated.network import Struck, Weather
-from brownout.labs.simulated.runs import Simulated, simulate
+from brownout.labs.simulated.runs import Simulated
 from brownout.rig.file import load_rig
 from brownout.search.ddmin import minimise
 from brownout.search.explicit import Recorded, explicit, message_faults, read_run
 from brownout.search.shrink import Oracle, Shrinker, shrink, size
 from brownout.search.smaller import unhurried
 from brownout.search.swarm import draw
+from by_hand import BROWNOUT
 from changed_firmware import with_bug
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from on_sim import RIG, parse, run_on_sim
 from thorough import many
 
 CAMPAIGNS = list(resources.campaigns())
-RIG = load_rig("sim")
-BROWNOUT = [sys.executable, "-c", "from brownout.cli import main; raise SystemExit(main())"]
-
-
-def parse(text: str) -> Campaign:
-    return parse_campaign(Table(parse_document(text.encode(), "test.toml"), "test.toml"))
 
 
 def plain(campaign: Campaign) -> Campaign:
@@ -134,7 +128,7 @@ boards = ["b3"]
 
 
 def test_listed_operations_are_done_and_nothing_else() -> None:
-    simulated = simulate(plan(parse(LISTED), RIG, 1), RIG)
+    simulated = run_on_sim(parse(LISTED))
     began_ns = simulated.history.manifest["began_ns"]
     done = simulated.history.operations
     listed = [entry for entry in done if entry.invoked_ns - began_ns < 2_000_000_000]
@@ -193,7 +187,7 @@ def test_a_run_is_told_again_by_its_plan_and_its_operations(
     assert size(campaign)["faults"] == len(the_plan.faults)
     assert size(campaign)["operations"] > 50
     again = parse(campaign_text(campaign))
-    assert simulate(plan(again, RIG, 1), RIG).verdict in ("valid", "unknown")
+    assert run_on_sim(again).verdict in ("valid", "unknown")
     assert [fault.when for fault in again.faults] == [fault.when for fault in the_plan.faults]
 
 
@@ -216,13 +210,13 @@ def test_what_the_weather_did_to_a_message_is_done_to_it_again() -> None:
     assert (drop.parameters["height"], drop.parameters["nth"], drop.at_s) == (1, 1, 0.0)
     assert "nth" not in hold.parameters
     assert 1.4 < hold.at_s < 1.5 < hold.at_s + hold.for_s <= 1.7
-    simulated = simulate(plan(replace(calm, faults=(drop,)), RIG, 1), RIG)
+    simulated = run_on_sim(replace(calm, faults=(drop,)))
     (proof,) = [record for record in simulated.history.faults if record.stage == "proven"]
     assert proof.evidence == {"b1 -> b2": {"matched": 1, "passed": proof.evidence["b1 -> b2"]["passed"]}}
 
 
 def test_the_weather_notes_whom_it_met() -> None:
-    simulated = simulate(plan(load_campaign("roaming"), RIG, 1), RIG, weather=Weather(5.0, 5.0, 5.0))
+    simulated = run_on_sim("roaming", weather=Weather(5.0, 5.0, 5.0))
     assert {entry.action for entry in simulated.struck} == {"drop", "duplicate", "hold"}
     assert {entry.kind for entry in simulated.struck} >= {"prevote", "precommit"}
     votes = [entry for entry in simulated.struck if entry.kind == "prevote"]
@@ -231,7 +225,7 @@ def test_the_weather_notes_whom_it_met() -> None:
 
 def test_weather_ends_when_it_is_said_to() -> None:
     weather = Weather(5.0, 5.0, 5.0, until_s=3.0)
-    times = [entry.at_s for entry in simulate(plan(load_campaign("roaming"), RIG, 1), RIG, weather=weather).struck]
+    times = [entry.at_s for entry in run_on_sim("roaming", weather=weather).struck]
     assert 2.0 < max(times) < 3.0
 
 

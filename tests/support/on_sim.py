@@ -1,0 +1,34 @@
+"""Runs a campaign on the simulator, and reads the checks of the run."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from brownout import Campaign, load_campaign, load_rig, plan, simulate
+from brownout.campaign.file import parse_campaign
+from brownout.document import Table, parse_document
+from brownout.labs.simulated.runs import Simulated
+
+RIG = load_rig("sim")
+
+
+def parse(text: str, source: str = "test.toml") -> Campaign:
+    """The campaign that a file with this text holds."""
+    return parse_campaign(Table(parse_document(text.encode(), source), source))
+
+
+def run_on_sim(campaign: Campaign | Path | str, seed: int = 1, **options: Any) -> Simulated:
+    """campaign: one that is read already, its file, or the name of a shipped one. options: those of simulate()."""
+    if not isinstance(campaign, Campaign):
+        campaign = load_campaign(str(campaign))
+    return simulate(plan(campaign, RIG, seed), RIG, **options)
+
+
+def check_of(run: Simulated, name: str) -> dict[str, Any]:
+    (check,) = [check for check in run.checks if check["name"] == name]
+    return check
+
+
+def verdicts_of(run: Simulated) -> dict[str, str]:
+    return {check["name"]: check["verdict"] for check in run.checks}
