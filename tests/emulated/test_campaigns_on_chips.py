@@ -4,10 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
-import subprocess
-import sys
-import tomllib
 from dataclasses import replace
 from pathlib import Path
 
@@ -16,9 +12,9 @@ from brownout import runner
 from brownout.campaign.file import Campaign, load_campaign
 from brownout.campaign.fit import fit
 from brownout.rig.file import load_rig
+from changed_firmware import command_with, with_bug
 from unplanned_course import crash_is_named, firmware, losses_are_named, simulated
 
-ROOT = Path(__file__).resolve().parent.parent.parent
 IMAGE = "BROWNOUT_IMAGE"
 pytestmark = [pytest.mark.long, pytest.mark.skipif(IMAGE not in os.environ, reason=f"{IMAGE} names no image")]
 
@@ -40,17 +36,8 @@ def test_a_campaign_is_valid_and_the_same_twice(tmp_path: Path, name: str) -> No
 
 def test_a_known_bug_is_found_by_a_swarm_of_chips(tmp_path: Path) -> None:
     """A quorum that is one short shows in any run: a board decides alone."""
-    mutant = tomllib.loads((ROOT / "tests/mutants/quorum-off-by-one.toml").read_text())
-    package = tmp_path / "brownout_node"
-    shutil.copytree(ROOT / "firmware/brownout_node", package, ignore=shutil.ignore_patterns("__pycache__"))
-    source = package / mutant["file"]
-    assert mutant["old"] in source.read_text()
-    source.write_text(source.read_text().replace(mutant["old"], mutant["new"]))
     search = ["explore", "split-brain", "--seeds", "1..3", "--rig", "chip", "--image", os.environ[IMAGE], "--json"]
-    environment = {**os.environ, "PYTHONPATH": str(tmp_path)}
-    done = subprocess.run(
-        [sys.executable, "-m", "brownout", *search], env=environment, cwd=tmp_path, capture_output=True, text=True
-    )
+    done = command_with(with_bug(tmp_path / "firmware", "quorum-off-by-one"), *search, folder=tmp_path)
     assert done.returncode == 1, done.stderr
     (violation,) = json.loads(done.stdout)["violations"]
     assert "voting" in violation["violated"]

@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import tomllib
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -29,9 +28,9 @@ from brownout.search.power_cuts.hand import Hand
 from brownout.search.power_cuts.life import CRASHED, FAILED, FORGOTTEN, GARBAGE, LOST
 from brownout.search.power_cuts.memory import Memory, Told, memory_after
 from brownout.search.power_cuts.program import Program, any_image, micropython
+from changed_firmware import with_bug
 from small_images import COMPILER, EXAMPLE, compiled
 
-ROOT = Path(__file__).resolve().parent.parent.parent
 IMAGE = "BROWNOUT_IMAGE"
 Capture = pytest.CaptureFixture[str]
 on_chips = [pytest.mark.long, pytest.mark.skipif(IMAGE not in os.environ, reason=f"{IMAGE} names no image")]
@@ -468,15 +467,5 @@ class TestOnChips:
         assert (found.promises, found.broken, found.ended) == (40, [], "all")
 
     def test_a_broken_journal_is_found(self, tmp_path: Path) -> None:
-        mutant = tomllib.loads((ROOT / "tests/mutants/no-checksum.toml").read_text())
-        for name in ("boot.py", "main.py"):
-            (tmp_path / name).write_bytes((ROOT / "firmware" / name).read_bytes())
-        for source in (ROOT / "firmware/brownout_node").rglob("*.py"):
-            target = tmp_path / source.relative_to(ROOT / "firmware")
-            target.parent.mkdir(parents=True, exist_ok=True)
-            text = source.read_text()
-            if source.match(f"brownout_node/{mutant['file']}"):
-                assert mutant["old"] in text
-                text = text.replace(mutant["old"], mutant["new"])
-            target.write_text(text)
-        assert search(on_micropython(journal_files(tmp_path)), 20.0).broken
+        broken = with_bug(tmp_path / "firmware", "no-checksum")
+        assert search(on_micropython(journal_files(broken)), 20.0).broken

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+import subprocess
 from pathlib import Path
 
 from brownout import resources
+from by_hand import BROWNOUT
 from mutants import read_mutant
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -27,6 +30,15 @@ def with_bug(folder: Path, name: str) -> Path:
     """The same with a known bug of tests/mutants."""
     bug = read_mutant(name)
     return changed_firmware(folder, bug.file, bug.old, bug.new)
+
+
+def command_with(
+    firmware: Path | None, *words: str, folder: Path | None = None, **environment: str
+) -> subprocess.CompletedProcess[str]:
+    """`brownout WORDS` in a process of its own, which imports that copy of the firmware; None: the unchanged one."""
+    paths = [str(path) for path in (firmware, os.environ.get("PYTHONPATH")) if path]
+    environment = {**os.environ, **environment, "PYTHONPATH": os.pathsep.join(paths)}
+    return subprocess.run([*BROWNOUT, *words], env=environment, cwd=folder, capture_output=True, text=True, timeout=400)
 
 
 def as_on_boards(folder: Path) -> Path:

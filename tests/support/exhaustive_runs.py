@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
-import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
@@ -16,22 +13,12 @@ from brownout_node.core import codec, schema
 from brownout_node.core.config import Config
 from brownout_node.core.node import Node
 from brownout_node.core.step import step
+from changed_firmware import command_with
 from cluster import MemoryJournal
-
-COMMAND = "import sys; from brownout.cli import main; sys.exit(main())"
 
 
 def explore(firmware: Path | None, *arguments: str, hash_seed: str = "0") -> tuple[int, dict[str, Any]]:
-    path = [str(firmware)] if firmware else []
-    path += [os.environ["PYTHONPATH"]] if "PYTHONPATH" in os.environ else []
-    done = subprocess.run(
-        [sys.executable, "-c", COMMAND, "exhaustive", "--json", *arguments],
-        env={**os.environ, "PYTHONPATH": os.pathsep.join(path), "PYTHONHASHSEED": hash_seed},
-        capture_output=True,
-        text=True,
-        timeout=400,  # a few seconds of work, on a machine that may be busy
-        check=False,
-    )
+    done = command_with(firmware, "exhaustive", "--json", *arguments, PYTHONHASHSEED=hash_seed)
     assert done.stdout, done.stderr
     return done.returncode, json.loads(done.stdout)
 

@@ -26,7 +26,7 @@ from brownout.rig.file import load_rig
 from brownout.search.explore import AHEAD, Found, Tried, explore, planned, try_seed
 from brownout.search.swarm import LONGEST_S, MOST_LEARNERS, PROGRESS_WITHIN_S, REROUTE_WITHIN_S, draw
 from by_hand import BROWNOUT
-from changed_firmware import changed_firmware
+from changed_firmware import changed_firmware, command_with
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from on_sim import RIG, parse, run_on_sim
@@ -162,26 +162,19 @@ def test_a_majority_that_stands_still_while_a_minority_is_away_is_found(kind: st
 # The command.
 
 
-def command(*arguments: str, firmware: Path | None = None) -> subprocess.CompletedProcess[str]:
-    environment = {**os.environ, "PYTHONPATH": str(firmware or "")}
-    return subprocess.run([*BROWNOUT, *arguments], env=environment, capture_output=True, text=True, timeout=120)
-
-
 def test_a_crash_of_the_firmware_is_found_and_replayed_from_its_seed(tmp_path: Path) -> None:
     crashing = "        if self.register.next_height == 2:\n            raise IndexError('two')\n"
     old = "    def on_tick(self):\n"
     firmware = changed_firmware(tmp_path / "firmware", "core/vote.py", old, old + crashing)
     campaign = str(write_small(tmp_path))
-    found = command("explore", campaign, "--seeds", "1..20", "--jobs", "1", "--json", firmware=firmware)
+    found = command_with(firmware, "explore", campaign, "--seeds", "1..20", "--jobs", "1", "--json")
     assert found.returncode == 1, found.stderr
     document = json.loads(found.stdout)
     assert document["ended"] == "first violation"
     (first, *_) = document["violations"]
     assert "crashes" in first["violated"]
     assert first["replay"] == f"brownout explore {campaign} --seed {first['seed']} --firmware {firmware}"
-    replay = command(
-        "explore", campaign, "--seed", str(first["seed"]), "--out", str(tmp_path / "runs"), firmware=firmware
-    )
+    replay = command_with(firmware, "explore", campaign, "--seed", str(first["seed"]), "--out", str(tmp_path / "runs"))
     assert replay.returncode == 1, replay.stderr
     assert "IndexError: two" in replay.stdout
     (folder,) = (tmp_path / "runs").iterdir()

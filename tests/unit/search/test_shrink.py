@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import subprocess
 import time
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 
@@ -33,7 +33,7 @@ from brownout.search.shrink import Oracle, Shrinker, shrink, size
 from brownout.search.smaller import unhurried
 from brownout.search.swarm import draw
 from by_hand import BROWNOUT
-from changed_firmware import with_bug
+from changed_firmware import command_with, with_bug
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from on_sim import RIG, parse, run_on_sim
@@ -322,13 +322,7 @@ def test_a_run_whose_plan_was_edited_writes_nothing_outside_the_folder_that_was_
 
 @pytest.mark.long
 def test_a_violating_run_is_shrunk_to_a_campaign_that_violates_the_same(tmp_path: Path) -> None:
-    environment = {**os.environ, "PYTHONPATH": str(with_bug(tmp_path / "firmware", "lock-forgotten-at-boot"))}
-
-    def command(*arguments: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run(
-            [*BROWNOUT, *arguments], env=environment, capture_output=True, text=True, timeout=400, cwd=tmp_path
-        )
-
+    command = partial(command_with, with_bug(tmp_path / "firmware", "lock-forgotten-at-boot"), folder=tmp_path)
     # A short campaign with what the bug needs, and more than that.
     (tmp_path / "lock.toml").write_text(
         "[campaign]\nname = 'lock'\nduration_s = 3.0\nvoters = 4\n[workload]\noperations_per_s = 15\n"
@@ -351,8 +345,8 @@ def test_a_violating_run_is_shrunk_to_a_campaign_that_violates_the_same(tmp_path
     violates = command("run", "minimal.toml", "--rig", "sim", "--seed", "7", "--out", "again")
     assert violates.returncode == 1, violates.stdout
     assert "invalid  promises" in violates.stdout
-    environment["PYTHONPATH"] = ""
-    assert command("run", "minimal.toml", "--rig", "sim", "--seed", "7", "--out", "good").returncode != 1
+    sound = command_with(None, "run", "minimal.toml", "--rig", "sim", "--seed", "7", "--out", "good", folder=tmp_path)
+    assert sound.returncode != 1
 
 
 def test_a_plan_from_before_campaigns_named_their_protocols_is_still_a_plan() -> None:
