@@ -23,6 +23,7 @@ from typing import Any
 
 import cbor2
 import mpy_cross
+from brownout.flashing.board_image import JOURNAL_BLOCKS, journal_image
 from brownout_node.core import codec, schema
 from brownout_node.transport import serial
 
@@ -123,26 +124,7 @@ def install(folder: Path, document: dict[str, Any] | None, *, compiled: bool = T
 
 def make_genesis(folder: Path) -> None:
     """What the flasher does: a fresh journal with its first record, in the file that the unix port uses."""
-    from brownout_node.storage.journal import format_genesis
-
-    class Region:
-        def __init__(self) -> None:
-            self.data = bytearray(b"\xff" * 32 * 4096)
-
-        def readblocks(self, block: int, buf: Any, offset: int) -> None:
-            buf[:] = self.data[block * 4096 + offset :][: len(buf)]
-
-        def writeblocks(self, block: int, buf: Any, offset: int) -> None:
-            self.data[block * 4096 + offset : block * 4096 + offset + len(buf)] = bytes(buf)
-
-        def ioctl(self, operation: int, argument: int) -> int:
-            if operation == 6:
-                self.data[argument * 4096 : argument * 4096 + 4096] = b"\xff" * 4096
-            return {4: 32, 5: 4096}.get(operation, 0)
-
-    region = Region()
-    format_genesis(region, 7, 1)
-    (folder / "journal.bin").write_bytes(region.data)
+    (folder / "journal.bin").write_bytes(journal_image(7, 1, JOURNAL_BLOCKS))
 
 
 def command(request: int, operation: int, key: str, value: str | None = None) -> bytes:
