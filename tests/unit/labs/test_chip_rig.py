@@ -68,6 +68,14 @@ def test_an_image_is_asked_for_by_a_sentence_that_says_where_there_are_some(tmp_
         load_rig("sim").with_image(other)
 
 
+@pytest.mark.parametrize(("address", "said"), [(0, "are not in a Pico's flash"), (0x20000000, "built to run from RAM")])
+def test_an_image_outside_of_the_flash_is_refused(tmp_path: Path, address: int, said: str) -> None:
+    (tmp_path / "image.uf2").write_bytes(to_uf2(bytes(256), address, "rp2040"))
+    for read in (flash_of, emulated.image.read_image):
+        with pytest.raises(UsageError, match=said):
+            read(tmp_path / "image.uf2")
+
+
 def test_an_image_lies_where_its_blocks_say(tmp_path: Path) -> None:
     path = tmp_path / "image.uf2"
     path.write_bytes(to_uf2(struct.pack("<I", 4711) * 100, 0x10000100, "rp2040"))

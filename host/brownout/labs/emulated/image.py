@@ -68,17 +68,14 @@ def read_image(path: Path | None) -> ChipImage:
     _refuse_esp32(uf2, path)
     if (chip := check(uf2, str(path))) != "rp2040":
         raise UsageError(f"--image: {path} is for an {chip}; the emulated chip is an RP2040, as on {WHERE}")
-    flash = bytearray(b"\xff" * FLASH_BYTES)
-    end = 0
-    for address, data in from_uf2(uf2, str(path)):
-        place = address - FLASH_AT
-        flash[place : place + len(data)] = data
-        end = max(end, place + len(data))
+    pieces = from_uf2(uf2, str(path))
+    flash = _flash_with(pieces, path)
+    end = max(address - FLASH_AT + len(piece) for address, piece in pieces)
     if end > FLASH_BYTES - FILES_BYTES:
         raise UsageError(
             f"--image: {path} takes {end >> 10} KiB and leaves no {FILES_BYTES >> 10} KiB for files, as stock images do"
         )
-    return ChipImage(path, bytes(flash[:end]))
+    return ChipImage(path, flash[:end])
 
 
 def files_image(firmware: Firmware, config: Mapping[str, Any], *, blank: bool = False) -> bytes:
@@ -109,6 +106,11 @@ def flash_of(path: Path) -> bytes:
         pieces = [(FLASH_AT, data)]
     else:
         raise UsageError(f"{path} is no UF2, ELF or .bin file; a program in MicroPython needs its --image too")
+    return _flash_with(pieces, path)
+
+
+def _flash_with(pieces: list[tuple[int, bytes]], path: Path) -> bytes:
+    """An erased flash with these (address, bytes) in it. UsageError if one lies outside of it."""
     flash = bytearray(b"\xff" * FLASH_BYTES)
     for address, piece in pieces:
         place = address - FLASH_AT
