@@ -20,7 +20,7 @@ from .life import GARBAGE, ChipStart, Trouble
 from .memory import Memory, memory_after
 from .program import Program
 from .trials import Result, Trials
-from .uncut import Uncut, Watcher, record
+from .uncut import Uncut, Watcher, after, record
 
 SECTOR_BYTES = 4096
 LAST_LINES = 5
@@ -85,11 +85,7 @@ class Source:
 
     def after(self, count: int) -> bytes:
         """The cells when so many of its operations were over."""
-        cells = bytearray(self.cells)
-        for operation in self.written[:count]:
-            at = operation.address - self.first
-            cells[at : at + len(operation.after)] = operation.after
-        return bytes(cells)
+        return after(self.cells, self.written[:count], self.first)
 
     def beside(self, place: int) -> tuple[int, int]:
         """How many operations there were before and after the write around this one. An erase ends none."""

@@ -114,11 +114,12 @@ def start(
     return life
 
 
-def after(flash: bytes, written: Sequence[Written]) -> bytes:
-    """The flash once that was written."""
+def after(flash: bytes, written: Sequence[Written], first: int = 0) -> bytes:
+    """The flash once that was written. first: the address of its first byte, if it is only a part."""
     cells = bytearray(flash)
     for operation in written:
-        cells[operation.address : operation.address + len(operation.after)] = operation.after
+        at = operation.address - first
+        cells[at : at + len(operation.after)] = operation.after
     return bytes(cells)
 
 
