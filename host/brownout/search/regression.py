@@ -28,7 +28,7 @@ def violations(campaign: Path, check: str, seeds: Sequence[int]) -> list[tuple[i
     found = []
     for at, seed in enumerate(seeds):
         slower = rig_of_try(rig, at)
-        for entry in simulate(plan(loaded, slower, seed), slower).document["checks"]:
+        for entry in simulate(plan(loaded, slower, seed), slower).checks:
             if entry["name"] == check and entry["verdict"] == "invalid":
                 found.append((seed, str(entry["detail"])))
     return found

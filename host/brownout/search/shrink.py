@@ -188,7 +188,7 @@ def _slower(rig: Rig, factors: dict[str, float]) -> Rig:
 
 
 def violated(simulated: Simulated) -> list[str]:
-    return [check["name"] for check in simulated.document["checks"] if check["verdict"] == "invalid"]
+    return [check.name for check in simulated.found if check.verdict == "invalid"]
 
 
 def shrink(
