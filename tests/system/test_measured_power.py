@@ -124,7 +124,7 @@ def test_a_campaign_runs_on_kits_and_says_what_it_costs(desk: Shell) -> None:
         assert 20 < row["mean_ma"] < 60 and row["most_ma"] > 100
         assert 0.9 < row["joules"] / (3.3 * row["mean_ma"] / 1000 * row["measured_s"]) < 1.01, "less while it sagged"
         assert row["mj_per_decision"] > row["mj_per_message"] > 0
-    assert "What each board drew" in (folder / "report.html").read_text()
+    assert "Current drawn by each board" in (folder / "report.html").read_text()
     assert "b2 has 3.30 V" in desk.run("rig", "doctor", "--rig", "rig.toml").stdout
 
 

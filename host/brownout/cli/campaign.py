@@ -56,7 +56,7 @@ def show(name: str, as_json: bool) -> None:
     else:
         console.print(_parts(found))
     if found.expects:
-        console.print(f"  expects a violation by {', '.join(found.expects)}")
+        console.print(f"  expects {', '.join(found.expects)} to fail")
     for fault in found.faults:
         row = _fault(fault)
         begins = (

@@ -49,11 +49,11 @@ def compare(runs: tuple[Path, ...], by: str, page: Path | None, as_json: bool) -
     from rich.table import Column, Table
 
     first, second = document["groups"]
-    table = Table(Column("metric", no_wrap=True), first, second, "shift", "95 % interval", "by chance", "moved")
+    table = Table(Column("metric", no_wrap=True), first, second, "shift", "95 % interval", "p-value", "significant")
     for metric in document["metrics"]:
         sides = [_number(metric[side] and metric[side]["median"]) for side in ("before", "after")]
         interval = f"{_number(metric['low'])} .. {_number(metric['high'])}"
-        moved = "yes" if metric["moved"] else "not shown"
+        moved = "yes" if metric["moved"] else "no"
         table.add_row(metric["metric"], *sides, _number(metric["shift"]), interval, _number(metric["chance"]), moved)
     out().print(table)
     if page is not None:

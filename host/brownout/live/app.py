@@ -199,7 +199,7 @@ class Pages:
 
     async def events(self, request: Request) -> Response:
         if len(self.clients) >= MOST_CLIENTS:
-            return PlainTextResponse(f"{MOST_CLIENTS} pages look on already\n", 503)
+            return PlainTextResponse(f"{MOST_CLIENTS} pages are already connected\n", 503)
         name = request.path_params.get("name")
         fixed = None if name is None else await anyio.to_thread.run_sync(self.library.follower, name)
         headers = {"cache-control": "no-store", "x-accel-buffering": "no"}
@@ -276,7 +276,7 @@ async def _body(request: Request) -> dict[str, Any]:
     try:
         document = json.loads(data or b"{}")
     except ValueError:
-        raise UsageError("the request is no JSON") from None
+        raise UsageError("the request is not JSON") from None
     if not isinstance(document, dict):
         raise UsageError("the request must be a JSON object")
     return document

@@ -40,7 +40,7 @@ class Control:
     async def ask(self, what: str, body: Mapping[str, Any]) -> dict[str, Any]:
         """what: power | link | state. RigError while another action is at work."""
         if self._busy.locked():
-            raise RigError("another action is at work; try again")
+            raise RigError("another action is in progress; try again")
         action, boards = body.get("action"), body.get("boards", [])
         if not isinstance(boards, list) or not all(isinstance(name, str) for name in boards):
             raise UsageError("boards must be a list of names")

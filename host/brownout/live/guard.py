@@ -54,7 +54,7 @@ def is_own_host(header: str | None) -> bool:
 def refusal(method: str, headers: Mapping[str, str], token: str) -> tuple[int, str] | None:
     """(status, sentence) where a request to switch something is refused."""
     if method != "POST":
-        return 405, "switches are asked by POST"
+        return 405, "switching requires POST"
     host, origin = headers.get("host"), headers.get("origin")
     if not is_own_host(host):
         return 403, "this Host is not served here"

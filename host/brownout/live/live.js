@@ -80,7 +80,7 @@ function draw() {
     main.dataset.late = Number(main.dataset.late || 0) + (delay > 1000 ? 1 : 0);
     main.dataset.worst = Math.max(delay, Number(main.dataset.worst || 0)).toFixed(0);
     main.dataset.drawn = `${event.board}/${event.boot}/${event.sequence}`;
-    seen("delay").textContent = `${event.board} ${event.kind}: drawn ${delay.toFixed(0)} ms after the host had it; the longest so far ${main.dataset.worst} ms`;
+    seen("delay").textContent = `${event.board} ${event.kind}: drawn ${delay.toFixed(0)} ms after the host received it; the longest delay so far is ${main.dataset.worst} ms`;
   }
   arrived = [];
   main.dataset.ready = "1";
@@ -145,10 +145,10 @@ const drawers = {
     seen("state").className = "verdict " + state;
     seen("verdict").textContent = run.verdict || run.state;
     const broken = run.checks.filter((check) => check.verdict !== "valid");
-    const brief = (check) => picture.firmware && check.verdict === "invalid" ? `${check.name}: broken, see below` : `${check.name}: ${check.detail}`;
+    const brief = (check) => picture.firmware && check.verdict === "invalid" ? `${check.name}: violated, see below` : `${check.name}: ${check.detail}`;
     seen("summary").textContent = run.verdict
       ? broken.length ? broken.map(brief).join("\n") : `all ${run.checks.length} checks are valid`
-      : run.reason ? run.reason : { starting: "the boards are being started", running: picture.firmware ? "faults are being injected" : "faults and load are at work", judging: "the checkers read the record", abandoned: "its host is gone; brownout heal puts the rig right", interrupted: "stopped before its end", ended: "" }[run.state];
+      : run.reason ? run.reason : { starting: "the boards are starting", running: picture.firmware ? "faults are being injected" : "faults and load are being applied", judging: "the checks are running", abandoned: "the host process is gone; run brownout heal to restore the rig", interrupted: "stopped early", ended: "" }[run.state];
     seen("title").textContent = `Brownout: ${run.campaign || "run"}, seed ${run.seed ?? "–"}, on the ${run.rung || "–"} rung`;
     document.title = `${run.verdict || run.state}: ${run.campaign || "run"}, seed ${run.seed ?? ""}`;
     seen("name").textContent = run.name;
@@ -166,10 +166,10 @@ const drawers = {
     const going = ["starting", "running"].includes(run.state), faults = Object.values(picture.faults);
     const element = (name, style, ...parts) => { const made = document.createElement(name); made.className = style; made.append(...parts); return made; };
     const figures = [...firmware.figures, { value: `${faults.filter(hasBegun).length} of ${faults.length}`, words: "faults injected" }];
-    if (going) figures.push({ value: firmware.left, words: "left, at least" });
+    if (going) figures.push({ value: firmware.left, words: "or more remaining" });
     seen("figures").replaceChildren(...figures.map((one) => element("div", one.style || "", element("b", "", one.value), element("span", "", one.words))));
-    seen("so-far").textContent = going ? "What broke so far" : "What broke";
-    seen("unbroken").textContent = !firmware.figures.length ? "Not checked yet." : firmware.broken.length ? "A first impression; the verdict comes at the end." : "Nothing.";
+    seen("so-far").textContent = going ? "Violations so far" : "Violations";
+    seen("unbroken").textContent = !firmware.figures.length ? "Not checked yet." : firmware.broken.length ? "This is an early warning; the verdict comes at the end." : "None.";
     seen("unbroken").hidden = Boolean(run.verdict) && firmware.broken.length > 0;
     const said = JSON.stringify(firmware.broken); // text that stays can be selected, and is not read aloud again
     if (said !== brokenDrawn) seen("broken").replaceChildren(...firmware.broken.map((one) => element("p", "broken", element("span", "badge invalid", one.check), " ",
@@ -184,7 +184,7 @@ const drawers = {
       cell(row, board.starts, "number");
       cell(row, board.said, "rest mono");
       return row;
-    }), "No board has been heard yet.");
+    }), "No board has reported yet.");
   },
   totals() {
     const { totals } = picture, boards = Object.values(picture.boards);
@@ -201,7 +201,7 @@ const drawers = {
     figure("f-conflicts", totals.conflicts, totals.conflicts ? "alarm" : "");
     figure("f-events", totals.received);
     figure("f-missing", totals.missing + totals.lost, totals.lost ? "alarm" : totals.missing ? "warn" : "");
-    seen("operations").textContent = `${totals.operations} operations asked, ${totals.ok} done, ${totals.fail} refused, ${totals.info} without an answer.`;
+    seen("operations").textContent = `${totals.operations} operations sent, ${totals.ok} done, ${totals.fail} refused, ${totals.info} without an answer.`;
   },
   boards() {
     const proposer = picture.votes.flatMap((ballot) => ballot.rows.slice(0, 1)).map((row) => row.proposer).find(Boolean);
@@ -223,7 +223,7 @@ const drawers = {
       cell(row, board.last ? `${board.last}, ${seconds(board.last_ns)}` : null, "tight");
       cell(row, board.note || "", "rest");
       return row;
-    }), "No board has been heard yet.");
+    }), "No board has reported yet.");
   },
   links() {
     const table = seen("matrix"), pairs = new Map();
@@ -264,7 +264,7 @@ const drawers = {
     const next = every.filter((fault) => !hasBegun(fault)).slice(0, 3), active = inForce();
     const faults = every.filter((fault) => every.length <= MOST_FAULTS || [latest, next, active].some((some) => some.includes(fault)));
     seen("some-faults").hidden = faults.length === every.length;
-    seen("some-faults").textContent = `The latest and the next of ${every.length}; the report lists them all.`;
+    seen("some-faults").textContent = `Showing the latest and next of ${every.length} faults; the report lists them all.`;
     fill("faults", faults.map((fault) => {
       const row = document.createElement("tr");
       row.dataset.fault = fault.id;
@@ -298,7 +298,7 @@ const drawers = {
     const going = picture.run.state === "running";
     if (going) points.splice(0, points.length - NEWEST_S);
     const passed = going && points.length > 1 ? points.slice(0, -1) : points; // a second that goes on is no fall
-    seen("window").textContent = going ? `The newest ${NEWEST_S / 60} minutes; all of it once the run is over.` : "";
+    seen("window").textContent = going ? `Showing the last ${NEWEST_S / 60} minutes until the run is over.` : "";
     drawPlot(seen("p-decisions"), passed, [{ key: "decisions", style: "first" }], { whole: true, shades });
     drawPlot(seen("p-latency"), points, [{ key: "decision_ms", style: "first" }, { key: "operation_ms", style: "second" }], { least: 10, shades });
     drawPlot(seen("p-digests"), points, [{ key: "digests", style: "third" }], { whole: true, least: 2, shades });
@@ -320,7 +320,7 @@ const drawers = {
 function connect() {
   source = new EventSource(main.dataset.events);
   source.addEventListener("open", () => say("connected", true));
-  source.addEventListener("error", () => { if (!over) say("the connection is gone; trying again", false); });
+  source.addEventListener("error", () => { if (!over) say("connection lost; reconnecting", false); });
   source.addEventListener("snapshot", (event) => take(JSON.parse(event.data), true));
   source.addEventListener("update", (event) => { if (picture) take(JSON.parse(event.data), false); });
   source.addEventListener("complete", () => {
@@ -331,7 +331,7 @@ function connect() {
   source.addEventListener("goodbye", () => {
     over = true;
     source.close();
-    say("this page is served no more; what was shown last stays", true);
+    say("the server has stopped; this is the last state it sent", true);
     seen("report").removeAttribute("href");
   });
 }

@@ -25,18 +25,18 @@ STATES = ("not heard", "up", "off")
 STAGES = ("to come", "planned", "applied", "proven", "unproven", "healed")
 GAUGE, COUNTER, HISTOGRAM = GaugeMetricFamily, CounterMetricFamily, HistogramMetricFamily
 FAMILIES = (  # what it is, its name, its text, labels beside those of the run
-    (GAUGE, "run_going", "1 while the run goes on"),
-    (GAUGE, "boards", "Boards by what is known of their power", "state"),
-    (GAUGE, "board_up", "1 of a board that has power and has booted", "board"),
-    (GAUGE, "board_height", "Height that a board decided last", "board"),
-    (COUNTER, "events_received", "Events received from boards, each once"),
-    (COUNTER, "events_lost", "Events that fell out of the bounded rings of boards"),
-    (GAUGE, "events_missing", "Events that have not come though later ones of the same boot have"),
+    (GAUGE, "run_going", "1 while the run is in progress"),
+    (GAUGE, "boards", "Boards by power state", "state"),
+    (GAUGE, "board_up", "1 if the board has power and has booted", "board"),
+    (GAUGE, "board_height", "Latest height that the board decided", "board"),
+    (COUNTER, "events_received", "Events received from boards, without duplicates"),
+    (COUNTER, "events_lost", "Events overwritten in the boards' ring buffers"),
+    (GAUGE, "events_missing", "Events that have not arrived although later ones of the same boot have"),
     (COUNTER, "decisions", "Heights, keys and transactions decided"),
     (COUNTER, "conflicts", "Decisions and states that contradict an earlier one of the same height"),
-    (COUNTER, "operations", "Client operations by how they ended", "outcome"),
+    (COUNTER, "operations", "Client operations by outcome", "outcome"),
     (GAUGE, "faults", "Faults by stage", "stage"),
-    (GAUGE, "different_digests", "Different states that boards told last; 1 where they agree", "protocol"),
+    (GAUGE, "different_digests", "Distinct states in the boards' latest reports; 1 if they agree", "protocol"),
     (GAUGE, "ingestion_lag_seconds", "From the host's receipt of the newest event until it was read here, last batch"),
     (HISTOGRAM, "decision_latency_seconds", "From a proposal to its decision, on the proposer's clock"),
 )

@@ -104,8 +104,8 @@ def _totals(picture: Picture) -> Text:
     up = sum(board["state"] == "up" for board in picture.boards.values())
     points = [picture.curves.points[second] for second in sorted(picture.curves.points)][-6:-1]
     rate = sum(point["decisions"] for point in points) / max(1, len(points))
-    text = Text(f"{up} of {len(picture.boards)} boards up   {totals['decisions']} decisions, {rate:.1f} a second   ")
-    text.append(f"{picture.different()} different digests   ", style="yellow" if picture.different() > 1 else "")
+    text = Text(f"{up} of {len(picture.boards)} boards up   {totals['decisions']} decisions, {rate:.1f} per second   ")
+    text.append(f"{picture.different()} distinct digests   ", style="yellow" if picture.different() > 1 else "")
     text.append(f"{totals['conflicts']} conflicts   ", style="bold red" if totals["conflicts"] else "")
     text.append(f"{totals['received']} events, {totals['missing'] + totals['lost']} lost or late   ")
     text.append(f"{totals['ok']} of {totals['operations']} operations done")
@@ -135,7 +135,7 @@ def _table(title: str, *columns: str) -> Table:
 
 
 def _boards(picture: Picture, *, wide: bool) -> Table:
-    more = ("digest", "heard last") if wide else ()
+    more = ("digest", "last heard") if wide else ()
     table = _table("Boards", "board", "power", "boot", "role", "height", "events", *more, "")
     for board in list(picture.boards.values())[:MOST_BOARDS]:
         state = Text(board["state"], style={"up": "green", "off": "bold red"}.get(board["state"], "dim"))
@@ -177,7 +177,7 @@ def _faults(picture: Picture) -> Table:
 
 
 def _happened(picture: Picture) -> Table:
-    table = _table("What happened", "at", "board", "what", "said")
+    table = _table("Event log", "at", "board", "event", "details")
     for column, least in zip(table.columns, (10, 6, 14), strict=False):
         column.min_width = least  # the text of the last column is what gives way
     for line in list(picture.lines)[-LINES:]:

@@ -51,8 +51,8 @@ def _render(record: Record, verdict: dict[str, Any], folder: Path) -> str:
         "convergence": curves.convergence_figure(record),
         "rounds": curves.rounds_figure(document["rumours"]),
         "divergence": curves.divergence_figure(run, document["divergence"]),
-        "latency": curves.shares_figure(samples, "Share of decisions and operations that took at most so long"),
-        "delays": curves.shares_figure(delays, "Share of message delays that took at most so long"),
+        "latency": curves.shares_figure(samples, "Cumulative distribution of decision and operation latencies"),
+        "delays": curves.shares_figure(delays, "Cumulative distribution of message delays"),
         "detection": curves.detection_figure(found["first_suspicion_ms"], document["detection"]["expected_ms"]),
         "traffic": curves.traffic_figure(document["traffic"]),
     }

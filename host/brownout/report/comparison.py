@@ -31,7 +31,7 @@ def write_comparison(document: Mapping[str, Any], path: Path) -> Path:
         write_text(path, text)
     except OSError as error:
         raise UsageError(
-            f"{path}: cannot be written ({error.strerror}); give --out a file in a folder that is there"
+            f"{path}: cannot be written ({error.strerror}); give --out a file in an existing folder"
         ) from error
     return path
 
@@ -43,7 +43,7 @@ def summary(document: Mapping[str, Any]) -> str:
         for metric in document["metrics"]
         if metric["moved"]
     ]
-    told = f"Moved: {', '.join(moved)}." if moved else "No metric was shown to have moved."
+    told = f"Changed: {', '.join(moved)}." if moved else "No metric changed significantly."
     if document["too_few"] and not moved:
         told = f"{document['too_few'].capitalize()}."
     return f"{verdicts(document)}. {told}"

@@ -56,7 +56,7 @@ def current_figure(run: Run, drawn: Mapping[str, Sequence[Drawn]]) -> Markup | N
         parts.append(svg.line(GUTTER, foot, WIDTH - RIGHT, foot, "rule"))
         parts.append(svg.text(GUTTER - 10, foot - 8, board, "name", "end"))
         parts.append(svg.text(GUTTER - 8, foot - pitch + 14, f"{most_ma:.3g} mA", "tick", "end"))
-    return svg.figure(bottom + 24, "What each board drew over time, faults shaded", parts)
+    return svg.figure(bottom + 24, "Current drawn by each board over time, faults shaded", parts)
 
 
 def _without_gaps(rows: Sequence[Drawn]) -> list[list[Drawn]]:
@@ -81,7 +81,7 @@ def convergence_figure(record: Record) -> Markup | None:
     parts = _axes(across, up, top, bottom, "ms")
     points = [(across(at_ms), up(share)) for at_ms, share in curve]
     parts += [svg.area(points, bottom), svg.polyline(points, "curve first")]
-    for share, label in ((0.5, "half"), (0.9, "nine tenths")):
+    for share, label in ((0.5, "half"), (0.9, "90 %")):
         at_ms = next((at for at, reached in curve if reached >= share), None)
         if at_ms is not None:
             x, room_until = across(at_ms), WIDTH * 0.8
@@ -165,7 +165,7 @@ def rounds_figure(rumours: Mapping[str, Any]) -> Markup | None:
     for key, style, name in (("expected", "theory", "expected"), ("share", "first", "measured")):
         points = [(across(point["round"]), up(point[key])) for point in curve]
         parts.append(svg.polyline(points, f"curve {style}", name))
-    return svg.figure(height, "Share of boards that have an update, by rounds of gossip, beside the theory", parts)
+    return svg.figure(height, "Share of boards that have an update, by gossip round, compared with theory", parts)
 
 
 def divergence_figure(run: Run, changes: Sequence[Sequence[float]]) -> Markup | None:
@@ -185,16 +185,16 @@ def divergence_figure(run: Run, changes: Sequence[Sequence[float]]) -> Markup | 
         points.append((x, up(different)))
     points.append((scale(run.ended_ns / 1e9), points[-1][1]))
     parts.append(svg.polyline(points, "curve first"))
-    return svg.figure(height, "Different digests of the gossiped state over time", parts)
+    return svg.figure(height, "Distinct digests of the gossiped state over time", parts)
 
 
 def detection_figure(first_ms: Sequence[float], expected_ms: float | None) -> Markup | None:
     """The share of faults that were noticed within so long, beside the mean that SWIM expects."""
     if len(first_ms) < 2:
         return None
-    marks = {} if expected_ms is None else {"mean expected of SWIM": expected_ms}
+    marks = {} if expected_ms is None else {"SWIM's expected mean": expected_ms}
     samples = {"first suspicion": sorted(first_ms)}
-    return shares_figure(samples, "Share of faults that were suspected within so long", marks)
+    return shares_figure(samples, "Cumulative distribution of the time to the first suspicion", marks)
 
 
 def traffic_figure(traffic: Mapping[str, Any] | None) -> Markup | None:
@@ -208,7 +208,7 @@ def traffic_figure(traffic: Mapping[str, Any] | None) -> Markup | None:
     parts = [svg.grid(across, top, bottom, "kB", 8)]
     for place, row in enumerate(kinds):
         y = top + pitch * place
-        told = f"{row['kind']}: {row['heard']} messages of {row['heard_bytes']} bytes together"
+        told = f"{row['kind']}: {row['heard']} messages, {row['heard_bytes']} bytes in total"
         parts.append(svg.text(GUTTER - 10, y + 15, row["kind"], "name", "end"))
         parts.append(svg.box(GUTTER, y + 4, across(row["heard_bytes"] / 1000) - GUTTER, 14, "amount", told, 2))
-    return svg.figure(bottom + 24, "Bytes that boards heard, by kind of message", parts)
+    return svg.figure(bottom + 24, "Bytes received, by kind of message", parts)

@@ -86,7 +86,7 @@ def operations_figure(run: Run) -> Markup | None:
                 y -= tall
                 title = f"{times.said(times.first_ns + index * span_ns // columns, 1)}: {bin[name]} {name}"
                 parts.append(svg.box(GUTTER + index * width + 0.5, round(y, 1), width - 1, round(tall, 1), name, title))
-    return svg.figure(height, "Client operations over time, by how they ended", parts)
+    return svg.figure(height, "Client operations over time, by outcome", parts)
 
 
 def _ended(operation: Operation) -> str:

@@ -29,7 +29,7 @@ COST_KEYS = ("redundancy", "decisions", "bytes_per_decision", "all_bytes_per_dec
 KIND_KEYS = ("kind", "sent", "sent_bytes", "heard", "heard_bytes")
 CLOCK_KEYS = ("board", "boot", "began_ms", "bound_ms", "drift_ppm")
 SHOWN = ("who", "what", "at", "where", "rest")
-EVIDENCE_HEAD = ("Board", "Step", "At", "In the record", "What it said")
+EVIDENCE_HEAD = ("Board", "Step", "At", "In the record", "Details")
 MOST_LINES = 40  # of GitHub's summary: one screen
 LONGEST = 300  # letters of what a check found there
 MARKS = {"invalid": "error", "unknown": "warning"}
@@ -139,7 +139,7 @@ def _measured(analysis: dict[str, Any]) -> list[tuple[Sequence[str], list[Sequen
         (("Figure", "Value"), single),
         (FAULT_KEYS, [[row[key] for key in FAULT_KEYS] for row in analysis["faults"]]),
         (("Round", "Share", "Expected"), [tuple(row.values()) for row in analysis["rumours"]["curve"]]),
-        (("From s", "Different digests"), analysis["divergence"]),
+        (("From s", "Distinct digests"), analysis["divergence"]),
         (KIND_KEYS, [[row[key] for key in KIND_KEYS] for row in traffic["kinds"]]),
         (CLOCK_KEYS, [[row[key] for key in CLOCK_KEYS] for row in analysis["clocks"]]),
     ]

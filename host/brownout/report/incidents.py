@@ -24,7 +24,7 @@ def figures(checks: Sequence[Check]) -> list[dict[str, str]]:
     shown = []
     for metrics, good, every, words in (
         (back, "survived", "outages", "outages survived"),
-        (remembers, "kept", "looked_at", "promises kept over a restart"),
+        (remembers, "kept", "looked_at", "promises kept across a restart"),
     ):
         if good in metrics and metrics[every]:
             shown.append((f"{metrics[good]} of {metrics[every]}", words, metrics[good] < metrics[every]))

@@ -58,7 +58,9 @@ def render(folder: Path, verdict: Mapping[str, Any]) -> str:
 def _headline(check: Mapping[str, Any]) -> str:
     """The earliest of several findings, as below; the verdict names the first board's."""
     found = incidents.findings(check)
-    return f"{found[0]['detail']} ({incidents.counted(len(found))} in all)" if len(found) > 1 else str(check["detail"])
+    return (
+        f"{found[0]['detail']} ({incidents.counted(len(found))} in total)" if len(found) > 1 else str(check["detail"])
+    )
 
 
 def _stopped(run: Run) -> str:
@@ -110,10 +112,10 @@ def _facts(run: Run) -> list[tuple[str, str]]:
     return [
         *facts,
         ("Boards", ", ".join(run.boards)),
-        ("Works", f"{works}, at least every {wanted.every_s:g} s"),
+        ("Sign of work", f"{works}, at least every {wanted.every_s:g} s"),
         (
-            "Allowed",
-            f"{wanted.back_within_s:g} s to work again, {wanted.attempts_per_s} attempts to connect in a second",
+            "Limits",
+            f"{wanted.back_within_s:g} s to recover, {wanted.attempts_per_s} connection attempts per second",
         ),
         *([("Program", wanted.program)] if wanted.program else []),
     ]

@@ -19,9 +19,9 @@ from .story import story
 
 ORDER = {"invalid": 0, "unknown": 1, "valid": 2}
 WORDS = {
-    "valid": "Every check passed, and the record is whole enough to say so.",
-    "invalid": "A promise was broken. The counter-example is below.",
-    "unknown": "Nothing was found broken, but the record does not allow to say that nothing was.",
+    "valid": "Every check passed, and the record is complete enough to be sure.",
+    "invalid": "A guarantee was violated. The evidence is below.",
+    "unknown": "No violation was found, but the record is too incomplete to rule one out.",
 }
 # The next height of each boot, as `height_told` in analysis/run.py has it of an event.
 HEIGHTS = """
@@ -99,8 +99,8 @@ def summary(verdict: Mapping[str, Any], expects: Sequence[str] = ()) -> str:
     if not expects:
         return words
     found = {check["name"] for check in verdict.get("checks", ()) if check["verdict"] == "invalid"}
-    came = "and it was found" if set(expects) <= found else "and it was not found"
-    return f"{words} The campaign goes beyond what is promised: it expects a violation by {', '.join(expects)}, {came}."
+    came = "which happened" if set(expects) <= found else "which did not happen"
+    return f"{words} This campaign exceeds the protocol's limits and expects {', '.join(expects)} to fail, {came}."
 
 
 def stopped(run: Run) -> str:
@@ -109,8 +109,8 @@ def stopped(run: Run) -> str:
         return ""
     times, wanted_s = moments_of(run), float(run.history.plan.get("duration_s") or 0.0)
     if run.never_began:
-        return "The campaign never began, so there is nothing to draw or to judge."
-    return f"It ended after {max(0.0, times.since(run.ended_ns)):.1f} of {wanted_s:g} s; the rest was never tried."
+        return "The campaign never started, so there is nothing to show or check."
+    return f"It ended after {max(0.0, times.since(run.ended_ns)):.1f} of {wanted_s:g} s; the rest did not run."
 
 
 def broken(checks: Sequence[Mapping[str, Any]]) -> list[tuple[str, float]]:
@@ -170,8 +170,8 @@ def _zero(times: Moments) -> str:
     if times.zero_ns < 5_000_000:
         return ""
     return (
-        "when the boards were up and the campaign began; the files of the record count nanoseconds from"
-        f" {times.zero_ns / 1e9:.3f} s before"
+        "when the boards were up and the campaign began; timestamps in the run's files count nanoseconds from"
+        f" {times.zero_ns / 1e9:.3f} s earlier"
     )
 
 
@@ -218,7 +218,7 @@ def boards(record: Record) -> list[dict[str, Any]]:
 def _files(said: Mapping[str, Any], flashed: Mapping[str, Any]) -> str:
     """Whether the files that the board says it runs are those that were flashed."""
     if not said:
-        return "not told"
+        return "not reported"
     if not flashed:
         return f"{len(said)} files"
     same = [
@@ -265,7 +265,7 @@ def spreads(verdict: Mapping[str, Any]) -> list[tuple[str, Mapping[str, Any]]]:
     metrics = verdict.get("metrics", {})
     rows = (
         ("half of the boards", "gossip_ms_to_half"),
-        ("nine tenths", "gossip_ms_to_nine_tenths"),
+        ("90 % of the boards", "gossip_ms_to_nine_tenths"),
         ("all boards", "gossip_ms_to_all"),
     )
     return [(name, metrics[key]) for name, key in rows if metrics.get(key, {}).get("count")]

@@ -19,7 +19,7 @@ def _cut(cut: Entry) -> str:
 def _state(state: Any) -> str:
     if not isinstance(state, Mapping) or "running" not in state:
         return ""
-    return "the broker runs" if state["running"] else "the broker is gone"
+    return "the broker is running" if state["running"] else "the broker is down"
 
 
 # Key of an entry -> what its value says; nothing where another key says it better.
@@ -29,21 +29,21 @@ PHRASES: Mapping[str, Callable[[Any], str]] = {
     "port_gone": lambda gone: "serial port gone" if gone else "serial port still there",
     "switch": lambda word: f"the switch says {word}",
     "exit": lambda how: f"process ended by {how}" if str(how).startswith("signal") else "",
-    "silent": lambda silent: "silent" if silent else "still heard",
-    "silent_s": lambda took_s: f"nobody heard for {took_s:g} s",
+    "silent": lambda silent: "silent" if silent else "still sending",
+    "silent_s": lambda took_s: f"no messages for {took_s:g} s",
     "cut": _cut,
-    "link_gone": lambda gone: "link gone" if gone else "link still there",
-    "turned": lambda turned: "said that it had turned" if turned else "did not say that it had turned",
-    "sprung": lambda sprung: "the trap sprang" if sprung else "the trap did not spring",
+    "link_gone": lambda gone: "link down" if gone else "link still up",
+    "turned": lambda turned: "reported turning malicious" if turned else "did not report turning malicious",
+    "sprung": lambda sprung: "the trap fired" if sprung else "the trap did not fire",
     "state": _state,
-    "answers_a_connection": lambda answers: "it takes connections" if answers else "it takes no connection",
-    "matched": lambda count: f"{count} messages met the rule",
+    "answers_a_connection": lambda answers: "it accepts connections" if answers else "it accepts no connections",
+    "matched": lambda count: f"{count} messages matched the rule",
     "booted": lambda booted: "" if booted else "did not boot again",
     "boot": lambda number: f"next boot {number}",
-    "refused": lambda count: f"the flash refused {count} times" if count else "the flash refused nothing",
+    "refused": lambda count: f"{count} flash operations failed" if count else "no flash operation failed",
     "pressed": lambda pressed: "the heap was full" if pressed else "the heap did not fill",
     "the_board_said": lambda said: f"the board said: {said}",
-    "given_back": lambda given: "its state was given back" if given else "its state was not given back",
+    "given_back": lambda given: "its state was restored" if given else "its state was not restored",
 }
 # Left out: what proves nothing, or repeats another key.
 UNSAID = {"pid", "process", "starts", "reset_cause", "flash", "held", "armed", "fault", "site", "journal"}

@@ -25,7 +25,7 @@ def story(run: Run, times: Moments, lives: Sequence[Mapping[str, Any]], decided:
         parts.append(f"the campaign was {pace}")
     results = []
     if operations:
-        results.append(f"clients had an answer to {answered} of {len(operations)} operations")
+        results.append(f"clients got an answer to {answered} of {len(operations)} operations")
     if decided:
         results.append(f"{decided} heights were decided")
     if results:

@@ -71,7 +71,7 @@ def test_both_groups_are_drawn_into_a_page(
 ) -> None:
     document, text = compared
     assert not re.search(r"https?://(?!www\.w3\.org/2000/svg)", text) and "url(" not in text and "<link" not in text
-    assert "Moved: operation_put_ms by +" in text
+    assert "Changed: operation_put_ms by +" in text
     drawn = {metric["metric"]: metric for metric in document["metrics"]}
     for name, metric in drawn.items():
         (figure,) = re.findall(rf'<svg [^>]*aria-label="{name}: both.*?</svg>', text, re.DOTALL)

@@ -32,15 +32,15 @@ def test_energy_is_shared_out_over_decisions(tmp_path: Path) -> None:
         (row,) = measure(record)["energy"]
     assert (row["board"], row["joules"], row["measured_s"], row["most_ma"]) == ("b1", 0.45, 4.0, 100.0)
     assert (row["mean_ma"], row["mj_per_decision"]) == (37.5, 225.0)
-    assert "What each board drew" in write_report(folder).read_text()
+    assert "Current drawn by each board" in write_report(folder).read_text()
 
 
 def test_a_run_without_such_supplies_has_no_energy(tmp_path: Path) -> None:
     folder = recorded(tmp_path, None)
     with Record(folder) as record:
         assert measure(record)["energy"] == []
-    assert "What each board drew" not in write_report(folder).read_text()
+    assert "Current drawn by each board" not in write_report(folder).read_text()
 
 
 def test_nothing_was_measured_yet(tmp_path: Path) -> None:
-    assert "What each board drew" not in write_report(recorded(tmp_path, "")).read_text()
+    assert "Current drawn by each board" not in write_report(recorded(tmp_path, "")).read_text()

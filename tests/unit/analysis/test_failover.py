@@ -156,7 +156,7 @@ def test_a_command_that_a_running_board_took_waits_for_the_log() -> None:
 
 def test_the_report_has_the_figures_where_there_was_a_fail_over(tmp_path: Path) -> None:
     text = write_report(save(aimed(outage()), tmp_path)).read_text(encoding="utf-8")
-    assert 'id="failover"' in text and "in proposal time-outs" in text
+    assert 'id="failover"' in text and "in proposal timeouts" in text
     text = write_report(save(aimed(outage(), select="one"), tmp_path)).read_text(encoding="utf-8")
     assert 'id="failover"' not in text
 

@@ -288,7 +288,7 @@ def test_campaigns_are_listed_and_shown(tmp_path: Path, capsys: pytest.CaptureFi
     assert main(["campaign", "show", "split-brain"]) == 0
     assert "one_way" in capsys.readouterr().out
     assert main(["campaign", "show", "byzantine-beyond"]) == 0
-    assert "expects a violation by byzantine" in capsys.readouterr().out
+    assert "expects byzantine to fail" in capsys.readouterr().out
     (tmp_path / "untold.toml").write_text('[campaign]\nname = "untold"\nduration_s = 4\nvoters = 3\n', encoding="utf-8")
     capsys.readouterr()
     assert main(["campaign", "show", str(tmp_path / "untold.toml")]) == 0

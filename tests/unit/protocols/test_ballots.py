@@ -90,7 +90,7 @@ def test_a_run_without_votes_says_so(tmp_path: Path, simulated: Callable[..., Si
     report = write_report(folder).read_text(encoding="utf-8")
     assert legend(report) == ["boot"] and "No board reported a vote or a decision" in report
     assert "did not load <code>gossip</code>" in report and "Nothing was decided or done" not in report
-    assert 'aria-label="Different digests over time"' in report, "its states converge too"
+    assert 'aria-label="Distinct digests over time"' in report, "its states converge too"
 
 
 VOTES = 'VOTES = (("counted", "decision", "teller count", "", "step"),)'

@@ -31,7 +31,7 @@ TORN = {"operation": "program", "part": "journal", "at": 1080064, "bytes": 13, "
         (
             {"b1": {"on": True, "enumerated": True, "silent": False}},
             {},
-            "still on: serial port still there, still heard",
+            "still on: serial port still there, still sending",
         ),
         ({"b1": {"on": False, "silent": True}}, {"b1": {"booted": False}}, "off: silent for 2.1 s, did not boot again"),
         ({"b1": "no boot event within 9 s of power on"}, {}, "no boot event within 9 s of power on"),
@@ -45,10 +45,10 @@ TORN = {"operation": "program", "part": "journal", "at": 1080064, "bytes": 13, "
         (
             {"state": {"running": False}, "answers_a_connection": False},
             {},
-            "the broker is gone, it takes no connection",
+            "the broker is down, it accepts no connections",
         ),
-        ({"b1": {"link_gone": True}, "silent_s": 1.5}, {}, "link gone; nobody heard for 1.5 s"),
-        ({"b1": {"refused": 4, "the_board_said": None}}, {}, "the flash refused 4 times"),
+        ({"b1": {"link_gone": True}, "silent_s": 1.5}, {}, "link down; no messages for 1.5 s"),
+        ({"b1": {"refused": 4, "the_board_said": None}}, {}, "4 flash operations failed"),
         ({"bits_turned": {"b1": 16}, "in_blocks": {"b1": [3, 7]}}, {}, "bits turned (b1 16), in blocks (b1 3 7)"),
         ({"b1": {"of_tomorrow": {"so_many": 3, "never": None}}}, {}, "of tomorrow (so many 3)"),
         ({}, {}, ""),
@@ -61,7 +61,7 @@ def test_a_proof_is_a_sentence(evidence: dict[str, Any], healed: dict[str, Any],
 def test_boards_that_had_the_same_are_named_together() -> None:
     off = {"on": False, "silent": True}
     told = fault_said({"b1": off, "b2": off, "b3": {**off, "silent": False}}, {}, {}, ["b1", "b2", "b3"])
-    assert told == "b1, b2 off: silent; b3 off: still heard"
+    assert told == "b1, b2 off: silent; b3 off: still sending"
 
 
 def test_fields_are_said_without_what_did_not_happen() -> None:

@@ -93,7 +93,7 @@ def test_a_valid_run(tmp_path: Path) -> None:
     # Every curve has its numbers as text.
     for section in ("rounds", "divergence", "outages", "delays", "detection"):
         assert section in parsed.ids
-    assert "Spread by rounds as a table" in parsed.text and "Different states as a table" in parsed.text
+    assert "Spread by rounds as a table" in parsed.text and "Distinct states as a table" in parsed.text
     with Record(folder) as record:
         document = measure(record)
     for point in document["rumours"]["curve"]:
@@ -138,7 +138,7 @@ def test_a_page_counts_as_the_campaign_does(tmp_path: Path) -> None:
     faults, findings = text.index('<h2 id="faults">'), text.index('id="finding-agreement"')
     assert "1.25 s" in text[faults : text.index("</tr>", text.index("f01", faults))]
     assert f"{wrong['at_s']:.3f} s" in text[findings : text.index('id="checks"')]
-    assert f"{began_ns / 1e9:.3f} s before" in parsed.text
+    assert f"{began_ns / 1e9:.3f} s earlier" in parsed.text
     with Record(folder) as record:
         drawn = diagram.document(record, [])
     assert drawn["zero_us"] == began_ns // 1000 and drawn["from_us"] <= drawn["at_us"][0]
@@ -151,17 +151,17 @@ def test_one_value_has_no_percentile(tmp_path: Path) -> None:
     folder = save(world.history(), tmp_path)
     check_run(folder)
     parsed, text = page(folder)
-    assert "the only one:" in parsed.text
+    assert "single value:" in parsed.text
     tables = [table for table in text.split("<table")[1:] if ">p99" in table.partition("<tbody>")[0]]
     rows = [row for table in tables for row in table.partition("</table>")[0].split("<tr>")[2:]]
-    assert rows and all("the only one:" in row for row in rows)
+    assert rows and all("single value:" in row for row in rows)
     assert 'aria-label="Latency distribution"' not in text
 
 
-@pytest.mark.parametrize(("by", "came"), [("agreement", "it was found"), ("voting", "it was not found")])
+@pytest.mark.parametrize(("by", "came"), [("agreement", "which happened"), ("voting", "which did not happen")])
 def test_a_violation_that_the_campaign_expects_is_said_to_be_one(by: str, came: str) -> None:
     verdict = {"verdict": "invalid", "checks": [{"name": "agreement", "verdict": "invalid"}]}
-    assert f"expects a violation by {by}, and {came}" in summary(verdict, [by])
+    assert f"expects {by} to fail, {came}" in summary(verdict, [by])
     assert "expects" not in summary(verdict)
 
 
