@@ -55,7 +55,7 @@ class Anomaly:
             "board": self.board,
             "at_s": round(self.at_ns / 1e9, 6),
             "detail": self.detail,
-            "evidence": [_named(event) for event in self.evidence],
+            "evidence": [event.reference() for event in self.evidence],
         }
 
 
@@ -66,7 +66,7 @@ def anomalies(history: History) -> list[Anomaly]:
         *_digests(told),
         *_breakers(told),
         *_ranges(told, history.manifest.get("checks", {}).get("ranges", {})),
-        *_votes(told, {number: name for number, name, _ in history.manifest.get("roster", ())}),
+        *_votes(told, history.board_names()),
         *_clocks(history),
         *(Anomaly(one.kind, one.board, one.from_ns, one.detail, one.evidence) for one in Run(history).unplanned),
     ]
@@ -78,11 +78,6 @@ def anomaly_figures(history: History) -> dict[str, Any]:
     found = anomalies(history)
     counts = Counter(anomaly.kind for anomaly in found)
     return {"count": len(found), "kinds": dict(sorted(counts.items())), "found": [a.document() for a in found[:MOST]]}
-
-
-def _named(event: BoardEvent) -> dict[str, Any]:
-    at_s = round(event.received_ns / 1e9, 6)
-    return {"board": event.board, "boot": event.boot, "sequence": event.sequence, "step": event.kind, "at_s": at_s}
 
 
 def _digests(told: Iterable[BoardEvent]) -> Iterator[Anomaly]:

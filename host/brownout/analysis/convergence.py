@@ -30,8 +30,7 @@ class Spread:
 
 def item_spreads(history: History) -> list[Spread]:
     """Every update whose writer reported it, in order of writing."""
-    roster = history.manifest.get("roster", ())
-    names = {number: name for number, name, _ in roster}
+    names = history.board_names()
     written: dict[tuple[str, int], tuple[str, int]] = {}
     arrivals: dict[tuple[str, int], dict[str, int]] = {}
     for event in history.events:
@@ -45,7 +44,7 @@ def item_spreads(history: History) -> list[Spread]:
         others = arrivals.get((writer, stamp), {})
         after = sorted(max(0.0, (at_ns - written_ns) / 1e6) for board, at_ns in others.items() if board != writer)
         times = (0.0, *after)
-        reached_ms = (_until(times, share, len(roster)) for share in (0.5, 0.9, 1.0))
+        reached_ms = (_until(times, share, len(names)) for share in (0.5, 0.9, 1.0))
         spreads.append(Spread(key, writer, stamp, written_ns, times, *reached_ms))
     return sorted(spreads, key=lambda spread: spread.written_ns)
 

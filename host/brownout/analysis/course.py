@@ -145,18 +145,12 @@ def _starved(history: History) -> list[tuple[int, int]]:
 
 
 def _outages(history: History) -> list[Outage]:
-    stages: dict[str, dict[FaultStage, FaultRecord]] = {}
-    for record in history.faults:
-        lives = stages.setdefault(record.id, {})
-        if record.stage is FaultStage.APPLIED:
-            lives.setdefault(record.stage, record)
-        else:
-            lives[record.stage] = record
     outages = []
-    for fault, lives in stages.items():
-        applied = lives.get(FaultStage.APPLIED)
+    for fault, records in history.fault_records().items():
+        applied = next((record for record in records if record.stage is FaultStage.APPLIED), None)
         if applied is None:
             continue
+        lives = {record.stage: record for record in records} | {FaultStage.APPLIED: applied}  # else the last of each
         proof = lives.get(FaultStage.PROVEN)
         healed = lives.get(FaultStage.HEALED)
         from_ns = proof.at_ns if proof is not None and applied.kind in DARK_WHEN_SPRUNG else applied.at_ns

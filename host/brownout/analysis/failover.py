@@ -53,15 +53,30 @@ def failovers(history: History) -> list[FailOver]:
     """One for every power cut that was aimed at the proposer and was applied, in order of time."""
     aimed = {fault["id"] for fault in history.plan.get("faults", ()) if fault.get("select") == "proposer"}
     answers = answered_ns(history)
-    healed = {record.id: record.at_ns for record in history.faults if record.stage is FaultStage.HEALED}
-    heights = _Heights(history.received("proposed", "decided"))
+    heights = _Heights(history)
     waits = Waits(history.operations, history.received("submitted"))
     return [
-        _failover(record, board, heights, answers, waits, healed.get(record.id))
-        for record in sorted(history.faults, key=lambda record: record.at_ns)
-        if record.stage is FaultStage.APPLIED and record.id in aimed and record.kind in POWER_KINDS
+        _failover(record, board, heights, answers, waits, healed_ns)
+        for record, healed_ns in applied_faults(history)
+        if record.id in aimed and record.kind in POWER_KINDS
         for board in record.boards
     ]
+
+
+def applied_faults(history: History) -> list[tuple[FaultRecord, int | None]]:
+    """Each application of a fault, in order of time, with the time at which it was healed, if it was."""
+    healed = {record.id: record.at_ns for record in history.faults if record.stage is FaultStage.HEALED}
+    applied = (record for record in history.faults if record.stage is FaultStage.APPLIED)
+    return [(record, healed.get(record.id)) for record in sorted(applied, key=lambda record: record.at_ns)]
+
+
+def first_decisions(history: History) -> list[BoardEvent]:
+    """The first decision heard of each height, in order of time. Catching up does not count."""
+    firsts: dict[int, BoardEvent] = {}
+    for event in history.received("decided"):
+        if not event.fields["caught_up"]:
+            firsts.setdefault(int(event.fields["height"]), event)
+    return list(firsts.values())
 
 
 def answered_ns(history: History) -> list[int]:
@@ -85,23 +100,17 @@ def _failover(
 
 
 class _Heights:
-    """Finds the heights proposed and decided by a time. heard: such events in order of time."""
+    """Finds the heights proposed and decided by a time."""
 
-    def __init__(self, heard: Sequence[BoardEvent]) -> None:
+    def __init__(self, history: History) -> None:
         proposed: dict[str, list[tuple[int, int]]] = defaultdict(list)
-        decided = []
-        firsts: dict[int, BoardEvent] = {}
-        for event in heard:
-            height = int(event.fields["height"])
-            if event.kind == "proposed":
-                proposed[event.board].append((event.received_ns, height))
-                continue
-            decided.append((event.received_ns, height))
-            if not event.fields["caught_up"]:
-                firsts.setdefault(height, event)
-        self.decided = Reached(decided)
+        for event in history.received("proposed"):
+            proposed[event.board].append((event.received_ns, int(event.fields["height"])))
         self.proposed = {board: Reached(told) for board, told in proposed.items()}
-        self._firsts = list(firsts.values())
+        self.decided = Reached(
+            (event.received_ns, int(event.fields["height"])) for event in history.received("decided")
+        )
+        self._firsts = first_decisions(history)
         self._times = [event.received_ns for event in self._firsts]
 
     def firsts_from(self, from_ns: int) -> Iterator[BoardEvent]:

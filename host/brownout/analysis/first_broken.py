@@ -37,7 +37,7 @@ def _under(run: Run, at_s: float) -> dict[str, Any]:
     """The faults in force at a time; where there were none, how long before or after one it was."""
     at_ns = run.zero_ns + round(at_s * 1e9)
     there = [outage for outage in run.outages if outage.overlaps(at_ns, at_ns)]
-    planned = {entry["id"]: entry for entry in run.history.plan.get("faults", ()) if "id" in entry}
+    planned = run.history.planned_faults()
     names = {outage.fault: f"{outage.kind.replace('_', ' ')} {_met(planned, outage, run)}".strip() for outage in there}
     if names:
         return {"when": f"under {', '.join(names.values())}", "faults": list(names)}

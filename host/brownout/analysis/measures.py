@@ -110,13 +110,9 @@ def _delays(record: Record) -> dict[str, list[float]]:
     }
 
 
-def _roster(record: Record) -> dict[str, int]:
-    return {name: number for number, name, _ in record.history.manifest.get("roster", ())}
-
-
 def updates(record: Record) -> list[tuple[str, int, list[float]]]:
     """(key, time written, milliseconds until each other board had it) of every reported update, in order of time."""
-    cases = " ".join(f"WHEN '{name}' THEN {number}" for name, number in _roster(record).items())
+    cases = " ".join(f"WHEN '{name}' THEN {number}" for name, number in record.run.ids.items())
     rows = record.rows(SPREAD.format(numbers=f"CASE w.board {cases} END" if cases else "NULL"))
     return [
         (key, at_ns, sorted(max(0, time - at_ns) / NANOSECONDS for time in times if time is not None))
@@ -136,7 +132,7 @@ def rumours(record: Record) -> dict[str, Any]:
     every holder pushes to `gossip_fanout` others, drawn uniformly. residue: the share of boards that still lacked an
     update when the run ended. to_all_ms: how long updates took that reached every board.
     """
-    boards = len(_roster(record))
+    boards = len(record.run.ids)
     last: dict[str, list[float]] = {}
     to_all_ms = []
     for key, _, after in updates(record):
@@ -189,7 +185,7 @@ def faults(record: Record) -> list[dict[str, Any]]:
     end_ns = int(record.history.manifest["ended_ns"])
     told = _convergent_digests(record)
     times = [row[1] for row in told]
-    boards = set(_roster(record))
+    boards = set(record.run.ids)
     found = []
     for outage in record.run.outages:
         until_ns = end_ns if outage.until_ns is None else outage.until_ns
@@ -227,7 +223,7 @@ def _agreed_ns(rows: Iterable[tuple[Any, ...]], boards: set[str]) -> int | None:
 
 def _suspicions(record: Record) -> tuple[list[float], int]:
     """(milliseconds from each fault to the first suspicion of a board in it, number of false suspicions)."""
-    names = {number: name for name, number in _roster(record).items()}
+    names = record.run.names
     told = record.rows("SELECT board, at_ns, subject FROM members WHERE state <> ? ORDER BY at_ns", schema.ALIVE)
     first: dict[tuple[str, str], float] = {}
     false = 0
@@ -250,7 +246,7 @@ def _expected(record: Record) -> dict[str, Any]:
 
     expected_ms is that with a probe's own timeout on top.
     """
-    others = len(_roster(record)) - 1
+    others = len(record.run.ids) - 1
     if others < 1:
         return {"expected_periods": None, "expected_ms": None}
     periods = 1 / (1 - (1 - 1 / others) ** others)

@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from ..faults.kinds import SITE_KINDS
-from ..history.types import BoardEvent, FaultRecord, FaultStage, History
+from ..history.types import BoardEvent, FaultRecord, History
 from ..rig.sites import Sites
 from .distribution import distribution
-from .failover import answered_ns, longest_gap_ms
+from .failover import answered_ns, applied_faults, first_decisions, longest_gap_ms
 
 KINDS = SITE_KINDS
 CAUSED_WITHIN_NS = 30_000_000_000  # a change of route later than this after a fault has another cause
@@ -46,9 +46,8 @@ class Reroute:
 def reroutes(history: History) -> list[Reroute]:
     """All changes of route that boards told, in order of time."""
     sites = Sites.from_document(history.plan["sites"])
-    applied = [record for record in history.faults if record.stage is FaultStage.APPLIED and "site" in record.evidence]
-    deaths = [record for record in applied if record.kind in ("broker", "uplink")]
-    deaths.sort(key=lambda record: record.at_ns)
+    at_sites = (record for record, _ in applied_faults(history) if "site" in record.evidence)
+    deaths = [record for record in at_sites if record.kind in ("broker", "uplink")]
     return [_reroute(event, sites, deaths) for event in history.received("rerouted")]
 
 
@@ -80,18 +79,12 @@ def reroute_figures(history: History) -> dict[str, Any]:
 
 
 def _outages(history: History, found: list[Reroute]) -> list[dict[str, Any]]:
-    firsts: dict[int, int] = {}
-    for event in history.received("decided"):
-        if not event.fields["caught_up"]:
-            firsts.setdefault(int(event.fields["height"]), event.received_ns)
-    decided = sorted(firsts.values())
+    decided = [event.received_ns for event in first_decisions(history)]
     answered = answered_ns(history)
-    healed = {record.id: record.at_ns for record in history.faults if record.stage is FaultStage.HEALED}
     rows = []
-    for record in sorted(history.faults, key=lambda record: record.at_ns):
-        if record.kind not in KINDS or record.stage is not FaultStage.APPLIED:
+    for record, until_ns in applied_faults(history):
+        if record.kind not in KINDS:
             continue
-        until_ns = healed.get(record.id)
         moved = [item for item in found if item.fault == record.id]
         rows.append(
             {

@@ -18,14 +18,7 @@ FINDINGS_AT_MOST = 1000  # of one check that are listed one by one
 
 def step(event: BoardEvent, note: str | None = None) -> dict[str, Any]:
     """One event of one board: boot and sequence find it in events.parquet."""
-    document: dict[str, Any] = {
-        "board": event.board,
-        "boot": event.boot,
-        "sequence": event.sequence,
-        "step": event.kind,
-        "at_s": round(event.received_ns / 1e9, 6),
-        **{name: value for name, value in event.fields.items() if name != "board"},
-    }
+    document = event.reference() | {name: value for name, value in event.fields.items() if name != "board"}
     if "board" in event.fields:
         document["of_board"] = event.fields["board"]
     return document | ({"note": note} if note else {})

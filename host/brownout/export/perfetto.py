@@ -33,7 +33,7 @@ def export(run: Path, out: Path) -> Path:
 def _events(record: Record) -> Iterator[dict[str, Any]]:
     for number, name in ((BOARDS, "boards"), (CLIENTS, "clients"), (FAULTS, "faults")):
         yield _named("process_name", number, 0, name)
-    tracks = {name: number for number, name, _ in record.history.manifest.get("roster", ())}
+    tracks = record.run.ids
     for name, number in tracks.items():
         yield _named("thread_name", BOARDS, number, name)
     left_out = ", ".join(f"'{kind}'" for kind in LEFT_OUT)

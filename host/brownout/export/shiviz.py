@@ -47,7 +47,7 @@ def export(run: Path, out: Path) -> Path:
 
 def steps(history: History) -> dict[str, list[Step]]:
     """Host -> its events, in its own order."""
-    names = {number: name for number, name, _ in history.manifest.get("roster", ())}
+    names = history.board_names()
     voted = steps_of(history.plan)
     hosts: dict[str, list[Step]] = defaultdict(list)
     for event in history.events:

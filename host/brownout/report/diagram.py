@@ -111,7 +111,7 @@ def _text(fields: Mapping[str, Any]) -> str:
 
 def _links(rows: Iterable[tuple[Any, ...]], fields: Sequence[Mapping[str, Any]], record: Record) -> list[int]:
     """[cause, effect, cause, effect, ..]: places of events, each pair on two boards."""
-    names = {number: name for number, name, _ in record.history.manifest.get("roster", ())}
+    names = record.run.names
     told: dict[Hashable, tuple[int, str]] = {}
     links: list[int] = []
     for place, row in enumerate(rows):

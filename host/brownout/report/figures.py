@@ -134,11 +134,8 @@ def fault_shades(run: Run, scale: Scale, top: float, bottom: float) -> Markup:
 
 def fault_lives(run: Run) -> list[dict[str, Any]]:
     """One row for each fault: its stages with times, whom it met, and the evidence of its proof."""
-    lives: dict[str, list[FaultRecord]] = defaultdict(list)
-    for record in run.history.faults:
-        lives[record.id].append(record)
-    planned = {entry["id"]: entry for entry in run.history.plan.get("faults", ()) if "id" in entry}
-    began_ns = int(run.history.manifest.get("began_ns") or 0)  # a plan counts from there
+    lives = run.history.fault_records()
+    planned = run.history.planned_faults()
     rows = []
     for name in sorted(set(lives) | set(planned)):
         records = lives.get(name, [])
@@ -146,7 +143,7 @@ def fault_lives(run: Run) -> list[dict[str, Any]]:
         at: dict[FaultStage, int] = {}
         for record in records:
             at.setdefault(record.stage, record.at_ns)
-        planned_ns = began_ns + int(float(entry["at_s"]) * 1e9) if "at_s" in entry else at.get(FaultStage.PLANNED)
+        planned_ns = run.zero_ns + int(float(entry["at_s"]) * 1e9) if "at_s" in entry else at.get(FaultStage.PLANNED)
         proof = next((r for r in records if r.stage in (FaultStage.UNPROVEN, FaultStage.PROVEN)), None)
         unproven = any(record.stage is FaultStage.UNPROVEN for record in records)
         rows.append(
