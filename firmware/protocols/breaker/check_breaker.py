@@ -125,9 +125,8 @@ def _lived_through(run: Run, board: str, outage: Outage) -> bool:
     """One life from before the outage to after it, without a hole in what is known of it."""
     assert outage.until_ns is not None
     for boot in run.boots.get(board, ()):
-        last = boot.events[-1]
-        if boot.began_ns < outage.from_ns and last.received_ns > outage.until_ns:
-            return boot.whole_until == last.sequence
+        if boot.began_ns < outage.from_ns and boot.events[-1].received_ns > outage.until_ns:
+            return boot.is_whole
     return False
 
 

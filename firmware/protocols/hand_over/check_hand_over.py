@@ -36,10 +36,7 @@ def check(run: Run) -> Check:
         fields = event.fields
         passed = fields["board"], fields["boot"], fields["number"]
         promises.setdefault(passed, {}).setdefault(event.board, event)
-    takers: dict[tuple[int, int], set[str]] = {}  # request -> who took it from its client
-    for event in run.of("submitted"):
-        takers.setdefault((event.fields["client"], event.fields["request"]), set()).add(event.board)
-    alone = {request for request, boards in takers.items() if len(boards) == 1}
+    alone = {request for request, boards in run.takers.items() if len(boards) == 1}
     asked = {request: item for item in run.history.operations if (request := (item.client, item.request)) in alone}
     begun = 0
     done: list[tuple[BoardEvent, BoardEvent]] = []
@@ -200,6 +197,5 @@ def _promised(
 def _heard(run: Run, boot: Boot, first: BoardEvent, last: BoardEvent) -> bool:
     """Whether all is known of what this life did from before the first to the last."""
     end = boot.events[-1]
-    whole = boot.whole_until == end.sequence
     told = run.seen_ns(last.received_ns, end.received_ns) >= TOLD_WITHIN_NS
-    return whole and told and boot.began_ns <= first.received_ns
+    return boot.is_whole and told and boot.began_ns <= first.received_ns

@@ -19,7 +19,6 @@ from brownout_node.core.mirror import COUNTER, ELEMENT, REGISTER
 
 PLACE = 110
 FRESH_NS = 2_000_000_000  # a read right after an update may come before it
-SYNC_PERIOD_MS = 1000  # unless the campaign has another
 Dot = tuple[int, int]
 OWN = {"incremented": COUNTER, "added": ELEMENT, "assigned": REGISTER}
 WRITES = ("increment", "add", "remove", "assign")
@@ -204,7 +203,7 @@ def _settled(run: Run, since_ns: int | None, read: Operation) -> bool:
     """
     if since_ns is None:
         return False
-    period_ms = int(run.history.manifest.get("timing", {}).get("sync_period_ms", SYNC_PERIOD_MS))
+    period_ms = run.setting("sync_period_ms")
     return run.seen_ns(max(since_ns, run.healed_ns), read.invoked_ns) >= max(FRESH_NS, 2_000_000 * period_ms)
 
 

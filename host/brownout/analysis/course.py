@@ -6,13 +6,15 @@ As the record has it, before anybody asks whether a board lost power unplanned. 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
-from functools import cached_property
+from functools import cache, cached_property
 from statistics import median
+from typing import Any
 
 from ..faults.kinds import PAIR_CUTS, SPRUNG, kinds_that
 from ..history.types import SAME_COUNT, UNCOUNTED_BOOTS_FROM, BoardEvent, FaultRecord, FaultStage, History, Trouble
+from ..protocols.registry import lone_config
 from .lives import Boot, Outage
 from .moments import zero_ns
 
@@ -32,6 +34,7 @@ class Course:
     """boots: board -> its lives, in their order. late_ns, starved_ns: (from, until) of times that say little.
 
     troubles: failures of the surroundings (broker, proxy, host, recorder, machine) that no fault explains.
+    hindered_ns: all times in which the machine or the rig may have held boards up.
     """
 
     def __init__(self, history: History) -> None:
@@ -48,6 +51,13 @@ class Course:
         self.starved_ns = _starved(history)
         self.troubles = _troubles(history, self.outages)
         self.late_ns = _late(history, self.outages, self.troubles)
+        # Without the recorder's failures, which affect no board and no check.
+        self.failures = [trouble for trouble in self.troubles if trouble.what != "recorder"]
+        self.hindered_ns = self.late_ns + self.starved_ns + [(one.from_ns, one.until_ns) for one in self.failures]
+
+    def setting(self, name: str) -> int:
+        """One of the boards' timing settings, such as `suspicion_ms`."""
+        return setting(self.history.manifest, name)
 
     def moment(self, at_ns: int) -> str:
         """A time since the campaign began, as text."""
@@ -65,6 +75,17 @@ class Course:
         """Whether a fault still keeps this board without power."""
         dark = (outage for outage in self.outages if outage.kind in DARK_KINDS and outage.until_ns is None)
         return any(board in outage.boards for outage in dark)
+
+
+def setting(manifest: Mapping[str, Any], name: str) -> int:
+    """The value that the campaign gave a timing setting, or else the firmware's default."""
+    given = manifest.get("timing", {}).get(name)
+    return int(getattr(_defaults(), name) if given is None else given)
+
+
+@cache
+def _defaults() -> Any:
+    return lone_config({})
 
 
 def _boots(events: Iterable[BoardEvent]) -> dict[str, list[Boot]]:

@@ -25,7 +25,7 @@ from typing import Any
 from ..faults.kinds import kinds_that
 from ..history.types import BoardEvent, FaultRecord, FaultStage, History, Operation
 from ..protocols.operations import LOG_OPERATIONS
-from ..protocols.registry import lone_config
+from .course import setting
 from .distribution import distribution
 from .in_time import Overlapping, Reached
 
@@ -178,8 +178,7 @@ class Waits:
 
 def propose_timeout_ms(manifest: Mapping[str, Any]) -> int:
     """How long round 0 waits for a proposal: as the campaign sets it, or the firmware's default."""
-    set_ms = manifest.get("timing", {}).get("propose_timeout_ms")
-    return int(lone_config({}).propose_timeout_ms if set_ms is None else set_ms)
+    return setting(manifest, "propose_timeout_ms")
 
 
 def failover_figures(history: History) -> dict[str, Any]:

@@ -77,6 +77,11 @@ class Boot:
             last = event.sequence
         return last
 
+    @property
+    def is_whole(self) -> bool:
+        """Whether no event is missing before the last one that arrived."""
+        return self.whole_until >= self.events[-1].sequence
+
     def whole_after(self, sequence: int) -> bool:
         """Whether at least one event after `sequence` arrived, and none up to it is missing."""
         return self.whole_until > sequence

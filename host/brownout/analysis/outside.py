@@ -17,6 +17,7 @@ from .run import Run
 
 POWER, NETWORK = "power", "network"
 BAD_NETWORK = "bad network"  # there, and slow or lossy
+SLACK_NS = 1_000_000_000  # for a sign of work to reach the record
 
 
 @dataclass(frozen=True)
@@ -53,6 +54,11 @@ class Spell:
 
 def under_test(run: Run) -> UnderTest:
     return UnderTest.from_document(run.history.plan["under_test"])
+
+
+def longest_pause_ns(every_s: float) -> int:
+    """The longest time that a board which promises a sign of work so often may go without one."""
+    return int(2 * every_s * 1e9) + SLACK_NS
 
 
 def spells(run: Run, board: str) -> list[Spell]:

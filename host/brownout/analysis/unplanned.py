@@ -12,16 +12,15 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import pairwise
 
-from ..faults.kinds import CABLE_KINDS, SPRUNG, SUPPLY, kinds_that
+from ..faults.kinds import CABLE_KINDS, SUPPLY, kinds_that
 from ..history.types import BoardEvent
-from .course import Course
+from .course import DARK_WHEN_SPRUNG, Course
 from .in_time import fair_ns
 from .lives import Boot, Outage
 
 POWER, RESTART, SILENCE = "loss of power", "restart", "silence"
 AFTER_NS = 1_000_000_000  # a fault may still cause a boot this long after it was healed
 RECOVERS_NS = 15_000_000_000  # the same for faults of flash or heap: the board itself checks whether it can start
-METRICS_MS = 2000  # between a board's metrics, unless the campaign says otherwise
 REGULAR = 3  # metrics that a board must have sent for its silence to count
 SILENT_PERIODS = 3
 SILENT_MS = 5000  # at least
@@ -29,7 +28,6 @@ BY_ITSELF = ("soft", "hard", "wdt", "watchdog", "reset", "deepsleep")  # reset c
 CLOCKS = frozenset(kinds_that(lambda kind: kind.group == "clock"))
 FAILING = frozenset(kinds_that(lambda kind: kind.group in ("storage", "memory") or kind.carried_out_by == SUPPLY))
 STARTS_ANEW = FAILING | frozenset(kinds_that(lambda kind: kind.darkens)) | frozenset(CABLE_KINDS)
-WHEN_SPRUNG = frozenset(kinds_that(lambda kind: kind.darkens == SPRUNG))
 
 
 @dataclass(frozen=True)
@@ -86,7 +84,7 @@ def _is_planned(run: Course, before: Boot, life: Boot) -> bool:
         if life.board not in outage.boards or outage.kind not in STARTS_ANEW or outage.applied.at_ns > heard_ns:
             continue
         after_ns = RECOVERS_NS if outage.kind in FAILING else AFTER_NS
-        never_sprung = outage.kind in WHEN_SPRUNG and outage.fault not in run.proven  # it may do so at any time
+        never_sprung = outage.kind in DARK_WHEN_SPRUNG and outage.fault not in run.proven  # it may at any time
         if outage.until_ns is None or never_sprung or began_ns <= outage.until_ns + after_ns:
             return True
         if last_ns <= outage.until_ns and _is_awaited(run, outage, before):
@@ -104,8 +102,7 @@ def _is_awaited(run: Course, outage: Outage, before: Boot) -> bool:
 def _silences(run: Course, lives: list[Boot]) -> Iterator[Unplanned]:
     """Yields the times in which a running board sent no events, and the last one if it was never heard again."""
     board = lives[0].board
-    told_ms = int(run.history.manifest.get("timing", {}).get("metrics_period_ms", METRICS_MS))
-    bound_ms = max(SILENT_MS, SILENT_PERIODS * told_ms)
+    bound_ms = max(SILENT_MS, SILENT_PERIODS * run.setting("metrics_period_ms"))
     for life in lives:
         for last, first in pairwise(life.events):
             if first.now_ms - last.now_ms > bound_ms and first.sequence == last.sequence + 1:
@@ -125,9 +122,8 @@ def _explained(run: Course, board: str, from_ns: int, until_ns: int, bound_ns: i
 
     Half a second of a busy machine explains half a second of silence, not nine.
     """
-    around = [(one.from_ns, one.until_ns) for one in run.troubles if one.what != "recorder"]
     return (
-        fair_ns(from_ns, until_ns, run.late_ns + run.starved_ns + around) <= bound_ns
+        fair_ns(from_ns, until_ns, run.hindered_ns) <= bound_ns
         or any(at_ns >= from_ns - AFTER_NS for at_ns in run.crashed_ns.get(board, ()))
         or any(
             board in outage.boards and outage.kind in STARTS_ANEW | CLOCKS and outage.overlaps(from_ns, until_ns)

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from ..analysis.lives import Boot
-from ..analysis.run import Run
+from ..analysis.run import VOTES, Run
 from ..history.types import BoardEvent, Check
 from .evidence import Findings, agree
 
@@ -28,7 +28,7 @@ def check(run: Run) -> Check:
 
     def votes(height: int) -> list[BoardEvent]:
         """The votes at that height, as evidence for decisions that differ."""
-        return sorted(run.at_height(height, "prevoted", "precommitted"), key=lambda event: event.received_ns)[:24]
+        return sorted(run.at_height(height, *VOTES), key=lambda event: event.received_ns)[:24]
 
     heights = agree(findings, run.of("decided"), "value_id", "height {} was decided differently", votes)
     states = (event for event in run.of("digest") if event.fields["protocol"] == "vote")

@@ -24,7 +24,6 @@ WRONG = (
     "little time to refute the suspicion"
 )
 SLACK_NS = 500_000_000  # late ticks, and a switch that takes its time
-DEFAULT_TIMING = {"probe_period_ms": 500, "suspicion_ms": 2000}
 MAY_GO_ON = ("power_flap", "sag")  # a board need not be gone for as long as these last
 CONFIRMATIONS = 3  # of others, after which lifeguard waits no longer than plain membership does
 
@@ -55,15 +54,13 @@ def bound_ns(run: Run) -> int:
     Between two probes of one board lie at most two laps over the n - 1 others, less one; the period of the probe that
     finds nobody follows, then the suspicion.
     """
-    timing = {**DEFAULT_TIMING, **run.history.manifest.get("timing", {})}
-    return two_laps_ns(run) + int(timing["suspicion_ms"] * 1_000_000) * _drawn_out(run)[1]
+    return two_laps_ns(run) + run.setting("suspicion_ms") * 1_000_000 * _drawn_out(run)[1]
 
 
 def two_laps_ns(run: Run) -> int:
     """How long one board may wait for another's probe: whoever holds it for dead by itself is put right then."""
-    timing = {**DEFAULT_TIMING, **run.history.manifest.get("timing", {})}
     periods = 2 * max(1, len(run.boards) - 1) * _drawn_out(run)[0]
-    return int(periods * timing["probe_period_ms"] * 1_000_000) + SLACK_NS
+    return periods * run.setting("probe_period_ms") * 1_000_000 + SLACK_NS
 
 
 def _drawn_out(run: Run) -> tuple[int, int]:
@@ -116,7 +113,7 @@ def _time_to_refute(run: Run, views: dict[tuple[str, str], list[BoardEvent]], fi
 
 def _least_suspicion_ms(run: Run, observer: str, observed: str, views: dict[tuple[str, str], list[BoardEvent]]) -> int:
     """How long a suspicion lasts at least, with as many others that confirm it as there can have been."""
-    least_ms = int({**DEFAULT_TIMING, **run.history.manifest.get("timing", {})}["suspicion_ms"])
+    least_ms = run.setting("suspicion_ms")
     enough = min(CONFIRMATIONS, max(0, len(run.boards) - 2))
     most = _drawn_out(run)[1]
     if most == 1 or not enough:
@@ -124,7 +121,7 @@ def _least_suspicion_ms(run: Run, observer: str, observed: str, views: dict[tupl
     confirmed = sum(
         any(event.fields["state"] == schema.SUSPECT for event in views.get((other, observed), ()))
         or len(run.boots.get(other, ())) != 1
-        or run.boots[other][0].whole_until < run.boots[other][0].events[-1].sequence
+        or not run.boots[other][0].is_whole
         or _left_some_out(run, other)
         for other in run.boards
         if other not in (observer, observed)
@@ -157,18 +154,13 @@ def _dark_pairs(run: Run, lasted_ns: Callable[[int, int], int]) -> list[tuple[Ou
             continue  # nobody knows whether the power ever went: a switch may lie, and what was armed may not spring
         if outage.kind in DARK_KINDS:
             for gone in sorted(outage.boards):
-                until = _back_ns(run, gone, outage.from_ns, until_ns)
+                until = run.back_ns(gone, outage.from_ns, until_ns)
                 if lasted_ns(outage.from_ns, until) >= bound and outage.kind not in MAY_GO_ON:
                     observers = [board for board in run.boards if board not in outage.boards]
                     pairs.extend((outage, observer, gone, until) for observer in observers)
         elif outage.cut_pairs and lasted_ns(outage.from_ns, until_ns) >= bound:
             pairs.extend((outage, one, other, until_ns) for one, other in _apart(run, outage))
     return [pair for pair in pairs if _undisturbed(run, *pair)]
-
-
-def _back_ns(run: Run, board: str, from_ns: int, until_ns: int) -> int:
-    """When the board was there again: the start of its next life comes before the fault is noted as healed."""
-    return next((began_ns for began_ns in run.begun(board, from_ns) if began_ns < until_ns), until_ns)
 
 
 def _apart(run: Run, outage: Outage) -> list[tuple[str, str]]:
@@ -196,7 +188,7 @@ def _undisturbed(run: Run, outage: Outage, observer: str, gone: str, until_ns: i
     if observer not in run.boots or observer in run.gapped_boards or _left_some_out(run, observer):
         return False
     lives = [life for life in run.boots[observer] if life.began_ns < outage.from_ns]
-    if not lives or _back_ns(run, observer, outage.from_ns, until_ns) != until_ns:
+    if not lives or run.back_ns(observer, outage.from_ns, until_ns) != until_ns:
         return False
     # What a board did not get rid of before its power went, such as what it saw while it was cut off, is lost.
     last = lives[-1]

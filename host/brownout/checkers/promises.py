@@ -16,7 +16,7 @@ from brownout_node.core import schema
 
 from ..analysis.in_time import Reached
 from ..analysis.lives import Boot
-from ..analysis.run import HEIGHT_KINDS, JOURNAL_KINDS, Run, height_told
+from ..analysis.run import HEIGHT_KINDS, JOURNAL_KINDS, VOTES, Run, height_told
 from ..faults.kinds import OFF, SPRUNG, kinds_that
 from ..history.types import BoardEvent, Check, FaultRecord, FaultStage, Operation
 from ..protocols.operations import LOG_OPERATIONS
@@ -119,7 +119,7 @@ def _take(board: int | None, event: BoardEvent, told: Told, findings: Findings) 
     if event.kind not in PROMISING:
         return
     reached, by = told.numbers["height"]
-    is_vote = event.kind in ("prevoted", "precommitted")
+    is_vote = event.kind in VOTES
     if (is_vote or (event.kind == "decided" and not fields["caught_up"])) and fields["height"] < reached:
         detail = f"{event.board} {event.kind} at height {fields['height']}, which it had decided before"
         findings.wrong(detail, by, event)
@@ -183,12 +183,9 @@ def _answers(run: Run, findings: Findings) -> int:
     Only where it is certain that this board answered (no other was asked too), in a life that ended before the boot in
     question.
     """
-    submitted: dict[tuple[int, int], set[str]] = {}
-    for event in run.of("submitted"):
-        submitted.setdefault((event.fields["client"], event.fields["request"]), set()).add(event.board)
     answers: dict[str, list[tuple[int, int, Operation]]] = {}  # board -> (when, at which height, what) in order of time
     for item in run.acknowledged(LOG_OPERATIONS):
-        boards = submitted.get((item.client, item.request), set()) | {item.board}
+        boards = run.takers.get((item.client, item.request), set()) | {item.board}
         if item.height is None or item.finished_ns is None or len(boards) > 1:
             continue
         if item.finished_ns - item.invoked_ns < ASKED_ONCE_NS:

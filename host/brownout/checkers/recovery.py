@@ -9,7 +9,7 @@ to which height the boards still know the log, and names the acknowledged operat
 from __future__ import annotations
 
 from ..analysis.lives import Boot
-from ..analysis.run import Run
+from ..analysis.run import VOTES, Run
 from ..history.types import BoardEvent, Check, Operation
 from ..protocols.operations import LOG_OPERATIONS
 from .evidence import Findings, operation
@@ -18,7 +18,6 @@ WRONG = (
     "a restored board voted before it was readmitted, or so many journals were lost that acknowledged writes are gone "
     "(the check lists them)"
 )
-VOTES = ("prevoted", "precommitted")
 NAMED_AT_MOST = 30  # lost operations in the evidence; the metrics count them all
 
 
@@ -74,7 +73,7 @@ def _no_vote_of_its_own(run: Run, restored: BoardEvent, findings: Findings) -> N
                 detail = f"{event.board} was given back a saved state and votes at height {event.fields['height']}"
                 findings.wrong(f"{detail} before the log has admitted it", restored, event)
                 return
-        if boot.whole_until < boot.events[-1].sequence:
+        if not boot.is_whole:
             return  # its admission may be among what did not arrive
 
 
@@ -84,7 +83,7 @@ def has_standing(run: Run, boot: Boot) -> bool | None:
         return None
     if boot.start.fields["may_vote"] or any(map(run.is_own_admission, boot.events)):
         return True
-    return None if boot.whole_until < boot.events[-1].sequence else False
+    return False if boot.is_whole else None
 
 
 def _majority(run: Run, findings: Findings) -> None:

@@ -9,13 +9,12 @@ from __future__ import annotations
 from brownout_node.core import schema
 
 from ..analysis.lives import Boot
-from ..analysis.run import Run, height_told
+from ..analysis.run import VOTES, Run, height_told
 from ..faults.kinds import OFF, SPRUNG, kinds_that
 from ..history.types import BoardEvent, Check, FaultStage
 from ..protocols.registry import protocols_that
 from . import voting_steps
 from .evidence import Findings
-from .voting_steps import VOTES
 
 WRONG = "a board voted twice in a round, against its lock or without the right to vote, or acted without a majority"
 # Proven while the board is off; a trap may leave it its power.

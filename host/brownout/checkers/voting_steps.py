@@ -15,12 +15,11 @@ from math import inf
 from typing import Any
 
 from ..analysis.lives import Boot
-from ..analysis.run import Run
+from ..analysis.run import VOTES, Run
 from ..history.types import BoardEvent
 from .evidence import Findings
 from .said import WHATEVER, Place, Said
 
-VOTES = ("prevoted", "precommitted")
 OWN_STEPS = frozenset(("boot", "proposed", *VOTES, "round"))
 STEPS = frozenset(("proposed", *VOTES, "round", "decided"))
 ASKED = frozenset(("submitted", "applied"))

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from ..analysis.moments import Moments
+from ..analysis.outside import longest_pause_ns
 from ..checkers import checked, document_of
 from ..history.folder import load
 from ..report import incidents
@@ -32,7 +33,7 @@ class Signs:
         self.now_ns = 0
         self.delay_s = 0.0  # of the campaign, since faults wait for boards to work again
         self._duration_s = float(plan.get("duration_s") or 0.0)
-        self._quiet_ns = int((2 * wanted["every_s"] + 1) * 1e9) + LATE_NS
+        self._quiet_ns = longest_pause_ns(wanted["every_s"]) + LATE_NS
 
     def take(self, line: Mapping[str, Any]) -> None:
         """An event of outage/seen.py."""

@@ -7,7 +7,6 @@ followed down the page. Must not judge: the verdict names the evidence.
 from __future__ import annotations
 
 import math
-from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -293,22 +292,20 @@ def _votes_seen(record: Record, scale: Scale) -> dict[str, dict[str, list[float]
 
 def _lane_shades(run: Run, board: str, scale: Scale, y: float, pitch: float) -> Markup:
     parts = []
-    starts = sorted(boot.began_ns for boot in run.boots.get(board, ()))
     for outage in run.outages:
         if board in outage.boards or outage.kind in BROKER_KINDS:
-            start, end = scale(outage.from_ns / 1e9), scale(_over_ns(run, outage, starts) / 1e9)
+            start, end = scale(outage.from_ns / 1e9), scale(_over_ns(run, outage, board) / 1e9)
             title = f"{outage.fault} {outage.kind}"
             parts.append(svg.box(start, y + 1, end - start, pitch - 2, f"shade {shade_of(outage.kind)}", title))
     return Markup("").join(parts)
 
 
-def _over_ns(run: Run, outage: Outage, starts: Sequence[int]) -> int:
-    """When the board had power again: at its next boot, which comes before the fault is noted as healed."""
+def _over_ns(run: Run, outage: Outage, board: str) -> int:
+    """When the fault was over for this board."""
     until_ns = outage.until_ns or run.ended_ns
     if outage.kind not in DARK_KINDS or outage.kind == "power_flap":
         return until_ns
-    place = bisect_right(starts, outage.from_ns)
-    return min(until_ns, starts[place]) if place < len(starts) else until_ns
+    return run.back_ns(board, outage.from_ns, until_ns)
 
 
 def _lane(

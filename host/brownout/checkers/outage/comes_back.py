@@ -16,6 +16,7 @@ from ...analysis.outside import (
     Return,
     bad_networks,
     events_of,
+    longest_pause_ns,
     returns,
     spells,
     under_test,
@@ -29,7 +30,6 @@ from ..evidence import Findings, Shown
 WRONG = "a board did not work again in time after an outage, or stopped working without one"
 NAMES = {POWER: "power cut", NETWORK: "network outage", BAD_NETWORK: "bad network"}
 FLAPS = ("power_flap", "link_flap")
-SLACK_NS = 1_000_000_000  # for what is shown to reach the record
 
 
 def check(run: Run) -> Check:
@@ -119,7 +119,7 @@ def _named(back: Return) -> str:
 def _calm(run: Run, board: str, findings: Findings) -> None:
     """Finds times in which a board had all that it needs, and showed no work."""
     wanted = under_test(run)
-    most_ns = int(2 * wanted.every_s * 1e9) + SLACK_NS
+    most_ns = longest_pause_ns(wanted.every_s)
     signs = [event.received_ns for event in events_of(run, board, "works")]
     excuses = [bad.span() for bad in bad_networks(run, board)]
     excuses += [(spell.from_ns, spell.from_ns) for spell in spells(run, board)][1:]

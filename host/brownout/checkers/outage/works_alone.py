@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import pairwise
 
-from ...analysis.outside import events_of, spells, under_test
+from ...analysis.outside import events_of, longest_pause_ns, spells, under_test
 from ...analysis.run import Run
 from ...campaign.under_test import LINE
 from ...history.types import Check
@@ -13,7 +13,6 @@ from ..evidence import Findings, Shown
 from .consoles import lines_there
 
 WRONG = "a board stopped its local work while it had no network"
-SLACK_NS = 1_000_000_000
 
 
 def check(run: Run) -> Check | None:
@@ -26,7 +25,7 @@ def check(run: Run) -> Check | None:
     if lines and not any(run.of("alone")):
         findings.open(f"`alone` in [under_test], {lines[0]!r}, fits no line of any console; {lines_there(run)}")
         return findings.check("")
-    most_ns = int(2 * wanted.every_s * 1e9) + SLACK_NS
+    most_ns = longest_pause_ns(wanted.every_s)
     starts_ns = int(wanted.back_within_s * 1e9)
     judged = 0
     for board in alone:
