@@ -59,9 +59,13 @@ class Course:
         """One of the boards' timing settings, such as `suspicion_ms`."""
         return setting(self.history.manifest, name)
 
-    def moment(self, at_ns: int) -> str:
-        """A time since the campaign began, as text."""
-        return f"{(at_ns - self.zero_ns) / 1e9:.1f} s"
+    def since_s(self, at_ns: int) -> float:
+        """Converts a time of the record to seconds since the campaign began."""
+        return (at_ns - self.zero_ns) / 1e9
+
+    def moment(self, at_ns: int | None, digits: int = 1) -> str:
+        """The same as text; a dash for what never happened."""
+        return "–" if at_ns is None else f"{self.since_s(at_ns):.{digits}f} s"
 
     @cached_property
     def crashed_ns(self) -> dict[str, list[int]]:

@@ -21,16 +21,17 @@ def first_broken(index: Callable[[], Run], checks: Iterable[Mapping[str, Any]]) 
     broken = [check for check in checks if check["verdict"] == "invalid"]
     if not broken:
         return None
-    check = min(broken, key=lambda found: _at_s(found.get("first")))
+    check = min(broken, key=broke_s)
     first = check.get("first") or {"detail": check["detail"]}
     at_s = first.get("at_s")
     told = {"check": check["name"], "at_s": at_s, "detail": first["detail"], "when": "", "faults": []}
     return told if at_s is None else told | _under(index(), at_s)
 
 
-def _at_s(first: Mapping[str, Any] | None) -> float:
-    found = None if first is None else first.get("at_s")
-    return float("inf") if found is None else float(found)
+def broke_s(check: Mapping[str, Any]) -> float:
+    """When a check of verdict.json first failed; infinity if it does not say, so that it sorts last."""
+    at_s = (check.get("first") or {}).get("at_s")
+    return float("inf") if at_s is None else float(at_s)
 
 
 def _under(run: Run, at_s: float) -> dict[str, Any]:

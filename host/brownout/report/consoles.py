@@ -25,7 +25,7 @@ def consoles(run: Run, evidence: Sequence[Mapping[str, Any]], folder: Path) -> l
             wanted.setdefault(entry["board"], []).append(float(entry["at_s"]))
     shown = []
     for board, moments in wanted.items():
-        lines = [((at_ns - run.zero_ns) / 1e9, text) for at_ns, text in _lines(board, folder)]
+        lines = [(run.since_s(at_ns), text) for at_ns, text in _lines(board, folder)]
         near = [(at_s, text) for at_s, text in lines if any(abs(at_s - one) <= AROUND_S for one in moments)]
         rows: list[dict[str, Any]] = []
         before_s = near[0][0] if near else 0.0

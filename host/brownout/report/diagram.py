@@ -18,7 +18,7 @@ from ..analysis.record import Record
 from ..protocols.registry import PROTOCOLS, protocols_that, requesting
 from ..protocols.votes import DECISION
 from .figures import fault_lives, shade_of
-from .moments import moments_of
+from .moments import drawn_ns
 
 MOST_EVENTS = 40_000
 TEXT_CHARACTERS = 160
@@ -62,16 +62,15 @@ def document(record: Record, evidence: Sequence[Mapping[str, Any]], most: int = 
     rows = [row for row in _rows(record, groups, one_in, proofs, 2 * most) if row[0] in boards]
     kinds = {kind: place for place, kind in enumerate(sorted({row[3] for row in rows}))}
     fields = [json.loads(row[5] or "{}") for row in rows]
-    times = moments_of(run)
-    zero_us = times.zero_ns // 1000
+    zero_us = run.zero_ns // 1000
     # Rounded as in verdict.json. A clock's error may put an event before the start.
-    at_us = [max(0, zero_us + round((row[4] - times.zero_ns) / 1000)) for row in rows]
+    at_us = [max(0, zero_us + round((row[4] - run.zero_ns) / 1000)) for row in rows]
     return {
         "boards": list(boards),
         "kinds": list(kinds),
         "groups": [groups.get(kind, "other") for kind in kinds],
         "zero_us": zero_us,
-        "from_us": min([times.first_ns // 1000, *at_us[:1]]),
+        "from_us": min([drawn_ns(run)[0] // 1000, *at_us[:1]]),
         "ended_us": run.ended_ns // 1000,
         "one_in": one_in,
         "count": record.count,

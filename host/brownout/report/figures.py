@@ -22,7 +22,7 @@ from ..faults.kinds import CABLE_KINDS
 from ..history.types import FaultRecord, FaultStage, Operation, Outcome
 from ..protocols.votes import DECISION, PROPOSAL, in_order
 from . import svg
-from .moments import moments_of
+from .moments import drawn_ns
 from .proofs import fault_said
 from .svg import GUTTER, RIGHT, WIDTH, Scale
 
@@ -45,14 +45,10 @@ def shade_of(kind: str) -> str:
     return "serial" if kind in CABLE_KINDS else "link"
 
 
-def seconds(at_ns: int | None) -> str:
-    return "–" if at_ns is None else f"{at_ns / 1e9:.2f} s"
-
-
 def time_scale(run: Run) -> Scale:
     """The time axis that all drawings of a run share. Begins with the boards."""
-    times = moments_of(run)
-    return svg.time_scale(times.ended_ns, times.first_ns, times.zero_ns)
+    first_ns, ended_ns = drawn_ns(run)
+    return svg.time_scale(ended_ns, first_ns, run.zero_ns)
 
 
 # What clients saw.
@@ -63,12 +59,13 @@ def operations_figure(run: Run) -> Markup | None:
     operations = run.history.operations
     if not operations:
         return None
-    scale, times = time_scale(run), moments_of(run)
-    span_ns = max(1, times.ended_ns - times.first_ns)
+    scale = time_scale(run)
+    first_ns, ended_ns = drawn_ns(run)
+    span_ns = max(1, ended_ns - first_ns)
     columns = 120
     bins: list[dict[str, int]] = [defaultdict(int) for _ in range(columns)]
     for operation in operations:
-        index = min(columns - 1, int((operation.invoked_ns - times.first_ns) / span_ns * columns))
+        index = min(columns - 1, int((operation.invoked_ns - first_ns) / span_ns * columns))
         bins[max(0, index)][_ended(operation)] += 1
     most = max(sum(bin.values()) for bin in bins)
     height, top, bottom = 128.0, 10.0, 104.0
@@ -83,7 +80,7 @@ def operations_figure(run: Run) -> Markup | None:
             if bin[name]:
                 tall = (bottom - top) * bin[name] / most
                 y -= tall
-                title = f"{times.said(times.first_ns + index * span_ns // columns, 1)}: {bin[name]} {name}"
+                title = f"{run.moment(first_ns + index * span_ns // columns)}: {bin[name]} {name}"
                 parts.append(svg.box(GUTTER + index * width + 0.5, round(y, 1), width - 1, round(tall, 1), name, title))
     return svg.figure(height, "Client operations over time, by outcome", parts)
 
@@ -191,11 +188,11 @@ def faults_figure(run: Run, broken: Sequence[tuple[str, float]] = ()) -> Markup 
     if not every:
         return None
     rows = every[:MOST_FAULTS]
-    scale, times = time_scale(run), moments_of(run)
+    scale = time_scale(run)
     pitch = 24.0
     top = 6.0 + 14.0 * len(broken)
     bottom = top + pitch * len(rows)
-    parts = [svg.time_axis(scale, top, bottom), *_breaks(broken, scale, times.zero_ns / 1e9, bottom)]
+    parts = [svg.time_axis(scale, top, bottom), *_breaks(broken, scale, run.zero_ns / 1e9, bottom)]
     for index, row in enumerate(rows):
         y = top + pitch * index
         name = Markup('<tspan class="id">{} </tspan>{}').format(row["id"], row["kind"].replace("_", " "))
@@ -203,9 +200,8 @@ def faults_figure(run: Run, broken: Sequence[tuple[str, float]] = ()) -> Markup 
         applied, healed = row["applied_ns"], row["healed_ns"]
         if applied is not None:
             start, end = scale(applied / 1e9), scale((healed or run.ended_ns) / 1e9)
-            told = (
-                f"{row['id']} {row['kind']} {', '.join(row['boards'])}: {times.said(applied)} to {times.said(healed)}"
-            )
+            lasted = f"{run.moment(applied, 2)} to {run.moment(healed, 2)}"
+            told = f"{row['id']} {row['kind']} {', '.join(row['boards'])}: {lasted}"
             style = f"bar {shade_of(row['kind'])}" + (" open-end" if healed is None else "")
             parts.append(svg.box(start, y + 5, end - start, 14, style, told, 2))
             parts.append(_beside(row["met"], start, max(end, start + 10), y + 16))

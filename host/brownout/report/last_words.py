@@ -74,7 +74,7 @@ class Said:
             if rows and place - 1 not in picked:
                 rows.append({"at": "", "text": "…", "style": "host"})
             style = "host" if event.kind != self._kind else "marked" if place in marked else ""
-            at = told((event.received_ns - self._run.zero_ns) / 1e9)
+            at = told(self._run.since_s(event.received_ns))
             rows.append({"at": at, "text": _text(event), "style": style})
             if silence_ns := self._silence_ns(place):
                 rows.append({"at": "", "text": f"silent for {lasted(silence_ns / 1e9)}", "style": "silence"})

@@ -2,31 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from ..analysis.run import Run
 
 
-@dataclass(frozen=True)
-class Moments:
-    """All by the record's count. zero_ns: the campaign's start. first_ns: where drawings begin, with the boards."""
-
-    zero_ns: int
-    first_ns: int
-    ended_ns: int
-
-    def since(self, at_ns: float) -> float:
-        """Seconds since the campaign began."""
-        return (at_ns - self.zero_ns) / 1e9 + 0.0
-
-    def said(self, at_ns: int | None, digits: int = 2) -> str:
-        return "–" if at_ns is None else f"{self.since(at_ns):.{digits}f} s"
-
-
-def moments_of(run: Run) -> Moments:
+def drawn_ns(run: Run) -> tuple[int, int]:
+    """From when until when drawings go, in the record's time. They begin with the first boot."""
     boots = [boot.start.received_ns for lives in run.boots.values() for boot in lives if boot.start is not None]
-    first_ns = min(boots, default=0)
-    return Moments(run.zero_ns, min(first_ns, run.zero_ns), max(run.ended_ns, run.zero_ns))
+    return min(min(boots, default=0), run.zero_ns), max(run.ended_ns, run.zero_ns)
 
 
 def told(at_s: float) -> str:

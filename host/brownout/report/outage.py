@@ -17,7 +17,7 @@ from ..analysis.run import Run
 from ..history.folder import load
 from . import figures, incidents, page, svg
 from .last_words import Said
-from .moments import lasted, moments_of
+from .moments import lasted
 
 PITCH = 30.0
 NIGHT_PITCH = 46.0
@@ -145,12 +145,11 @@ def _lanes(run: Run, groups: Mapping[str, Sequence[Mapping[str, Any]]], is_night
 
 def _course(run: Run, board: str, scale: svg.Scale, y: float) -> Iterator[Markup]:
     """Signs of work and starts, shaded while the board had no power or no network."""
-    times = moments_of(run)
     for spell in spells(run, board):
         for gone, style, what in ((not spell.power, "power", "power"), (not spell.network, "link", "network")):
             if gone and spell.until_ns > spell.from_ns:
                 left, right = scale(spell.from_ns / 1e9), scale(spell.until_ns / 1e9)
-                title = f"{board} without {what} from {times.said(spell.from_ns)}"
+                title = f"{board} without {what} from {run.moment(spell.from_ns, 2)}"
                 yield svg.box(left, y + 1, right - left, PITCH - 2, f"shade {style}", title)
     works, starts = (
         [scale(one.received_ns / 1e9) for one in events_of(run, board, kind)] for kind in ("works", "boot")

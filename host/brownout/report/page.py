@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import math
 import shlex
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
+from ..analysis.first_broken import broke_s
 from ..analysis.record import Record
 from ..analysis.run import Run
 from ..analysis.tables import METRICS, board_metrics, events_by_board
 from ..recording import again
 from . import evidence, figures, templates
 from .consoles import consoles
-from .moments import Moments, moments_of, told
+from .moments import told
 from .story import story
 
 ORDER = {"invalid": 0, "unknown": 1, "valid": 2}
@@ -55,9 +58,9 @@ def render(
     **more: Any,
 ) -> str:
     """A page about one run. more: what this template has beside the common parts."""
-    times, faults = moments_of(run), figures.fault_lives(run)
+    faults = figures.fault_lives(run)
     environment = templates.environment()
-    environment.filters |= {"seconds": times.said, "told": told, "brief": brief}
+    environment.filters |= {"seconds": partial(run.moment, digits=2), "told": told, "brief": brief}
     return environment.get_template(template).render(
         folder=shlex.quote(str(folder.absolute())),  # whoever reads the page may be anywhere
         again=again.of_run(folder),
@@ -65,7 +68,7 @@ def render(
         verdict=verdict,
         checks=checks,
         summary=summary(verdict, run.history.manifest.get("expects", ())),
-        story=story(run, times, faults, decided),
+        story=story(run, faults, decided),
         consoles=consoles(run, of_broken(checks), folder),
         faults=faults,
         shades={figures.shade_of(fault["kind"]) for fault in faults},
@@ -107,18 +110,16 @@ def stopped(run: Run) -> str:
     """How far a run came that was ended early; nothing of one that was not."""
     if run.finished:
         return ""
-    times, wanted_s = moments_of(run), float(run.history.plan.get("duration_s") or 0.0)
+    wanted_s = float(run.history.plan.get("duration_s") or 0.0)
     if run.never_began:
         return "The campaign never started, so there is nothing to show or check."
-    return f"It ended after {max(0.0, times.since(run.ended_ns)):.1f} of {wanted_s:g} s; the rest did not run."
+    return f"It ended after {max(0.0, run.since_s(run.ended_ns)):.1f} of {wanted_s:g} s; the rest did not run."
 
 
 def broken(checks: Sequence[Mapping[str, Any]]) -> list[tuple[str, float]]:
     """Check -> when its promise broke first, in seconds since the campaign began."""
-    found = [
-        (check["name"], (check.get("first") or {}).get("at_s")) for check in checks if check["verdict"] == "invalid"
-    ]
-    return sorted(((name, at_s) for name, at_s in found if at_s is not None), key=lambda one: one[1])
+    found = sorted((check for check in checks if check["verdict"] == "invalid"), key=broke_s)
+    return [(check["name"], broke_s(check)) for check in found if broke_s(check) < math.inf]
 
 
 def checks(verdict: Mapping[str, Any]) -> list[dict[str, Any]]:
@@ -134,13 +135,7 @@ def checks(verdict: Mapping[str, Any]) -> list[dict[str, Any]]:
                 "more": max(0, len(found) - EVIDENCE_ROWS),
             }
         )
-    return sorted(rows, key=lambda row: (ORDER.get(row["verdict"], 3), _broke_s(row)))
-
-
-def _broke_s(check: Mapping[str, Any]) -> float:
-    """When its promise broke; those that do not say it stand behind."""
-    at_s = (check.get("first") or {}).get("at_s")
-    return float("inf") if at_s is None else float(at_s)
+    return sorted(rows, key=lambda row: (ORDER.get(row["verdict"], 3), broke_s(row)))
 
 
 def facts(run: Run) -> list[tuple[str, str]]:
@@ -148,15 +143,14 @@ def facts(run: Run) -> list[tuple[str, str]]:
     manifest = run.history.manifest
     broker = manifest.get("broker") or {}
     gateway_facts = manifest.get("gateway") or {}
-    times = moments_of(run)
     rows = [
         ("Campaign", manifest.get("campaign")),
         ("Seed", manifest.get("seed")),
         ("Rung", manifest.get("rung")),
         ("Rig", manifest.get("rig")),
         ("Started", manifest.get("started_utc")),
-        ("Duration", f"{times.said(run.ended_ns, 1)}, last fault healed at {times.said(run.healed_ns, 1)}"),
-        ("Time 0", _zero(times)),
+        ("Duration", f"{run.moment(run.ended_ns)}, last fault healed at {run.moment(run.healed_ns)}"),
+        ("Time 0", _zero(run)),
         ("Boards", f"{len(run.voters)} voters, {len(run.boards) - len(run.voters)} learners"),
         ("Broker", " ".join(str(part) for part in (broker.get("kind"), broker.get("version")) if part)),
         ("Gateway", _transport(gateway_facts.get("transport"))),
@@ -165,13 +159,13 @@ def facts(run: Run) -> list[tuple[str, str]]:
     return [(name, str(value)) for name, value in rows if value not in (None, "")]
 
 
-def _zero(times: Moments) -> str:
+def _zero(run: Run) -> str:
     """Says how the record's times differ from the page's, if they do."""
-    if times.zero_ns < 5_000_000:
+    if run.zero_ns < 5_000_000:
         return ""
     return (
         "when the boards were up and the campaign began; timestamps in the run's files count nanoseconds from"
-        f" {times.zero_ns / 1e9:.3f} s earlier"
+        f" {run.zero_ns / 1e9:.3f} s earlier"
     )
 
 

@@ -8,19 +8,19 @@ from typing import Any
 
 from ..analysis.run import Run
 from ..history.types import Outcome
-from .moments import Moments, lasted
+from .moments import lasted
 
 MOST_KINDS = 4  # of faults, named
 
 
-def story(run: Run, times: Moments, lives: Sequence[Mapping[str, Any]], decided: int) -> str:
+def story(run: Run, lives: Sequence[Mapping[str, Any]], decided: int) -> str:
     """lives: `figures.fault_lives`. decided: heights, each once."""
     met = [life["kind"].replace("_", " ") for life in lives if life["applied_ns"] is not None]
     who = f"{len(run.boards)} boards" if len(run.boards) != 1 else "One board"
     began = f"{who} went through {_faults(met)}" if met else f"{who} ran without a fault"
     operations = run.history.operations
     answered = sum(operation.outcome is not Outcome.INFO for operation in operations)
-    parts = [f"{began} in {lasted(round(times.since(run.ended_ns)))}"]
+    parts = [f"{began} in {lasted(round(run.since_s(run.ended_ns)))}"]
     if pace := run.history.manifest.get("pace"):
         parts.append(f"the campaign was {pace}")
     results = []
