@@ -89,6 +89,10 @@ class BootRecord:
         """Numbers that have not arrived, up to the highest that has."""
         return spans.between(self.beyond, self.upto)
 
+    def awaited(self) -> int:
+        """How many numbers the holes have."""
+        return max(self.beyond, default=self.upto) - self.upto - len(self.beyond)
+
     def missing(self) -> list[Span]:
         """Numbers that will never arrive though their channel went on."""
         holes = self.holes()

@@ -35,9 +35,12 @@ def newest(base: Path = RUNS) -> Path:
 
 def runs_now(manifest: Mapping[str, Any]) -> bool:
     """Whether the host of that run still works on it."""
-    if manifest.get("finished") or "reason" in manifest:
-        return False
-    return is_process(manifest.get("host_pid"))
+    return not is_closed(manifest) and is_process(manifest.get("host_pid"))
+
+
+def is_closed(manifest: Mapping[str, Any]) -> bool:
+    """Whether the host has ended the run, as planned or for a reason."""
+    return bool(manifest.get("finished")) or "reason" in manifest
 
 
 def is_process(number: Any) -> bool:

@@ -18,7 +18,7 @@ import duckdb
 
 from ..errors import UsageError
 from ..history.folder import EVENTS, EVENTS_LIVE, FAULTS, GAPS, MANIFEST, OPERATIONS, PLAN, REPORT, VERDICT, load
-from ..history.runs import is_process, runs_now
+from ..history.runs import is_closed, is_process, runs_now
 from .clients import Client
 from .firmware import so_far
 from .picture import Picture
@@ -199,9 +199,8 @@ class Follower:
             return False
         if not is_process(self._manifest.get("host_pid")):
             return True
-        closed = bool(self._manifest.get("finished")) or "reason" in self._manifest
         # The report is written last; a run that ended with a rig failure has none, nor a verdict.
-        return closed and (
+        return is_closed(self._manifest) and (
             (self.folder / REPORT).exists()
             or ("reason" in self._manifest and self._manifest["reason"] != "interrupted")
         )
@@ -257,7 +256,7 @@ class Follower:
                 self.picture.state("ended")
             else:
                 self.picture.state("interrupted" if "reason" in manifest else "abandoned")
-        elif manifest.get("finished") or "reason" in manifest:
+        elif is_closed(manifest):
             self.picture.state("judging")
         elif "boards" in manifest:
             self.picture.state("running")

@@ -70,7 +70,7 @@ class Library:
                 ours = self.only in (None, document.get("host_pid"))
                 if ours and runs_now(document):
                     self._follow(name)
-                elif document.get("finished") or "reason" in document or not runs_now(document):
+                elif not runs_now(document):
                     self._ended.add(name)
         self._thin_out()
 

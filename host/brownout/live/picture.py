@@ -15,6 +15,7 @@ from brownout_node.core import schema
 from ..faults.kinds import HOST
 from ..faults.kinds import KINDS as FAULT_KINDS
 from ..faults.planned import PlannedFault, link_rules
+from ..history.events import BootRecord
 from ..history.types import FaultStage
 from ..protocols.registry import DEFAULT, PROTOCOLS, protocols_that
 from ..protocols.votes import Step
@@ -51,28 +52,6 @@ UNTOLD = (
 TOTALS = ("received", "lost", "missing", "gaps", "decisions", "conflicts", "operations", "ok", "fail", "info")
 
 
-class Seen:
-    """Which numbers of one boot were seen: all up to `through`, and some above."""
-
-    def __init__(self) -> None:
-        self.through = 0
-        self.above: set[int] = set()
-
-    def add(self, number: int) -> bool:
-        """Whether it is new."""
-        if number <= self.through or number in self.above:
-            return False
-        self.above.add(number)
-        while self.through + 1 in self.above:
-            self.through += 1
-            self.above.remove(self.through)
-        return True
-
-    def missing(self) -> int:
-        """Numbers below the highest that have not come."""
-        return max(self.above) - self.through - len(self.above) if self.above else 0
-
-
 class Picture:
     """Feed it with `manifest`, `plan`, `event`, `operation`, `fault` and `gap`; ask `snapshot` or `changes`."""
 
@@ -96,7 +75,7 @@ class Picture:
         self._told = {*TOLD}
         self._voted_log = True  # boot events tell of a board's standing in such a log only
         self._planned: dict[str, PlannedFault] = {}
-        self._seen: dict[tuple[str, int], Seen] = {}
+        self._seen: dict[tuple[str, int], BootRecord] = {}
         self._at_height: dict[tuple[str, int], str | None] = {}
         self._invoked: dict[int, int] = {}
         self._forgotten_missing = 0
@@ -222,9 +201,9 @@ class Picture:
         if seen is None:
             older = [other for other in self._seen if other[0] == board]
             for other in older[:-3]:  # events of boots that old would count twice, but nobody sends them
-                self._forgotten_missing += self._seen.pop(other).missing()
-            seen = self._seen[key] = Seen()
-        return seen.add(sequence)
+                self._forgotten_missing += self._seen.pop(other).awaited()
+            seen = self._seen[key] = BootRecord()
+        return seen.note(sequence)
 
     def _on_boot(self, board: dict[str, Any], line: Mapping[str, Any], fields: Mapping[str, Any]) -> None:
         board["boot"], board["boot_ns"] = line["boot"], line["received_ns"]
@@ -409,7 +388,7 @@ class Picture:
             self.signs.now_ns = max(self.signs.now_ns, at_ns)
 
     def snapshot(self) -> dict[str, Any]:
-        self.totals["missing"] = self._forgotten_missing + sum(seen.missing() for seen in self._seen.values())
+        self.totals["missing"] = self._forgotten_missing + sum(seen.awaited() for seen in self._seen.values())
         return {
             "run": self.run,
             "boards": self.boards,
