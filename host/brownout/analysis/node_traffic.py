@@ -13,7 +13,7 @@ from typing import Any
 from ..history.types import History, Operation
 from ..workloads import MODELS
 from ..workloads.model import answered
-from ..workloads.set import ELEMENTS, SET
+from ..workloads.set import SET, spans_of
 from .distribution import distribution
 
 MESSAGES = "node_messages"  # in the manifest: how many the nodes sent to each other and exchanged with services
@@ -46,9 +46,8 @@ def stable_latencies_ms(operations: Sequence[Operation]) -> Iterator[float]:
     reads = sorted(answered(operations, "read"), key=lambda read: -read.invoked_ns)
     last_of = {read.board: read for read in reversed(reads)}
     for read in reads:
-        spans = sorted((int(first), int(last or first)) for first, last in ELEMENTS.findall(read.result or ""))
         gap: float = 0
-        for first, last in (*spans, (inf, inf)):
+        for first, last in (*sorted(spans_of(read)), (inf, inf)):
             if gap < first:
                 missed = slice(bisect_left(never_missed, gap), bisect_left(never_missed, first))
                 if read is not last_of[read.board]:

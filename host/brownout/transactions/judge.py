@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -14,7 +13,7 @@ from typing import Any
 from ..history.collector import without_collector
 from ..linearizability.edn import plain, written
 from ..linearizability.formats import Event
-from ..linearizability.histories import in_columns, read_and_judge
+from ..linearizability.histories import in_columns, one_check, read_and_judge
 from ..linearizability.recorded import clients_events
 from . import registers
 from .circles import circles_in
@@ -65,17 +64,12 @@ def judge(
 
     order: as in histories.judge. initial: the value that every register begins with.
     """
-    began = time.perf_counter()
 
-    def found(events: list[Event], by_time: bool) -> tuple[Judgement, str]:
+    def found(events: list[Event], by_time: bool) -> Judgement:
         made = transactions_of(events, model, by_time=by_time)
-        judgement = judged(made if initial is None else [_from_nothing(one, initial) for one in made], level, model)
-        return judgement, judgement.verdict
+        return judged(made if initial is None else [_from_nothing(one, initial) for one in made], level, model)
 
-    judgement: Judgement
-    judgement, form = read_and_judge(path, form, order, clients_events, found)
-    judgement.form, judgement.took_s = form, time.perf_counter() - began
-    return judgement
+    return read_and_judge(path, form, order, clients_events, found)
 
 
 def _from_nothing(transaction: Transaction, initial: Any) -> Transaction:
@@ -147,22 +141,16 @@ def document(judgement: Judgement) -> dict[str, Any]:
         detail = f"nothing in {len(judgement.transactions)} transactions contradicts {judgement.level}"
     else:
         detail = "no transaction came before another, which proves nothing"
-    check = {
-        "name": "transactions",
-        "verdict": judgement.verdict,
-        "detail": detail,
-        "evidence": [_entry(judgement, finding) for those in judgement.findings.values() for finding in those],
-        "metrics": {
-            "transactions": len(judgement.transactions),
-            "keys": judgement.keys,
-            "consistency": judgement.level,
-            "anomalies": {anomaly: judgement.counts[anomaly] for anomaly in judgement.findings},
-            "not": weakest,
-            "also_not": others,
-            "seconds": round(judgement.took_s, 3),
-        },
+    evidence = [_entry(judgement, finding) for those in judgement.findings.values() for finding in those]
+    metrics = {
+        "transactions": len(judgement.transactions),
+        "keys": judgement.keys,
+        "consistency": judgement.level,
+        "anomalies": {anomaly: judgement.counts[anomaly] for anomaly in judgement.findings},
+        "not": weakest,
+        "also_not": others,
     }
-    return {"verdict": judgement.verdict, "checks": [check]}
+    return one_check("transactions", judgement, detail, evidence, metrics)
 
 
 def _entry(judgement: Judgement, finding: Finding) -> dict[str, Any]:

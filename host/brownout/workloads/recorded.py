@@ -6,9 +6,8 @@ the problems.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from itertools import groupby
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -17,7 +16,7 @@ from ..history.collector import without_collector
 from ..history.types import Operation, Outcome
 from ..linearizability.edn import KEYWORD, Atom, plain, written
 from ..linearizability.formats import TYPES, Event, FormatError, short
-from ..linearizability.histories import in_columns, read_and_judge
+from ..linearizability.histories import in_columns, one_check, read_and_judge
 from ..linearizability.models import UNTOLD
 from ..linearizability.recorded import clients_events, is_pair, paired, placed
 from ..transactions.recorded import READ, REGISTERS, steps_of
@@ -233,15 +232,9 @@ def judged(events: list[Event], model: str, options: Options, by_time: bool = Fa
 @without_collector()
 def judge(path: Path, form: str | None, model: str, options: Options, order: str | None = None) -> Judgement:
     """Judges one file. FormatError, which names file and line, if it cannot be read. order: as in histories.judge."""
-    began = time.perf_counter()
-
-    def found(events: list[Event], by_time: bool) -> tuple[Judgement, str]:
-        judgement = judged(events, model, options, by_time)
-        return judgement, judgement.verdict
-
-    judgement: Judgement
-    judgement, form = read_and_judge(path, form, order, clients_events, found)
-    return replace(judgement, form=form, took_s=time.perf_counter() - began)
+    return read_and_judge(
+        path, form, order, clients_events, lambda read, by_time: judged(read, model, options, by_time)
+    )
 
 
 def _of_key(key: Any, words: str) -> str:
@@ -283,11 +276,4 @@ def document(judgement: Judgement) -> dict[str, Any]:
     else:
         detail = judgement.undecided or f"nothing contradicts the model {judgement.model}"
     metrics = {"operations": len(judgement.entries), "problems": len(judgement.problems), **judgement.counts}
-    check: dict[str, Any] = {
-        "name": judgement.model,
-        "verdict": judgement.verdict,
-        "detail": detail,
-        "evidence": evidence,
-    }
-    check["metrics"] = metrics | {"seconds": round(judgement.took_s, 3)}
-    return {"verdict": judgement.verdict, "checks": [check]}
+    return one_check(judgement.model, judgement, detail, evidence, metrics)

@@ -23,9 +23,13 @@ Name = Callable[[int], str]  # what a message calls an element
 Missed = dict[int, tuple[Operation, Operation]]  # element -> what made it known, and the last read that missed it
 
 
+def spans_of(read: Operation) -> list[tuple[int, int]]:
+    """The first and last element of each range in an answer."""
+    return [(int(first), int(last or first)) for first, last in ELEMENTS.findall(read.result or "")]
+
+
 def _ranges(item: Operation) -> Iterator[range]:
-    for first, last in ELEMENTS.findall(item.result or ""):
-        yield range(int(first), min(int(last or first), int(first) + MOST) + 1)
+    return (range(first, min(last, first + MOST) + 1) for first, last in spans_of(item))
 
 
 def elements(item: Operation) -> Counter[int]:
@@ -127,7 +131,7 @@ def _wrong_answers(adds: Mapping[int, Operation], reads: Sequence[Operation], na
             element = waiting.popleft()[0]
             following[element] = element + 1
         held_to = -1
-        spans = [(int(first), int(last or first)) for first, last in ELEMENTS.findall(read.result or "")]
+        spans = spans_of(read)
         for first, last in sorted(spans):
             if first <= held_to:
                 times = sum(begin <= first <= end for begin, end in spans)
