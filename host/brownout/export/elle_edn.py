@@ -8,8 +8,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from ..history.folder import load
+from ..linearizability.edn import written
 from ..replacing import write_text
-from .jepsen_edn import edn_map, edn_value
+from .jepsen_edn import edn_map
 from .operations import Event, register_events
 
 SUFFIX = ".edn"
@@ -22,11 +23,11 @@ def export(run: Path, out: Path) -> Path:
 
 
 def _steps(event: Event) -> list[str]:
-    key = edn_value(event.key)
+    key = written(event.key)
     if event.function == "read":
-        return [f"[:r {key} {edn_value(event.value)}]"]
+        return [f"[:r {key} {written(event.value)}]"]
     if event.function == "write":
-        return [f"[:w {key} {edn_value(event.value)}]"]
+        return [f"[:w {key} {written(event.value)}]"]
     expected, new = event.value
     seen = expected if event.type == "ok" else None  # only then it is known what was there
-    return [f"[:r {key} {edn_value(seen)}]", f"[:w {key} {edn_value(new)}]"]
+    return [f"[:r {key} {written(seen)}]", f"[:w {key} {written(new)}]"]

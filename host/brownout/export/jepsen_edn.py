@@ -6,11 +6,10 @@ alone, as Knossos takes them, and the key has a field of its own.
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
-from typing import Any
 
 from ..history.folder import load
+from ..linearizability.edn import written
 from ..replacing import write_text
 from .operations import Event, register_events
 
@@ -26,15 +25,15 @@ def export(run: Path, out: Path) -> Path:
 
 def _line(event: Event, in_pairs: bool) -> str:
     if in_pairs:
-        return edn_map(event, event.function, edn_value((event.key, event.value)))
-    return edn_map(event, event.function, edn_value(event.value), key=edn_value(event.key))
+        return edn_map(event, event.function, written((event.key, event.value)))
+    return edn_map(event, event.function, written(event.value), key=written(event.key))
 
 
 def edn_map(event: Event, function: str, value: str, **more: str) -> str:
     """An event as Jepsen writes one. value, more: in EDN already."""
     fields = {
         "index": str(event.index),
-        "time": edn_value(event.time_ns),
+        "time": written(event.time_ns),
         "process": str(event.process),
         "type": f":{event.type}",
         "f": f":{function}",
@@ -42,26 +41,7 @@ def edn_map(event: Event, function: str, value: str, **more: str) -> str:
         "value": value,
     }
     if event.error is not None:
-        fields["error"] = edn_value(event.error)
+        fields["error"] = written(event.error)
     if event.found is not None:
-        fields["found"] = edn_value(event.found)
+        fields["found"] = written(event.found)
     return "{" + ", ".join(f":{name} {text}" for name, text in fields.items()) + "}"
-
-
-def edn_value(value: Any) -> str:
-    if value is None:
-        return "nil"
-    if isinstance(value, tuple):
-        return f"[{' '.join(edn_value(part) for part in value)}]"
-    return str(value) if isinstance(value, int) else _text(value)
-
-
-def _text(value: str) -> str:
-    """As in JSON, but for two escapes that EDN does not have, and pairs of surrogates, which it does not join."""
-    return (
-        '"'
-        + "".join(
-            json.dumps(one, ensure_ascii=False)[1:-1] if one not in "\b\f" else f"\\u{ord(one):04x}" for one in value
-        )
-        + '"'
-    )

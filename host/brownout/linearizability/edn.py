@@ -70,12 +70,17 @@ class Map(dict[Any, Any]):
         return hash(frozenset(self.items()))
 
 
+# What a text cannot hold as it is. EDN has no short escape for the other control characters.
+ESCAPED = {code: f"\\u{code:04x}" for code in range(32)}
+ESCAPED |= str.maketrans({"\\": "\\\\", '"': '\\"', "\t": "\\t", "\r": "\\r", "\n": "\\n"})
+
+
 def written(value: Any) -> str:
-    """A value as EDN, for a message."""
+    """A value as EDN, for a message or an exported history."""
     if value is None:
         return "nil"
     if isinstance(value, str):
-        return '"' + value.replace("\\", "\\\\").replace('"', '\\"') + '"'
+        return f'"{value.translate(ESCAPED)}"'
     if isinstance(value, dict):
         return "{" + ", ".join(f"{written(key)} {written(part)}" for key, part in value.items()) + "}"
     if isinstance(value, frozenset):
