@@ -55,7 +55,7 @@ def check(run: Run) -> Check:
     if took is None:
         return findings.check("nothing was written")
     return findings.check(
-        f"all boards hold the same {took:.2f} s after the last change or heal; {counts} counters hold every increment"
+        f"all boards converged {took:.2f} s after the last change or heal; {counts} counters hold every increment"
     )
 
 

@@ -74,7 +74,7 @@ def _checks(history: History, run: Run) -> list[Check]:
     """Runs the checks of the boards' protocols, or those of an outage test."""
     if history.plan.get("under_test"):
         return [found for name in OF_OUTAGES if (found := _module(name).check(run)) is not None]
-    blind = "crashes" not in history.manifest  # then "no firmware ended with an error" would be a guess
+    blind = "crashes" not in history.manifest  # then "no board crashed" would be a guess
     served = {operation.operation for operation in history.operations}
     return [check(run) for check in checks_of(run.protocols, served) if not (blind and check is crashes.check)]
 

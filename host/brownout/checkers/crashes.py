@@ -45,7 +45,7 @@ def check(run: Run) -> Check:
         # The report of an outage run marks each crash in its timeline.
         again = [{**entry, "trace": ""}] if run.history.plan.get("under_test") else []
         findings.wrong(detail, *([entry] if is_new else again))
-    check = findings.check("no firmware ended with an error")
+    check = findings.check("no board crashed")
     return replace(check, detail=check.detail + _lacking(run))
 
 

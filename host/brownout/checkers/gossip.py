@@ -26,7 +26,7 @@ def check(run: Run) -> Check:
     took = findings.metrics.get("converged_after_s")
     if took is None:
         return findings.check("nothing was gossiped")
-    return findings.check(f"all boards hold the same {took:.2f} s after the last change or heal")
+    return findings.check(f"all boards converged {took:.2f} s after the last change or heal")
 
 
 def _no_way_back(run: Run, board: str, findings: Findings) -> int:

@@ -20,9 +20,9 @@ def check(run: Run) -> Check:
     if run.has_log:
         _caught_up(run, findings)
     took = findings.metrics.get("first_ok_after_heal_s")
-    told = [] if took is None else [f"the first operation after the last heal was done {took:.2f} s after it"]
+    told = [] if took is None else [f"an operation succeeded {took:.2f} s after the last heal"]
     told += ["every voter has caught up"] if run.has_log else []
-    return findings.check(", and ".join(told) or "nothing was asked for")
+    return findings.check(", and ".join(told) or "there were no operations")
 
 
 def _progress(run: Run, findings: Findings) -> None:

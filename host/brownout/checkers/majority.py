@@ -52,10 +52,10 @@ def check(run: Run) -> Check:
             detail = f"nothing was decided for {(until_ns - from_ns) / 1e9:.1f} s while {away} alone, a minority,"
             findings.wrong(f"{detail} was away, and {len(tried)} operations were tried", outage.applied, *tried[:-5:-1])
     findings.metrics["outages_of_a_minority_checked"] = checked
-    findings.unseen(unseen, checked, "a minority alone was away for long enough to ask")
+    findings.unseen(unseen, checked, "only a minority was down, for long enough to test progress")
     if not checked:
-        return findings.check("no fault kept a minority alone away for long enough to ask")
-    return findings.check(f"decisions went on in {checked} outages of a minority")
+        return findings.check("not tested: no outage of only a minority lasted long enough")
+    return findings.check(f"decisions continued during {checked} outages of a minority")
 
 
 def _window(run: Run, outage: Outage, lapses: Lapses) -> tuple[int, int] | None:

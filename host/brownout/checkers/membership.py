@@ -40,12 +40,12 @@ def check(run: Run) -> Check:
     _completeness(run, views, findings)
     _time_to_refute(run, views, findings)
     checked = findings.metrics["outages_checked"]
-    found_out = "no outage was long enough to be found out"
+    found_out = "no outage was long enough to require detection"
     if checked:
-        found_out = f"{checked} outages, each counted once an observer, were found out in time"
+        found_out = f"{checked} outages (counted once per observer) were detected in time"
     elif findings.metrics["outages_unseen"]:
-        found_out = "nobody can say whether outages were found out in time, for the host was too slow"
-    return findings.check(f"nobody who lives is left for dead; {found_out}")
+        found_out = "the host was too slow to tell whether outages were detected in time"
+    return findings.check(f"no live board is considered dead; {found_out}")
 
 
 def bound_ns(run: Run) -> int:

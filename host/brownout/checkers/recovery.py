@@ -33,7 +33,7 @@ def check(run: Run) -> Check:
     if not wiped and not restored:
         return findings.check("no journal was lost")
     return findings.check(
-        f"{wiped} journals were lost and {len(restored)} states given back; nothing acknowledged was lost with them"
+        f"{wiped} journals were lost and {len(restored)} backups restored; no acknowledged write was lost"
     )
 
 

@@ -46,9 +46,9 @@ def check(run: Run) -> Check:
             _judge(boot, outage, site, within_ns, findings)
     findings.metrics |= {"boards_judged": judged}
     findings.unseen(unseen, judged, "the way to a board's broker died")
-    more = f"; {passed_over} times something else met the board as well" if passed_over else ""
+    more = f"; {passed_over} times another fault also affected the board" if passed_over else ""
     back = f"it was back within {within_ns / 1e9:g} s"
-    return findings.check(f"{judged} times the way to a board's broker died, and {back}{more}")
+    return findings.check(f"{judged} times a board lost its route to the broker, and {back}{more}")
 
 
 def _judge(boot: Boot, outage: Outage, site: str, within_ns: int, findings: Findings) -> None:

@@ -41,7 +41,7 @@ def check(run: Run) -> Check:
     events, boots = len(run.history.events), sum(len(boots) for boots in run.boots.values())
     findings.metrics |= {"events": events, "boots": boots}
     done = "" if run.history.plan.get("under_test") else f"; {findings.metrics['operations_done']} operations done"
-    check = findings.check(f"{events} events of {boots} boots, without a gap{done}")
+    check = findings.check(f"{events} events from {boots} boots, with no gaps{done}")
     return replace(check, detail=check.detail + _left_out(run, findings) + _malformed(run, findings))
 
 

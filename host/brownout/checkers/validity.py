@@ -25,7 +25,7 @@ def check(run: Run) -> Check:
     _answers(run, asked, findings)
     merged = _as_written(run, findings)
     findings.metrics |= {"commands_applied": applied, "items_merged": merged}
-    return findings.check(f"{applied} commands applied as they were asked, {merged} items merged as they were written")
+    return findings.check(f"{applied} applied commands and {merged} merged items match what clients sent")
 
 
 def _asked_for(run: Run, asked: dict[tuple[int, int], Operation], findings: Findings) -> int:

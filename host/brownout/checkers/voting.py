@@ -28,7 +28,7 @@ def check(run: Run) -> Check:
     recounted = voting_steps.judge_together(run, findings)
     votes = sum(len(run.by_kind.get(kind, ())) for kind in VOTES)
     findings.metrics |= {"votes": votes, "decisions_recounted": recounted}
-    return findings.check(f"{votes} votes by the rules, {recounted} majorities counted again")
+    return findings.check(f"{votes} votes followed the rules, {recounted} majorities verified")
 
 
 # Standing: who may vote at all.

@@ -184,7 +184,7 @@ def _show(found: Searched, again: str) -> None:
             continue
         heard = f", after `{broken.heard}`" if broken.heard else ""
         console.print(f"         power fails in the {broken.told}, at {broken.at_s:.3f} s{heard}", highlight=False)
-        others = f"{count} cuts end like this; one again: " if count > 1 else "again: "
+        others = f"{count} cuts end like this; repeat one: " if count > 1 else "again: "
         console.print(f"         {others}{again} --cut {broken.cut}", highlight=False)
     for why in found.unsure:
         console.print(coloured("unknown", "yellow"), f" {why}")

@@ -149,7 +149,7 @@ const drawers = {
     seen("summary").textContent = run.verdict
       ? broken.length ? broken.map(brief).join("\n") : `all ${run.checks.length} checks are valid`
       : run.reason ? run.reason : { starting: "the boards are starting", running: picture.firmware ? "faults are being injected" : "faults and load are being applied", judging: "the checks are running", abandoned: "the host process is gone; run brownout heal to restore the rig", interrupted: "stopped early", ended: "" }[run.state];
-    seen("title").textContent = `Brownout: ${run.campaign || "run"}, seed ${run.seed ?? "–"}, on the ${run.rung || "–"} rung`;
+    seen("title").textContent = `Brownout: ${run.campaign || "run"}, seed ${run.seed ?? "–"}, on a ${run.rung || "–"} rig`;
     document.title = `${run.verdict || run.state}: ${run.campaign || "run"}, seed ${run.seed ?? ""}`;
     seen("name").textContent = run.name;
     if (!main.dataset.drawn && ["ended", "interrupted", "abandoned"].includes(run.state)) seen("delay").textContent = "The run was over when this page was opened.";

@@ -76,7 +76,7 @@ def listen(rig: Rig, for_s: float, say: Callable[[str], None]) -> Heard:
         hub = consoles(rig, lab, names, Telemetry(""), on_line=heard.line, starting=names if is_switched else ())
         stack.enter_context(closing(hub)).start()
         if is_switched:
-            say(f"Switching the boards off and on, so that their first lines are heard; listening for {for_s:g} s ...")
+            say(f"Switching the boards off and on to capture their startup output; listening for {for_s:g} s ...")
             power = stack.enter_context(closing(lab.switches())).power
             try:
                 power.off(names)
@@ -84,7 +84,7 @@ def listen(rig: Rig, for_s: float, say: Callable[[str], None]) -> Heard:
             finally:
                 power.on(names)
         else:
-            say(f"Restart the boards once, so that their first lines are heard; listening for {for_s:g} s ...")
+            say(f"Restart the boards once to capture their startup output; listening for {for_s:g} s ...")
         time.sleep(for_s)
     return heard
 

@@ -797,7 +797,7 @@ def test_gaps_make_a_run_unknown() -> None:
 def test_what_emulated_chips_lack_is_named_where_a_program_used_it() -> None:
     chips = {"b1": {"lacks": ["DMA"]}, "b2": {"lacks": ["PIO", "DMA"]}, "b3": {"lacks": []}}
     detail = fine(crashes.check, healthy(), chips=chips).detail
-    assert detail == "no firmware ended with an error; it used what emulated chips lack: DMA, PIO"
+    assert detail == "no board crashed; it used what emulated chips lack: DMA, PIO"
     assert "lack" not in fine(crashes.check, healthy(), chips={"b1": {"lacks": []}}).detail
 
 

@@ -57,5 +57,5 @@ def test_one_check_may_take_over_what_others_found() -> None:
     assert check.verdict is Verdict.INVALID
     assert (
         check.detail
-        == "key 'k' is not linearizable: no order explains the value None that client 1000 had from b1 (and 1 more)"
+        == "key 'k' is not linearizable: no order explains the value None that client 1000 got from b1 (and 1 more)"
     )

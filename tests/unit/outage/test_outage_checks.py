@@ -27,7 +27,7 @@ def test_a_board_that_does_what_it_should_is_valid() -> None:
     cut(shown, "b1", 4.5, 6).at(6.5).line("b1", "found site attic").works("b1", 7, 20)
     found = verdicts(shown)
     assert {verdict for verdict, _ in found.values()} == {"valid"}
-    assert found["comes back"][1] == "1 power cut on 1 board, at work again within 1.0 s"
+    assert found["comes back"][1] == "1 power cut on 1 board, recovered within 1.0 s"
     assert "1 promises" in found["remembers"][1]
 
 
@@ -281,7 +281,7 @@ def test_outages_that_were_not_judged_are_told_beside_those_that_were() -> None:
     shown = cut(cut(Shown().works("b1", 0, 3), "b1", 3.5, 4), "b1", 5, 6).works("b1", 6.5, 12)
     assert verdicts(shown)["comes back"] == (
         "valid",
-        "1 power cut on 1 board, at work again within 0.5 s; not judged: 1 power cut, since the next fault or the end"
+        "1 power cut on 1 board, recovered within 0.5 s; not judged: 1 power cut, since the next fault or the end"
         " of the run came within the 5 s that boards have to work again",
     )
 

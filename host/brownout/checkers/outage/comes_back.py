@@ -64,7 +64,7 @@ def check(run: Run) -> Check:
     boards = len({back.board for back in judged})
     left = f"; not judged: {_counted(cut_short)}, since {why}" if cut_short else ""
     where = f"on {boards} board{'' if boards == 1 else 's'}"
-    return findings.check(f"{_counted(judged)} {where}, at work again within {slowest_s:.1f} s{left}")
+    return findings.check(f"{_counted(judged)} {where}, recovered within {slowest_s:.1f} s{left}")
 
 
 def _is_flap(run: Run, back: Return) -> bool:

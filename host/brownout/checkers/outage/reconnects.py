@@ -32,7 +32,7 @@ def check(run: Run) -> Check | None:
     together = sorted(at_ns for times in tried.values() for at_ns in times)
     most, from_ns = busiest(together)
     findings.metrics |= {"attempts": len(together), "most_in_a_second": most}
-    said = f"{len(together)} connections were begun, at most {most} in a second by all boards"
+    said = f"{len(together)} connection attempts, at most {most} per second from all boards together"
     return findings.check(f"{said}, at {run.moment(from_ns)}")
 
 

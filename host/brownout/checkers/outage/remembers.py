@@ -60,8 +60,8 @@ def check(run: Run) -> Check | None:
     by_moment = [asdict(moment) for moment in moments if moment.cuts]
     findings.metrics |= {"promises": promised, "looked_at": looked, "kept": kept, "by_moment": by_moment}
     if not promised:
-        return findings.check(f"nothing was promised; all {looked} values that starts had found were found again")
-    return findings.check(f"{promised} promises; all that were looked at after a start, {looked}, were kept")
+        return findings.check(f"nothing was promised; all {looked} values loaded at startup were found again")
+    return findings.check(f"{promised} promises; all {looked} that were checked after a restart were kept")
 
 
 def _asks(run: Run) -> bool:

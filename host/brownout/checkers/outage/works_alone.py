@@ -50,7 +50,7 @@ def check(run: Run) -> Check | None:
     if not judged and not findings.unknown:
         return None
     how_often = "once" if judged == 1 else f"{judged} times"
-    return findings.check(f"{how_often} without a network, and the boards went on with their local work")
+    return findings.check(f"{how_often} without a network, and the boards kept doing their local work")
 
 
 def _accuse(run: Run, board: str, from_ns: int, until_ns: int, findings: Findings, *, excused: bool) -> None:
