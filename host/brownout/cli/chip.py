@@ -131,9 +131,9 @@ def uf2(image: Path, drive: Path | None) -> None:
 
 @chip.command()
 @click.argument("image", type=FILE)
-@click.option("--chip", "family", type=click.Choice(["rp2040", "rp2350"]), required=True)
+@click.option("--chip", "family", type=click.Choice(["rp2040", "rp2350"]), required=True, help="The target chip.")
 @click.option("--address", required=True, help="The flash address, such as 0x10100000.")
-@click.option("--out", "target", type=NEW_FILE, required=True)
+@click.option("--out", "target", type=NEW_FILE, required=True, help="The UF2 file to write.")
 def pack(image: Path, family: str, address: str, target: Path) -> None:
     """Convert IMAGE to a UF2 file.
 

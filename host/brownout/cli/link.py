@@ -100,7 +100,7 @@ def one_way(sources: str, targets: str, rig_name: str, as_json: bool) -> None:
     _apply(rig_name, as_json, "one_way", (), {"from": sources.split(","), "to": targets.split(",")})
 
 
-@on_boards(link, click.option("--percent", type=click.FloatRange(0.1, 100), required=True))
+@on_boards(link, click.option("--percent", type=click.FloatRange(0.1, 100), required=True, help="The share to drop."))
 def loss(boards: tuple[str, ...], percent: float, rig_name: str, as_json: bool, where: str | None = None) -> None:
     """Drop a percentage of the messages of BOARDS."""
     _apply(rig_name, as_json, "loss", _named(rig_name, boards, where), {"percent": percent})

@@ -24,7 +24,9 @@ DEFAULT_LIMIT = "5m"
 
 @click.command()
 @run_argument
-@click.option("--out", "file", type=PATH, default=Path("minimal.toml"), show_default=True)
+@click.option(
+    "--out", "file", type=PATH, default=Path("minimal.toml"), show_default=True, help="The campaign to write."
+)
 @click.option("--check", help="The check that must fail; by default the first one that the run violated.")
 @click.option(
     "--time-limit",
