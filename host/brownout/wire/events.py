@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import io
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import cache
 from typing import Any
 
@@ -54,14 +54,6 @@ _TYPES: dict[str, tuple[tuple[type, ...], int, int]] = {
     "d": ((bytes, type(None)), DIGEST_BYTES, DIGEST_BYTES),
     "b": ((bytes,), 0, 400),
 }
-# When a value is right, as code: its name, least, most.
-_CONDITIONS: dict[type, str] = {
-    int: "type({0}) is int and {1} <= {0} <= {2}",
-    bool: "type({0}) is bool",
-    str: "type({0}) is str and {1} <= len({0}) <= {2}",
-    bytes: "type({0}) is bytes and {1} <= len({0}) <= {2}",
-    type(None): "{0} is None",
-}
 LONGEST_REMARK = 200  # characters of what a message says of foreign bytes
 
 
@@ -82,33 +74,6 @@ _HEADER: tuple[Column, ...] = (
 )
 
 
-@cache
-def _reader(row: tuple[int, str, str]) -> Callable[[Any], Decoded]:
-    """Decodes one kind of event; ValueError where one does not fit. Generated, since every event of a run passes it."""
-    if row[1] in NUMBERED:
-        return _decode_one
-    names, conditions, fields = [], [], []
-    for at, (column, types, least, most) in enumerate((*_HEADER, *_columns(row[2]))):
-        name = f"value{at}"
-        names.append(name)
-        conditions.append("(" + " or ".join(_CONDITIONS[each].format(name, least, most) for each in types) + ")")
-        value = name
-        if bytes in types:
-            value = f"{name}.hex()" if len(types) == 1 else f"None if {name} is None else {name}.hex()"
-        fields.append(f"{column!r}: {value}")
-    source = f"""
-def read(item):
-    if type(item) is list:
-        [{", ".join(names)}] = item
-        if {" and ".join(conditions)}:
-            return {", ".join(names[: HEADER_FIELDS - 1])}, {row[1]!r}, {{{", ".join(fields[HEADER_FIELDS:])}}}
-    raise ValueError
-"""
-    space: dict[str, Any] = {}
-    exec(source, space)
-    return space["read"]
-
-
 def _fits(value: Any, column: Column) -> bool:
     _name, types, least, most = column
     kind = type(value)
@@ -125,7 +90,8 @@ def _header(item: Any) -> list[int]:
     return header
 
 
-def _decode_one(item: Any) -> Decoded:
+def decode_one(item: Any) -> Decoded:
+    """Decodes the array of one event. Raises ValueError if it does not match the schema."""
     boot, sequence, now_ms, stamp, number = _header(item)
     try:
         row = EVENTS[number]
@@ -151,19 +117,6 @@ def _decode_one(item: Any) -> Decoded:
     return boot, sequence, now_ms, stamp, name, fields
 
 
-def decode_events(data: bytes) -> list[Decoded]:
-    """(boot, sequence, now_ms, stamp, kind, fields) of each of the events; EventError where one is none."""
-    try:
-        return [_reader(EVENTS[item[HEADER_FIELDS - 1]])(item) for item in decode_arrays(data)]
-    except Exception:  # the decoder makes dates, fractions and patterns of foreign bytes, and each may fail its own way
-        return _one_by_one(data)
-
-
-def decode_one(item: list[Any]) -> Decoded:
-    """Decodes the array of one event; an error of any kind if it is none."""
-    return _reader(EVENTS[item[HEADER_FIELDS - 1]])(item)
-
-
 def decode_arrays(data: bytes) -> list[Any]:
     """The array of each of the events, not checked against the schema; ValueError or CBORError where anything is wrong.
 
@@ -176,8 +129,11 @@ def decode_arrays(data: bytes) -> list[Any]:
     return items
 
 
-def _one_by_one(data: bytes) -> list[Decoded]:
-    """Decodes one by one, to say what is wrong. After invalid CBOR nobody knows where the next event begins."""
+def decode_events(data: bytes) -> list[Decoded]:
+    """Returns (boot, sequence, now_ms, stamp, kind, fields) of each event. Raises EventError if any is invalid.
+
+    Decoding stops at invalid CBOR, because the start of the next event cannot be found after it.
+    """
     stream = io.BytesIO(data)
     decoder = cbor2.CBORDecoder(stream)
     events: list[Decoded] = []
@@ -187,7 +143,7 @@ def _one_by_one(data: bytes) -> list[Decoded]:
         item = None
         try:
             item = decoder.decode()
-            events.append(_decode_one(item))
+            events.append(decode_one(item))
         except Exception as error:
             wrong.append(f"event at byte {at} of {len(data)}: {error}"[:LONGEST_REMARK])
             if item is None:
