@@ -13,37 +13,23 @@ import asyncio
 import os
 import signal
 import termios
-import tty
 from collections.abc import Callable
 from pathlib import Path
+
+from brownout.on_gateway import board_agent
+from brownout.on_gateway.board_agent import CTRL_C, LFLAG
 
 CHUNK = 65536
 MAX_TO_HOST = 65536  # beyond that the oldest bytes are dropped
 MAX_TO_BOARD = 65536  # beyond that the host has to wait
 PIECE_S = 0.01  # of data that go at once, if the cable has a speed
-CTRL_C = b"\x03"
 INTERRUPTS_APART_S = 0.05
-LFLAG, CC = 3, 6  # places in what termios.tcgetattr returns
-
-
-def raw_pair() -> tuple[int, int]:
-    """A pseudo-terminal that passes every byte untouched, from its first moment on."""
-    master, slave = os.openpty()
-    tty.setraw(slave)
-    os.set_blocking(master, False)
-    return master, slave
 
 
 def board_terminal() -> tuple[int, int]:
     """(our end, the board's end) of a terminal where only Ctrl-C means something: the interpreter's SIGINT."""
-    master, slave = raw_pair()
-    attributes = termios.tcgetattr(slave)
-    # NOFLSH: an interrupt must not throw away output that is on its way.
-    attributes[LFLAG] = termios.ISIG | termios.NOFLSH
-    for key in (termios.VQUIT, termios.VSUSP):
-        attributes[CC][key] = bytes([os.fpathconf(slave, "PC_VDISABLE")])
-    attributes[CC][termios.VINTR] = CTRL_C
-    termios.tcsetattr(slave, termios.TCSANOW, attributes)
+    master, slave = board_agent.terminal()
+    board_agent.only_interrupts(slave)
     return master, slave
 
 
@@ -84,13 +70,7 @@ class _End:
 
     def flush(self) -> None:
         """Write as much as goes without blocking, and the rest when there is room."""
-        try:
-            while self.waiting and (done := os.write(self.file, self.waiting[:CHUNK])):
-                del self.waiting[:done]
-        except BlockingIOError:
-            pass
-        except OSError:  # EIO: the other end is closed, and nothing will ever read this
-            self.waiting.clear()
+        board_agent.write_some(self.file, self.waiting)
         if self.waiting:
             self._loop.add_writer(self.file, self.flush)
         else:
@@ -131,7 +111,7 @@ class Cable:
     def plug(self) -> None:
         """Connect a fresh port."""
         if self._port is None:
-            master, self._port_slave = raw_pair()
+            master, self._port_slave = board_agent.terminal()
             self._port = _End(master, self._from_host)
             self._show_port()
 

@@ -20,9 +20,8 @@ from pathlib import Path
 
 from brownout.errors import UsageError
 from brownout.labs.emulated.image import read_image
+from brownout.on_gateway import board_agent
 from brownout_chip.chip import Chip
-
-from .cable import raw_pair
 
 STEP_NS = 2_000_000
 MOST_WAIT_S = 0.02
@@ -34,7 +33,7 @@ class Port:
 
     def __init__(self, link: Path) -> None:
         self._link = link
-        self.chip_end, self._other_end = raw_pair()
+        self.chip_end, self._other_end = board_agent.terminal()
         link.unlink(missing_ok=True)
         link.symlink_to(os.ttyname(self._other_end))
 

@@ -20,7 +20,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from ..cable import Cable, raw_pair
+from brownout.on_gateway import board_agent
+
+from ..cable import Cable
 from ..process import LabError, describe_exit, process_state, spawn
 
 SUPERVISOR = (sys.executable, "-P", "-m", "brownout_virtual.command.supervisor")
@@ -102,7 +104,7 @@ class CommandBoard:
         self._start(b"\n")  # ends a line that was cut short, which the next start would continue
 
     def _start(self, first_line: bytes = b"") -> None:
-        master, slave = raw_pair()
+        master, slave = board_agent.terminal()
         ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         ours.settimeout(ANSWERS_WITHIN_S)
         os.write(slave, first_line)
