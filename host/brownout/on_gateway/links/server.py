@@ -19,6 +19,7 @@ import ssl
 import sys
 import time
 from collections import deque
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
@@ -103,29 +104,36 @@ class Links:
         self._proxy.clear()
 
 
+async def serve_command(
+    run: Callable[[list[str]], Awaitable[tuple[int, str]]], reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+) -> None:
+    """Serves one call of labctl or linkctl: reads words separated by zero bytes, writes an exit code and a text."""
+    with contextlib.closing(writer):
+        try:
+            request = await asyncio.wait_for(reader.read(MAX_REQUEST_BYTES), ANSWER_WITHIN_S)
+            while not reader.at_eof() and len(request) < MAX_REQUEST_BYTES:
+                request += await asyncio.wait_for(reader.read(MAX_REQUEST_BYTES), ANSWER_WITHIN_S)
+            code, text = await run(request.decode(errors="surrogateescape").split("\0"))
+            writer.write(f"{code}\n{text}\n".encode(errors="surrogateescape"))
+            await writer.drain()
+        except (ConnectionError, asyncio.TimeoutError) as error:
+            print(f"a command was broken off: {error!r}", file=sys.stderr, flush=True)
+
+
 class Server:
-    """Takes words parted by zero bytes, answers with exit code, newline and JSON, as the lab does."""
+    """Answers linkctl with JSON."""
 
     def __init__(self, links: Links) -> None:
         self._links = links
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with contextlib.closing(writer):
-            try:
-                request = await asyncio.wait_for(reader.read(MAX_REQUEST_BYTES), ANSWER_WITHIN_S)
-                while not reader.at_eof() and len(request) < MAX_REQUEST_BYTES:
-                    request += await asyncio.wait_for(reader.read(MAX_REQUEST_BYTES), ANSWER_WITHIN_S)
-                writer.write(self._answer(request.decode(errors="surrogateescape").split("\0")))
-                await writer.drain()
-            except (ConnectionError, asyncio.TimeoutError) as error:
-                print(f"a command was broken off: {error!r}", file=sys.stderr, flush=True)
+        await serve_command(self._answer, reader, writer)
 
-    def _answer(self, words: list[str]) -> bytes:
+    async def _answer(self, words: list[str]) -> tuple[int, str]:
         try:
-            code, text = 0, json.dumps(self._links.run(words))
+            return 0, json.dumps(self._links.run(words))
         except CommandError as error:
-            code, text = 2, f"linkctl: {error}"
-        return f"{code}\n{text}\n".encode(errors="surrogateescape")
+            return 2, f"linkctl: {error}"
 
 
 def say_ready() -> None:
