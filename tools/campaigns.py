@@ -15,17 +15,14 @@ import shutil
 import signal
 import subprocess
 import sys
-import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 from brownout import resources
+from brownout.benchmarks.workbench import namespace_bench
 from brownout.campaign import file
 from brownout.errors import RigError
-from brownout.labs.virtual.lab import BenchOptions, down, spread, up
-from brownout.rig.file import Rig, load_rig, read_rig
+from brownout.rig.file import Rig, load_rig
 from brownout.runner import run
 
 MAIN = (
@@ -62,18 +59,6 @@ def is_faithful(folder: str) -> bool:
     return done.returncode == 0
 
 
-@contextmanager
-def bench(boards: int, gateways: int) -> Iterator[Rig]:
-    with tempfile.TemporaryDirectory(prefix="brownout-bench-") as folder:
-        directory = Path(folder) / "bench"
-        every = [f"b{number}" for number in range(1, boards + 1)]
-        try:
-            up(directory, BenchOptions(gateways=spread(every, gateways)))
-            yield read_rig(directory / "rig.toml")
-        finally:
-            down(directory)
-
-
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     shipped = list(resources.campaigns())
@@ -96,7 +81,7 @@ def main() -> int:
         large = [name for name in names if name == "fifty-boards"]
         for chosen, boards, gateways in (([name for name in names if name not in large], 7, 2), (large, 50, 4)):
             if chosen:
-                with bench(boards, gateways) as rig:
+                with namespace_bench([f"b{number}" for number in range(1, boards + 1)], gateways) as rig:
                     carry_all_out(chosen, rig)
     else:
         carry_all_out(names, load_rig(arguments.rig))

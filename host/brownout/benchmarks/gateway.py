@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import os
+from contextlib import closing
 
 from ..errors import RigError
 from ..flashing.build import build
@@ -33,7 +34,10 @@ def measure(bench: Workbench) -> list[Figure]:
     real = load_model(PACED_LIKE)
     boards = [f"b{number}" for number in range(1, BOARDS + 2)]
     bench.progress(f"a bench of {BOARDS} boards", 0, 1)
-    with namespace_bench(boards, port_bytes_per_s=real.baud_rate // BITS_A_BYTE) as lab:
+    with (
+        namespace_bench(boards, GATEWAYS, port_bytes_per_s=real.baud_rate // BITS_A_BYTE) as rig,
+        closing(BenchLab(rig)) as lab,
+    ):
         if missing := lab.missing_ports(boards):
             raise RigError(f"no serial port of {', '.join(missing)}: is this machine too busy?")
         gateway = lab.gateways["east"]

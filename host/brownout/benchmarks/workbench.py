@@ -16,10 +16,9 @@ from pathlib import Path
 from typing import Any, Self
 
 from ..contracts import Progress
-from ..labs.bench.lab import BenchLab
 from ..labs.testbed import Testbed
 from ..labs.virtual.lab import BenchOptions, LabOptions, VirtualLab, down, spread, up
-from ..rig.file import PlannedBoard, load_rig, read_rig
+from ..rig.file import PlannedBoard, Rig, load_rig, read_rig
 
 HEAP = "224k"
 VOTERS = 5
@@ -121,17 +120,13 @@ class Workbench:
 
 
 @contextmanager
-def namespace_bench(boards: Sequence[str], **options: Any) -> Iterator[BenchLab]:
-    """A bench of network namespaces (root), its boards on GATEWAYS gateways. options: see BenchOptions."""
+def namespace_bench(boards: Sequence[str], gateways: int, **options: Any) -> Iterator[Rig]:
+    """Runs a temporary bench of network namespaces, which needs root. options: see BenchOptions."""
     with tempfile.TemporaryDirectory(prefix="brownout-bench-") as folder:
         directory = Path(folder) / "bench"
         try:
-            up(directory, BenchOptions(gateways=spread(boards, GATEWAYS), **options))
-            lab = BenchLab(read_rig(directory / "rig.toml"))
-            try:
-                yield lab
-            finally:
-                lab.close()
+            up(directory, BenchOptions(gateways=spread(boards, gateways), **options))
+            yield read_rig(directory / "rig.toml")
         finally:
             down(directory)
 
