@@ -39,6 +39,11 @@ def free_port() -> int:
         return probe.getsockname()[1]
 
 
+def listens(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
 class Broker:
     """mosquitto, killed with the test."""
 
@@ -54,14 +59,7 @@ class Broker:
         program = shutil.which("mosquitto", path=SYSTEM_PATH)
         assert program is not None
         self._process = subprocess.Popen([program, "-c", str(self._config)], stderr=subprocess.DEVNULL)
-        wait_until(self._answers, "the broker listens")
-
-    def _answers(self) -> bool:
-        try:
-            socket.create_connection(("127.0.0.1", self.port), 1.0).close()
-        except OSError:
-            return False
-        return True
+        wait_until(lambda: listens(self.port), "the broker listens")
 
     def send_signal(self, number: signal.Signals) -> None:
         assert self._process is not None

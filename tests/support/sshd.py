@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import getpass
 import os
-import shutil
-import socket
+import signal
 import subprocess
-import time
+from contextlib import suppress
 from pathlib import Path
 
 from brownout.rig.boards import GatewaySpec
-
-SYSTEM_PATH = os.pathsep.join([os.environ.get("PATH", ""), "/usr/sbin", "/sbin"])
-WITHIN_S = 30.0  # only so that what hangs ends: a busy machine is no failure
+from brownout_virtual.process import find_program
+from mqtt_bed import WITHIN_S, free_port, listens, wait_until
+from processes import children
 
 CONFIGURATION = """\
 ListenAddress 127.0.0.1
@@ -39,9 +38,7 @@ class Sshd:
     def __init__(self, directory: Path, max_sessions: int = 10) -> None:
         self.directory = directory
         self.known_hosts = directory / "known_hosts"
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            self.port = int(probe.getsockname()[1])
+        self.port = free_port()
         (directory / "home").mkdir()
         for name in ("host_key", "user_key", "other_key"):
             self._keygen(name)
@@ -78,21 +75,13 @@ class Sshd:
         return self
 
     def start(self) -> None:
-        program = shutil.which("sshd", path=SYSTEM_PATH)
-        assert program is not None
+        program = find_program("sshd", "install openssh-server")
         if os.geteuid() == 0:
             Path("/run/sshd").mkdir(mode=0o755, exist_ok=True)
         self._process = subprocess.Popen(
             [program, "-D", "-E", str(self.directory / "log"), "-f", str(self.directory / "config")]
         )
-        deadline = time.monotonic() + WITHIN_S
-        while True:
-            try:
-                socket.create_connection(("127.0.0.1", self.port), 1.0).close()
-                return
-            except OSError:
-                assert time.monotonic() < deadline, "sshd does not listen"
-                time.sleep(0.01)
+        wait_until(lambda: listens(self.port), "sshd listens")
 
     @property
     def refused(self) -> int:
@@ -102,14 +91,12 @@ class Sshd:
     def stop(self) -> None:
         """End the listener and every session of it."""
         assert self._process is not None
-        children = Path(f"/proc/{self._process.pid}/task/{self._process.pid}/children").read_text().split()
+        sessions = children(self._process.pid)
         self._process.terminate()
         self._process.wait(WITHIN_S)
-        for child in children:
-            try:
-                os.kill(int(child), 9)
-            except ProcessLookupError:
-                continue
+        for session in sessions:
+            with suppress(ProcessLookupError):
+                os.kill(session, signal.SIGKILL)
         self._process = None
 
     def __exit__(self, *_error: object) -> None:

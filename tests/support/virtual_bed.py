@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import Any
 
 from brownout_virtual.flash_image import Geometry, create
-from mqtt_bed import wait_until
 
 WITHIN_S = 60.0  # only so that what hangs ends: a busy machine is no failure
 MPREMOTE = str(Path(sys.executable).with_name("mpremote"))
@@ -131,16 +130,3 @@ class Port:
 
     def close(self) -> None:
         os.close(self._file)
-
-
-def is_gone(pid: int) -> bool:
-    """Whether no such process runs; one that nobody has reaped yet does not run."""
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] in "ZX"
-    except (FileNotFoundError, ProcessLookupError):
-        return True
-
-
-def see_gone(pids: list[int]) -> None:
-    for pid in pids:
-        wait_until(lambda pid=pid: is_gone(pid), f"process {pid} is gone", WITHIN_S)

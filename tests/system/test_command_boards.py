@@ -9,7 +9,6 @@ import re
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
@@ -24,6 +23,7 @@ from brownout.rig.file import read_rig
 from brownout.wire.cable import open_port
 from brownout_virtual.command.board import CommandBoard, make_flash
 from brownout_virtual.process import process_state
+from processes import see_gone
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("cc")]
 
@@ -303,7 +303,4 @@ def test_nothing_that_a_command_started_outlives_its_power_or_a_killed_lab(lab: 
         lab.switches().storage.wipe(["b1"])
     pids = start_family(lab)
     os.kill(lab.document["pid"], signal.SIGKILL)
-    until_s = time.monotonic() + 30
-    while any(map(process_state, pids)):
-        assert time.monotonic() < until_s
-        time.sleep(0.01)
+    see_gone(pids)

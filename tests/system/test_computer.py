@@ -20,6 +20,7 @@ from brownout.labs.bench.lab import BenchLab
 from brownout.labs.desk import discover
 from brownout.labs.open_rig import OpenRig
 from mqtt_bed import wait_until
+from processes import children, see_gone
 
 pytestmark = pytest.mark.system
 PI = "b3"
@@ -168,12 +169,6 @@ def agent(tmp_path: Path) -> Iterator[subprocess.Popen[bytes]]:
         process.wait()
 
 
-def interpreter(agent: subprocess.Popen[bytes]) -> int | None:
-    """The process of the board that an agent runs."""
-    children = Path(f"/proc/{agent.pid}/task/{agent.pid}/children").read_text().split()
-    return int(children[0]) if children else None
-
-
 def cause(console: Path) -> str:
     with BoardPrompt("b1", str(console)) as prompt:
         prompt.run("import brownout_rom; print(brownout_rom.reset_cause)")
@@ -192,16 +187,15 @@ def test_the_agents_port_is_a_boards(agent: subprocess.Popen[bytes], tmp_path: P
     with BoardPrompt("b1", str(console)) as prompt:
         prompt.run("import brownout_rom; brownout_rom.power_off()")
         wait_until(lambda: not console.exists(), "its port is gone", 10.0)
-    wait_until(lambda: interpreter(agent) is None, "nothing runs", 10.0)
+    wait_until(lambda: not children(agent.pid), "nothing runs", 10.0)
     assert agent.poll() is None
 
 
 def test_the_board_ends_with_its_agent_and_leaves_no_name(agent: subprocess.Popen[bytes], tmp_path: Path) -> None:
     """Two interpreters with one journal would break its promises, and a stale port may be somebody else's terminal."""
     console = tmp_path / "board" / "run" / "console"
-    wait_until(lambda: interpreter(agent) is not None, "the board runs", 10.0)
-    board = interpreter(agent)
+    (board,) = wait_until(lambda: children(agent.pid), "the board runs", 10.0)
     agent.send_signal(signal.SIGKILL)
     agent.wait()
     assert not console.exists()
-    wait_until(lambda: not Path(f"/proc/{board}").exists(), "the board has ended", 5.0)
+    see_gone([board])

@@ -27,6 +27,7 @@ from brownout.rig.boards import GatewaySpec
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from mqtt_bed import wait_until
+from processes import descendants, see_gone
 from sshd import Sshd
 from thorough import many
 
@@ -101,8 +102,7 @@ def test_a_command_that_takes_too_long_is_ended_on_the_far_side(gateway: Gateway
         gateway.run(["sh", "-c", script], timeout_s=0.3)
     assert time.monotonic() - began < 4
     assert not caught.value.definite
-    status = Path(f"/proc/{(tmp_path / 'pid').read_text().strip()}/status")
-    wait_until(lambda: not status.exists() or "State:\tZ" in status.read_text(), "the command is dead")
+    see_gone([int((tmp_path / "pid").read_text())])
 
 
 def test_many_threads_share_a_gateway(gateway: Gateway) -> None:
@@ -365,7 +365,7 @@ def test_a_connection_that_was_lost_is_made_anew(tmp_path: Path) -> None:
 
         thread = threading.Thread(target=run_long)
         thread.start()
-        wait_until(lambda: b"sleep" in _commands_of(server), "the command runs")
+        wait_until(lambda: "sleep" in "".join(descendants(server._process.pid).values()), "the command runs")
         server.stop()
         thread.join(10)
         assert not thread.is_alive()
@@ -375,20 +375,6 @@ def test_a_connection_that_was_lost_is_made_anew(tmp_path: Path) -> None:
         server.start()
         assert gateway.run(["echo", "3"]).stdout == "3\n"
         gateway.close()
-
-
-def _commands_of(server: Sshd) -> bytes:
-    """The command lines of everything below the server."""
-    assert server._process is not None
-    found, left = b"", [server._process.pid]
-    while left:
-        pid = left.pop()
-        try:
-            found += Path(f"/proc/{pid}/cmdline").read_bytes()
-            left += [int(word) for word in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
-        except (FileNotFoundError, ProcessLookupError):
-            continue
-    return found
 
 
 def test_what_is_written_to_a_carried_port_just_before_its_end_arrives(sshd: Sshd, tmp_path: Path) -> None:

@@ -16,10 +16,10 @@ from brownout.history.folder import load
 from brownout.history.types import FaultStage
 from by_hand import BROWNOUT, here
 from mqtt_bed import wait_until
+from processes import descendants, see_gone
 
 pytestmark = pytest.mark.system
 
-GONE_WITHIN_S = 60.0
 STRUCK = """
 [campaign]
 name = "struck"
@@ -64,33 +64,6 @@ def brownout(*words: str, code: int) -> str:
     return done.stdout
 
 
-def started(pid: int) -> str | None:
-    """When a process began, so that a number that was given out again is not taken for the same; None: it is gone."""
-    try:
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    except (FileNotFoundError, ProcessLookupError):
-        return None
-    return None if fields[0] == "Z" else fields[19]
-
-
-def family(pid: int) -> dict[int, str]:
-    """Everything below a process, itself included -> when it began."""
-    found: dict[int, str] = {}
-    left = [pid]
-    while left:
-        at = left.pop()
-        began = started(at)
-        if began is None:
-            continue
-        found[at] = began
-        for task in Path(f"/proc/{at}/task").glob("*/children"):
-            try:
-                left += [int(word) for word in task.read_text().split()]
-            except (FileNotFoundError, ProcessLookupError):
-                continue
-    return found
-
-
 def start(out: Path, campaign: str = STRUCK, rig: str = "virtual") -> subprocess.Popen[str]:
     file = out.with_suffix(".toml")
     file.write_text(campaign, encoding="utf-8")
@@ -111,13 +84,6 @@ def follow(process: subprocess.Popen[str], phase: str, lines: int) -> None:
     raise AssertionError(f"it ended before {phase!r}: {seen}")
 
 
-def all_gone(relatives: dict[int, str]) -> None:
-    def left() -> list[int]:
-        return [pid for pid, began in relatives.items() if started(pid) == began]
-
-    wait_until(lambda: not left(), "all processes of the run are gone", GONE_WITHIN_S)
-
-
 @pytest.mark.parametrize(
     ("phase", "most_lines"), [pytest.param("flashing", 2, marks=pytest.mark.long), ("campaign", 3)]
 )
@@ -126,11 +92,11 @@ def test_nothing_outlives_a_killed_host_and_healing_finishes_its_folder(
 ) -> None:
     process = start(tmp_path)
     follow(process, phase, Random(phase).randrange(most_lines))
-    relatives = family(process.pid)
-    assert len(relatives) > 5, "a lab with three boards runs below it"
+    relatives = descendants(process.pid)
+    assert len(relatives) >= 5, "a lab with three boards runs below it"
     process.kill()
     process.wait(10)
-    all_gone(relatives)
+    see_gone(relatives)
     (folder,) = tmp_path.iterdir()
 
     assert "interrupted before its end" in brownout("check", str(folder), code=3)  # readable as it was left
@@ -157,11 +123,11 @@ def test_an_interrupted_run_heals_keeps_its_folder_and_says_unknown(tmp_path: Pa
     os.close(theirs)
     applied = '"stage":"applied"'
     wait_until(lambda: any(applied in file.read_text() for file in tmp_path.glob("*/faults.jsonl")), "a fault", 60.0)
-    relatives = family(process.pid)
+    relatives = descendants(process.pid)
     os.close(ours)
     process.send_signal(signal.SIGHUP)
     assert process.wait(60) == 130
-    all_gone(relatives)
+    see_gone(relatives)
     (folder,) = tmp_path.iterdir()
     assert json.loads((folder / "manifest.json").read_text())["reason"] == "interrupted"
     assert json.loads((folder / "verdict.json").read_text())["verdict"] == "unknown"

@@ -22,7 +22,8 @@ from brownout.on_gateway import mqtt_packets
 from brownout_virtual.lab import main
 from brownout_virtual.process import niceness_of
 from mqtt_bed import Client, free_port, wait_until
-from virtual_bed import MODULE, WITHIN_S, Lab, LabFailure, is_gone, see_gone
+from processes import children, is_gone, see_gone
+from virtual_bed import MODULE, WITHIN_S, Lab, LabFailure
 
 pytestmark = pytest.mark.system
 
@@ -239,7 +240,8 @@ def test_a_lab_that_is_killed_while_it_starts_is_named(tmp_path: Path) -> None:
     with subprocess.Popen([*MODULE, *words], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as up:
         assert up.stdout is not None
         up.stdout.readline()
-        os.kill(int(Path(f"/proc/{up.pid}/task/{up.pid}/children").read_text()), signal.SIGKILL)
+        (daemon,) = children(up.pid)
+        os.kill(daemon, signal.SIGKILL)
         _, said = up.communicate(timeout=WITHIN_S)
     assert (up.returncode, said.partition(",")[0]) == (4, "error: the lab ended while it started")
 

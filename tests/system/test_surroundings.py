@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 from bench_bed import TestBench, brownout
 from brownout import resources
+from processes import descendants
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("mosquitto")]
 STANDS_S = 3.0  # longer than the two seconds for which nobody is told to have stood still
@@ -70,16 +71,6 @@ QUICK = [(VOTING, "broker killed"), (OWN, "host stopped")]
 # Only runs of Brownout's own firmware have a recorder.
 ALL = [(campaign, action) for campaign in (VOTING, OWN) for action in NAMED]
 ALL.remove((OWN, "recorder killed"))
-
-
-def descendants(pid: int) -> dict[int, str]:
-    """Process -> its command line, of all that this process and its children have started."""
-    found: dict[int, str] = {}
-    for children in Path(f"/proc/{pid}/task").glob("*/children"):
-        for child in map(int, children.read_text().split()):
-            found[child] = Path(f"/proc/{child}/cmdline").read_bytes().replace(b"\0", b" ").decode()
-            found |= descendants(child)
-    return found
 
 
 def act(action: str, host: int, stack: ExitStack) -> None:

@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 from brownout_virtual.flash_image import Geometry, read_files
 from mqtt_bed import wait_until
-from virtual_bed import Lab, Port, is_gone
+from processes import is_gone
+from virtual_bed import Lab, Port
 
 pytestmark = pytest.mark.system
 

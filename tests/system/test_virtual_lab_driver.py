@@ -13,7 +13,7 @@ from brownout.errors import RigError
 from brownout.labs.virtual.lab import LabOptions, VirtualLab, down, status, up
 from brownout.labs.virtual.switches import lab_switches
 from driver_contract import BOARDS, DriverContract
-from mqtt_bed import wait_until
+from processes import is_gone, see_gone
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("sshd")]
 
@@ -40,11 +40,6 @@ class TestRealLab(DriverContract):
     pass
 
 
-def running(pid: int) -> bool:
-    status = Path(f"/proc/{pid}/status")
-    return status.exists() and "State:\tZ" not in status.read_text()
-
-
 def test_a_lab_dies_with_its_owner(tmp_path: Path) -> None:
     program = (
         "import sys, pathlib; from brownout.labs.virtual.lab import LabOptions, VirtualLab;"
@@ -56,9 +51,9 @@ def test_a_lab_dies_with_its_owner(tmp_path: Path) -> None:
     ) as owner:
         assert owner.stdout is not None
         pid = int(owner.stdout.readline())
-        assert running(pid)
+        assert not is_gone(pid)
         owner.kill()
-    wait_until(lambda: not running(pid), "the lab has ended")
+    see_gone([pid])
 
 
 def test_a_kept_lab_stays_until_it_is_taken_down(tmp_path: Path) -> None:
@@ -77,7 +72,7 @@ def test_a_kept_lab_stays_until_it_is_taken_down(tmp_path: Path) -> None:
         said = down(tmp_path)
     assert "has ended" in said
     assert not status(tmp_path)["running"]
-    assert not running(document["pid"])
+    assert is_gone(document["pid"])
 
 
 def test_what_keeps_a_lab_from_starting_is_said(tmp_path: Path) -> None:
