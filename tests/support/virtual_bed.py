@@ -1,66 +1,59 @@
-"""A virtual lab for tests, which ends with the test whatever happens, and the host's side of a board's cable."""
+"""A virtual lab with shortcuts for tests, and the host's end of a board's serial cable."""
 
 from __future__ import annotations
 
 import json
 import os
 import select
-import shutil
 import subprocess
 import sys
 import time
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from brownout import resources
+from brownout.labs.virtual.lab import LabOptions, VirtualLab
 from brownout_virtual.flash_image import Geometry, create
 
 WITHIN_S = 60.0  # only so that what hangs ends: a busy machine is no failure
 MPREMOTE = str(Path(sys.executable).with_name("mpremote"))
-MODULE = (sys.executable, "-m", "brownout_virtual.lab")
 
 
 Files = dict[str, dict[str, bytes]]  # board -> name -> content
 
 
-class LabFailure(Exception):
-    """The lab did not start."""
+@dataclass(frozen=True)
+class Options(LabOptions):
+    """Most tests need no sshd, and one chooses the broker."""
+
+    local_gateway: bool = True
+    broker: str = ""
 
 
-class Lab:
-    """A lab in the foreground whose owner is this process. `files`: what each board's file system holds
-    at first; `flash`: a folder of flash that an earlier lab left."""
-
-    def __init__(
-        self, folder: Path, boards: str, *options: str, files: Files | None = None, flash: Path | None = None
-    ) -> None:
-        self.folder = folder
-        if flash is not None:
-            shutil.copytree(flash, folder / "flash")
+def start_lab(folder: Path, *boards: str, holds: Files | None = None, **options: Any) -> Lab:
+    """Starts a lab that ends with this process. holds: the files that boards start with. options: see Options."""
+    for board, content in (holds or {}).items():
         (folder / "flash").mkdir(parents=True, exist_ok=True)
-        for board, content in (files or {}).items():
-            create(folder / "flash" / f"{board}.bin", Geometry(), content)
-        theirs, ours = os.pipe()
-        self.owner: int | None = ours
-        command = [*MODULE, "up", "--directory", str(folder), "--boards", boards, "--owner-fd", str(theirs), *options]
-        self.process = subprocess.Popen(
-            command, pass_fds=(theirs,), stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
-        )
-        os.close(theirs)
-        assert self.process.stdout is not None
-        self.progress: list[str] = []
-        self.errors = ""
-        for line in self.process.stdout:
-            self.progress.append(line.strip())
-            if line.startswith("ready "):
-                break
-        else:
-            self.close()
-            raise LabFailure(self.errors)
-        self.document: dict[str, Any] = json.loads((folder / "lab.json").read_text())
+        create(folder / "flash" / f"{board}.bin", Geometry(), content)
+    return Lab.start(folder, Options(boards, **options))
+
+
+class Lab(VirtualLab):
+    def __enter__(self) -> Lab:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self.close()
+
+    def write_rig(self, path: Path) -> None:
+        """Writes a rig file that refers to this lab."""
+        text = (resources.rigs_directory() / "lab.toml").read_text(encoding="utf-8")
+        path.write_text(text.replace("[lab]", f'[lab]\ndirectory = "{self.directory}"'), encoding="utf-8")
 
     def command(self, *words: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
-            [str(self.folder / "bin" / "labctl"), *words], capture_output=True, text=True, timeout=WITHIN_S, check=False
+            [self.document["labctl"], *words], capture_output=True, text=True, timeout=WITHIN_S, check=False
         )
 
     def labctl(self, *words: str) -> Any:
@@ -72,20 +65,12 @@ class Lab:
         return self.labctl("power", "state", board)[board]
 
     def mpremote(self, board: str, *words: str) -> str:
-        port = str(self.folder / "serial" / board)
+        port = self.serial_port(board)
         result = subprocess.run(
             [MPREMOTE, "connect", port, "resume", *words], capture_output=True, text=True, timeout=WITHIN_S, check=False
         )
         assert result.returncode == 0, result.stdout + result.stderr
         return result.stdout
-
-    def close(self) -> None:
-        """Let go of it, and see it end."""
-        if self.owner is None:
-            return
-        os.close(self.owner)
-        self.owner = None
-        self.errors += self.process.communicate(timeout=WITHIN_S)[1]
 
 
 class Port:

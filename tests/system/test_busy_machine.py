@@ -11,7 +11,7 @@ from brownout import runner
 from brownout.campaign.file import read_campaign
 from brownout.rig.file import load_rig
 from mqtt_bed import wait_until
-from virtual_bed import Lab, Port
+from virtual_bed import Port, start_lab
 
 pytestmark = pytest.mark.system
 BOARDS = ("b1", "b2", "b3")
@@ -20,8 +20,8 @@ BOARDS = ("b1", "b2", "b3")
 @pytest.mark.needs("/proc/self/schedstat")
 def test_a_lab_knows_when_its_boards_had_to_wait_for_a_processor(tmp_path: Path) -> None:
     """Three boards that compute without end share one processor: each waits for two thirds of the time at least."""
-    lab = Lab(tmp_path / "lab", ",".join(BOARDS), "--local-gateway")
-    ports = [Port(lab.folder / "serial" / board) for board in BOARDS]
+    lab = start_lab(tmp_path / "lab", *BOARDS)
+    ports = [Port(lab.directory / "serial" / board) for board in BOARDS]
     try:
         processor = min(os.sched_getaffinity(0))
         for board, port in zip(BOARDS, ports, strict=True):

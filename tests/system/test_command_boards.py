@@ -18,12 +18,12 @@ import pytest
 from brownout.campaign.file import read_campaign
 from brownout.consoles.reading import Console, Crash, Start
 from brownout.errors import RigError
-from brownout.labs.virtual.lab import LabOptions, VirtualLab
 from brownout.rig.file import read_rig
 from brownout.wire.cable import open_port
 from brownout_virtual.command.board import CommandBoard, make_flash
 from brownout_virtual.process import process_state
 from processes import see_gone
+from virtual_bed import Lab, start_lab
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("cc")]
 
@@ -279,14 +279,13 @@ FAMILY = "(setsid sleep 600 & echo $!); sleep 600 & echo $!; echo $$; wait"
 
 
 @pytest.fixture
-def lab(tmp_path: Path) -> Iterator[VirtualLab]:
+def lab(tmp_path: Path) -> Iterator[Lab]:
     command = {"words": ["sh", "-c", FAMILY], "folder": str(tmp_path), "flash": "", "erased_bytes": 0}
-    options = LabOptions(("b1",), local_gateway=True, foreign=True, command=command)
-    with closing(VirtualLab.start(tmp_path / "lab", options)) as started:
+    with start_lab(tmp_path / "lab", "b1", foreign=True, command=command) as started:
         yield started
 
 
-def start_family(lab: VirtualLab) -> list[int]:
+def start_family(lab: Lab) -> list[int]:
     with open_port(lab.serial_port("b1"), 115200) as port:
         port.timeout = 30
         lab.switches().power.on(["b1"])
@@ -295,7 +294,7 @@ def start_family(lab: VirtualLab) -> list[int]:
     return pids
 
 
-def test_nothing_that_a_command_started_outlives_its_power_or_a_killed_lab(lab: VirtualLab) -> None:
+def test_nothing_that_a_command_started_outlives_its_power_or_a_killed_lab(lab: Lab) -> None:
     pids = start_family(lab)
     lab.switches().power.off(["b1"])
     assert not any(map(process_state, pids))

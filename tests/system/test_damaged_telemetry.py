@@ -13,10 +13,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from brownout import resources
 from brownout_node.core import codec, schema
 from mqtt_bed import Client
-from virtual_bed import Lab
+from virtual_bed import Lab, start_lab
 
 pytestmark = pytest.mark.system
 
@@ -82,9 +81,8 @@ MALFORMED = {
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    lab = Lab(tmp_path_factory.mktemp("lab") / "lab", "b1,b2,b3", "--bed", "bed")
-    yield lab
-    lab.close()
+    with start_lab(tmp_path_factory.mktemp("lab"), "b1", "b2", "b3", local_gateway=False) as lab:
+        yield lab
 
 
 @pytest.fixture
@@ -97,9 +95,7 @@ def stranger(lab: Lab) -> Iterator[Client]:
 
 def start(lab: Lab, folder: Path, campaign: str = CAMPAIGN) -> subprocess.Popen[str]:
     (folder / "campaign.toml").write_text(campaign, encoding="utf-8")
-    rig = (resources.rigs_directory() / "lab.toml").read_text(encoding="utf-8")
-    rig = rig.replace("[lab]", f'[lab]\ndirectory = "{lab.folder}"')
-    (folder / "rig.toml").write_text(rig, encoding="utf-8")
+    lab.write_rig(folder / "rig.toml")
     words = ["run", "campaign.toml", "--rig", "rig.toml", "--seed", "1", "--no-live", "--json"]
     command = [sys.executable, "-m", "brownout", *words]
     return subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.PIPE, encoding="utf-8")

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 from brownout.flashing.prompt import PROMPT_WITHIN_S, BoardPrompt
-from brownout.labs.virtual.lab import LabOptions, VirtualLab
 from by_hand import here
+from virtual_bed import start_lab
 
 pytestmark = pytest.mark.system
 
@@ -23,9 +23,8 @@ pytestmark = pytest.mark.system
 @pytest.fixture(scope="module")
 def ports(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """A folder with the serial ports of three boards that stand by themselves."""
-    lab = VirtualLab.start(tmp_path_factory.mktemp("boards"), LabOptions(("b1", "b2", "b3"), local_gateway=True))
-    yield Path(lab.serial_port("b1")).parent
-    lab.close()
+    with start_lab(tmp_path_factory.mktemp("boards"), "b1", "b2", "b3") as lab:
+        yield Path(lab.serial_port("b1")).parent
 
 
 def brownout(folder: Path, *words: str, code: int = 0) -> subprocess.CompletedProcess[str]:
@@ -81,8 +80,7 @@ def test_three_commands_lead_to_a_verdict(tmp_path: Path, monkeypatch: pytest.Mo
     """Where nobody switches power, a fault that takes it has its stand-in. With the memory of an ESP32, too, and with
     Wi-Fi: a run's folder keeps the network without the password, and everything that reads a run can do without.
     """
-    lab = VirtualLab.start(tmp_path / "boards", LabOptions(("b1", "b2", "b3"), local_gateway=True, heap="esp32"))
-    try:
+    with start_lab(tmp_path / "boards", "b1", "b2", "b3", heap="esp32") as lab:
         (tmp_path / "here").symlink_to(Path(lab.serial_port("b1")).parent)
         monkeypatch.setenv("BROWNOUT_WIFI_PASSWORD", "never to be kept")
         assert "3 boards" in brownout(tmp_path, "rig", "new", "--port", "here", "--wifi", "attic").stdout
@@ -92,8 +90,6 @@ def test_three_commands_lead_to_a_verdict(tmp_path: Path, monkeypatch: pytest.Mo
         flashed = brownout(tmp_path, "flash", "--rig", "rig.toml", "--json")
         assert [bool(board["written"]) for board in json.loads(flashed.stdout)] == [True] * 3
         assert proven(tmp_path, 2, SHORT.replace("voters = 3", "voters = 5")) == {"reset", "split"}
-    finally:
-        lab.close()
     (folder,) = (tmp_path / "runs").iterdir()
     configuration = (folder / "manifest.json").read_text() + (folder / "plan.json").read_text()
     assert '"password"' not in configuration
@@ -114,8 +110,7 @@ def test_three_commands_lead_to_a_verdict(tmp_path: Path, monkeypatch: pytest.Mo
 def test_slow_boards_at_another_machine_take_part_and_get_the_time_that_they_take(tmp_path: Path) -> None:
     """By their cables alone. They wait in each len(), which the plan, the record and the report say."""
     boards = ("b1", "b2", "b3")
-    lab = VirtualLab.start(tmp_path / "there", LabOptions(boards, serial_only=boards, slow_us=150))
-    try:
+    with start_lab(tmp_path / "there", *boards, serial_only=boards, slow_us=150, local_gateway=False) as lab:
         there = lab.document["gateway"]
         where = f"{there['user']}@{there['host']}:{there['port']}"
         words = ("--gateway", where, "--key", there["key"], "--known-hosts", there["known_hosts"])
@@ -123,8 +118,6 @@ def test_slow_boards_at_another_machine_take_part_and_get_the_time_that_they_tak
         rig = tmp_path / "rig.toml"
         rig.write_text(rig.read_text().replace('model = "virtual"', 'model = "virtual"\nmesh = "serial"'))
         assert proven(tmp_path, 1, "[[fault]]".join(SHORT.split("[[fault]]")[:3])) == {"reset", "split"}
-    finally:
-        lab.close()
     (folder,) = (tmp_path / "runs").iterdir()
     pace = json.loads((folder / "manifest.json").read_text())["pace"]
     times = float(pace.partition(" times as slow: ")[0])

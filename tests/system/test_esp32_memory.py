@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 from brownout import resources
 from brownout.cli import main
-from brownout.flashing.prompt import BoardPrompt
 from brownout.history.folder import load
-from brownout.labs.virtual.lab import LabOptions, VirtualLab
 from changed_firmware import changed_firmware
+from flash_bed import ask
+from virtual_bed import start_lab
 
 pytestmark = pytest.mark.system
 GROWS = """
@@ -68,12 +68,8 @@ converge_within_s = 8.0
 
 
 def test_sockets_fail_while_python_has_memory(tmp_path: Path) -> None:
-    lab = VirtualLab.start(tmp_path / "lab", LabOptions(("b1",), heap="esp32"))
-    try:
-        with BoardPrompt("b1", lab.serial_port("b1")) as prompt:
-            told = prompt.exec(GROWS).decode().split("\n")
-    finally:
-        lab.close()
+    with start_lab(tmp_path / "lab", "b1", heap="esp32") as lab:
+        told = ask(lab, GROWS).split("\n")
     assert [line.strip() for line in told if line.strip()] == [
         "96 True socket",
         "96 True socket",
@@ -85,12 +81,8 @@ def test_sockets_fail_while_python_has_memory(tmp_path: Path) -> None:
 def test_a_heap_that_grows_takes_one_piece_of_the_divided_memory(tmp_path: Path) -> None:
     source = (resources.firmware_directory() / "brownout_node/ports/esp_memory.py").read_text(encoding="utf-8")
     divide = source[source.index("import _thread") :].replace("from ..core import const", "")
-    lab = VirtualLab.start(tmp_path / "lab", LabOptions(("b1",), heap="esp32"))
-    try:
-        with BoardPrompt("b1", lab.serial_port("b1")) as prompt:
-            told = prompt.exec(divide + DIVIDED).decode()
-    finally:
-        lab.close()
+    with start_lab(tmp_path / "lab", "b1", heap="esp32") as lab:
+        told = ask(lab, divide + DIVIDED)
     whole, divided, grown = (int(word) * 0.7 / 1024 for word in told.split())
     assert whole > 39 and divided > whole - 3, "the sockets take little"
     assert 4 < divided - grown < 12, "without the pieces the heap takes all"

@@ -17,12 +17,10 @@ from brownout.flashing.build import Firmware, FirmwareFile, build
 from brownout.flashing.flash import flash, raise_failures
 from brownout.flashing.prompt import BoardPrompt
 from brownout.flashing.session import config_file
-from brownout.gateway.connection import LocalGateway
-from brownout.labs.virtual.lab import LabOptions, VirtualLab
-from brownout.labs.virtual.switches import LabControl
 from brownout_node.core import schema
 from flash_bed import BOARDS, MODEL, ask, flash_one, target
 from mqtt_bed import wait_until
+from virtual_bed import Lab, start_lab
 
 pytestmark = pytest.mark.system
 
@@ -45,26 +43,24 @@ def firmware() -> Firmware:
 
 
 @pytest.fixture(scope="module")
-def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[VirtualLab, dict[Path, bytes]]]:
+def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Lab, dict[Path, bytes]]]:
     """A lab, and what is on its boards' flash at first."""
-    started = VirtualLab.start(tmp_path_factory.mktemp("lab"), LabOptions(BOARDS, local_gateway=True))
-    yield started, {image: image.read_bytes() for image in (started.directory / "flash").glob("*.bin")}
-    started.close()
+    with start_lab(tmp_path_factory.mktemp("lab"), *BOARDS) as started:
+        yield started, {image: image.read_bytes() for image in (started.directory / "flash").glob("*.bin")}
 
 
 @pytest.fixture
-def lab(shared: tuple[VirtualLab, dict[Path, bytes]]) -> VirtualLab:
+def lab(shared: tuple[Lab, dict[Path, bytes]]) -> Lab:
     """Its boards have just got power, and nobody has flashed them."""
     started, images = shared
-    control = LabControl(LocalGateway(), started.document["labctl"])
-    control.ask("power", "off", "all")
+    started.labctl("power", "off", "all")
     for image, data in images.items():
         image.write_bytes(data)
-    control.ask("power", "on", "all")
+    started.labctl("power", "on", "all")
     return started
 
 
-def test_a_first_flash_writes_everything_and_the_board_runs_it(lab: VirtualLab, firmware: Firmware) -> None:
+def test_a_first_flash_writes_everything_and_the_board_runs_it(lab: Lab, firmware: Firmware) -> None:
     said: list[tuple[str, int, int]] = []
     results = flash([target(lab, firmware, board) for board in BOARDS], progress=lambda *words: said.append(words))
     raise_failures(results)
@@ -72,22 +68,20 @@ def test_a_first_flash_writes_everything_and_the_board_runs_it(lab: VirtualLab, 
     assert all(len(result.written) == len(firmware.files) + 1 and result.genesis for result in results)
     assert said[0] == ("flashing", 0, 3)
     assert said[-1] == ("flashing", 3, 3)
-    control = LabControl(LocalGateway(), lab.document["labctl"])
 
     def connected() -> bool:
-        boards = control.ask("status")["state"]["boards"]
+        boards = lab.labctl("status")["state"]["boards"]
         return all(boards[board]["connected"] for board in BOARDS)
 
     wait_until(connected, "the firmware runs and has found the broker")
     assert ask(lab, JOURNAL) == "0 (7, 1)"
 
 
-def test_a_second_flash_sends_nothing_and_interrupts_running_firmware(lab: VirtualLab, firmware: Firmware) -> None:
-    control = LabControl(LocalGateway(), lab.document["labctl"])
+def test_a_second_flash_sends_nothing_and_interrupts_running_firmware(lab: Lab, firmware: Firmware) -> None:
     flash_one(target(lab, firmware))
     for _ in range(3):
-        wait_until(lambda: control.ask("status")["state"]["boards"]["b1"]["connected"], "the firmware runs")
-        again = flash_one(target(lab, firmware), rescue=lambda board: control.ask("reset", board))
+        wait_until(lambda: lab.labctl("status")["state"]["boards"]["b1"]["connected"], "the firmware runs")
+        again = flash_one(target(lab, firmware), rescue=lambda board: lab.labctl("reset", board))
         assert (again.written, again.removed, again.genesis) == ([], [], False)
         assert again.unchanged == len(firmware.files) + 1
         assert again.sent_bytes < 100
@@ -107,14 +101,14 @@ sys.modules["asyncio"] = Loop()
 """
 
 
-def test_what_else_a_board_says_is_no_answer(lab: VirtualLab, firmware: Firmware) -> None:
+def test_what_else_a_board_says_is_no_answer(lab: Lab, firmware: Firmware) -> None:
     flash_one(target(lab, firmware), reset=False)
     ask(lab, TALKER)
     again = flash_one(target(lab, firmware), reset=False)
     assert (again.written, again.removed, again.unchanged) == ([], [], len(firmware.files) + 1)
 
 
-def test_only_what_differs_is_written_and_what_is_stale_is_removed(lab: VirtualLab, firmware: Firmware) -> None:
+def test_only_what_differs_is_written_and_what_is_stale_is_removed(lab: Lab, firmware: Firmware) -> None:
     flash_one(target(lab, firmware), reset=False)
     ask(
         lab,
@@ -130,7 +124,7 @@ def test_only_what_differs_is_written_and_what_is_stale_is_removed(lab: VirtualL
     assert "mine.txt" in ask(lab, "import os; print(os.listdir())")
 
 
-def test_genesis_is_for_boards_that_have_promised_nothing(lab: VirtualLab, firmware: Firmware) -> None:
+def test_genesis_is_for_boards_that_have_promised_nothing(lab: Lab, firmware: Firmware) -> None:
     assert flash_one(target(lab, firmware), reset=False).genesis
     assert not flash_one(target(lab, firmware, tick_ms=40), reset=False).genesis
     assert flash_one(target(lab, firmware, cluster=8), reset=False).genesis
@@ -147,7 +141,7 @@ def test_genesis_is_for_boards_that_have_promised_nothing(lab: VirtualLab, firmw
     assert ask(lab, JOURNAL) == "0 (8, 1)"
 
 
-def test_cables_that_cannot_make_a_sender_wait_get_small_blocks(lab: VirtualLab, firmware: Firmware) -> None:
+def test_cables_that_cannot_make_a_sender_wait_get_small_blocks(lab: Lab, firmware: Firmware) -> None:
     careful = dataclasses.replace(MODEL, block_bytes=96, window_bytes=200)
     some = Firmware(tuple(file for file in firmware.files if "storage" in file.path), firmware.compiler)
     wanted = dataclasses.replace(target(lab, some), model=careful)
@@ -156,7 +150,7 @@ def test_cables_that_cannot_make_a_sender_wait_get_small_blocks(lab: VirtualLab,
     assert flash_one(wanted, reset=False, genesis="never").unchanged == len(some.files) + 1
 
 
-def test_files_of_any_size_arrive(lab: VirtualLab) -> None:
+def test_files_of_any_size_arrive(lab: Lab) -> None:
     files = [
         FirmwareFile(f"brownout_node/f{size}.bin", data, sha256(data).hexdigest())
         for size, data in ((size, bytes(at * 7 & 255 for at in range(size))) for size in (0, 1, 2, 3, 3071, 3072, 3073))
@@ -165,8 +159,7 @@ def test_files_of_any_size_arrive(lab: VirtualLab) -> None:
     assert len(result.written) == len(files) + 1
 
 
-def test_a_board_that_hangs_is_rescued_and_tried_again(lab: VirtualLab, firmware: Firmware) -> None:
-    control = LabControl(LocalGateway(), lab.document["labctl"])
+def test_a_board_that_hangs_is_rescued_and_tried_again(lab: Lab, firmware: Firmware) -> None:
     with BoardPrompt("b1", lab.serial_port("b1")) as prompt:
         asleep = "import time\nwhile True:\n try:\n  while True: time.sleep(1)\n except KeyboardInterrupt: pass"
         prompt.exec_raw_no_follow(asleep)
@@ -175,7 +168,7 @@ def test_a_board_that_hangs_is_rescued_and_tried_again(lab: VirtualLab, firmware
 
     def rescue(board: str) -> None:
         rescued.append(board)
-        control.ask("reset", board)
+        lab.labctl("reset", board)
 
     assert flash_one(target(lab, firmware), rescue=rescue).error is None
     assert rescued == ["b1"]
@@ -212,7 +205,7 @@ del firmware, work, run, Firmware, holes, held
 """
 
 
-def test_nothing_of_an_interrupted_firmware_is_in_the_way(lab: VirtualLab, firmware: Firmware) -> None:
+def test_nothing_of_an_interrupted_firmware_is_in_the_way(lab: Lab, firmware: Firmware) -> None:
     """As firmware of earlier releases leaves a board: the event loop holds all but a few KB."""
     for tick_ms in (50, 51):
         ask(lab, HOLD_HEAP.format(kib=4))
@@ -220,13 +213,12 @@ def test_nothing_of_an_interrupted_firmware_is_in_the_way(lab: VirtualLab, firmw
         assert flash_one(target(lab, firmware, tick_ms=tick_ms), reset=False, genesis="always").genesis
 
 
-def test_a_board_without_any_memory_left_is_reset_and_flashed(lab: VirtualLab, firmware: Firmware) -> None:
-    control = LabControl(LocalGateway(), lab.document["labctl"])
+def test_a_board_without_any_memory_left_is_reset_and_flashed(lab: Lab, firmware: Firmware) -> None:
     ask(lab, HOLD_HEAP.format(kib=1))
-    assert flash_one(target(lab, firmware), rescue=lambda board: control.ask("reset", board)).genesis
+    assert flash_one(target(lab, firmware), rescue=lambda board: lab.labctl("reset", board)).genesis
 
 
-def test_a_board_that_was_left_at_its_raw_prompt_is_nobodys_prisoner(lab: VirtualLab, firmware: Firmware) -> None:
+def test_a_board_that_was_left_at_its_raw_prompt_is_nobodys_prisoner(lab: Lab, firmware: Firmware) -> None:
     """By a host that died there, or whose last word was lost: that prompt answers no interrupt."""
     for asked in (lambda: ask(lab, "print(1)"), lambda: flash_one(target(lab, firmware), reset=False).written):
         with BoardPrompt("b1", lab.serial_port("b1")) as prompt:
@@ -234,7 +226,7 @@ def test_a_board_that_was_left_at_its_raw_prompt_is_nobodys_prisoner(lab: Virtua
         assert asked()
 
 
-def test_a_port_in_use_resets_no_board(lab: VirtualLab, firmware: Firmware) -> None:
+def test_a_port_in_use_resets_no_board(lab: Lab, firmware: Firmware) -> None:
     with BoardPrompt("b1", lab.serial_port("b1")):
         (result,) = flash([target(lab, firmware)], rescue=lambda board: pytest.fail(f"{board} was reset"))
     assert "is in use by another program" in str(result.error)
@@ -245,7 +237,7 @@ def need_kib(protocols: Sequence[str], *, frozen: bool, boards: int) -> int:
     return (60 + 20 * len(protocols) + 10 * boards) // (2 if frozen else 1)
 
 
-def test_a_heap_that_is_too_small_is_refused_before_anything_is_written(lab: VirtualLab, firmware: Firmware) -> None:
+def test_a_heap_that_is_too_small_is_refused_before_anything_is_written(lab: Lab, firmware: Firmware) -> None:
     assert flash_one(target(lab, firmware), need_kib=need_kib, reset=False).written
     wanted = target(lab, firmware, protocols=["gossip", "vote", "membership", "byzantine"])
     (result,) = flash([wanted], need_kib=need_kib, rescue=lambda board: pytest.fail(f"{board} was reset"))
@@ -258,7 +250,7 @@ def test_a_heap_that_is_too_small_is_refused_before_anything_is_written(lab: Vir
     assert flash_one(target(lab, firmware), need_kib=need_kib).unchanged == len(firmware.files) + 1
 
 
-def test_a_board_that_can_keep_no_journal_says_why_and_is_not_flashed(lab: VirtualLab, tmp_path: Path) -> None:
+def test_a_board_that_can_keep_no_journal_says_why_and_is_not_flashed(lab: Lab, tmp_path: Path) -> None:
     folder = tmp_path / "firmware"
     shutil.copytree(FIRMWARE, folder, ignore=shutil.ignore_patterns("__pycache__"))
     port = folder / "brownout_node/ports/unix.py"
@@ -283,13 +275,13 @@ PROTOCOL = Mine
 """
 
 
-def put_image(lab: VirtualLab, source: Path | None = None) -> None:
+def put_image(lab: Lab, source: Path | None = None) -> None:
     """Make b1's interpreter find a firmware where an image has what is frozen in."""
     flash_one(target(lab, Firmware(frozen_like.files(source), "")), genesis="never", reset=False)
     ask(lab, f"import os, sys; sys.path.append({frozen_like.PATH!r}); os.remove('config.json')")
 
 
-def test_beside_the_same_firmware_in_the_image_lies_only_what_is_ones_own(lab: VirtualLab, firmware: Firmware) -> None:
+def test_beside_the_same_firmware_in_the_image_lies_only_what_is_ones_own(lab: Lab, firmware: Firmware) -> None:
     flash_one(target(lab, firmware), reset=False)
     put_image(lab)
     own = build(MODEL, own={"mine.py": MINE}, protocols=["gossip", "vote", "mine"])
@@ -310,9 +302,7 @@ def test_beside_the_same_firmware_in_the_image_lies_only_what_is_ones_own(lab: V
     assert (again.written, again.removed, again.unchanged) == ([], [], 4)
 
 
-def test_another_firmware_in_the_image_is_shadowed_or_named(
-    lab: VirtualLab, firmware: Firmware, tmp_path: Path
-) -> None:
+def test_another_firmware_in_the_image_is_shadowed_or_named(lab: Lab, firmware: Firmware, tmp_path: Path) -> None:
     other = next_release.make(tmp_path / "next")
     put_image(lab, other)
     result = flash_one(target(lab, firmware), reset=False, need_kib=need_kib)
@@ -324,7 +314,7 @@ def test_another_firmware_in_the_image_is_shadowed_or_named(
     assert f"its image has firmware {result.frozen} frozen in, and this is {firmware.release}" in str(result.error)
 
 
-def test_failures_are_collected_by_board(lab: VirtualLab, firmware: Firmware) -> None:
+def test_failures_are_collected_by_board(lab: Lab, firmware: Firmware) -> None:
     good = target(lab, firmware)
     missing = dataclasses.replace(target(lab, firmware, "b2"), port="/dev/serial/by-id/none")
     with BoardPrompt("b3", lab.serial_port("b3")):
@@ -336,7 +326,7 @@ def test_failures_are_collected_by_board(lab: VirtualLab, firmware: Firmware) ->
         raise_failures(results)
 
 
-def test_a_board_that_cannot_hold_it_says_so(lab: VirtualLab) -> None:
+def test_a_board_that_cannot_hold_it_says_so(lab: Lab) -> None:
     ask(lab, "f = open('full', 'w')\nfor _ in range(200): f.write(bytes(4096))\nf.close()")  # quicker than by its port
     data = bytes(300_000)
     file = FirmwareFile("brownout_node/big.bin", data, sha256(data).hexdigest())
@@ -347,7 +337,7 @@ def test_a_board_that_cannot_hold_it_says_so(lab: VirtualLab) -> None:
     assert ask(lab, "import os; print(os.listdir())") == "['full']"
 
 
-def test_a_port_behind_which_nobody_answers_is_given_up(lab: VirtualLab) -> None:
+def test_a_port_behind_which_nobody_answers_is_given_up(lab: Lab) -> None:
     import os
     import pty
 
@@ -366,7 +356,7 @@ def test_config_files_do_not_depend_on_the_order_of_keys() -> None:
     assert config_file({"a": 1, "b": 2}) == config_file({"b": 2, "a": 1})
 
 
-def test_flashing_again_what_is_unchanged_is_quick(lab: VirtualLab, firmware: Firmware) -> None:
+def test_flashing_again_what_is_unchanged_is_quick(lab: Lab, firmware: Firmware) -> None:
     targets = [target(lab, firmware, board) for board in BOARDS]
     durations = []
     for _ in range(4):

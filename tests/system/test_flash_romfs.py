@@ -13,8 +13,8 @@ from brownout.flashing import romfs
 from brownout.flashing.build import FirmwareFile, build
 from brownout.flashing.flash import flash, give_back
 from brownout.flashing.session import FlashTarget
-from brownout.labs.virtual.lab import LabOptions, VirtualLab
 from flash_bed import MODEL, ask, flash_one, target
+from virtual_bed import Lab, start_lab
 
 pytestmark = pytest.mark.system
 PARTITION = """
@@ -54,21 +54,18 @@ print(Vote._take_vote.__name__, *inventory.files())
 
 
 @pytest.fixture
-def lab(tmp_path: Path) -> Iterator[VirtualLab]:
-    started = VirtualLab.start(tmp_path / "lab", LabOptions(("b1",), heap="1024k"))
-    try:
+def lab(tmp_path: Path) -> Iterator[Lab]:
+    with start_lab(tmp_path / "lab", "b1", heap="1024k") as started:
         ask(started, PARTITION)
         yield started
-    finally:
-        started.close()
 
 
 @pytest.fixture
-def board(lab: VirtualLab) -> FlashTarget:
+def board(lab: Lab) -> FlashTarget:
     return target(lab, build(MODEL))
 
 
-def test_modules_move_into_it_once_they_fit_and_run_from_there(lab: VirtualLab, board: FlashTarget) -> None:
+def test_modules_move_into_it_once_they_fit_and_run_from_there(lab: Lab, board: FlashTarget) -> None:
     ask(lab, "partition.blocks = 4")
     assert "brownout_node/shell.mpy" in flash_one(board, reset=False).written
     ask(lab, "partition.blocks = 48")
@@ -82,14 +79,14 @@ def test_modules_move_into_it_once_they_fit_and_run_from_there(lab: VirtualLab, 
     assert "/rom/brownout_node/shell.mpy" in give_back([board])[0].removed
 
 
-def test_files_of_the_owner_stay_in_it(lab: VirtualLab, board: FlashTarget) -> None:
+def test_files_of_the_owner_stay_in_it(lab: Lab, board: FlashTarget) -> None:
     theirs = romfs.image([FirmwareFile("/rom/font.bin", b"abc", "")])
     ask(lab, f"partition[:{len(theirs)}] = {theirs!r}\nvfs.mount(vfs.VfsRom(partition), '/rom')")
     assert "brownout_node/shell.mpy" in flash_one(board, reset=False).written
     assert ask(lab, "print(open('/rom/font.bin').read())") == "abc"
 
 
-def test_one_that_was_written_in_part_is_not_mounted_and_is_filled_again(lab: VirtualLab, board: FlashTarget) -> None:
+def test_one_that_was_written_in_part_is_not_mounted_and_is_filled_again(lab: Lab, board: FlashTarget) -> None:
     ask(lab, "partition.pages_left = 100")
     (result,) = flash([board], reset=False)
     assert result.error == "board b1: ROMFS reads back as something else; is its flash worn?"

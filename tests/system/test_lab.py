@@ -6,6 +6,7 @@ import contextlib
 import io
 import json
 import os
+import shutil
 import signal
 import socket
 import ssl
@@ -17,19 +18,21 @@ from typing import Any
 from unittest import mock
 
 import pytest
+from brownout.errors import RigError
 from brownout.gateway import certificates
+from brownout.labs.virtual.lab import COMMAND
 from brownout.on_gateway import mqtt_packets
 from brownout_virtual.lab import main
 from brownout_virtual.process import niceness_of
 from mqtt_bed import Client, free_port, wait_until
 from processes import children, is_gone, see_gone
-from virtual_bed import MODULE, WITHIN_S, Lab, LabFailure
+from virtual_bed import WITHIN_S, Lab, start_lab
 
 pytestmark = pytest.mark.system
 
 
 def run_lab(*words: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run([*MODULE, *words], capture_output=True, text=True, timeout=60.0, check=False)
+    return subprocess.run([*COMMAND, *words], capture_output=True, text=True, timeout=60.0, check=False)
 
 
 def ask_lab(*words: str) -> subprocess.CompletedProcess[str]:
@@ -54,9 +57,8 @@ def processes(status: dict[str, Any]) -> list[int]:
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    lab = Lab(tmp_path_factory.mktemp("lab") / "lab", "b1,b2,b3", "--serial-only", "b3", "--bed", "bed")
-    yield lab
-    lab.close()
+    with start_lab(tmp_path_factory.mktemp("lab"), "b1", "b2", "b3", serial_only=("b3",), local_gateway=False) as lab:
+        yield lab
 
 
 # Links of firmware that is not ours.
@@ -65,20 +67,16 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
 def test_foreign_boards_reach_their_broker_by_tls_where_a_certificate_is_given(tmp_path: Path) -> None:
     certificates.make_authority(tmp_path)
     certificates.make_server(tmp_path, ["127.0.0.1"])
-    ports = json.dumps(dict.fromkeys(("b1", "b2"), free_port()))  # one for both, as in firmware that knows one address
-    tls = ("--certificate", str(tmp_path / "server.pem"), "--key", str(tmp_path / "server.key"))
-    options = ("--real", "--local-gateway", "--foreign", "--ports", ports)
-    lab = Lab(tmp_path / "lab", "b1,b2", *options, *tls)
-    try:
+    ports = dict.fromkeys(("b1", "b2"), free_port())  # one for both, as in firmware that knows one address
+    options = {"real": True, "foreign": True, "ports": ports, "certificate": str(tmp_path / "server.pem")}
+    with start_lab(tmp_path / "lab", "b1", "b2", key=str(tmp_path / "server.key"), **options) as lab:
         told = ssl.create_default_context(cafile=str(tmp_path / "ca.pem"))
         link = socket.create_connection(("127.0.0.1", lab.document["boards"]["b2"]["mqtt_port"]), WITHIN_S)
         with told.wrap_socket(link, server_hostname="127.0.0.1") as board:
             board.sendall(mqtt_packets.connect("sensor"))
             assert board.recv(4)[0] >> 4 == mqtt_packets.CONNACK
-    finally:
-        lab.close()
-    with pytest.raises(LabFailure, match=r"server.pem and .*ca.key are no certificate and its key"):
-        Lab(tmp_path / "lab", "b1,b2", *options, *tls[:3], str(tmp_path / "ca.key"))
+    with pytest.raises(RigError, match=r"server.pem and .*ca.key are no certificate and its key"):
+        start_lab(tmp_path / "lab", "b1", "b2", key=str(tmp_path / "ca.key"), **options)
 
 
 # Life and death.
@@ -109,61 +107,53 @@ def test_a_lab_in_the_background_lives_until_it_is_taken_down(tmp_path: Path) ->
 
 
 def test_nothing_outlives_a_killed_daemon(tmp_path: Path) -> None:
-    lab = Lab(tmp_path / "lab", "b1,b2,b3")
-    try:
+    with start_lab(tmp_path / "lab", "b1", "b2", "b3", local_gateway=False) as lab:
         status = lab.labctl("status")
-        lab.process.send_signal(signal.SIGKILL)
+        os.kill(lab.document["pid"], signal.SIGKILL)
         see_gone(processes(status))
-        stale = json.loads((lab.folder / "lab.json").read_text())
+        stale = json.loads((lab.directory / "lab.json").read_text())
         assert stale["pid"] == status["pid"]
-        assert not json.loads(ask_lab("status", "--directory", str(lab.folder)).stdout)["running"]
+        assert not json.loads(ask_lab("status", "--directory", str(lab.directory)).stdout)["running"]
         assert lab.command("power", "state", "b1").returncode == 4
-    finally:
-        lab.close()
 
 
 def test_many_boards_together_weigh_no_more_than_a_few(tmp_path: Path) -> None:
     """Few do not give way: else they would to everything on the machine, and to the host that watches them."""
     assert [niceness_of(count) for count in (1, 5, 7, 15, 50, 1000)] == [0, 0, 2, 5, 10, 19]
-    lab = Lab(tmp_path / "lab", ",".join(f"b{number}" for number in range(7)), "--local-gateway")
-    try:
+    with start_lab(tmp_path / "lab", *(f"b{number}" for number in range(7))) as lab:
         for pid in [board["pid"] for board in lab.labctl("status")["state"]["boards"].values()]:
             wait_until(lambda pid=pid: os.getpriority(os.PRIO_PROCESS, pid) == 2, "the board gives way")
             group = Path(f"/proc/{pid}/autogroup")  # by which Linux shares out the processor, where it is there
             assert not group.exists() or group.read_text().endswith("nice 2\n")
-    finally:
-        lab.close()
 
 
 def test_a_lab_ends_with_its_owner(tmp_path: Path) -> None:
-    lab = Lab(tmp_path / "lab", "b1,b2", "--local-gateway")
+    lab = start_lab(tmp_path / "lab", "b1", "b2")
     gateway = lab.document["gateway"]
     assert (gateway["transport"], gateway["reason"]) == ("local", "a local gateway was asked for")
     assert "port" not in gateway
     status = lab.labctl("status")
     assert status["ephemeral"]
+    daemon = lab._process
     lab.close()
-    assert lab.process.returncode == 0
+    assert daemon.returncode == 0
     see_gone(processes(status))
-    assert not (lab.folder / "lab.json").exists()
+    assert not (lab.directory / "lab.json").exists()
 
 
 def test_a_lab_ends_with_its_owner_even_when_that_was_killed(tmp_path: Path) -> None:
     """The owner is a process of its own here, killed with -9, as `brownout run` may be."""
     folder = tmp_path / "lab"
     script = (
-        "import os, subprocess, sys\n"
-        "theirs, ours = os.pipe()\n"
-        "subprocess.Popen([*sys.argv[1:], '--owner-fd', str(theirs)], pass_fds=(theirs,))\n"
-        "os.close(theirs)\n"
-        "sys.stdin.read()\n"
+        "import sys, pathlib; from brownout.labs.virtual.lab import LabOptions, VirtualLab\n"
+        "lab = VirtualLab.start(pathlib.Path(sys.argv[1]), LabOptions(('b1',), local_gateway=True))\n"
+        "print('ready', flush=True); sys.stdin.read()"
     )
-    words = [*MODULE, "up", "--directory", str(folder), "--boards", "b1", "--local-gateway"]
     with subprocess.Popen(
-        [sys.executable, "-c", script, *words], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        [sys.executable, "-c", script, folder], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     ) as owner:
         assert owner.stdout is not None
-        assert any(line.startswith("ready ") for line in owner.stdout)
+        assert owner.stdout.readline() == "ready\n"
         status = json.loads(ask_lab("status", "--directory", str(folder)).stdout)
         owner.kill()
     see_gone(processes(status))
@@ -185,19 +175,16 @@ def test_a_damaged_lab_json_is_named(tmp_path: Path) -> None:
 
 
 def test_boards_keep_their_flash_from_one_lab_to_the_next(tmp_path: Path) -> None:
-    first = Lab(tmp_path / "lab", "b1", "--local-gateway")
+    first = start_lab(tmp_path / "lab", "b1")
     first.mpremote("b1", "exec", "f = open('kept', 'w'); f.write('by b1'); f.close()")
     programs = first.state("b1")["flash"]["programs"]
     first.close()
-    (tmp_path / "lab" / "flash").rename(tmp_path / "flash")
-    for options, answer in (((), "['kept']"), (("--erase",), "[]")):
-        folder = tmp_path / f"lab{len(options)}"
-        second = Lab(folder, "b1", "--local-gateway", *options, flash=tmp_path / "flash")
-        try:
-            assert second.state("b1")["flash"]["programs"] == (0 if options else programs)
+    for erase, answer in ((False, "['kept']"), (True, "[]")):
+        folder = tmp_path / f"erase-{erase}"
+        shutil.copytree(tmp_path / "lab" / "flash", folder / "flash")
+        with start_lab(folder, "b1", erase=erase) as second:
+            assert second.state("b1")["flash"]["programs"] == (0 if erase else programs)
             assert second.mpremote("b1", "exec", "import os; print(os.listdir())").strip() == answer
-        finally:
-            second.close()
 
 
 @pytest.mark.parametrize(
@@ -231,13 +218,13 @@ def test_a_lab_that_cannot_start_says_why_and_leaves_nothing(tmp_path: Path) -> 
     refused = run_lab("up", "--directory", str(tmp_path / "lab"), "--boards", "b1", "--local-gateway")
     assert refused.returncode == 4
     assert "b1.bin has 5 bytes" in refused.stderr
-    with pytest.raises(LabFailure, match="a lab is running|b1.bin has 5 bytes"):
-        Lab(tmp_path / "lab", "b1", "--local-gateway")
+    with pytest.raises(RigError, match="a lab is running|b1.bin has 5 bytes"):
+        start_lab(tmp_path / "lab", "b1")
 
 
 def test_a_lab_that_is_killed_while_it_starts_is_named(tmp_path: Path) -> None:
     words = ["up", "--directory", str(tmp_path / "lab"), "--boards", "b1", "--local-gateway"]
-    with subprocess.Popen([*MODULE, *words], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as up:
+    with subprocess.Popen([*COMMAND, *words], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as up:
         assert up.stdout is not None
         up.stdout.readline()
         (daemon,) = children(up.pid)
@@ -295,7 +282,7 @@ def test_the_gateway_knows_one_key_and_is_known_by_one(lab: Lab, tmp_path: Path)
 
 @pytest.mark.needs("sshd", "ssh")
 def test_a_connection_to_the_gateway_does_not_outlive_the_lab(tmp_path: Path) -> None:
-    lab = Lab(tmp_path / "lab", "b1")
+    lab = start_lab(tmp_path / "lab", "b1", local_gateway=False)
     with subprocess.Popen(
         [*ssh_command(lab), "echo $PPID; exec cat"],  # which ends with its connection
         stdin=subprocess.PIPE,
@@ -305,15 +292,14 @@ def test_a_connection_to_the_gateway_does_not_outlive_the_lab(tmp_path: Path) ->
     ) as connection:
         assert connection.stdout is not None
         session = int(connection.stdout.readline())
-        lab.process.send_signal(signal.SIGKILL)
+        os.kill(lab.document["pid"], signal.SIGKILL)
         lab.close()
         assert connection.wait(WITHIN_S) == 255
     see_gone([session])
 
 
 def test_flash_can_be_as_slow_as_real_flash(tmp_path: Path) -> None:
-    lab = Lab(tmp_path / "lab", "b1", "--local-gateway", "--real-timings")
-    try:
+    with start_lab(tmp_path / "lab", "b1", real_timings=True) as lab:
         code = (
             "import brownout_rom, time; journal = brownout_rom.flash.journal; at = [time.ticks_us()]\n"
             "journal.writeblocks(0, bytes(2560), 0); at.append(time.ticks_us())\n"
@@ -322,23 +308,21 @@ def test_flash_can_be_as_slow_as_real_flash(tmp_path: Path) -> None:
         programs_us, erase_us = (int(word) for word in lab.mpremote("b1", "exec", code).split())
         assert programs_us >= 10 * 400
         assert erase_us >= 44_000
-    finally:
-        lab.close()
 
 
 def test_only_the_owner_may_switch_it(lab: Lab) -> None:
     for name in ("control.sock", "gateway", "gateway/user_key", "serial", "flash/b1.control", "lab.json"):
-        assert (lab.folder / name).stat().st_mode & 0o077 == 0, name
+        assert (lab.directory / name).stat().st_mode & 0o077 == 0, name
 
 
 def test_labctl_works_from_any_folder_and_by_any_way_to_it(lab: Lab, tmp_path: Path) -> None:
     inside = {"capture_output": True, "text": True, "timeout": WITHIN_S, "check": True}
-    for command, folder in ((["./labctl", "help"], lab.folder / "bin"), (["bin/labctl", "help"], lab.folder)):
+    for command, folder in ((["./labctl", "help"], lab.directory / "bin"), (["bin/labctl", "help"], lab.directory)):
         assert "status" in subprocess.run(command, cwd=folder, **inside).stdout
 
 
 def test_many_commands_at_once_are_all_answered(lab: Lab) -> None:
-    labctl = str(lab.folder / "bin" / "labctl")
+    labctl = str(lab.directory / "bin" / "labctl")
     running = [subprocess.Popen([labctl, "power", "state", "all"], stdout=subprocess.PIPE) for _ in range(12)]
     for process in running:
         said, _ = process.communicate(timeout=WITHIN_S)
@@ -347,7 +331,7 @@ def test_many_commands_at_once_are_all_answered(lab: Lab) -> None:
 
 def test_a_connection_that_says_nothing_does_not_block_the_others(lab: Lab) -> None:
     with socket.socket(socket.AF_UNIX) as silent:
-        folder = os.open(lab.folder, os.O_RDONLY)
+        folder = os.open(lab.directory, os.O_RDONLY)
         silent.connect(f"/proc/self/fd/{folder}/control.sock")
         os.close(folder)
         assert lab.labctl("power", "state", "b1")["b1"]["on"]
@@ -380,21 +364,18 @@ def test_the_broker_is_killed_stalled_and_started_on_its_port(lab: Lab) -> None:
 
 @pytest.mark.parametrize("broker", ["mosquitto", "iotcore"])
 def test_either_broker_serves_and_dies(tmp_path: Path, broker: str) -> None:
-    lab = Lab(tmp_path / "lab", "b1", "--local-gateway", "--broker", broker)
-    try:
+    with start_lab(tmp_path / "lab", "b1", broker=broker) as lab:
         assert lab.document["mqtt"]["broker"] == broker
         state = lab.labctl("broker", "state")
-        listener = Client("listener", lab.document["mqtt"]["port"], "brownout/#", qos=1)
+        listener = Client("listener", lab.document["mqtt"]["port"], "bed/#", qos=1)
         board = Client("b1", lab.document["boards"]["b1"]["mqtt_port"])
-        board.publish("brownout/up/b1", b"1", qos=1)
-        assert listener.next() == ("brownout/up/b1", b"1")
+        board.publish("bed/up/b1", b"1", qos=1)
+        assert listener.next() == ("bed/up/b1", b"1")
         for client in (listener, board):
             client.close()
         lab.labctl("broker", "kill")
         assert lab.labctl("broker", "start")["listening"]
         Client("again", lab.document["mqtt"]["port"]).close()
-    finally:
-        lab.close()
     see_gone([state["pid"]])
 
 

@@ -20,10 +20,8 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
-from brownout import resources
 from brownout.checkers import check_run
 from brownout.labs.simulated.runs import Simulated
-from brownout.labs.virtual.lab import LabOptions, VirtualLab
 from brownout.live.serve import RELOAD_S
 from brownout.report import write_report
 from browser import Browser
@@ -32,6 +30,7 @@ from eventful_runs import eventful, save
 from history_builder import World
 from live_runs import LiveRun
 from outage_nights import BACKTRACE, night
+from virtual_bed import start_lab
 
 pytestmark = pytest.mark.system
 
@@ -238,12 +237,10 @@ def test_past_runs_reports_and_comparison_open(browser: Browser, tmp_path: Path)
 
 @pytest.mark.needs("chromium")
 def test_the_buttons_switch_boards_for_whoever_has_the_token(browser: Browser, tmp_path: Path) -> None:
-    lab = VirtualLab.start(tmp_path / "lab", LabOptions(("b1", "b2"), local_gateway=True))
     rig = tmp_path / "rig.toml"
-    lab_rig = (resources.rigs_directory() / "lab.toml").read_text(encoding="utf-8")
-    rig.write_text(lab_rig.replace("[lab]", f'[lab]\ndirectory = "{lab.directory}"'))
     (tmp_path / "runs").mkdir()
-    try:
+    with start_lab(tmp_path / "lab", "b1", "b2") as lab:
+        lab.write_rig(rig)
         with served(tmp_path / "runs", "--rig", str(rig), "--control", state=tmp_path) as urls:
             # The output of this server is no terminal and may be a log: the address is in a file instead.
             kept = Path(urls["switches"].removeprefix("address in ").removesuffix(", which only you can read"))
@@ -268,8 +265,6 @@ def test_the_buttons_switch_boards_for_whoever_has_the_token(browser: Browser, t
             _click(browser, "[data-action=clear]", "link clear : done")
         assert not kept.exists()
         assert token not in urls["said"] and "power off b1" in urls["said"]
-    finally:
-        lab.close()
 
 
 def _click(browser: Browser, button: str, said: str) -> None:

@@ -12,11 +12,11 @@ import pytest
 from brownout.drivers.ppk2 import Ppk2
 from brownout.gateway.connection import open_gateway
 from brownout.labs.open_rig import OpenRig
-from brownout.labs.virtual.lab import LabOptions, VirtualLab
 from brownout.rig.file import read_rig
 from by_hand import Shell
 from instruments import for_sigrok, instrument, with_modem_lines
 from sshd import Sshd
+from virtual_bed import start_lab
 
 pytestmark = pytest.mark.system
 
@@ -62,10 +62,8 @@ def desk(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Shell]:
     """A shell in a folder with a rig file. Its parameter: which instruments feed the boards."""
     kind = getattr(request, "param", "ppk2")
     shell = Shell(tmp_path)
-    lab = VirtualLab.start(tmp_path / "boards", LabOptions(BOARDS, local_gateway=True))
-    ports = Path(lab.serial_port("b1")).parent
-    with ExitStack() as stack:
-        stack.callback(lab.close)
+    with start_lab(tmp_path / "boards", *BOARDS) as lab, ExitStack() as stack:
+        ports = Path(lab.serial_port("b1")).parent
         shell.run("rig", "new", "--port", str(ports))
         rig = (tmp_path / "rig.toml").read_text()
         for board in BOARDS:

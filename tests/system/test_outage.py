@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 from brownout import resources
-from brownout.labs.virtual.lab import LabOptions, VirtualLab
 from brownout.wire.cable import open_port
 from by_hand import document_of, here
+from virtual_bed import start_lab
 
 pytestmark = pytest.mark.system
 
@@ -98,14 +98,12 @@ def test_a_virtual_board_that_starts_anew_by_itself_says_so_behind_the_line_that
     (tmp_path / "app").mkdir()
     program = 'import machine, time\nprint("first line")\ntime.sleep_ms(300)\nprint("torn", end="")\nmachine.reset()\n'
     (tmp_path / "app" / "main.py").write_text(program)
-    options = LabOptions(("b1",), local_gateway=True, foreign=True, program=str(tmp_path / "app"))
-    lab = VirtualLab.start(tmp_path / "boards", options)
-    try:
-        with open_port(lab.serial_port("b1"), 115200, keeps=True) as port:
-            port.timeout = 10
-            said = port.read_until(b"reboot\nfirst line\n")
-    finally:
-        lab.close()
+    with (
+        start_lab(tmp_path / "boards", "b1", foreign=True, program=str(tmp_path / "app")) as lab,
+        open_port(lab.serial_port("b1"), 115200, keeps=True) as port,
+    ):
+        port.timeout = 10
+        said = port.read_until(b"reboot\nfirst line\n")
     assert said == b"first line\ntorn\nMPY: soft reboot\nfirst line\n"
 
 
@@ -113,9 +111,7 @@ def test_boards_at_a_desk_are_taken_as_they_are(tmp_path: Path, monkeypatch: pyt
     """From boards that run something else to a verdict by two commands; no byte on them has changed afterwards."""
     (tmp_path / "app").mkdir()
     (tmp_path / "app" / "main.py").write_text(TICKS)
-    options = LabOptions(("b1", "b2"), local_gateway=True, foreign=True, program=str(tmp_path / "app"))
-    lab = VirtualLab.start(tmp_path / "boards", options)
-    try:
+    with start_lab(tmp_path / "boards", "b1", "b2", foreign=True, program=str(tmp_path / "app")) as lab:
         ports = Path(lab.serial_port("b1")).parent
         flashes = [Path(board["flash"]) for board in lab.document["boards"].values()]
         before = [hashlib.sha256(flash.read_bytes()).hexdigest() for flash in flashes]
@@ -133,8 +129,6 @@ def test_boards_at_a_desk_are_taken_as_they_are(tmp_path: Path, monkeypatch: pyt
         (tmp_path / "outage.toml").write_text("[[fault]]".join(text.split("[[fault]]")[:2]))
         ran = here("run", "outage.toml", "--rig", "rig.toml", "--seed", "1", "--json", folder=tmp_path)
         after = [hashlib.sha256(flash.read_bytes()).hexdigest() for flash in flashes]
-    finally:
-        lab.close()
     assert ran.returncode == 0, ran.stdout
     assert after == before
     assert "reset" in made.stdout + ran.stdout

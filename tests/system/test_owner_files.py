@@ -14,15 +14,13 @@ from brownout.flashing.build import Firmware, build
 from brownout.flashing.flash import flash, give_back
 from brownout.flashing.prompt import BoardPrompt
 from brownout.flashing.session import FlashResult, FlashTarget, Session, config_file
-from brownout.gateway.connection import LocalGateway
 from brownout.labs.desk.ports import ask_all
-from brownout.labs.virtual.lab import LabOptions, VirtualLab
-from brownout.labs.virtual.switches import LabControl
 from brownout.wire.cable import open_port
 from brownout_virtual.flash_image import Geometry, create, read_files
 from flash_bed import MODEL, ask, flash_one, target
 from mqtt_bed import wait_until
 from thorough import many
+from virtual_bed import start_lab
 
 pytestmark = pytest.mark.system
 
@@ -38,27 +36,26 @@ class Board:
     """b1 of a lab, with the files that a test wants there."""
 
     def __init__(self, folder: Path) -> None:
-        self.lab = VirtualLab.start(folder, LabOptions(("b1",), local_gateway=True))
-        self.control = LabControl(LocalGateway(), self.lab.document["labctl"])
+        self.lab = start_lab(folder, "b1")
         self.image = self.lab.directory / "flash" / "b1.bin"
 
     def hold(self, files: Mapping[str, bytes]) -> None:
-        self.control.ask("power", "off", "b1")
+        self.lab.labctl("power", "off", "b1")
         create(self.image, Geometry(), files)
-        self.control.ask("power", "on", "b1")
+        self.lab.labctl("power", "on", "b1")
 
     @property
     def files(self) -> dict[str, bytes]:
         """What is on its flash, once its power is off."""
-        self.control.ask("power", "off", "b1")
+        self.lab.labctl("power", "off", "b1")
         found = read_files(self.image, Geometry())
-        self.control.ask("power", "on", "b1")
+        self.lab.labctl("power", "on", "b1")
         return found
 
     @property
     def writes(self) -> int:
         """Programs and erases of its flash so far."""
-        counted = self.control.ask("power", "state", "b1")["b1"]["flash"]
+        counted = self.lab.labctl("power", "state", "b1")["b1"]["flash"]
         return int(counted["programs"] + counted["erases"])
 
 
@@ -112,9 +109,9 @@ def test_power_that_fails_at_any_moment_takes_nothing(board: Board, firmware: Fi
     whole = board.writes - before
     for left in range(0, 40, many(13, 2)):  # the owner's files are moved at the very end
         board.hold(OWN)
-        board.control.ask("power", "cut-mid-write", "b1", str(whole - left), "100")
+        board.lab.labctl("power", "cut-mid-write", "b1", str(whole - left), "100")
         flash([wanted], reset=False)
-        assert board.control.ask("power", "state", "b1")["b1"]["cut"] is not None, left
+        assert board.lab.labctl("power", "state", "b1")["b1"]["cut"] is not None, left
         assert set(OWN.values()) <= set(board.files.values()), left
         flash_one(wanted)
         (result,) = give_back([wanted])
@@ -186,7 +183,7 @@ def test_a_program_that_takes_no_ctrl_c_is_named_and_caught_as_it_begins(board: 
     said: list[str] = []
     result = flash_one(
         target(board.lab, firmware),
-        rescue=lambda name: board.control.ask("reset", name),
+        rescue=lambda name: board.lab.labctl("reset", name),
         progress=lambda what, done, total: said.append(what),
     )
     assert result.kept == {"main.py": "main.py.before"}
@@ -200,7 +197,7 @@ def test_a_board_that_restarts_meanwhile_is_flashed_all_the_same(board: Board, f
 
     def restart() -> None:
         wait_until(lambda: board.writes > before + 20, "it is flashed")
-        board.control.ask("reset", "b1")
+        board.lab.labctl("reset", "b1")
         restarts.append("b1")
 
     thread = threading.Thread(target=restart)

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 from brownout.history.types import FaultRecord, FaultStage
-from brownout.labs.virtual.lab import LabOptions, VirtualLab
 from by_hand import here
+from virtual_bed import Lab, start_lab
 
 pytestmark = pytest.mark.system
 BOARDS = ("b1", "b2", "b3")
@@ -42,7 +42,7 @@ BOARD = '[[board]]\nname = "b{n}"\nmodel = "virtual"\nport = "{port}"\noutlet = 
 class Desk:
     """Three boards at this machine, whose switch misbehaves as it is told."""
 
-    def __init__(self, folder: Path, lab: VirtualLab) -> None:
+    def __init__(self, folder: Path, lab: Lab) -> None:
         self.folder = folder
         self.power = lab.switches().power
         switch = folder / "switch"
@@ -65,14 +65,13 @@ class Desk:
 
 
 @pytest.fixture(scope="module")
-def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[VirtualLab]:
-    made = VirtualLab.start(tmp_path_factory.mktemp("boards"), LabOptions(BOARDS, local_gateway=True))
-    yield made
-    made.close()
+def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
+    with start_lab(tmp_path_factory.mktemp("boards"), *BOARDS) as made:
+        yield made
 
 
 @pytest.fixture
-def desk(lab: VirtualLab, tmp_path: Path) -> Desk:
+def desk(lab: Lab, tmp_path: Path) -> Desk:
     made = Desk(tmp_path, lab)
     made.mode.write_text("")
     made.power.on(list(BOARDS))

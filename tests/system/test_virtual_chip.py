@@ -11,7 +11,7 @@ import pytest
 from brownout_virtual.flash_image import Geometry, read_files
 from mqtt_bed import wait_until
 from processes import is_gone
-from virtual_bed import Lab, Port
+from virtual_bed import Lab, Port, start_lab
 
 pytestmark = pytest.mark.system
 
@@ -95,10 +95,8 @@ FILES["boots"]["lib/lib_a.py"] = b"one = 1\n"
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    boards = ",".join([*FILES, "flash"])
-    lab = Lab(tmp_path_factory.mktemp("chips") / "lab", boards, "--local-gateway", files=FILES)
-    yield lab
-    lab.close()
+    with start_lab(tmp_path_factory.mktemp("chips"), *FILES, "flash", holds=FILES) as lab:
+        yield lab
 
 
 @pytest.fixture
@@ -106,7 +104,7 @@ def open_port(lab: Lab) -> Iterator[Any]:
     ports: list[Port] = []
 
     def open_it(board: str) -> Port:
-        ports.append(Port(lab.folder / "serial" / board))
+        ports.append(Port(lab.directory / "serial" / board))
         return ports[-1]
 
     yield open_it
@@ -121,7 +119,7 @@ def restart(lab: Lab, board: str, port: Port) -> None:
 
 
 def journal(lab: Lab, board: str, size: int, at: int = 0) -> bytes:
-    with (lab.folder / "flash" / f"{board}.bin").open("rb") as file:
+    with (lab.directory / "flash" / f"{board}.bin").open("rb") as file:
         file.seek(JOURNAL_AT + at)
         return file.read(size)
 
@@ -154,11 +152,11 @@ def test_mpremote_copies_a_file_and_a_reset_runs_it(lab: Lab, open_port: Any, tm
     state = lab.state("blank")
     assert (state["starts"], state["exit"]) == (starts + 1, "exit 0")
     lab.labctl("power", "off", "blank")
-    assert read_files(lab.folder / "flash" / "blank.bin", Geometry()) == {"main.py": script.read_bytes()}
+    assert read_files(lab.directory / "flash" / "blank.bin", Geometry()) == {"main.py": script.read_bytes()}
 
 
 def test_power_off_is_the_end_of_a_process_and_of_its_port(lab: Lab, open_port: Any) -> None:
-    link = lab.folder / "serial" / "counter"
+    link = lab.directory / "serial" / "counter"
     port = open_port("counter")
     before = lab.state("counter")
     off = lab.labctl("power", "off", "counter")["counter"]
@@ -334,7 +332,7 @@ def test_the_journal_is_wiped_only_without_power(lab: Lab, prompt: Port) -> None
 
 def test_a_board_without_a_file_system_says_so_and_stops(lab: Lab, open_port: Any) -> None:
     lab.labctl("power", "off", "bare")
-    image = lab.folder / "flash" / "bare.bin"
+    image = lab.directory / "flash" / "bare.bin"
     image.write_bytes(b"\xff" * image.stat().st_size)
     lab.labctl("power", "on", "bare")
     port = open_port("bare")
@@ -428,7 +426,7 @@ def test_an_unplugged_cable_is_the_end_of_the_line_but_not_of_the_board(lab: Lab
         "dropped": 0,
     }
     assert port.ended()
-    assert not (lab.folder / "serial" / "counter").is_symlink()
+    assert not (lab.directory / "serial" / "counter").is_symlink()
     assert lab.state("counter")["pid"] == pid
     lab.labctl("power", "cycle", "counter")
     assert not lab.labctl("cable", "state", "counter")["counter"]["port"]

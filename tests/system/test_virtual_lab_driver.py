@@ -1,9 +1,7 @@
-"""The drivers against a real lab through its real gateway, and what becomes of a lab when its owner dies."""
+"""The drivers against a real lab through its real gateway, and labs that are kept."""
 
 from __future__ import annotations
 
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,7 +11,7 @@ from brownout.errors import RigError
 from brownout.labs.virtual.lab import LabOptions, VirtualLab, down, status, up
 from brownout.labs.virtual.switches import lab_switches
 from driver_contract import BOARDS, DriverContract
-from processes import is_gone, see_gone
+from processes import is_gone
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("sshd")]
 
@@ -38,22 +36,6 @@ def switches(lab: VirtualLab) -> Iterator[Switches]:
 
 class TestRealLab(DriverContract):
     pass
-
-
-def test_a_lab_dies_with_its_owner(tmp_path: Path) -> None:
-    program = (
-        "import sys, pathlib; from brownout.labs.virtual.lab import LabOptions, VirtualLab;"
-        "lab = VirtualLab.start(pathlib.Path(sys.argv[1]), LabOptions(('b1',), local_gateway=True));"
-        "print(lab.document['pid'], flush=True); sys.stdin.read()"
-    )
-    with subprocess.Popen(
-        [sys.executable, "-c", program, str(tmp_path)], stdin=subprocess.PIPE, stdout=subprocess.PIPE
-    ) as owner:
-        assert owner.stdout is not None
-        pid = int(owner.stdout.readline())
-        assert not is_gone(pid)
-        owner.kill()
-    see_gone([pid])
 
 
 def test_a_kept_lab_stays_until_it_is_taken_down(tmp_path: Path) -> None:
