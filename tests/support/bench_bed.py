@@ -8,11 +8,12 @@ import ssl
 import subprocess
 import threading
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
 import paho.mqtt.client as paho
+import pytest
 from brownout.labs.bench.lab import BenchLab
 from brownout.labs.virtual.lab import BenchOptions, down, up
 from brownout.rig.file import Rig, read_rig
@@ -37,23 +38,50 @@ def namespaces() -> set[str]:
 
 
 class TestBench:
-    """A bench that runs until `close`. Its boards have power and no firmware."""
+    """A context manager. Its boards have power and no firmware."""
 
     __test__ = False
 
-    def __init__(self, folder: Path, gateways: dict[str, list[str]], liar: str | None = None, **features: Any) -> None:
+    def __init__(self, folder: Path, gateways: dict[str, list[str]], **features: Any) -> None:
         """features: more of BenchOptions."""
         assert os.geteuid() == 0, "a bench makes network namespaces: run the tests as root"
         self.folder = folder
-        options = BenchOptions(gateways=gateways, liar=liar, **features)
+        options = BenchOptions(gateways=gateways, **features)
         self.document = up(folder, options)
         self.rig: Rig = read_rig(folder / "rig.toml")
+
+    def __enter__(self) -> TestBench:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        down(self.folder)
+        assert not namespaces() & set(self.document["namespaces"])
+
+    def namespace(self, node: str) -> str:
+        """Returns the network namespace of a gateway or board."""
+        return next(name for name in self.document["namespaces"] if name.endswith(f"-{node}"))
+
+    def changed_rig(self, name: str, old: str, new: str) -> Path:
+        """Writes NAME.toml: a copy of the bench's rig file with one text replaced."""
+        text = (self.folder / "rig.toml").read_text()
+        assert old in text
+        path = self.folder / f"{name}.toml"
+        path.write_text(text.replace(old, new))
+        return path
 
     def take(self) -> BenchLab:
         return BenchLab(self.rig)
 
-    def close(self) -> None:
-        down(self.folder)
+
+def bench_fixture(gateways: dict[str, list[str]], **features: Any) -> Any:
+    """Returns the fixture `bench`: one TestBench for all tests of a module."""
+
+    @pytest.fixture(scope="module")
+    def bench(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestBench]:
+        with TestBench(tmp_path_factory.mktemp("bench"), gateways, **features) as made:
+            yield made
+
+    return bench
 
 
 class Probe:

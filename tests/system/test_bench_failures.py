@@ -5,23 +5,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from bench_bed import TestBench, brownout
+from bench_bed import TestBench, bench_fixture, brownout
 from bench_failures import GATEWAYS, after, cut_off, dark, hurt, mishap
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("faketime")]
 
-
-@pytest.fixture(scope="module")
-def bench(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestBench]:
-    made = TestBench(tmp_path_factory.mktemp("bench"), GATEWAYS, movable_clocks=True)
-    try:
-        yield made
-    finally:
-        made.close()
+bench = bench_fixture(GATEWAYS, movable_clocks=True)
 
 
 @pytest.mark.long

@@ -2,24 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from bench_bed import TestBench, brownout
+from bench_bed import TestBench, bench_fixture, brownout
 from bench_failures import GATEWAYS, after, cut_off, dark, hurt, mishap
 from brownout.labs.bench.lab import BenchLab
 
 pytestmark = [pytest.mark.long, pytest.mark.system, pytest.mark.timeout(300)]
 
-
-@pytest.fixture(scope="module")
-def bench(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestBench]:
-    made = TestBench(tmp_path_factory.mktemp("bench"), GATEWAYS)
-    try:
-        yield made
-    finally:
-        made.close()
+bench = bench_fixture(GATEWAYS)
 
 
 def nothing() -> None:

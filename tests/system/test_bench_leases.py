@@ -11,9 +11,10 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
-from bench_bed import TestBench
+from bench_bed import TestBench, bench_fixture
 from brownout.contracts import Gateway
 from brownout.errors import RigError
 from brownout.labs.bench.lab import BenchLab
@@ -27,16 +28,7 @@ LEASE_S = 3.0
 HANGS_S = 10.0  # and more, whoever asks a gateway that does
 WITHIN_S = 30.0
 
-
-@pytest.fixture(scope="module")
-def bench(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestBench]:
-    made = TestBench(tmp_path_factory.mktemp("bench"), {"east": ["b1", "b2"], "west": ["b3", "b4"]})
-    try:
-        short = (made.folder / "rig.toml").read_text().replace("lease_s = 10.0", f"lease_s = {LEASE_S}")
-        (made.folder / "short.toml").write_text(short)
-        yield made
-    finally:
-        made.close()
+bench = bench_fixture({"east": ["b1", "b2"], "west": ["b3", "b4"]})
 
 
 @pytest.fixture
@@ -46,6 +38,10 @@ def lab(bench: TestBench) -> Iterator[BenchLab]:
     yield taken
     taken.switches().link.clear()
     taken.close()
+
+
+def short_leases(bench: TestBench) -> Path:
+    return bench.changed_rig("short", "lease_s = 10.0", f"lease_s = {LEASE_S}")
 
 
 def ends_s(gateway: Gateway) -> float:
@@ -84,7 +80,7 @@ time.sleep(600)
 
 def test_a_partition_is_gone_by_itself_when_the_host_is_killed(bench: TestBench, lab: BenchLab) -> None:
     """The host renews what it cut beyond its lease, and what nobody renews ends within it."""
-    host = subprocess.Popen([sys.executable, "-c", PARTITION, str(bench.folder / "short.toml")], stdout=subprocess.PIPE)
+    host = subprocess.Popen([sys.executable, "-c", PARTITION, short_leases(bench)], stdout=subprocess.PIPE)
     assert host.stdout is not None
     assert host.stdout.readline() == b"cut\n"
     west, link = lab.gateways["west"], lab.switches().link
@@ -115,8 +111,7 @@ def test_a_partition_is_gone_by_itself_when_the_host_is_killed(bench: TestBench,
 @contextmanager
 def hanging(bench: TestBench, gateway: str) -> Iterator[None]:
     """Its kernel still takes connections, and nothing there answers."""
-    namespace = next(name for name in bench.document["namespaces"] if name.endswith(f"-g-{gateway}"))
-    stopped = processes(namespace)
+    stopped = processes(bench.namespace(gateway))
     assert stopped
     try:
         for process in stopped:
@@ -132,7 +127,7 @@ def renewing() -> set[threading.Thread]:
 
 
 def test_a_gateway_that_hangs_lets_no_lease_on_another_run_out(bench: TestBench, lab: BenchLab) -> None:
-    host, east = BenchLab(read_rig(bench.folder / "short.toml")), lab.gateways["east"]
+    host, east = BenchLab(read_rig(short_leases(bench))), lab.gateways["east"]
     link = host.switches().link
     before, pool = renewing(), ThreadPoolExecutor(1)
     try:

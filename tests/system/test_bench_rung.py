@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from bench_bed import Probe, TestBench, brownout, namespaces, probe_all, settled
+from bench_bed import Probe, TestBench, bench_fixture, brownout, namespaces, probe_all, settled
 from brownout.contracts import Gateway
 from brownout.errors import RigError
 from brownout.gateway.connection import open_gateway
@@ -31,15 +31,7 @@ GATEWAYS = {"east": ["b1", "b2"], "west": ["b3", "b4"]}
 PROBES = 200
 HEALS_WITHIN_S = 2.0
 
-
-@pytest.fixture(scope="module")
-def bench(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestBench]:
-    made = TestBench(tmp_path_factory.mktemp("bench"), GATEWAYS, liar="b4")
-    try:
-        yield made
-    finally:
-        made.close()
-        assert not namespaces() & set(made.document["namespaces"])
+bench = bench_fixture(GATEWAYS, liar="b4")
 
 
 @pytest.fixture
@@ -123,12 +115,11 @@ HOSTAPD_STATUS = ["hostapd_cli", "-i", "wlan0", "status"]
 
 def bytes_per_s(bench: TestBench, board: str, size: int) -> float:
     """How fast a board's namespace gets `size` bytes from the host, through its gateway, until the last has come."""
-    namespace = next(name for name in bench.document["namespaces"] if name.endswith(f"-b-{board}"))
     host = bench.document["gateways"]["east"]["address"].rpartition(".")[0] + ".254"
     with socket.create_server((host, 0)) as server:
         script = f"import socket\nc = socket.create_connection(({host!r}, {server.getsockname()[1]}))\n"
         script += "while c.recv(65536): pass"
-        reader = subprocess.Popen(["ip", "netns", "exec", namespace, sys.executable, "-c", script])
+        reader = subprocess.Popen(["ip", "netns", "exec", bench.namespace(board), sys.executable, "-c", script])
         server.settimeout(10.0)
         connection, _ = server.accept()
         began_s = time.monotonic()
@@ -207,8 +198,7 @@ converge_within_s = 8.0
 
 @pytest.mark.long  # test_qualify.py finds it without a bench
 def test_a_hub_that_browns_out_under_load_is_found_and_a_stagger_mends_it(tmp_path: Path) -> None:
-    made = TestBench(tmp_path / "bench", {"east": ["b1", "b2"]}, weak_hub="east")
-    try:
+    with TestBench(tmp_path / "bench", {"east": ["b1", "b2"]}, weak_hub="east") as made:
         rig = made.folder / "rig.toml"
         found = brownout("rig", "qualify", "--rig", str(rig))
         assert found.returncode == 4, found
@@ -218,14 +208,10 @@ def test_a_hub_that_browns_out_under_load_is_found_and_a_stagger_mends_it(tmp_pa
         rig.write_text(rig.read_text().replace("[faults]", "[safety]\nstagger_s = 1.5\n[faults]"))
         mended = brownout("rig", "qualify", "--rig", str(rig))
         assert mended.returncode == 0, mended
-    finally:
-        made.close()
 
 
 def test_power_cycles_count_from_one_command_to_the_next(bench: TestBench) -> None:
-    tight = bench.folder / "tight.toml"
-    text = (bench.folder / "rig.toml").read_text()
-    tight.write_text(text.replace("[faults]", "[safety]\ncycles_per_hour = 1\n[faults]"))
+    tight = bench.changed_rig("tight", "[faults]", "[safety]\ncycles_per_hour = 1\n[faults]")
     words = ("power", "cycle", "b1", "--rig", str(tight))
     assert brownout(*words).returncode == 0
     spent = brownout(*words)
@@ -265,9 +251,8 @@ def test_what_runs_is_listed_with_its_gateway_and_its_time(lab: BenchLab) -> Non
 def reaches(bench: TestBench, lab: BenchLab, board: str, within_s: float = 10.0) -> bool:
     """Whether the board's own network gets to its port of the links' proxy, now or when its link is up again."""
     host, port = lab.broker_address(board)
-    namespace = next(name for name in bench.document["namespaces"] if name.endswith(f"-b-{board}"))
     connect = f"import socket; socket.create_connection(({host!r}, {port}), {within_s}).close()"
-    command = ["ip", "netns", "exec", namespace, sys.executable, "-IS", "-c", connect]
+    command = ["ip", "netns", "exec", bench.namespace(board), sys.executable, "-IS", "-c", connect]
     until_s = time.monotonic() + within_s
     while subprocess.run(command, capture_output=True, check=False).returncode:
         if time.monotonic() > until_s:
@@ -278,10 +263,7 @@ def reaches(bench: TestBench, lab: BenchLab, board: str, within_s: float = 10.0)
 
 def test_an_access_point_goes_with_all_its_boards_or_throws_one_out(lab: BenchLab, bench: TestBench) -> None:
     """hostapd's own lists read back, and from the second side what boards reach."""
-    (bench.folder / "air.toml").write_text(
-        (bench.folder / "rig.toml").read_text().replace('isolate = "nftables"', 'isolate = "hostapd"')
-    )
-    air = BenchLab(read_rig(bench.folder / "air.toml"))
+    air = BenchLab(read_rig(bench.changed_rig("air", 'isolate = "nftables"', 'isolate = "hostapd"')))
     link, west = air.switches().link, air.gateways["west"]
     alone, other = (bench.rig.board(name).station for name in ("b3", "b4"))
 
@@ -315,8 +297,7 @@ def test_an_access_point_goes_with_all_its_boards_or_throws_one_out(lab: BenchLa
 
 def test_a_rig_that_asks_for_netem_is_told_whether_the_kernel_has_it(bench: TestBench, lab: BenchLab) -> None:
     """By the kernel's own word: a line is late then, or the rig's doctor says what to write instead."""
-    wishful = bench.folder / "netem.toml"
-    wishful.write_text((bench.folder / "rig.toml").read_text().replace("[links]", '[links]\ndelay = "tc"'))
+    wishful = bench.changed_rig("netem", "[links]", '[links]\ndelay = "tc"')
     told = brownout("rig", "doctor", "--rig", str(wishful)).stdout
     tried = lab.gateways["west"].run(["brownout-lease", "set", "0.5", "delay=5", "line,b1"], check=False)
     has = tried.exit_code == 0
@@ -340,7 +321,7 @@ def test_an_isolated_board_is_cut_by_its_own_gateway(lab: BenchLab, bench: TestB
 
 
 def test_a_gateway_that_is_away_is_named_within_the_time_and_comes_back(bench: TestBench, lab: BenchLab) -> None:
-    namespace = next(name for name in bench.document["namespaces"] if name.endswith("-g-west"))
+    namespace = bench.namespace("west")
     power = lab.switches().power
     subprocess.run(["ip", "-n", namespace, "link", "set", "lan0", "down"], check=True)
     try:

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from bench_bed import TestBench, brownout
+from bench_bed import TestBench, bench_fixture, brownout
 from brownout.errors import RigError
 from brownout.flashing.prompt import BoardPrompt
 from brownout.gateway.computers import setup_computer
@@ -25,14 +25,7 @@ from processes import children, see_gone
 pytestmark = pytest.mark.system
 PI = "b3"
 
-
-@pytest.fixture(scope="module")
-def bench(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestBench]:
-    made = TestBench(tmp_path_factory.mktemp("bench"), {"east": ["b1", PI], "west": ["b4"]}, computers=[PI])
-    try:
-        yield made
-    finally:
-        made.close()
+bench = bench_fixture({"east": ["b1", PI], "west": ["b4"]}, computers=[PI])
 
 
 @pytest.fixture
@@ -143,10 +136,9 @@ def test_a_pi_that_cannot_serve_is_named_with_what_to_do(bench: TestBench, lab: 
     assert "MicroPython" in doctor.computer(bench.rig, bench.rig.board(PI))
 
 
-def test_a_pi_that_does_not_answer_ends_in_exit_4(bench: TestBench, rig: str) -> None:
+def test_a_pi_that_does_not_answer_ends_in_exit_4(bench: TestBench) -> None:
     host = bench.document["boards"][PI]["address"]
-    moved = bench.folder / "moved.toml"
-    moved.write_text(Path(rig).read_text().replace(f'host = "{host}"\nport = 22', f'host = "{host}"\nport = 23'))
+    moved = bench.changed_rig("moved", f'host = "{host}"\nport = 22', f'host = "{host}"\nport = 23')
     looked = brownout("rig", "doctor", "--rig", str(moved))
     assert looked.returncode == 4
     assert f"root@{host}:23: no connection" in " ".join(looked.stdout.split())

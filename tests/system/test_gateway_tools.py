@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterator
 
 import pytest
-from bench_bed import TestBench
+from bench_bed import TestBench, bench_fixture
 from brownout.errors import RigError
 from brownout.labs.bench import qualify
 from brownout.labs.bench.lab import BenchLab
@@ -20,14 +20,7 @@ GATEWAYS = {"east": ["b1", "b2", "b3"], "west": ["b4", "b5", "b6"]}
 BOARDS = [board for boards in GATEWAYS.values() for board in boards]
 STAYS_S = 0.5
 
-
-@pytest.fixture(scope="module")
-def bench(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestBench]:
-    made = TestBench(tmp_path_factory.mktemp("bench"), GATEWAYS)
-    try:
-        yield made
-    finally:
-        made.close()
+bench = bench_fixture(GATEWAYS)
 
 
 @pytest.fixture
@@ -84,9 +77,7 @@ class DRIVER(Uhubctl):
 
 def test_a_port_that_goes_without_a_new_boot_is_not_proven(bench: TestBench) -> None:
     (bench.folder / "half.py").write_text(HALF)
-    rig = bench.folder / "half.toml"
-    text = (bench.folder / "rig.toml").read_text()
-    rig.write_text(text.replace('driver = "uhubctl"\ngateway = "east"', 'driver = "half.py"\ngateway = "east"'))
+    bench.changed_rig("half", 'driver = "uhubctl"\ngateway = "east"', 'driver = "half.py"\ngateway = "east"')
     verdicts = {}
     for name in ("half.toml", "rig.toml"):
         lab = BenchLab(read_rig(bench.folder / name))

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from bench_bed import TestBench, brownout
+from bench_bed import TestBench, bench_fixture, brownout
 from brownout.gateway.connection import open_gateway
 from brownout.labs.bench.lab import BenchLab
 from brownout.rig.file import Rig, read_rig
@@ -19,31 +18,20 @@ SERVER = Path(__file__).parents[1] / "support/rfc2217_server.py"
 PORT = 4001
 URL = f"rfc2217://127.0.0.1:{PORT}"
 
-
-@pytest.fixture(scope="module")
-def bench(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestBench]:
-    made = TestBench(tmp_path_factory.mktemp("bench"), {"east": ["b1", "b2"]})
-    try:
-        yield made
-    finally:
-        made.close()
+bench = bench_fixture({"east": ["b1", "b2"]})
 
 
 @pytest.fixture
 def rig(bench: TestBench) -> Rig:
-    path = bench.folder / "network.toml"
     serial = f'port = "{bench.folder / "serial" / "b1"}"'
-    text = (bench.folder / "rig.toml").read_text()
-    assert serial in text
-    path.write_text(text.replace(serial, f'port = "{URL}"'))
-    return read_rig(path)
+    return read_rig(bench.changed_rig("network", serial, f'port = "{URL}"'))
 
 
 class Server:
     """On the gateway's own loopback, where nobody else reaches it."""
 
     def __init__(self, bench: TestBench, lines: Path) -> None:
-        namespace = next(name for name in bench.document["namespaces"] if name.endswith("-g-east"))
+        namespace = bench.namespace("east")
         device = bench.folder / "serial" / "b1"
         command = ["ip", "netns", "exec", namespace, sys.executable, str(SERVER), str(PORT), str(device), str(lines)]
         self._process = subprocess.Popen(command, stdout=subprocess.PIPE)

@@ -131,11 +131,8 @@ def test_a_broker_that_allows_the_host_only_the_rig_s_topics_is_not_taken_for_a_
     """A bench's broker has such an access list. Its boards have no program, and show MicroPython's banner."""
     campaign = tmp_path / "banner.toml"
     campaign.write_text(BANNER, encoding="utf-8")
-    bench = TestBench(tmp_path / "bench", {"east": ["b1"]})
-    try:
+    with TestBench(tmp_path / "bench", {"east": ["b1"]}) as bench:
         brownout("run", str(campaign), "--rig", bench.rig.source, "--seed", "1", "--out", str(tmp_path / "runs"))
-    finally:
-        bench.close()
     (manifest,) = (json.loads(path.read_bytes()) for path in (tmp_path / "runs").glob("*/manifest.json"))
     lasted_ns = manifest["ended_ns"] - manifest["began_ns"]
     assert sum(until_ns - from_ns for from_ns, until_ns in manifest["host_lag"]["late_ns"]) < lasted_ns / 2

@@ -38,8 +38,7 @@ def test_virtual_boards(tmp_path: Path) -> None:
 
 
 def test_a_bench(tmp_path: Path) -> None:
-    bench = TestBench(tmp_path / "bench", {"east": ["b1", "b2", "b3"]})
-    try:
+    with TestBench(tmp_path / "bench", {"east": ["b1", "b2", "b3"]}) as bench:
         course = Course(
             (OUT_S, lambda: mishap(bench, "east", "plug", "out", "b3")),
             (IN_S, lambda: mishap(bench, "east", "plug", "in", "b3")),
@@ -51,5 +50,3 @@ def test_a_bench(tmp_path: Path) -> None:
         document = run(campaign, rig, 1, tmp_path / "runs", firmware=changed, progress=course, force=True).document
         crash_is_named(document)
         losses_are_named(document)
-    finally:
-        bench.close()
