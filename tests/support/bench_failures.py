@@ -5,18 +5,16 @@ Must not say how a run should have ended.
 
 from __future__ import annotations
 
-import subprocess
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench_bed import CAMPAIGN_WITHIN_S, TestBench
+from bench_bed import TestBench
 from brownout.labs.bench.lab import BenchLab
 from brownout_virtual.bench.mishaps import ask
-from by_hand import BROWNOUT
 from mqtt_bed import wait_until
+from running import Running
 
 GATEWAYS = {"east": ["b1", "b3"], "west": ["b2", "b4"]}  # the broker and the links' proxy are on east
 BOARDS = ("b1", "b2", "b3", "b4")
@@ -77,34 +75,14 @@ class Ended:
 
 def hurt(bench: TestBench, out: Path, mishap: Callable[[], object], afterwards: Callable[[], object]) -> Ended:
     """Run the campaign by the command line; `mishap` happens once all its faults stand, `afterwards` when it ended."""
-    out.mkdir(exist_ok=True)
-    (out / "hurt.toml").write_text(CAMPAIGN)
-    words = ["run", str(out / "hurt.toml"), "--rig", str(bench.folder / "rig.toml"), "--seed", "1", "--no-live"]
-    with ExitStack() as stack:
-        run = subprocess.Popen(
-            [*BROWNOUT, *words, "--out", str(out)], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
-        )
-        stack.callback(run.wait)
-        stack.callback(run.kill)
-        wait_until(lambda: standing(out) == FAULTS or run.poll() is not None, "all faults stand", 60.0)
+    with Running(out, CAMPAIGN, "--rig", bench.rig.source) as run:
+        wait_until(lambda: run.reached("applied") == FAULTS, "all faults stand", 60.0)
         try:
-            if run.poll() is not None:
-                raise AssertionError(f"it ended before its faults stood: {run.communicate()}")
             mishap()
-            stdout, stderr = run.communicate(timeout=CAMPAIGN_WITHIN_S)
+            ended = run.end()
         finally:
             afterwards()
-    assert "Traceback" not in stderr, stderr
-    return Ended(run.returncode, stdout, stderr, next(out.glob("*-hurt-1")))
-
-
-def standing(out: Path) -> int:
-    """How many faults have been applied, as the run's own record has it."""
-    return sum(text.count('"stage":"applied"') + text.count('"stage": "applied"') for text in read_all(out))
-
-
-def read_all(out: Path) -> list[str]:
-    return [path.read_text() for path in out.glob("*/faults.jsonl")]
+    return Ended(ended.returncode, ended.stdout, ended.stderr, run.folder)
 
 
 def mishap(bench: TestBench, gateway: str, *words: str) -> None:

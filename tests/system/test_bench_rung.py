@@ -25,6 +25,7 @@ from brownout.rig import lock
 from brownout.rig.file import read_rig
 from brownout.rig.outlets import open_outlets
 from mqtt_bed import wait_until
+from running import count_faults, fault_records
 
 pytestmark = pytest.mark.system
 GATEWAYS = {"east": ["b1", "b2"], "west": ["b3", "b4"]}
@@ -464,7 +465,7 @@ def test_what_a_hub_only_says_and_what_ends_by_itself_leaves_a_campaign_unknown(
     assert "UNKNOWN (campaign trusted-liar, seed 1)" in said
     assert "serial port still there, the switch says off" in said
     assert "invalid" not in said.lower()
-    early = {fault["kind"] for fault in faults(tmp_path) if "ended_early" in fault["evidence"]}
+    early = {fault["kind"] for fault in fault_records(tmp_path) if "ended_early" in fault["evidence"]}
     assert early == set(undo), ended.stdout
 
 
@@ -481,19 +482,9 @@ def undoing(bench: TestBench) -> dict[str, tuple[Gateway, list[list[str]]]]:
     return {kind: (open_gateway(bench.rig.gateways[where]), commands) for kind, (where, commands) in undo.items()}
 
 
-def faults(runs: Path) -> list[dict[str, Any]]:
-    """What the only run there has told of its faults so far."""
-    lines = [line for path in runs.glob("*/faults.jsonl") for line in path.read_text().splitlines(True)]
-    return [json.loads(line) for line in lines if line.endswith("\n")]
-
-
 def end(run: Future[Any], kind: str, gateway: Gateway, commands: list[list[str]], runs: Path) -> None:
     """Undo a fault as soon as it is proven."""
-
-    def is_proven() -> bool:
-        return any((fault["kind"], fault["stage"]) == (kind, "proven") for fault in faults(runs))
-
-    wait_until(lambda: run.done() or is_proven(), f"{kind} is proven", 60.0)
+    wait_until(lambda: run.done() or count_faults(runs, "proven", kind), f"{kind} is proven", 60.0)
     for command in commands:
         gateway.run(command)
     gateway.close()

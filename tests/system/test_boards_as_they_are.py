@@ -7,7 +7,6 @@ import json
 import signal
 import socket
 import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -17,12 +16,13 @@ from brownout import load_campaign, load_rig
 from brownout.campaign.fit import fit
 from brownout.campaign.planner import plan
 from brownout.cli import main
+from by_hand import BROWNOUT
 from mqtt_bed import free_port, wait_until
+from running import Running
 from stand_ins import RELAYS, Firmware, StandIn, arduino, esp_idf, publisher
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("mosquitto")]
 
-BROWNOUT = (sys.executable, "-m", "brownout")
 CUT = """
 [campaign]
 name = "cut"
@@ -168,16 +168,11 @@ def test_a_welded_relay_proves_no_cut(plug: Plug, capsys: Any) -> None:
 @pytest.mark.rest
 def test_ctrl_c_ends_a_night_with_a_verdict_on_what_was_seen(plug: Plug) -> None:
     behind_relays(board := plug(arduino))
-    Path("cut.toml").write_text(CUT)
-    words = [*BROWNOUT, "run", "cut.toml", "--rig", "rig.toml", "--for", "10m", "--json"]
-    with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as command:
-        wait_until(
-            lambda: "".join(map(Path.read_text, Path().glob("runs/*/faults.jsonl"))).count('"applied"') > 1,
-            "a second cut",
-            60,
-        )
-        command.send_signal(signal.SIGINT)
-        said = command.communicate(timeout=60)[0]
-    assert (command.returncode, json.loads(said)["verdict"]) == (130, "valid"), said
+    with Running(Path.cwd(), CUT, "--rig", "rig.toml", "--for", "10m", "--json") as run:
+        wait_until(lambda: run.reached("applied") > 1, "a second cut", 60)
+        run.process.send_signal(signal.SIGINT)
+        ended = run.end()
+    said = ended.stdout
+    assert (ended.returncode, json.loads(said)["verdict"]) == (130, "valid"), said
     assert "the run was stopped by Ctrl-C before" in checks(said)["faults"]["detail"]
     assert board.relay.read_text() == "1\n"

@@ -23,6 +23,7 @@ from brownout.wire.cable import open_port
 from brownout_virtual.command.board import CommandBoard, make_flash
 from brownout_virtual.process import process_state
 from processes import see_gone
+from running import fault_records
 from virtual_bed import Lab, start_lab
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("cc")]
@@ -80,8 +81,7 @@ def judge(folder: Path, command: str, bug: int) -> None:
     else:
         assert (done.returncode, [check["name"] for check in others]) == (1, ["remembers"])
         assert "b1 lost `count`" in others[0]["detail"]
-    (faults,) = folder.glob("runs/*/faults.jsonl")
-    records = [json.loads(line) for line in faults.read_text().splitlines()]
+    records = fault_records(folder / "runs")
     cuts = [record["evidence"]["b1"]["cut"] for record in records if record["stage"] == "proven"]
     assert [cut["torn"] for cut in cuts] == [True] * 4
 

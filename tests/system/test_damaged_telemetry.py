@@ -5,8 +5,6 @@ from __future__ import annotations
 import json
 import os
 import signal
-import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,6 +13,7 @@ from typing import Any
 import pytest
 from brownout_node.core import codec, schema
 from mqtt_bed import Client
+from running import Running
 from virtual_bed import Lab, start_lab
 
 pytestmark = pytest.mark.system
@@ -57,7 +56,6 @@ for_s = 0.5
 progress_within_s = 8.0
 converge_within_s = 8.0
 """
-ENDS_WITHIN_S = 90.0
 TERMINATED_WITHIN_S = 4.0  # of a processor's time: how long that takes is the machine's affair
 FAR = 2**60
 
@@ -93,17 +91,11 @@ def stranger(lab: Lab) -> Iterator[Client]:
     client.close()
 
 
-def start(lab: Lab, folder: Path, campaign: str = CAMPAIGN) -> subprocess.Popen[str]:
-    (folder / "campaign.toml").write_text(campaign, encoding="utf-8")
+def start(lab: Lab, folder: Path, campaign: str = CAMPAIGN) -> Running:
     lab.write_rig(folder / "rig.toml")
-    words = ["run", "campaign.toml", "--rig", "rig.toml", "--seed", "1", "--no-live", "--json"]
-    command = [sys.executable, "-m", "brownout", *words]
-    return subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.PIPE, encoding="utf-8")
-
-
-def follow(process: subprocess.Popen[str], phase: str) -> None:
-    assert process.stderr is not None
-    assert any(line.startswith(phase) for line in process.stderr), f"it ended before {phase!r}"
+    run = Running(folder, campaign, "--rig", "rig.toml", "--json")
+    run.follow("campaign")
+    return run
 
 
 def computed_s(pid: int) -> float:
@@ -123,15 +115,14 @@ def telemetry(document: dict[str, Any]) -> dict[str, Any]:
 
 
 def test_malformed_messages_are_counted_and_named(lab: Lab, stranger: Client, tmp_path: Path) -> None:
-    process = start(lab, tmp_path, UPGRADE)
-    follow(process, "campaign")
+    run = start(lab, tmp_path, UPGRADE)
     for _ in range(3):
         for topic, payload in MALFORMED.items():
             stranger.publish(f"bed/{topic}", payload, qos=1)
         time.sleep(0.3)  # while clients ask for something
-    out, errors = process.communicate(timeout=ENDS_WITHIN_S)
-    assert process.returncode == 0, errors
-    document = json.loads(out)
+    ended = run.end()
+    assert ended.returncode == 0, ended.stderr
+    document = json.loads(ended.stdout)
     assert document["verdict"] == "valid"
     found = telemetry(document)
     assert found["metrics"]["malformed"] == 12
@@ -140,13 +131,12 @@ def test_malformed_messages_are_counted_and_named(lab: Lab, stranger: Client, tm
 
 @pytest.mark.long  # test_strays.py has them without boards, and the run below one that is terminated
 def test_false_numbers_are_gaps_and_no_lists(lab: Lab, stranger: Client, tmp_path: Path) -> None:
-    process = start(lab, tmp_path)
-    follow(process, "campaign")
+    run = start(lab, tmp_path)
     stranger.publish("bed/ev/b1", event(FAR, schema.CONNECTED, ("mqtt",)), qos=1)
     stranger.publish("bed/ev/b1", event(FAR + 1, schema.LOST_EVENTS, (2, FAR - 1)), qos=1)
-    out, errors = process.communicate(timeout=ENDS_WITHIN_S)
-    assert process.returncode == 3, errors
-    assert "b1" in telemetry(json.loads(out))["detail"]
+    ended = run.end()
+    assert ended.returncode == 3, ended.stderr
+    assert "b1" in telemetry(json.loads(ended.stdout))["detail"]
 
 
 @pytest.mark.long  # test_killed_host.py interrupts a run whose telemetry is whole, and test_strays.py has the numbers
@@ -154,17 +144,15 @@ def test_false_numbers_are_gaps_and_no_lists(lab: Lab, stranger: Client, tmp_pat
 def test_a_run_that_is_terminated_ends_soon_and_leaves_the_rig_whole(
     lab: Lab, stranger: Client, tmp_path: Path, phase: str
 ) -> None:
-    process = start(lab, tmp_path)
-    follow(process, "campaign")
+    run = start(lab, tmp_path)
     stranger.publish("bed/ev/b1", event(FAR, schema.LOST_EVENTS, (2, FAR - 1)), qos=1)
     if phase != "campaign":
-        follow(process, phase)
-    ended_s, spent_s = reaped_s(), computed_s(process.pid)
-    process.send_signal(signal.SIGTERM)
-    _out, errors = process.communicate(timeout=ENDS_WITHIN_S)
+        run.follow(phase)
+    ended_s, spent_s = reaped_s(), computed_s(run.process.pid)
+    run.process.send_signal(signal.SIGTERM)
+    ended = run.end()
     took_s = reaped_s() - ended_s - spent_s
-    assert process.returncode == 130 and "what was seen is kept in" in errors
+    assert ended.returncode == 130 and "what was seen is kept in" in ended.stderr
     assert took_s < TERMINATED_WITHIN_S
-    (run,) = (tmp_path / "runs").iterdir()
-    assert json.loads((run / "verdict.json").read_text(encoding="utf-8"))["verdict"] == "unknown"
+    assert run.verdict()["verdict"] == "unknown"
     assert all(board["on"] for board in lab.labctl("status")["state"]["boards"].values())

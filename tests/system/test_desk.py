@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 from brownout.flashing.prompt import PROMPT_WITHIN_S, BoardPrompt
 from by_hand import here
+from running import fault_records
 from virtual_bed import start_lab
 
 pytestmark = pytest.mark.system
@@ -70,8 +71,7 @@ def proven(folder: Path, seed: int, text: str = SHORT) -> set[str]:
     (folder / "short.toml").write_text(text)
     run = brownout(folder, "run", "short.toml", "--rig", "rig.toml", "--seed", str(seed), "--json")
     assert json.loads(run.stdout)["verdict"] == "valid"
-    (runs,) = (folder / "runs").iterdir()
-    faults = [json.loads(line) for line in (runs / "faults.jsonl").read_text().splitlines()]
+    faults = fault_records(folder / "runs")
     assert not [fault for fault in faults if fault["stage"] == "unproven"], run.stdout
     return {fault["kind"] for fault in faults if fault["stage"] == "proven"}
 

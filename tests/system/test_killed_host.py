@@ -17,6 +17,7 @@ from brownout.history.types import FaultStage
 from by_hand import BROWNOUT, here
 from mqtt_bed import wait_until
 from processes import descendants, see_gone
+from running import Running, count_faults
 
 pytestmark = pytest.mark.system
 
@@ -64,44 +65,23 @@ def brownout(*words: str, code: int) -> str:
     return done.stdout
 
 
-def start(out: Path, campaign: str = STRUCK, rig: str = "virtual") -> subprocess.Popen[str]:
-    file = out.with_suffix(".toml")
-    file.write_text(campaign, encoding="utf-8")
-    words = ["run", str(file), "--rig", rig, "--seed", "1", "--no-live", "--out", str(out)]
-    return subprocess.Popen([*BROWNOUT, *words], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
-
-
-def follow(process: subprocess.Popen[str], phase: str, lines: int) -> None:
-    """Read what it says of its progress, to the `lines`-th line after `phase` has begun."""
-    assert process.stderr is not None
-    seen: list[str] = []
-    for line in process.stderr:
-        seen.append(line)
-        if any(entry.startswith(phase) for entry in seen):
-            if lines == 0:
-                return
-            lines -= 1
-    raise AssertionError(f"it ended before {phase!r}: {seen}")
-
-
 @pytest.mark.parametrize(
     ("phase", "most_lines"), [pytest.param("flashing", 2, marks=pytest.mark.long), ("campaign", 3)]
 )
 def test_nothing_outlives_a_killed_host_and_healing_finishes_its_folder(
     tmp_path: Path, phase: str, most_lines: int
 ) -> None:
-    process = start(tmp_path)
-    follow(process, phase, Random(phase).randrange(most_lines))
-    relatives = descendants(process.pid)
-    assert len(relatives) >= 5, "a lab with three boards runs below it"
-    process.kill()
-    process.wait(10)
-    see_gone(relatives)
-    (folder,) = tmp_path.iterdir()
+    with Running(tmp_path, STRUCK, "--rig", "virtual") as run:
+        run.follow(phase, Random(phase).randrange(most_lines))
+        relatives = descendants(run.process.pid)
+        assert len(relatives) >= 5, "a lab with three boards runs below it"
+        run.process.kill()
+        see_gone(relatives)
+    folder, runs = run.folder, str(run.runs)
 
     assert "interrupted before its end" in brownout("check", str(folder), code=3)  # readable as it was left
-    assert folder.name in brownout("heal", str(tmp_path), code=0)
-    assert f"there was nothing to heal in {tmp_path}" in brownout("heal", str(tmp_path), code=0)
+    assert folder.name in brownout("heal", runs, code=0)
+    assert f"there was nothing to heal in {runs}" in brownout("heal", runs, code=0)
     assert not (folder / "lab").exists()
     document = json.loads(brownout("check", str(folder), "--json", code=3))
     assert document["verdict"] == "unknown"
@@ -121,8 +101,7 @@ def test_an_interrupted_run_heals_keeps_its_folder_and_says_unknown(tmp_path: Pa
     as_usual = ["env", "--default-signal=HUP"]  # these tests may run under nohup
     process = subprocess.Popen([*as_usual, *BROWNOUT, *words], stdout=theirs, stderr=theirs)
     os.close(theirs)
-    applied = '"stage":"applied"'
-    wait_until(lambda: any(applied in file.read_text() for file in tmp_path.glob("*/faults.jsonl")), "a fault", 60.0)
+    wait_until(lambda: count_faults(tmp_path, "applied"), "a fault", 60.0)
     relatives = descendants(process.pid)
     os.close(ours)
     process.send_signal(signal.SIGHUP)
@@ -155,14 +134,12 @@ def test_a_run_in_the_background_outlives_its_terminal(tmp_path: Path) -> None:
 def test_a_disk_that_gets_full_ends_a_run_with_a_sentence(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """What boards tell then is lost, so there is no verdict. A limit stands for the disk."""
     monkeypatch.setenv("PYTHONDONTWRITEBYTECODE", "1")  # Python would keep half a module, for other tests to read
-    process = start(tmp_path, STRUCK.replace("duration_s = 10.0", "duration_s = 60.0"), "sim")
-    follow(process, "campaign", 0)
-    resource.prlimit(process.pid, resource.RLIMIT_FSIZE, (10_000, 10_000))
-    assert process.stderr is not None
-    said = process.stderr.read()
-    assert process.wait(60) == 4, said
-    assert "Traceback" not in said
-    (folder,) = tmp_path.iterdir()
+    with Running(tmp_path, STRUCK.replace("duration_s = 10.0", "duration_s = 60.0"), "--rig", "sim") as run:
+        run.follow("campaign")
+        resource.prlimit(run.process.pid, resource.RLIMIT_FSIZE, (10_000, 10_000))
+        ended = run.end()
+    folder, said = run.folder, ended.stderr
+    assert ended.returncode == 4, said
     assert f"the run cannot be kept: {folder}" in said and "make room there" in said
     assert not (folder / "verdict.json").exists()
 
@@ -171,17 +148,16 @@ def test_a_lab_that_ends_in_mid_run_is_no_violation(tmp_path: Path, monkeypatch:
     """Nothing that clients ask for after that can be sent: the boards are not to blame."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     brownout("lab", "up", "--boards", "2", code=0)
-    process = start(tmp_path / "runs", SHORT.replace("voters = 3", "voters = 2"), "lab")
-    try:
-        follow(process, "waiting for progress", 0)
-        process.send_signal(signal.SIGSTOP)  # it might be done before the lab is down
-    finally:
-        brownout("lab", "down", code=0)
-        process.send_signal(signal.SIGCONT)
-    assert process.stderr is not None
-    said = process.stderr.read()
-    assert process.wait(60) == 4, said
-    assert "Traceback" not in said and "ended in mid-run; is the rig still up?" in said
+    with Running(tmp_path, SHORT.replace("voters = 3", "voters = 2"), "--rig", "lab") as run:
+        try:
+            run.follow("waiting for progress")
+            run.process.send_signal(signal.SIGSTOP)  # it might be done before the lab is down
+        finally:
+            brownout("lab", "down", code=0)
+            run.process.send_signal(signal.SIGCONT)
+        ended = run.end()
+    assert ended.returncode == 4, ended.stderr
+    assert "ended in mid-run; is the rig still up?" in ended.stderr
     assert not list(tmp_path.glob("runs/*/verdict.json"))
 
 

@@ -7,12 +7,12 @@ import subprocess
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 from brownout.cli import main
 from by_hand import BROWNOUT, Shell
 from mqtt_bed import wait_until
+from running import Running, fault_records
 
 pytestmark = pytest.mark.system
 
@@ -42,47 +42,8 @@ def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
     opened.run("lab", "down")
 
 
-class Campaign:
-    """One that runs in a terminal of its own."""
-
-    def __init__(self, shell: Shell, text: str, name: str) -> None:
-        self.file = f"{name}.toml"
-        (shell.home / self.file).write_text(text)
-        self._runs = shell.home / name
-        words = [*BROWNOUT, "run", self.file, "--rig", "lab", "--out", name, "--no-live"]
-        self.process = subprocess.Popen(
-            words, env=shell.environment, cwd=shell.home, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
-        )
-
-    def __enter__(self) -> Campaign:
-        return self
-
-    def __exit__(self, *_exception: object) -> None:
-        if self.process.poll() is None:
-            self.process.terminate()
-        self.process.communicate()
-
-    @property
-    def folder(self) -> Path:
-        (found,) = self._runs.iterdir()
-        return found
-
-    def faults(self) -> list[Any]:
-        """What was told so far."""
-        assert self.process.poll() is None, self.process.communicate()[0]
-        path = next(iter(self._runs.glob("*/faults.jsonl")), None)
-        return (
-            []
-            if path is None
-            else [json.loads(line) for line in path.read_text().splitlines(keepends=True) if line[-1:] == "\n"]
-        )
-
-    def reached(self, kind: str, stage: str) -> bool:
-        return any((fault["kind"], fault["stage"]) == (kind, stage) for fault in self.faults())
-
-    def verdict(self) -> Any:
-        self.process.wait(120)
-        return json.loads((self.folder / "verdict.json").read_text())
+def start(shell: Shell, text: str, name: str) -> Running:
+    return Running(shell.home / name, text, "--rig", "lab", environment=shell.environment)
 
 
 def starts(shell: Shell) -> dict[str, int]:
@@ -113,8 +74,8 @@ def test_only_who_looks_may_use_a_lab_that_a_run_has(
     for duration_s in (12, 90):  # the second where the machine is too busy for all commands within the first
         text = HEAD.format(duration_s=duration_s)
         text += FAULT.format(kind="cut", more="select = ['b2']", at_s=0.5, for_s=0.5)
-        with Campaign(shell, text, f"for-{duration_s}") as campaign:
-            wait_until(lambda run=campaign: run.reached("cut", "healed"), "the run's only cut is over", 60)  # type: ignore[misc]
+        with start(shell, text, f"for-{duration_s}") as campaign:
+            wait_until(lambda run=campaign: run.reached("healed", "cut"), "the run's only cut is over", 60)  # type: ignore[misc]
             over_s = time.monotonic() + duration_s - 2  # its cut was over after one
             try:
                 only_looks_are_allowed(shell, here, campaign)
@@ -129,7 +90,7 @@ def test_only_who_looks_may_use_a_lab_that_a_run_has(
     shell.run("power", "cycle", "b1")  # it is free again
 
 
-def only_looks_are_allowed(shell: Shell, here: Here, campaign: Campaign) -> None:
+def only_looks_are_allowed(shell: Shell, here: Here, campaign: Running) -> None:
     before = starts(shell)
     for words in (
         ("flash",),
@@ -142,7 +103,7 @@ def only_looks_are_allowed(shell: Shell, here: Here, campaign: Campaign) -> None
         ("heal", "--rig", "lab"),
         ("console", "b1", "--exec", "1"),
         ("backup", "--out", "saved"),
-        ("run", campaign.file, "--rig", "lab", "--no-live"),
+        ("run", str(campaign.file), "--rig", "lab", "--no-live"),
     ):
         refused = here.said(*words, code=4)
         assert f"another run has the lab in {shell.home}" in refused, words
@@ -195,16 +156,12 @@ def test_faults_that_end_before_their_time_make_the_run_unknown(shell: Shell) ->
     for (kind, more, _undo, _said), begins_s in zip(EARLY, at_s, strict=True):
         text += FAULT.format(kind=kind, more=more, at_s=begins_s, for_s=for_s)
     labctl = Path(shell.document("lab", "status")["directory"]) / "bin" / "labctl"
-    with Campaign(shell, text, "early") as campaign:
+    with start(shell, text, "early") as campaign:
         for kind, _more, undo, _said in EARLY:
-            wait_until(lambda kind=kind: campaign.reached(kind, "proven"), f"{kind} is proven", 60)  # type: ignore[misc]
+            wait_until(lambda kind=kind: campaign.reached("proven", kind), f"{kind} is proven", 60)  # type: ignore[misc]
             subprocess.run([labctl, *undo], check=True, capture_output=True, timeout=60)
         judged = campaign.verdict()
-        told = {
-            fault["kind"]: fault
-            for fault in map(json.loads, (campaign.folder / "faults.jsonl").open())
-            if fault["stage"] == "unproven"
-        }
+    told = {fault["kind"]: fault for fault in fault_records(campaign.runs) if fault["stage"] == "unproven"}
     assert judged["verdict"] == "unknown"
     (check,) = [check for check in judged["checks"] if check["name"] == "faults"]
     assert f"(cut) was proven and ended by itself: {told['cut']['evidence']['ended_early']}" in check["detail"]

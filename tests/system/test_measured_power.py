@@ -15,6 +15,7 @@ from brownout.labs.open_rig import OpenRig
 from brownout.rig.file import read_rig
 from by_hand import Shell
 from instruments import for_sigrok, instrument, with_modem_lines
+from running import fault_records
 from sshd import Sshd
 from virtual_bed import start_lab
 
@@ -85,10 +86,6 @@ def test_boards_get_their_own_voltage_back_after_a_crash(desk: Shell, monkeypatc
     assert "b2 has its 3.3 V again, after 2.80 V" in desk.run("heal", "--rig", "rig.toml").stdout
 
 
-def faults(desk: Shell) -> str:
-    return "".join(path.read_text() for path in desk.home.glob("runs/*/faults.jsonl"))
-
-
 @pytest.mark.needs("sshd", "ssh-keygen")
 def test_a_board_keeps_its_power_when_the_host_hangs_up(tmp_path: Path) -> None:
     """What holds the kit is no part of the session that started it."""
@@ -111,7 +108,7 @@ def test_a_campaign_runs_on_kits_and_says_what_it_costs(desk: Shell) -> None:
     document = desk.document("run", "short.toml", "--rig", "rig.toml", "--seed", "1")
     assert document["verdict"] == "valid", document
     (folder,) = (desk.home / "runs").iterdir()
-    told = [json.loads(line) for line in faults(desk).splitlines()]
+    told = fault_records(desk.home / "runs")
     (proof,) = [fault["evidence"]["b1"] for fault in told if fault["kind"] == "cut" and fault["stage"] == "proven"]
     assert (proof["switch"], proof["silent"]) == ("off", True)
     (proof,) = [fault["evidence"]["b2"] for fault in told if fault["kind"] == "sag" and fault["stage"] == "proven"]
@@ -134,7 +131,7 @@ def test_a_supply_that_is_off_proves_no_sag(desk: Shell) -> None:
     (desk.home / "short.toml").write_text(both)
     document = desk.document("run", "short.toml", "--rig", "rig.toml", "--seed", "1", code=3)
     assert document["verdict"] == "unknown"
-    told = [json.loads(line) for line in faults(desk).splitlines()]
+    told = fault_records(desk.home / "runs")
     (proof,) = [fault["evidence"]["b1"] for fault in told if fault["kind"] == "sag" and fault["stage"] == "unproven"]
     assert proof["volts"] == 0.0
 
@@ -148,7 +145,7 @@ def test_a_campaign_runs_on_korads(desk: Shell, monkeypatch: pytest.MonkeyPatch)
     (desk.home / "short.toml").write_text(SHORT)
     document = desk.document("run", "short.toml", "--rig", "rig.toml", "--seed", "1")
     assert document["verdict"] == "valid", document
-    told = [json.loads(line) for line in faults(desk).splitlines()]
+    told = fault_records(desk.home / "runs")
     proofs = {fault["kind"]: fault["evidence"] for fault in told if fault["stage"] == "proven"}
     assert proofs["cut"]["b1"]["switch"] == "off"
     assert proofs["sag"]["b2"]["volts"] == 2.4

@@ -7,7 +7,6 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 import time
 from contextlib import ExitStack
 from pathlib import Path
@@ -16,6 +15,7 @@ import pytest
 from bench_bed import TestBench, brownout
 from brownout import resources
 from processes import descendants
+from running import Running
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("mosquitto")]
 STANDS_S = 3.0  # longer than the two seconds for which nobody is told to have stood still
@@ -107,18 +107,12 @@ def act(action: str, host: int, stack: ExitStack) -> None:
     ids=lambda value: value.replace(" ", "-") if value in NAMED else "voting" if value == VOTING else "own",
 )
 def test_what_happens_from_outside_is_named_and_accuses_nobody(campaign: str, action: str, tmp_path: Path) -> None:
-    (tmp_path / "outside.toml").write_text(campaign, encoding="utf-8")
     shutil.copytree(resources.outages()["outage"].parent / "thermometer", tmp_path / "thermometer")
-    words = [sys.executable, "-m", "brownout", "run", "outside.toml", "--seed", "1", "--plain"]
-    run = subprocess.Popen(words, cwd=tmp_path, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
-    assert run.stderr is not None
-    with ExitStack() as stack, run:
-        next(line for line in run.stderr if line.startswith("campaign "))
+    with ExitStack() as stack, Running(tmp_path, campaign) as run:
+        run.follow("campaign ")
         time.sleep(1.0)  # what happens while the rig comes up is no part of the run
-        act(action, run.pid, stack)
-        run.stderr.read()
-    (folder,) = (tmp_path / "runs").glob("*-outside-1")
-    document = json.loads((folder / "verdict.json").read_text(encoding="utf-8"))
+        act(action, run.process.pid, stack)
+        document = run.verdict()
     checks = {check["name"]: check for check in document["checks"]}
     assert "invalid" not in {check["verdict"] for check in checks.values()}, document["first"]
     assert NAMED[action] in json.dumps(checks["faults"])
