@@ -17,20 +17,8 @@ import pytest
 from brownout.labs.bench.lab import BenchLab
 from brownout.labs.virtual.lab import BenchOptions, down, up
 from brownout.rig.file import Rig, read_rig
-from by_hand import BROWNOUT, here
 
 WITHIN_S = 30.0  # only so that what hangs ends: a busy machine is no failure
-CAMPAIGN_WITHIN_S = 120.0
-
-
-def brownout(*words: str) -> subprocess.CompletedProcess[str]:
-    """The command line; never a traceback."""
-    if threading.current_thread() is threading.main_thread():
-        done = here(*words)
-    else:  # it listens to signals, which only a main thread gets
-        done = subprocess.run([*BROWNOUT, *words], capture_output=True, text=True, timeout=CAMPAIGN_WITHIN_S)
-    assert "Traceback" not in done.stderr, done.stderr
-    return done
 
 
 def namespaces() -> set[str]:

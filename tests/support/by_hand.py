@@ -8,13 +8,15 @@ import json
 import os
 import subprocess
 import sys
+import threading
 from pathlib import Path
 from typing import Any
 from unittest import mock
 
 from brownout.cli import main
 
-BROWNOUT = [sys.executable, "-c", "import sys; from brownout.cli import main; sys.exit(main())"]
+BROWNOUT = [sys.executable, "-m", "brownout"]
+WITHIN_S = 120.0
 
 
 def here(*words: str, folder: Path | None = None, **environment: str) -> subprocess.CompletedProcess[str]:
@@ -29,6 +31,28 @@ def here(*words: str, folder: Path | None = None, **environment: str) -> subproc
         code = main(list(words))
     out, err = (stream.buffer.getvalue().decode("utf-8", "surrogateescape") for stream in said)
     return subprocess.CompletedProcess(words, code, out, err)
+
+
+def brownout(
+    *words: str, code: int | None = None, folder: Path | None = None, given: str | None = None, **environment: str
+) -> subprocess.CompletedProcess[str]:
+    """Runs a command, in this process where it can. It must print no traceback, and exit with `code` if that is given.
+
+    given: what is typed at a console.
+    """
+    outlives = words[:2] == ("lab", "up")
+    reads_keys = given is not None or (words[0] == "console" and "--exec" not in words)
+    gets_signals = threading.current_thread() is threading.main_thread()
+    if gets_signals and not outlives and not reads_keys:
+        done = here(*words, folder=folder, **environment)
+    else:
+        done = subprocess.run(
+            [*BROWNOUT, *words], env={**os.environ, **environment}, cwd=folder, input=given or "", capture_output=True,
+            text=True, timeout=WITHIN_S, check=False,
+        )  # fmt: skip
+    assert "Traceback" not in done.stderr or "<stdin>" in done.stderr, done.stderr
+    assert code in (None, done.returncode), done.stderr + done.stdout
+    return done
 
 
 def document_of(folder: Path, *words: str, codes: tuple[int, ...] = (0, 1, 3)) -> Any:
@@ -48,18 +72,7 @@ class Shell:
         self.environment = {**os.environ, **self.own}
 
     def run(self, *words: str, code: int = 0, given: str | None = None) -> subprocess.CompletedProcess[str]:
-        """given: what is typed, to a console."""
-        outlives = words[:2] == ("lab", "up")
-        if given is None and not outlives and (words[0] != "console" or "--exec" in words):
-            result = here(*words, folder=self.home, **self.own)
-        else:
-            result = subprocess.run(
-                [*BROWNOUT, *words], env=self.environment, cwd=self.home, input=given or "", capture_output=True,
-                text=True, timeout=120, check=False,
-            )  # fmt: skip
-        assert "Traceback" not in result.stderr or "<stdin>" in result.stderr, result.stderr
-        assert result.returncode == code, result.stderr + result.stdout
-        return result
+        return brownout(*words, code=code, folder=self.home, given=given, **self.own)
 
     def document(self, *words: str, code: int = 0) -> Any:
         return json.loads(self.run(*words, "--json", code=code).stdout)

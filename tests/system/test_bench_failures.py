@@ -8,8 +8,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from bench_bed import TestBench, bench_fixture, brownout
+from bench_bed import TestBench, bench_fixture
 from bench_failures import GATEWAYS, after, cut_off, dark, hurt, mishap
+from by_hand import brownout
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("faketime")]
 

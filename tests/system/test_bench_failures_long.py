@@ -5,9 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from bench_bed import TestBench, bench_fixture, brownout
+from bench_bed import TestBench, bench_fixture
 from bench_failures import GATEWAYS, after, cut_off, dark, hurt, mishap
 from brownout.labs.bench.lab import BenchLab
+from by_hand import brownout
 
 pytestmark = [pytest.mark.long, pytest.mark.system, pytest.mark.timeout(300)]
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from bench_bed import Probe, TestBench, bench_fixture, brownout, namespaces, probe_all, settled
+from bench_bed import Probe, TestBench, bench_fixture, namespaces, probe_all, settled
 from brownout.contracts import Gateway
 from brownout.errors import RigError
 from brownout.gateway.connection import open_gateway
@@ -24,6 +24,7 @@ from brownout.on_gateway.links.rule import LinkRule
 from brownout.rig import lock
 from brownout.rig.file import read_rig
 from brownout.rig.outlets import open_outlets
+from by_hand import brownout
 from mqtt_bed import wait_until
 from running import count_faults, fault_records
 

@@ -22,6 +22,7 @@ from brownout.rig.file import read_rig
 from brownout.wire.cable import open_port
 from brownout_virtual.command.board import CommandBoard, make_flash
 from brownout_virtual.process import process_state
+from by_hand import brownout
 from processes import see_gone
 from running import fault_records
 from virtual_bed import Lab, start_lab
@@ -64,17 +65,12 @@ def image(tmp_path: Path) -> None:
     subprocess.run([*compiler, layout, "-o", tmp_path / "odometer.elf", *sources], check=True)
 
 
-def brownout(folder: Path, *words: str, typed: str = "") -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "brownout", *words]
-    return subprocess.run(command, cwd=folder, input=typed, capture_output=True, text=True, check=False)
-
-
 def judge(folder: Path, command: str, bug: int) -> None:
     """The correct program is valid after cuts inside erases and programs; a planted bug is named by `remembers`."""
     rig = f'[virtual]\nflash = "1m"\nrun = """{command}"""\n'
     (folder / "rig.toml").write_text(rig.replace("BUG", str(bug)))
     (folder / "writes.toml").write_text(CAMPAIGN)
-    done = brownout(folder, "run", "writes.toml", "--rig", "rig.toml", "--seed", "1", "--json")
+    done = brownout("run", "writes.toml", "--rig", "rig.toml", "--seed", "1", "--json", folder=folder)
     others = [check for check in json.loads(done.stdout)["checks"] if check["verdict"] != "valid"]
     if bug == NO_BUG:
         assert (done.returncode, others) == (0, [])
@@ -113,7 +109,7 @@ def test_an_image_under_qemu_is_judged_by_cuts_inside_its_writes(tmp_path: Path,
 @pytest.mark.usefixtures("odometer")
 def test_new_outage_makes_a_rig_and_a_campaign_of_a_command(tmp_path: Path) -> None:
     command = PROCESS.replace("BUG", str(NO_BUG))
-    done = brownout(tmp_path, "new", "outage", "--run", command, "--flash", "8k", "--listen", "5")
+    done = brownout("new", "outage", "--run", command, "--flash", "8k", "--listen", "5", folder=tmp_path, given="")
     assert done.returncode == 0, done.stderr
     assert read_rig(tmp_path / "rig.toml").place.command.words == tuple(command.split())
     plan = read_campaign(tmp_path / "outage.toml")
@@ -127,7 +123,7 @@ def test_new_outage_makes_a_rig_and_a_campaign_of_a_command(tmp_path: Path) -> N
 
 @pytest.mark.rest
 def test_new_outage_quotes_a_command_that_fails_and_writes_nothing(tmp_path: Path) -> None:
-    done = brownout(tmp_path, "new", "outage", "--run", "sh -c 'echo no such machine >&2; exit 3'")
+    done = brownout("new", "outage", "--run", "sh -c 'echo no such machine >&2; exit 3'", folder=tmp_path, given="")
     assert done.returncode == 4
     assert "ended with exit 3\n  no such machine" in done.stderr
     assert not list(tmp_path.glob("*.toml"))
@@ -141,7 +137,7 @@ def test_each_board_has_a_free_port_at_which_it_can_show_that_it_works(tmp_path:
         '[campaign]\nname = "web"\nduration_s = 1\nboards = 2\n[under_test]\nworks = { port = "{address}:{free}" }\n'
         '[[fault]]\nkind = "blackout"\nat_s = 0.2\nfor_s = 0.3\n'
     )
-    done = brownout(tmp_path, "run", "web.toml", "--rig", "rig.toml", "--json")
+    done = brownout("run", "web.toml", "--rig", "rig.toml", "--json", folder=tmp_path)
     checks = {check["name"]: check for check in json.loads(done.stdout)["checks"]}
     assert checks["comes back"]["verdict"] == "valid"
     assert "2 power cuts on 2 boards" in checks["comes back"]["detail"]

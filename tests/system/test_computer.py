@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from bench_bed import TestBench, bench_fixture, brownout
+from bench_bed import TestBench, bench_fixture
 from brownout.errors import RigError
 from brownout.flashing.prompt import BoardPrompt
 from brownout.gateway.computers import setup_computer
@@ -19,6 +19,7 @@ from brownout.labs import doctor
 from brownout.labs.bench.lab import BenchLab
 from brownout.labs.desk import discover
 from brownout.labs.open_rig import OpenRig
+from by_hand import brownout
 from mqtt_bed import wait_until
 from processes import children, see_gone
 

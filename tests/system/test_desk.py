@@ -7,14 +7,13 @@ import os
 import re
 import signal
 import subprocess
-import sys
 import tty
 from collections.abc import Iterator
 from pathlib import Path
 
+import by_hand
 import pytest
 from brownout.flashing.prompt import PROMPT_WITHIN_S, BoardPrompt
-from by_hand import here
 from running import fault_records
 from virtual_bed import start_lab
 
@@ -30,8 +29,7 @@ def ports(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 
 def brownout(folder: Path, *words: str, code: int = 0) -> subprocess.CompletedProcess[str]:
     """The command line in that folder; its stderr without the line ends that depend on the terminal."""
-    done = here(*words, folder=folder)
-    assert done.returncode == code, done
+    done = by_hand.brownout(*words, code=code, folder=folder)
     done.stderr = " ".join(done.stderr.split())
     return done
 
@@ -166,7 +164,7 @@ def test_an_owner_gets_a_board_back(ports: Path, tmp_path: Path) -> None:
 def test_an_interrupt_does_not_wait_for_a_port_that_says_nothing(tmp_path: Path) -> None:
     board, port = os.openpty()
     tty.setraw(port)
-    words = [sys.executable, "-m", "brownout", "rig", "new", "--port", os.ttyname(port)]
+    words = [*by_hand.BROWNOUT, "rig", "new", "--port", os.ttyname(port)]
     with subprocess.Popen(words, cwd=tmp_path, stderr=subprocess.PIPE, text=True) as command:
         assert b"\x03" in os.read(board, 16), "it asks"
         command.send_signal(signal.SIGINT)

@@ -14,7 +14,7 @@ from random import Random
 import pytest
 from brownout.history.folder import load
 from brownout.history.types import FaultStage
-from by_hand import BROWNOUT, here
+from by_hand import BROWNOUT, brownout, here
 from mqtt_bed import wait_until
 from processes import descendants, see_gone
 from running import Running, count_faults
@@ -54,17 +54,6 @@ converge_within_s = 2.0
 """
 
 
-def brownout(*words: str, code: int) -> str:
-    """In this process, unless it is to outlive it."""
-    if words[0] == "lab":
-        done = subprocess.run([*BROWNOUT, *words], capture_output=True, text=True, timeout=60, check=False)
-    else:
-        done = here(*words)
-    assert "Traceback" not in done.stderr, done.stderr
-    assert done.returncode == code, (done.stdout, done.stderr)
-    return done.stdout
-
-
 @pytest.mark.parametrize(
     ("phase", "most_lines"), [pytest.param("flashing", 2, marks=pytest.mark.long), ("campaign", 3)]
 )
@@ -79,15 +68,15 @@ def test_nothing_outlives_a_killed_host_and_healing_finishes_its_folder(
         see_gone(relatives)
     folder, runs = run.folder, str(run.runs)
 
-    assert "interrupted before its end" in brownout("check", str(folder), code=3)  # readable as it was left
-    assert folder.name in brownout("heal", runs, code=0)
-    assert f"there was nothing to heal in {runs}" in brownout("heal", runs, code=0)
+    assert "interrupted before its end" in brownout("check", str(folder), code=3).stdout  # readable as it was left
+    assert folder.name in brownout("heal", runs, code=0).stdout
+    assert f"there was nothing to heal in {runs}" in brownout("heal", runs, code=0).stdout
     assert not (folder / "lab").exists()
-    document = json.loads(brownout("check", str(folder), "--json", code=3))
+    document = json.loads(brownout("check", str(folder), "--json", code=3).stdout)
     assert document["verdict"] == "unknown"
     telemetry = next(check for check in document["checks"] if check["name"] == "telemetry")
     assert "the host ended in mid-run; healed afterwards" in telemetry["detail"]
-    assert brownout("report", str(folder), code=0).strip() == str(folder / "report.html")
+    assert brownout("report", str(folder), code=0).stdout.strip() == str(folder / "report.html")
 
 
 def test_an_interrupted_run_heals_keeps_its_folder_and_says_unknown(tmp_path: Path) -> None:
@@ -114,7 +103,7 @@ def test_an_interrupted_run_heals_keeps_its_folder_and_says_unknown(tmp_path: Pa
     faults = load(folder).faults
     stood = {fault.id for fault in faults if fault.stage is FaultStage.APPLIED}
     assert stood and stood <= {fault.id for fault in faults if fault.stage is FaultStage.HEALED}
-    assert f"there was nothing to heal in {tmp_path}" in brownout("heal", str(tmp_path), code=0)
+    assert f"there was nothing to heal in {tmp_path}" in brownout("heal", str(tmp_path), code=0).stdout
 
 
 def test_a_run_in_the_background_outlives_its_terminal(tmp_path: Path) -> None:

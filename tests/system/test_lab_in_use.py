@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import json
 import subprocess
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from brownout.cli import main
 from by_hand import BROWNOUT, Shell
 from mqtt_bed import wait_until
 from running import Running, fault_records
@@ -50,26 +48,8 @@ def starts(shell: Shell) -> dict[str, int]:
     return {name: board["starts"] for name, board in shell.document("power", "state", "all").items()}
 
 
-class Here:
-    """The same commands in this process: each takes a fraction of what a shell's takes, and the run does not last."""
-
-    def __init__(self, shell: Shell, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
-        monkeypatch.setenv("XDG_STATE_HOME", shell.environment["XDG_STATE_HOME"])
-        monkeypatch.chdir(shell.home)
-        self._capsys = capsys
-
-    def said(self, *words: str, code: int = 0) -> str:
-        found = main(words)
-        told = self._capsys.readouterr()
-        assert found == code, told.err
-        return told.err if code else told.out
-
-
 @pytest.mark.long  # test_cli_by_hand.py has what is refused, without a run
-def test_only_who_looks_may_use_a_lab_that_a_run_has(
-    shell: Shell, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    here = Here(shell, monkeypatch, capsys)
+def test_only_who_looks_may_use_a_lab_that_a_run_has(shell: Shell) -> None:
     shell.run("flash")
     for duration_s in (12, 90):  # the second where the machine is too busy for all commands within the first
         text = HEAD.format(duration_s=duration_s)
@@ -78,7 +58,7 @@ def test_only_who_looks_may_use_a_lab_that_a_run_has(
             wait_until(lambda run=campaign: run.reached("healed", "cut"), "the run's only cut is over", 60)  # type: ignore[misc]
             over_s = time.monotonic() + duration_s - 2  # its cut was over after one
             try:
-                only_looks_are_allowed(shell, here, campaign)
+                only_looks_are_allowed(shell, campaign)
             except AssertionError:
                 if time.monotonic() < over_s:
                     raise
@@ -90,7 +70,7 @@ def test_only_who_looks_may_use_a_lab_that_a_run_has(
     shell.run("power", "cycle", "b1")  # it is free again
 
 
-def only_looks_are_allowed(shell: Shell, here: Here, campaign: Running) -> None:
+def only_looks_are_allowed(shell: Shell, campaign: Running) -> None:
     before = starts(shell)
     for words in (
         ("flash",),
@@ -105,17 +85,17 @@ def only_looks_are_allowed(shell: Shell, here: Here, campaign: Running) -> None:
         ("backup", "--out", "saved"),
         ("run", str(campaign.file), "--rig", "lab", "--no-live"),
     ):
-        refused = here.said(*words, code=4)
+        refused = shell.run(*words, code=4).stderr
         assert f"another run has the lab in {shell.home}" in refused, words
         assert f"the run in {campaign.folder}, process {campaign.process.pid}" in refused, words
-    busy = here.said("console", "b1", code=4)
+    busy = shell.run("console", "b1", code=4).stderr
     assert "is in use by another program" in busy
     assert f"the run in {campaign.folder} has the lab" in busy
     assert (campaign.folder / "serial" / "b1.log").exists(), "where it is said to be"
-    assert json.loads(here.said("link", "counts", "--json")) == []
-    assert json.loads(here.said("lab", "status", "--json"))["running"]
-    here.said("rig", "show", "--rig", "lab")
-    here.said("flash", "--as-image", "images")
+    assert shell.document("link", "counts") == []
+    assert shell.document("lab", "status")["running"]
+    shell.run("rig", "show", "--rig", "lab")
+    shell.run("flash", "--as-image", "images")
     assert starts(shell) == before, "somebody has touched a board"
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from brownout.history.types import FaultRecord, FaultStage
-from by_hand import here
+from by_hand import brownout
 from virtual_bed import Lab, start_lab
 
 pytestmark = pytest.mark.system
@@ -56,8 +56,7 @@ class Desk:
 
     def says(self, *words: str, code: int = 0) -> str:
         rig = ("--rig", "rig.toml") if words[0] == "power" else ()
-        done = here(*words, *rig, folder=self.folder)
-        assert done.returncode == code, done.stdout + done.stderr
+        done = brownout(*words, *rig, code=code, folder=self.folder)
         return " ".join((done.stdout + done.stderr).split())
 
     def dark(self) -> list[str]:

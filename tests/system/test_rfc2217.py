@@ -7,10 +7,11 @@ import sys
 from pathlib import Path
 
 import pytest
-from bench_bed import TestBench, bench_fixture, brownout
+from bench_bed import TestBench, bench_fixture
 from brownout.gateway.connection import open_gateway
 from brownout.labs.bench.lab import BenchLab
 from brownout.rig.file import Rig, read_rig
+from by_hand import brownout
 from mqtt_bed import wait_until
 
 pytestmark = pytest.mark.system

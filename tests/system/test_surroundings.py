@@ -12,8 +12,9 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from bench_bed import TestBench, brownout
+from bench_bed import TestBench
 from brownout import resources
+from by_hand import brownout
 from processes import descendants
 from running import Running
 
