@@ -1,57 +1,42 @@
-"""The drivers of the virtual lab against an in-memory one, and what they make of answers that are none."""
+"""The drivers of the virtual lab reject answers that make no sense. test_virtual_lab_driver.py uses a real lab."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import pytest
-from brownout.contracts import Switches
+from brownout.contracts import CommandResult
 from brownout.errors import RigError
+from brownout.gateway.connection import LocalGateway
 from brownout.labs.virtual.lab import LabOptions
-from brownout.labs.virtual.switches import (
-    LabControl,
-    VirtualBroker,
-    VirtualCable,
-    VirtualConditions,
-    VirtualLink,
-    VirtualPower,
-    VirtualStorage,
-    gateway_spec,
-)
+from brownout.labs.virtual.switches import LabControl, VirtualCable, VirtualLink, VirtualPower, gateway_spec
+from brownout.on_gateway.links.rule import LinkRule
 from brownout.rig.boards import GatewaySpec
-from driver_contract import BOARDS, DriverContract, FakeGateway, drop
+
+BOARDS = ["b1", "b2", "b3"]
 
 
-@pytest.fixture
-def gateway() -> FakeGateway:
-    return FakeGateway()
+class Scripted(LocalGateway):
+    """Answers every command with `say`, and runs nothing."""
+
+    say = ""
+
+    def run(self, argv: Sequence[str], **_how: object) -> CommandResult:
+        return CommandResult(tuple(argv), 0, self.say, "", 1.0)
 
 
-@pytest.fixture
-def switches(gateway: FakeGateway) -> Switches:
-    control = LabControl(gateway, "/lab/bin/labctl")
-    return Switches(
-        gateway,
-        VirtualPower(control),
-        VirtualLink(control),
-        VirtualBroker(control),
-        VirtualCable(control),
-        VirtualStorage(control),
-        VirtualConditions(control),
-    )
-
-
-class TestInMemory(DriverContract):
-    pass
-
-
-def test_answers_that_are_none_are_rig_errors(switches: Switches, gateway: FakeGateway) -> None:
+def test_answers_that_are_none_are_rig_errors() -> None:
+    gateway = Scripted()
+    control = LabControl(gateway, "labctl")
+    power, link, cable = VirtualPower(control), VirtualLink(control), VirtualCable(control)
     for answer, call, words in (
-        ("", lambda: switches.power.state(BOARDS), "no JSON"),
-        ("{}", lambda: switches.power.state(BOARDS), "said nothing about b1"),
-        ("[]", lambda: switches.power.off(BOARDS), "said nothing about b1"),
-        ('{"b1": {"on": true}}', lambda: switches.power.off(["b1"]), "b1 still says it is on"),
-        ("[]", lambda: switches.link.apply([drop("f1", "b1", "b2")]), "the rules f1 do not stand"),
-        ('[{"rule": "f1"}]', lambda: switches.link.counts(), "something else than counts"),
-        ('{"b1": {"plugged": true}}', lambda: switches.cable.unplug(["b1"]), "that of b1 did not move"),
+        ("", lambda: power.state(BOARDS), "no JSON"),
+        ("{}", lambda: power.state(BOARDS), "said nothing about b1"),
+        ("[]", lambda: power.off(BOARDS), "said nothing about b1"),
+        ('{"b1": {"on": true}}', lambda: power.off(["b1"]), "b1 still says it is on"),
+        ("[]", lambda: link.apply([LinkRule("f1", "drop", ("b1",), ("b2",))]), "the rules f1 do not stand"),
+        ('[{"rule": "f1"}]', lambda: link.counts(), "something else than counts"),
+        ('{"b1": {"plugged": true}}', lambda: cable.unplug(["b1"]), "that of b1 did not move"),
     ):
         gateway.say = answer
         with pytest.raises(RigError, match=words) as caught:
