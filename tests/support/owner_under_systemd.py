@@ -1,4 +1,4 @@
-"""Run by test_owner_script.py under a real systemd: the owner's script as root, and what its user may do afterwards.
+"""Run by test_real_systemd.py under a real systemd: the owner's script as root, and what its user may do afterwards.
 
 python owner_under_systemd.py SCRIPT FOUND.json
 """

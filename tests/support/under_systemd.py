@@ -1,4 +1,4 @@
-"""Run by test_units.py under a real systemd: lays our units down as the host does, against a real user manager."""
+"""Run by test_real_systemd.py under a real systemd: installs our units as the host does, with a real user manager."""
 
 from __future__ import annotations
 
