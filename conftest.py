@@ -16,6 +16,7 @@ import pickle
 import shutil
 import signal
 import sys
+import tty
 from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -157,6 +158,16 @@ def broker(tmp_path: Path) -> Iterator[Broker]:
     made.start()
     yield made
     made.kill()
+
+
+@pytest.fixture
+def terminal() -> Iterator[tuple[int, str]]:
+    """A raw pseudo-terminal: the file descriptor of the board's end, and the path that the host opens."""
+    board, port = os.openpty()
+    tty.setraw(port)
+    yield board, os.ttyname(port)
+    os.close(port)
+    os.close(board)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

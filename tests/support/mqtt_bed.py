@@ -45,13 +45,13 @@ def listens(port: int) -> bool:
 
 
 class Broker:
-    """mosquitto, killed with the test."""
+    """mosquitto, killed with the test. access: the lines of mosquitto.conf that say who may connect, and how."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, access: str = "allow_anonymous true") -> None:
         self.port = free_port()
         self._config = directory / "mosquitto.conf"
         self._config.write_text(
-            f"listener {self.port} 127.0.0.1\nallow_anonymous true\nset_tcp_nodelay true\nlog_type error\nuser root\n"
+            f"listener {self.port} 127.0.0.1\n{access}\nset_tcp_nodelay true\nlog_type error\nuser root\n"
         )
         self._process: subprocess.Popen[bytes] | None = None
 

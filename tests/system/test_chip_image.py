@@ -6,7 +6,6 @@ import json
 import os
 import random
 import threading
-import tty
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -106,17 +105,16 @@ echo "$@" >> {log}
 
 
 def test_a_pico_that_runs_micropython_is_sent_into_its_boot_loader(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, terminal: tuple[int, str]
 ) -> None:
     image, log, ports = tmp_path / "firmware.uf2", tmp_path / "log", tmp_path / "by-id"
     image.write_bytes(b"UF2\n")
     (tmp_path / "picotool").write_text(PICOTOOL.format(log=log))
     (tmp_path / "picotool").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-    board, port = os.openpty()
-    tty.setraw(port)
+    board, port = terminal
     ports.mkdir()
-    (ports / "usb-MicroPython_Board_in_FS_mode_e66038b7-if00").symlink_to(os.ttyname(port))
+    (ports / "usb-MicroPython_Board_in_FS_mode_e66038b7-if00").symlink_to(port)
     (ports / "usb-MicroPython_Board_in_FS_mode_e66038b8-if00").symlink_to("/dev/null")
     programs: list[bytes] = []
 
@@ -135,12 +133,8 @@ def test_a_pico_that_runs_micropython_is_sent_into_its_boot_loader(
 
     thread = threading.Thread(target=talk, daemon=True)
     thread.start()
-    try:
-        result = write_images([ImageTarget("b1", "E66038B7", "rp2040", image, reset=True)], ports=ports)
-        thread.join(10.0)
-    finally:
-        os.close(port)
-        os.close(board)
+    result = write_images([ImageTarget("b1", "E66038B7", "rp2040", image, reset=True)], ports=ports)
+    thread.join(10.0)
     assert result[0].error is None
     assert b"machine.bootloader()" in programs[0]
     assert log.read_text().splitlines() == [f"load -v -x {image} -t uf2 --ser E66038B7 -f"] * 3

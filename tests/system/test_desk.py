@@ -7,7 +7,6 @@ import os
 import re
 import signal
 import subprocess
-import tty
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -161,17 +160,14 @@ def test_an_owner_gets_a_board_back(ports: Path, tmp_path: Path) -> None:
         prompt.exec("os.remove('main.py')")
 
 
-def test_an_interrupt_does_not_wait_for_a_port_that_says_nothing(tmp_path: Path) -> None:
-    board, port = os.openpty()
-    tty.setraw(port)
-    words = [*by_hand.BROWNOUT, "rig", "new", "--port", os.ttyname(port)]
+def test_an_interrupt_does_not_wait_for_a_port_that_says_nothing(tmp_path: Path, terminal: tuple[int, str]) -> None:
+    board, port = terminal
+    words = [*by_hand.BROWNOUT, "rig", "new", "--port", port]
     with subprocess.Popen(words, cwd=tmp_path, stderr=subprocess.PIPE, text=True) as command:
         assert b"\x03" in os.read(board, 16), "it asks"
         command.send_signal(signal.SIGINT)
         assert "interrupted" in command.communicate(timeout=PROMPT_WITHIN_S)[1]
     assert command.returncode == 130
-    os.close(board)
-    os.close(port)
 
 
 SWITCH = """#!/bin/sh

@@ -337,19 +337,14 @@ def test_a_board_that_cannot_hold_it_says_so(lab: Lab) -> None:
     assert ask(lab, "import os; print(os.listdir())") == "['full']"
 
 
-def test_a_port_behind_which_nobody_answers_is_given_up(lab: Lab) -> None:
-    import os
-    import pty
-
-    master, slave = pty.openpty()
+def test_a_port_behind_which_nobody_answers_is_given_up(terminal: tuple[int, str]) -> None:
+    _board, port = terminal
     began = time.monotonic()
     with pytest.raises(RigError, match="gives no prompt; is MicroPython on it"):
-        prompt = BoardPrompt("b9", os.ttyname(slave))
+        prompt = BoardPrompt("b9", port)
         prompt.enter_raw_repl(timeout_overall=0.5)
     assert time.monotonic() - began < 8
     prompt.close()
-    os.close(master)
-    os.close(slave)
 
 
 def test_config_files_do_not_depend_on_the_order_of_keys() -> None:

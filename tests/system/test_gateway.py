@@ -11,7 +11,6 @@ import subprocess
 import sys
 import threading
 import time
-import tty
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -377,20 +376,19 @@ def test_a_connection_that_was_lost_is_made_anew(tmp_path: Path) -> None:
         gateway.close()
 
 
-def test_what_is_written_to_a_carried_port_just_before_its_end_arrives(sshd: Sshd, tmp_path: Path) -> None:
-    board, port = os.openpty()
-    tty.setraw(port)
+def test_what_is_written_to_a_carried_port_just_before_its_end_arrives(
+    sshd: Sshd, tmp_path: Path, terminal: tuple[int, str]
+) -> None:
+    board, port = terminal
     for turn in range(5):
         carried = CarriedPorts()
         spec = dataclasses.replace(sshd.spec, tools=str(tmp_path / "tools"))
-        here = os.open(carried.carry(spec, {"b1": os.ttyname(port)})["b1"], os.O_WRONLY | os.O_NOCTTY)
+        here = os.open(carried.carry(spec, {"b1": port})["b1"], os.O_WRONLY | os.O_NOCTTY)
         os.write(here, b"%d" % turn)
         os.close(here)
         carried.close()
         assert select.select([board], [], [], 10.0)[0], f"turn {turn}"
         assert os.read(board, 100) == b"%d" % turn
-    os.close(board)
-    os.close(port)
 
 
 def test_local_needs_no_files() -> None:

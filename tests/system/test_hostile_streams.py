@@ -7,7 +7,6 @@ import os
 import select
 import threading
 import time
-import tty
 from collections import Counter
 from pathlib import Path
 from random import Random
@@ -84,14 +83,13 @@ def test_what_is_taken_is_by_the_schema(seed: int) -> None:
 
 @pytest.mark.system
 @pytest.mark.parametrize("count", [5_000, MILLION])
-def test_by_the_cable(count: int, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_by_the_cable(count: int, tmp_path: Path, caplog: pytest.LogCaptureFixture, terminal: tuple[int, str]) -> None:
     """The host's answers are read, as a board does; sound events come in frames that carry on from the last one."""
     draw = Random(count)
-    far, near = os.openpty()
-    tty.setraw(near)
+    far, port = terminal
     telemetry = Telemetry("bed", boards=["b1"])
     kept = Kept(telemetry, tmp_path)
-    hub = SerialHub("bed", 1, {"b1": os.ttyname(near)}, telemetry, directory=tmp_path / "serial")
+    hub = SerialHub("bed", 1, {"b1": port}, telemetry, directory=tmp_path / "serial")
     hub.start()
     ended = threading.Event()
     reader = threading.Thread(target=_drain, args=(far, ended))
@@ -110,8 +108,6 @@ def test_by_the_cable(count: int, tmp_path: Path, caplog: pytest.LogCaptureFixtu
         hub.close()
         ended.set()
         reader.join()
-        os.close(near)
-        os.close(far)
     kept.see_whole(sound)
     assert not [record for record in caplog.records if record.levelno >= logging.ERROR]
 

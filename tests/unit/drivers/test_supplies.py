@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 import time
@@ -104,18 +103,16 @@ class Played(ppk2_holder.Kit):
 
 
 @pytest.mark.parametrize(("sleeps_a", "sends_a", "burst"), [(20e-6, 0.2, 100), (20e-6, 0.02, 100), (0.02, 0.2, 300)])
-def test_a_board_that_draws_in_bursts_is_measured_right(sleeps_a: float, sends_a: float, burst: int) -> None:
+def test_a_board_that_draws_in_bursts_is_measured_right(
+    sleeps_a: float, sends_a: float, burst: int, terminal: tuple[int, str]
+) -> None:
     """A sensor that sends for 1 ms in each 20 ms, and sleeps in another range of the kit."""
     block = instruments.Ppk2.samples
     period = 2_007
     wave = (block(sends_a)[:4] * burst + block(sleeps_a)[:4] * (period - burst)) * 47
     true_ma = 1e3 * (sends_a * burst + sleeps_a * (period - burst)) / period
-    ours, theirs = os.openpty()
-    try:
-        assert Played(os.ttyname(theirs), wave).milliamperes() == pytest.approx(true_ma, rel=0.02)
-    finally:
-        os.close(ours)
-        os.close(theirs)
+    _kit, port = terminal
+    assert Played(port, wave).milliamperes() == pytest.approx(true_ma, rel=0.02)
 
 
 def test_nothing_is_set_above_the_bound(kit: SuppliedPower) -> None:

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import os
 import threading
-import tty
 
 import pytest
 from brownout.flashing.prompt import RAW_BANNER, BoardPrompt
 
 
-def test_a_piece_of_a_frame_that_looks_like_a_prompt_costs_one_attempt(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_piece_of_a_frame_that_looks_like_a_prompt_costs_one_attempt(
+    monkeypatch: pytest.MonkeyPatch, terminal: tuple[int, str]
+) -> None:
     monkeypatch.setattr(
         "brownout.flashing.prompt.START_WITHIN_S", 60.0
     )  # who waits that long for the program's start is lost
-    board, port = os.openpty()
-    tty.setraw(port)
+    board, port = terminal
     interrupts = []
 
     def talk() -> None:
@@ -30,13 +30,9 @@ def test_a_piece_of_a_frame_that_looks_like_a_prompt_costs_one_attempt(monkeypat
 
     thread = threading.Thread(target=talk, daemon=True)
     thread.start()
-    prompt = BoardPrompt("b1", os.ttyname(port), enter=False)
-    try:
-        with prompt:
-            prompt.run_at_once("pass")
-            assert prompt.in_raw_repl
-            thread.join(10.0)
-            assert len(interrupts) == 2
-    finally:
-        os.close(port)
-        os.close(board)
+    prompt = BoardPrompt("b1", port, enter=False)
+    with prompt:
+        prompt.run_at_once("pass")
+        assert prompt.in_raw_repl
+        thread.join(10.0)
+        assert len(interrupts) == 2

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import queue
-import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,20 +15,18 @@ from brownout.rig.sites import Sites
 from brownout.wire.bridge import BoardBridge
 from brownout.wire.mqtt import ManyConnections, connected
 from brownout_virtual.sites import Line, VirtualSites
-from mqtt_bed import Client, wait_until
+from mqtt_bed import Client, LoopThread, wait_until
 
 SITES = Sites({"north": ("b1",), "middle": (), "south": ("b2",)}, (30.0, 50.0))
 LATE_S = 0.08
 
 
-class Running:
+class Running(LoopThread):
     """Three brokers and two bridges, in a thread of their own."""
 
     def __init__(self, folder: Path) -> None:
-        self.loop = asyncio.new_event_loop()
-        self.thread = threading.Thread(target=self.loop.run_forever)
-        self.thread.start()
-        self.sites: VirtualSites = self.call(self._start(folder))
+        super().__init__()
+        self.sites: VirtualSites = self.call(self._start, folder)
         self.heard: queue.SimpleQueue[tuple[str, bytes, float]] = queue.SimpleQueue()
 
     async def _start(self, folder: Path) -> VirtualSites:
@@ -37,15 +34,6 @@ class Running:
         sites = VirtualSites(SITES, "bed", folder, folder / "logs")
         await sites.start()
         return sites
-
-    def call(self, work):
-        return asyncio.run_coroutine_threadsafe(work, self.loop).result(20)
-
-    async def _do(self, function, *arguments):
-        return function(*arguments)
-
-    def do(self, function, *arguments):
-        return self.call(self._do(function, *arguments))
 
     def connect(self, site: str, *topics: str):
         def hear(topic: str, payload: bytes) -> None:
@@ -66,10 +54,8 @@ class Running:
             return None
 
     def close(self) -> None:
-        self.call(self.sites.close())
-        self.loop.call_soon_threadsafe(self.loop.stop)
-        self.thread.join()
-        self.loop.close()
+        self.call(self.sites.close)
+        super().close()
 
 
 @pytest.fixture
@@ -95,9 +81,9 @@ def test_messages_of_boards_cross_the_bridges_and_take_their_time(running: Runni
 
         line = running.sites.line("south", "middle")
         assert line is running.sites.lines["middle", "south"]
-        running.do(line.cut)
-        assert running.crosses(sender) is None and running.do(line.state)["whole"] is False
-        running.do(line.join)
+        running.call(line.cut)
+        assert running.crosses(sender) is None and running.call(line.state)["whole"] is False
+        running.call(line.join)
         wait_until(lambda: running.crosses(sender) is not None, "the bridge is there again")
     finally:
         receiver.close()
@@ -116,7 +102,7 @@ def test_the_host_is_at_every_site(running: Running) -> None:
         assert running.heard.get(timeout=5)[1] == b"asked"
         board.publish("bed/re/1", b"answered")
         assert heard.get(timeout=5) == b"answered"
-        running.do(running.sites.brokers["north"].kill)
+        running.call(running.sites.brokers["north"].kill)
         wait_until(lambda: not host._each[0].ready, "the loss of one broker is noticed")
         assert host.ready and host.publish("bed/cmd/b2", b"still there")
         assert running.heard.get(timeout=5)[1] == b"still there"
@@ -151,23 +137,23 @@ def test_a_boards_link_to_one_broker_dies_and_its_others_do_not(running: Running
         await proxy.start()
         return proxy
 
-    proxy = running.call(started())
+    proxy = running.call(started)
     ports = proxy.route_ports
     board, other = Client("b1", ports["b1"]["north"]), Client("b2", ports["b2"]["north"])
     try:
         assert ports["b1"]["north"] == proxy.ports["b1"], "the first route is the board's own broker"
-        running.do(proxy.part, "north", ["b1"])
+        running.call(proxy.part, "north", ["b1"])
         assert board.ends.get(timeout=5)
         with pytest.raises((ConnectionError, OSError)):
             Client("b1", ports["b1"]["north"])
         Client("b1", ports["b1"]["south"]).close()
         assert other.ends.empty() and not proxy.whole("b1", "north") and proxy.whole("b2", "north")
-        running.do(proxy.rejoin, ["b1"], "north")
+        running.call(proxy.rejoin, ["b1"], "north")
         Client("b1", ports["b1"]["north"]).close()
     finally:
         board.close()
         other.close()
-        running.call(proxy.stop())
+        running.call(proxy.stop)
 
 
 @pytest.mark.needs("mosquitto")
@@ -184,13 +170,13 @@ def test_the_bridge_of_a_cable_goes_on_to_a_broker_that_accepts_it(running: Runn
 
     frames: list[bytes] = []
     presence = running.connect("south", "bed/up/#")
-    ending, bridge = running.call(start())
+    ending, bridge = running.call(start)
     try:
         presence.publish("bed/g/b2/b1", b"by the cable", 0)
         wait_until(lambda: frames, "a message comes by it")
         assert frames[0].endswith(b"by the cable")
-        running.do(bridge.detach)
+        running.call(bridge.detach)
         assert running.heard.empty(), "it stands in, and says nothing of the board's presence"
     finally:
         presence.close()
-        running.do(ending.close)
+        running.call(ending.close)

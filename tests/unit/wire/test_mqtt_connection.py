@@ -18,7 +18,7 @@ from brownout.gateway import certificates
 from brownout.on_gateway import mqtt_packets
 from brownout.wire import broker_keys
 from brownout.wire.mqtt import MqttConnection, connected
-from mqtt_bed import SYSTEM_PATH, WITHIN_S, Broker, Client, free_port, wait_until
+from mqtt_bed import SYSTEM_PATH, WITHIN_S, Broker, Client, wait_until
 
 pytestmark = pytest.mark.needs("mosquitto")
 MANY = 900  # more than a broker leaves without an acknowledgement, fewer than it keeps
@@ -134,16 +134,14 @@ def test_an_encrypted_broker_is_met_by_name_and_with_a_password(tmp_path: Path) 
     keys = tmp_path / "keys"
     certificates.make_authority(keys)
     certificates.make_server(keys, [])
-    port = free_port()
-    configuration, passwords = tmp_path / "mosquitto.conf", tmp_path / "passwords"
+    passwords = tmp_path / "passwords"
     program = shutil.which("mosquitto_passwd", path=SYSTEM_PATH)
     assert program is not None
     subprocess.run([program, "-b", "-c", str(passwords), "host", "secret"], check=True, capture_output=True)
-    configuration.write_text(
-        f"listener {port} 127.0.0.1\ncertfile {keys}/server.pem\nkeyfile {keys}/server.key\nuser root\n"
-        f"allow_anonymous false\npassword_file {passwords}\nlog_type error\n"
-    )
-    server = subprocess.Popen([str(shutil.which("mosquitto", path=SYSTEM_PATH)), "-c", str(configuration)])
+    tls = f"certfile {keys}/server.pem\nkeyfile {keys}/server.key"
+    server = Broker(tmp_path, f"{tls}\nallow_anonymous false\npassword_file {passwords}")
+    server.start()
+    port = server.port
     heard: queue.SimpleQueue[bytes] = queue.SimpleQueue()
 
     def meet(password: str, name: str, within_s: float) -> MqttConnection:
@@ -163,4 +161,3 @@ def test_an_encrypted_broker_is_met_by_name_and_with_a_password(tmp_path: Path) 
                 meet(password, name, 2.0)
     finally:
         server.kill()
-        server.wait()
