@@ -212,6 +212,13 @@ class World:
             self.registers[key] = value
         return 0, None
 
+    def admit(self, board: str) -> None:
+        """The other voters decide that a board which has lost its journal may vote again, and it reports that."""
+        who = self.boards[board]
+        others = [name for name in self.voters() if name != board]
+        self.decide([(who.number, who.boot, "admit", str(who.number), str(who.boot), None)], voting=others)
+        self.tell(board, "admitted", board=who.number, height=self.height)
+
     # Clients.
 
     def operate(
@@ -420,4 +427,28 @@ def healthy(voters: int = 3, learners: int = 0) -> World:
     world.wait(8.0)
     world.operate("get", "k0")
     world.digests()
+    return world
+
+
+def behind(for_s: float = 6.0) -> World:
+    """b3 has neither the last write nor the last decision, for so long after them."""
+    world = healthy()
+    world.write("b1", "late", "x", merged_by=["b2"])
+    world.operate("put", "k0", "x", boards=["b1", "b2"], voting=["b1", "b2"])
+    world.digests()
+    world.wait(for_s)
+    return world
+
+
+def unnoticed() -> World:
+    """b2 never finds out that b3 is gone."""
+    world = healthy()
+    for stage in ("applied", "proven"):
+        world.fault("f02", "cut", stage, "b3")
+    world.wait(4.0)
+    world.tell("b1", "member", channel="mqtt", board=3, state=2, incarnation=2)
+    world.wait(4.0)
+    world.boot("b3")
+    world.fault("f02", "cut", "healed", "b3")
+    world.tell("b1", "member", channel="mqtt", board=3, state=0, incarnation=3)
     return world

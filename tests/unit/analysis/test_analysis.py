@@ -13,7 +13,7 @@ from brownout.analysis.recovery import recoveries
 from brownout.analysis.tables import board_metrics, connect, events_by_board
 from brownout.history.folder import load
 from eventful_runs import eventful, save
-from history_builder import World, healthy, is_event
+from history_builder import World, booted, healthy, is_event
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -33,8 +33,7 @@ def test_at_least_the_percentage_is_no_greater(values: list[float]) -> None:
 
 
 def test_a_decision_is_timed_on_the_proposers_clock_and_until_all_voters() -> None:
-    world = World(3)
-    world.boot()
+    world = booted()
     world.decide([(1000, 1, "put", "k", "v", None)])
     (decision,) = decision_times(world.history())
     # Steps of a millisecond: proposal, 3 prevotes, 3 precommits, then each board decides and applies.
@@ -43,8 +42,7 @@ def test_a_decision_is_timed_on_the_proposers_clock_and_until_all_voters() -> No
 
 
 def test_a_decision_whose_proposal_was_not_told_has_no_latency() -> None:
-    world = World(3)
-    world.boot()
+    world = booted()
     world.decide([(1000, 1, "put", "k", "v", None)])
     world.drop(is_event("b1", "proposed"))
     (decision,) = decision_times(world.history())
@@ -52,8 +50,7 @@ def test_a_decision_whose_proposal_was_not_told_has_no_latency() -> None:
 
 
 def test_the_spread_of_an_update() -> None:
-    world = World(4)
-    world.boot()
+    world = booted(4)
     written = world.write("b1", "colour", "red", merged_by=[])
     for wait_s, board in ((0.009, "b3"), (0.009, "b2"), (0.979, "b4")):
         world.wait(wait_s)
@@ -69,8 +66,7 @@ def test_the_spread_of_an_update() -> None:
 
 
 def test_operations_are_timed_as_the_client_saw_them() -> None:
-    world = World(3)
-    world.boot()
+    world = booted()
     world.ask("put", "k", "unanswered")
     item = world.operate("put", "k", "v")
     assert operation_latencies(world.history()) == {"put": [(item.finished_ns - item.invoked_ns) / 1e6]}

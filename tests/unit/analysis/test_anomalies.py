@@ -19,7 +19,7 @@ from brownout.errors import UsageError
 from brownout.history.types import BoardEvent
 from brownout.labs.simulated.runs import Simulated
 from eventful_runs import save
-from history_builder import MILLISECOND, World, healthy
+from history_builder import MILLISECOND, World, booted, healthy
 
 
 def found(world: World, kind: str, **manifest: object) -> list[Anomaly]:
@@ -161,8 +161,7 @@ def with_clock(world: World, board: str, rate: float, jump_ms: int = 0) -> World
 
 def busy() -> World:
     """Twenty seconds in which every board is asked something again and again, and answers at once."""
-    world = World()
-    world.boot()
+    world = booted()
     for number in range(40):
         world.wait(0.45)
         world.operate("put", "k", f"v{number}")

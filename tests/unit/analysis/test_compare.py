@@ -18,12 +18,11 @@ from brownout.history.types import Operation, Outcome
 from brownout.report.comparison import drawings, metric_figure, summary
 from by_hand import document_of
 from eventful_runs import save
-from history_builder import World
+from history_builder import booted
 
 
 def made(base: Path, draw: random.Random, period_ms: int, put_ms: float) -> Path:
-    world = World(3)
-    world.boot()
+    world = booted()
     history = world.history(timing={"gossip_period_ms": period_ms})
     for request, (name, mean_ms) in enumerate([("put", put_ms), ("get", 30.0)] * 10, 1):
         began_ns = request * 10**9

@@ -8,13 +8,12 @@ from brownout.analysis.measures import measure
 from brownout.analysis.record import Record
 from brownout.report import write_report
 from eventful_runs import save
-from history_builder import World
+from history_builder import booted
 
 
 def recorded(folder: Path, power: str | None) -> Path:
     """Three boards decide twice, in ten seconds."""
-    world = World(3)
-    world.boot()
+    world = booted()
     for value in ("one", "two"):
         world.decide([(1000, 1, "put", "k", value, None)])
         world.wait(5.0)

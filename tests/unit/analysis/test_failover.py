@@ -14,7 +14,7 @@ from brownout.history.folder import VERDICT
 from brownout.history.types import History
 from brownout.report import write_report
 from eventful_runs import save
-from history_builder import MILLISECOND, World
+from history_builder import MILLISECOND, World, booted
 
 PUT = (1000, 1, "put", "k", "v", None)
 
@@ -28,8 +28,7 @@ def aimed(world: World, select: str | None = "proposer", **manifest: Any) -> His
 
 def outage(rounds: tuple[int, ...] = (1,), waits_s: tuple[float, ...] = (0.6,), in_flight: bool = False) -> World:
     """b1 proposes and is cut; b2 and b3 decide heights in these rounds after these waits; then b1 is back."""
-    world = World(3)
-    world.boot()
+    world = booted()
     world.operate("put", "k", "before")
     world.fault("f01", "cut", "planned", "b1")
     if in_flight:
@@ -118,8 +117,7 @@ def test_clients_wait_as_long_as_the_log_does() -> None:
 
 
 def test_clients_who_all_ask_the_board_that_is_off_leave_the_log_idle() -> None:
-    world = World(3)
-    world.boot()
+    world = booted()
     world.operate("put", "k", "before")
     world.fault("f01", "cut", "planned", "b1")
     world.fault("f01", "cut", "applied", "b1", last_boots={"b1": 1})

@@ -6,7 +6,7 @@ import pytest
 from brownout.analysis.first_broken import first_broken, sides
 from brownout.analysis.run import Run
 from brownout.checkers.evidence import Findings
-from history_builder import World
+from history_builder import booted
 
 SPLIT = {"parameters": {"groups": [["b1", "b2"], ["b3"]]}}
 ONE_WAY = {"parameters": {"from": ["b1"], "to": ["b2", "b3"]}}
@@ -39,8 +39,7 @@ def test_the_earliest_finding_counts_not_the_first_told():
 
 
 def test_what_broke_first_is_told_with_the_fault_it_broke_under():
-    world = World(3)
-    world.boot(*world.names())
+    world = booted()
     world.wait(2.0)
     world.cut("f01", "b2")
     world.wait(2.0)

@@ -11,12 +11,11 @@ from brownout.analysis.measures import measure, samples
 from brownout.analysis.record import Record
 from brownout.labs.simulated.runs import Simulated
 from eventful_runs import save
-from history_builder import World
+from history_builder import booted
 
 
 def test_the_delays_of_a_decision_add_up(tmp_path: Path) -> None:
-    world = World(3)
-    world.boot()
+    world = booted()
     world.decide([(1000, 1, "put", "k", "v", None)])
     with Record(save(world.history(), tmp_path)) as record:
         found = samples(record)
@@ -28,8 +27,7 @@ def test_the_delays_of_a_decision_add_up(tmp_path: Path) -> None:
 
 
 def test_the_curve_residue_and_divergence_of_updates(tmp_path: Path) -> None:
-    world = World(4)
-    world.boot()
+    world = booted(4)
     for stamp, others in (("red", ["b2", "b3", "b4"]), ("blue", [])):
         written = world.write("b1", f"of {stamp}", stamp, merged_by=[])
         for board in others:
@@ -73,8 +71,7 @@ def test_a_simulated_run_is_measured_whole(tmp_path: Path, name: str, simulated:
 
 def test_unavailability_agreement_and_detection_by_hand(tmp_path: Path) -> None:
     """b2 is isolated for a second; two operations are done meanwhile, b3 suspects it, and then b1, wrongly."""
-    world = World(3)
-    world.boot()
+    world = booted()
     world.digests()
     world.fault("f01", "isolate", "applied", "b2")
     applied_ns = world.now_ns
@@ -122,7 +119,6 @@ def test_unavailability_agreement_and_detection_by_hand(tmp_path: Path) -> None:
 
 
 def test_long_queries_draw_nothing_into_documents(tmp_path: Path) -> None:
-    world = World(3)
-    world.boot()
+    world = booted()
     with Record(save(world.history(), tmp_path)) as record:
         assert record.rows("SELECT current_setting('enable_progress_bar')") == [(False,)]

@@ -23,7 +23,7 @@ from brownout.rig.file import load_rig
 from brownout_node.core import codec, recorder, schema
 from brownout_node.storage.journal import crc32
 from eventful_runs import save
-from history_builder import World
+from history_builder import booted
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -47,8 +47,7 @@ def run(tmp_path: Path) -> tuple[Path, dict[str, bytes]]:
 
     b2 hears the update three times, twice in one message; b3 hears it once, and a vote that lies behind the hole.
     """
-    world = World(3)
-    world.boot()
+    world = booted()
     world.decide([(1000, 1, "put", "k", "v", None)])
     world.decide([(1000, 2, "put", "k", "w", None)])
     written = world.write("b1", "colour", "red", merged_by=["b2", "b3"])
@@ -125,8 +124,7 @@ def test_of_a_large_run_some_boards_stand_for_all(
 
 
 def test_a_run_without_a_recording_has_no_such_figures(tmp_path: Path) -> None:
-    world = World(3)
-    world.boot()
+    world = booted()
     with Record(save(world.history(), tmp_path)) as record:
         document = measure(record)
     assert document["traffic"] is None and "redundancy" not in document["metrics"]

@@ -32,7 +32,7 @@ from brownout.search.swarm import draw
 from brownout_node.core.config import Config
 from brownout_node.transport.routes import STEADY, Routes
 from eventful_runs import save
-from history_builder import World
+from history_builder import World, booted
 
 THREE = Sites({"north": ("b1",), "middle": ("b2",), "south": ("b3", "b4")}, (10.0, 30.0), None, ("b3",))
 
@@ -257,8 +257,7 @@ def test_the_campaign_is_valid_and_everybody_comes_back(simulated: Callable[...,
 
 def north_dies(for_s: float, *back: str, within_s: float = 0.4, told: str = "rerouted") -> World:
     """Everybody is at home; the broker of the north dies, and these boards say that they are back."""
-    world = World(3)
-    world.boot()
+    world = booted()
     for name in world.names():
         world.tell(name, "connected", transport="mqtt")
     world.wait(5.0)
@@ -372,8 +371,7 @@ def test_each_change_of_route_has_its_gap_and_its_fault() -> None:
 
 
 def test_the_time_without_a_decision_stands_beside_the_gap() -> None:
-    world = World(3)
-    world.boot()
+    world = booted()
     world.operate("put", "k", "before")
     world.fault("f01", "bridge", "applied", between=["north", "south"])
     world.wait(2.0)

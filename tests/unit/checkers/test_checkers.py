@@ -31,10 +31,10 @@ from brownout.checkers import (
     validity,
     voting,
 )
-from brownout.history.folder import RunFolder
 from brownout.history.types import Check, FaultStage, Gap, Outcome, Verdict
 from brownout_node.core import schema
-from history_builder import SECOND, World, booted, healthy, invalid, is_event, valid
+from eventful_runs import save
+from history_builder import SECOND, World, behind, booted, healthy, invalid, is_event, unnoticed, valid
 
 
 def found(checker: Callable[[Run], Check], world: World, **manifest: object) -> Check:
@@ -136,18 +136,10 @@ def test_a_run_loads_the_protocols_and_checks_of_its_campaign_and_no_others() ->
 
 def test_check_run_writes_the_verdict_into_the_folder(tmp_path: Path) -> None:
     history = healthy().history()
-    folder = RunFolder.create(tmp_path, "hand-made", 1)
-    folder.write_plan(history.plan)
-    for operation in history.operations:
-        folder.append_operation_invoke(operation)
-        folder.append_operation_complete(operation)
-    for record in history.faults:
-        folder.append_fault(record)
-    folder.append_events(history.events)
-    folder.finish(history.manifest)
-    document = checkers.check_run(folder.path)
+    folder = save(history, tmp_path)
+    document = checkers.check_run(folder)
     assert document == judge(history)
-    assert (folder.path / "verdict.json").exists()
+    assert (folder / "verdict.json").exists()
 
 
 # Agreement.
@@ -342,9 +334,7 @@ def test_a_wiped_board_that_says_it_may_vote() -> None:
 def test_a_wiped_board_that_is_admitted_votes_from_then_on() -> None:
     world = healthy()
     world.cut("f02", "b2", journal=1, kind="wipe")
-    boot = world.boards["b2"].boot
-    world.decide([(2, boot, "admit", "2", str(boot), None)], voting=["b1", "b3"])
-    world.tell("b2", "admitted", board=2, height=world.height)
+    world.admit("b2")
     world.operate("put", "k0", "x")
     fine(voting.check, world)
     world.cut("f03", "b2")
@@ -553,8 +543,7 @@ def test_a_search_that_is_given_up_is_unknown() -> None:
 
 
 def test_a_deleted_key_that_comes_back() -> None:
-    world = World(3)
-    world.boot()
+    world = booted()
     old = world.write("b1", "colour", "red", merged_by=["b2"])
     world.write("b3", "colour", None, merged_by=["b1"])
     world.merge("b1", old)
@@ -563,8 +552,7 @@ def test_a_deleted_key_that_comes_back() -> None:
 
 
 def test_a_deleted_key_that_comes_back_after_it_was_forgotten_and_over_a_reboot() -> None:
-    world = World(3)
-    world.boot()
+    world = booted()
     old = world.write("b1", "colour", "red", merged_by=["b2"])
     grave = world.write("b3", "colour", None)
     world.tell("b3", "forgotten", key="colour", stamp=grave.fields["stamp"], writer=3)
@@ -574,8 +562,7 @@ def test_a_deleted_key_that_comes_back_after_it_was_forgotten_and_over_a_reboot(
 
 
 def test_a_value_that_falls_back() -> None:
-    world = World(3)
-    world.boot()
+    world = booted()
     old = world.write("b1", "colour", "red")
     world.write("b1", "colour", "blue")
     world.merge("b2", old)
@@ -647,18 +634,7 @@ def test_a_live_board_that_is_left_for_dead() -> None:
 
 
 def test_a_dead_board_that_nobody_misses() -> None:
-    world = healthy()
-    world.tell("b1", "member", channel="mqtt", board=2, state=1, incarnation=1)
-    world.tell("b1", "member", channel="mqtt", board=2, state=0, incarnation=2)
-    world.fault("f02", "cut", "applied", "b3")
-    world.fault("f02", "cut", "proven", "b3")
-    world.wait(4.0)
-    world.tell("b1", "member", channel="mqtt", board=3, state=2, incarnation=2)
-    world.wait(4.0)
-    world.boot("b3")
-    world.fault("f02", "cut", "healed", "b3")
-    world.tell("b1", "member", channel="mqtt", board=3, state=0, incarnation=3)
-    check = breach(membership.check, world, "b2 never held b3 for dead")
+    check = breach(membership.check, unnoticed(), "b2 never held b3 for dead")
     assert check.metrics["outages_checked"] == 2
 
 
@@ -855,11 +831,7 @@ def test_what_a_slow_host_saw_late_is_not_held_against_boards() -> None:
 def test_virtual_boards_are_not_blamed_for_a_machine_that_is_too_slow_for_them(
     rung: str, late_ms: tuple[int, ...], excused: bool
 ) -> None:
-    world = healthy()
-    world.write("b1", "late", "x", merged_by=["b2"])
-    world.operate("put", "k0", "x", boards=["b1", "b2"], voting=["b1", "b2"])
-    world.digests()
-    world.wait(6.0)
+    world = behind()
     for board, worst_ms in zip(("b1", "b2", "b3"), late_ms, strict=True):
         world.tell(board, "metrics", channel="mqtt", late_worst_ms=worst_ms)
     for checker in (gossip.check, liveness.check):
@@ -870,11 +842,7 @@ def test_virtual_boards_are_not_blamed_for_a_machine_that_is_too_slow_for_them(
 
 
 def test_what_lasts_for_a_whole_bound_after_a_slow_spell_is_held_against_boards() -> None:
-    world = healthy()
-    world.write("b1", "late", "x", merged_by=["b2"])
-    world.operate("put", "k0", "x", boards=["b1", "b2"], voting=["b1", "b2"])
-    world.digests()
-    world.wait(3.0)
+    world = behind(3.0)
     late = {"worst_ms": 4000.0, "bound_ms": 2000, "late_ns": [[world.now_ns - 2 * SECOND, world.now_ns]]}
     world.wait(6.0)
     for checker in (gossip.check, liveness.check, durability.check):
@@ -939,8 +907,7 @@ def test_a_board_that_was_never_heard() -> None:
 
 def test_a_run_that_was_interrupted_or_too_short() -> None:
     unsure(telemetry.check, healthy(), "interrupted", finished=False)
-    world = World(3)
-    world.boot()
+    world = booted()
     unsure(telemetry.check, world, "only 0 operations")
     unsure(telemetry.check, healthy(), "damaged", damage=["events.jsonl line 9 is torn: 17 bytes dropped"])
 

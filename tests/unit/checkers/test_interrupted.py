@@ -11,7 +11,7 @@ from brownout import checkers
 from brownout.analysis.run import Run
 from brownout.history.types import BoardEvent, History, Operation, Outcome
 from brownout.labs.simulated.runs import Simulated
-from history_builder import World
+from history_builder import booted
 
 MS = 1_000_000
 UNWRITTEN_MS = 20  # events gather that long before they are written (history/writer.py)
@@ -61,8 +61,7 @@ def test_the_beginning_of_a_sound_run_accuses_nobody(name: str, simulated: Calla
 
 def test_a_run_without_an_end_lasted_until_the_last_thing_that_its_record_names() -> None:
     """A transfer that nobody had confirmed counted as done for a read that came after the last event."""
-    world = World(3)
-    world.boot()
+    world = booted()
     history = world.history()
     asked_ns = max(event.received_ns for event in history.events) + 5 * MS
     read = Operation(1, 1, 1, "balance", "k8", None, None, "b1", asked_ns)

@@ -18,7 +18,7 @@ from brownout.protocols.check_work import work_of
 from brownout.protocols.registry import PROTOCOLS
 from brownout_node.core import codec
 from brownout_node.core.mirror import COUNTER
-from history_builder import World, healthy, is_event
+from history_builder import World, booted, healthy, is_event
 
 Story = Callable[[bool], World]  # with the breach, or without
 
@@ -73,8 +73,7 @@ def register(breach: bool) -> World:
 
 
 def gossip(breach: bool) -> World:
-    world = World(3)
-    world.boot()
+    world = booted()
     old = world.write("b1", "colour", "red", merged_by=["b2"])
     grave = world.write("b3", "colour", None, merged_by=["b1"])
     world.merge("b1", old if breach else grave)
@@ -93,8 +92,7 @@ def membership(breach: bool) -> World:
 
 
 def byzantine(breach: bool) -> World:
-    world = World(4)
-    world.boot()
+    world = booted(4)
     for board in world.boards:
         world.tell(board, "byzantine_standing", may_vote=True, next_height=1)
     for board in world.boards:
@@ -114,8 +112,7 @@ def breaker(breach: bool) -> World:
 
 def mirror(breach: bool) -> World:
     """One increment; a board that lost it and holds the same as the others again counts one less."""
-    world = World(3)
-    world.boot()
+    world = booted()
     item = world.ask("increment", "clicks", "3")
     dot = {"line": 1, "number": 1}
     request = {"client": item.client, "request": item.request}
@@ -133,8 +130,7 @@ def mirror(breach: bool) -> World:
 
 
 def work(breach: bool) -> World:
-    world = World(3)
-    world.boot()
+    world = booted()
     target = 1 << 20
     for height in (1, 2):
         parent = f"{height - 1:016x}"
@@ -148,8 +144,7 @@ def work(breach: bool) -> World:
 
 
 def sampling(breach: bool) -> World:
-    world = World(3)
-    world.boot()
+    world = booted()
     for value in ("red", "blue"):
         item = world.ask("choose", "colour", value)
         world.answer(item, "ok" if value == "red" else "mismatch", "red", 0)
@@ -161,8 +156,7 @@ def sampling(breach: bool) -> World:
 
 def hand_over(breach: bool) -> World:
     """b1 hands its turns over to b2, and goes on proposing, or does not."""
-    world = World(3)
-    world.boot()
+    world = booted()
     at = world.height
     world.tell("b1", "passing", number=1, from_height=at, successor=2)
     for board in ("b2", "b3"):
@@ -185,8 +179,7 @@ def stake(breach: bool) -> World:
 
 
 def commit(breach: bool) -> World:
-    world = World(3)
-    world.boot()
+    world = booted()
     item = world.ask("transfer", "ada", "bob:30")
     request = {"client": item.client, "request": item.request, "version": 1}
     world.answer(item, "ok", None, 0)

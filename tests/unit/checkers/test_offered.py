@@ -5,13 +5,12 @@ from __future__ import annotations
 import pytest
 from brownout import Findings, Run, agree, durable, grows, linearizable
 from brownout.history.types import Verdict
-from history_builder import World
+from history_builder import World, booted
 
 
 def world(*told: tuple[str, int, str]) -> World:
     """Boards that told who leads which term, and a register that was written once and read."""
-    world = World(3)
-    world.boot()
+    world = booted()
     for board, term, entry in told:
         world.tell(board, "led", term=term, entry=entry)
     world.answer(world.ask("put", "k", "x"), "ok", None, None)

@@ -11,7 +11,7 @@ from brownout.checkers import judge, recovery
 from brownout.history.types import Check, Verdict
 from brownout.labs.simulated.runs import simulate
 from brownout.rig.file import load_rig
-from history_builder import World
+from history_builder import World, booted
 
 MAJORITY_LOST = """
 [campaign]
@@ -52,8 +52,7 @@ def judged(world: World) -> Check:
 
 
 def started(voters: int = 3) -> World:
-    world = World(voters)
-    world.boot()
+    world = booted(voters)
     world.operate("put", "k", "a")
     return world
 
@@ -64,18 +63,11 @@ def give_back(world: World, board: str, height: int, digest: str = "d1", votes: 
     world.boards[board].next_height = height
 
 
-def admit(world: World, board: str) -> None:
-    number, boot = world.boards[board].number, world.boards[board].boot
-    others = [name for name in world.voters() if name != board]
-    world.decide([(number, boot, "admit", str(number), str(boot), None)], voting=others)
-    world.tell(board, "admitted", board=number, height=world.height)
-
-
 def test_a_restored_board_that_waits_for_its_admission_is_fine() -> None:
     world = started()
     world.cut("f01", "b2", journal=1, kind="restore")
     give_back(world, "b2", world.height)
-    admit(world, "b2")
+    world.admit("b2")
     world.operate("put", "k", "b")
     check = judged(world)
     assert check.verdict == Verdict.VALID, check.detail
@@ -113,7 +105,7 @@ def test_another_state_than_the_logs_is_found() -> None:
     world.tell("b1", "digest", protocol="vote", height=world.height, digest="d1", count=1)
     world.cut("f01", "b2", journal=1, kind="restore")
     give_back(world, "b2", world.height, digest="d2")
-    admit(world, "b2")
+    world.admit("b2")
     assert "b2 was given back another state than b1 has at height 2" in judged(world).detail
 
 

@@ -19,7 +19,7 @@ from brownout.protocols import check_hand_over as hand_over
 from brownout.protocols import check_mirror as mirror
 from brownout.protocols import check_sampling as sampling
 from brownout.protocols import check_work as work
-from history_builder import SECOND, World, booted, healthy
+from history_builder import SECOND, World, behind, booted, healthy, unnoticed
 
 Story = Callable[[], World]
 
@@ -31,16 +31,6 @@ def counted(*spells: tuple[int, int]) -> dict[str, Any]:
 
 def judged(checker: Callable[[Run], Check], world: World, *spells: tuple[int, int], **manifest: Any) -> Check:
     return checker(Run(world.history(processor=counted(*spells), **manifest)))
-
-
-def behind() -> World:
-    """b3 has neither the last write nor the last decision, a bound after them."""
-    world = healthy()
-    world.write("b1", "late", "x", merged_by=["b2"])
-    world.operate("put", "k0", "x", boards=["b1", "b2"], voting=["b1", "b2"])
-    world.digests()
-    world.wait(6.0)
-    return world
 
 
 def unanswered() -> World:
@@ -62,20 +52,6 @@ def away(opens: bool = False) -> World:
     world.wait(12.0)
     world.fault("f01", "isolate", "healed", "b1")
     world.tell("b1", "round", height=1, round=1, proposer=1)
-    return world
-
-
-def unnoticed() -> World:
-    """b2 never finds out that b3 is gone."""
-    world = healthy()
-    for stage in ("applied", "proven"):
-        world.fault("f02", "cut", stage, "b3")
-    world.wait(4.0)
-    world.tell("b1", "member", channel="mqtt", board=3, state=2, incarnation=2)
-    world.wait(4.0)
-    world.boot("b3")
-    world.fault("f02", "cut", "healed", "b3")
-    world.tell("b1", "member", channel="mqtt", board=3, state=0, incarnation=3)
     return world
 
 

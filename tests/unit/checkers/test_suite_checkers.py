@@ -14,7 +14,7 @@ from brownout.protocols import check_sampling as sampling
 from brownout.protocols import check_work as work
 from brownout_node.core import codec
 from brownout_node.core.mirror import COUNTER, ELEMENT, REGISTER
-from history_builder import World, invalid, is_event, valid
+from history_builder import World, booted, invalid, is_event, valid
 
 Checker = Callable[[Run], Check]
 
@@ -240,8 +240,7 @@ def block(height: int, branch: str = "a", parent: str | None = None) -> dict[str
 
 
 def chain(upto: int = 12, boards: int = 3) -> World:
-    world = World(boards)
-    world.boot()
+    world = booted(boards)
     for height in range(1, upto + 1):
         for board in world.boards:
             world.tell(board, "adopted", **block(height))
@@ -347,8 +346,7 @@ def test_who_adopts_has_to_adopt_what_was_mined() -> None:
 
 
 def posted(included: bool = True, value: str = "hello", again_at: int | None = None) -> World:
-    world = World(3)
-    world.boot()
+    world = booted()
     item = world.ask("post", "note", "hello")
     request = {"client": item.client, "request": item.request, "value": value}
     for height in range(1, 13):
@@ -370,8 +368,7 @@ def test_posts_that_were_answered_are_in_the_chain_once() -> None:
 @pytest.mark.parametrize(("answered_at", "verdict"), [(7, Verdict.VALID), (6, Verdict.INVALID)])
 def test_a_post_is_answered_once_it_is_deep_enough(answered_at: int, verdict: Verdict) -> None:
     """Six blocks from height 2 on reach up to height 7."""
-    world = World(3)
-    world.boot()
+    world = booted()
     item = world.ask("post", "note", "hello")
     item.answered = "b1"
     request = {"client": item.client, "request": item.request, "value": "hello"}
@@ -402,8 +399,7 @@ def test_a_board_that_stays_behind() -> None:
 
 
 def chosen(values: dict[str, str] | None = None, told: str = "red", asked: str = "red", polls: int = 12) -> World:
-    world = World(5)
-    world.boot()
+    world = booted(5)
     item = world.ask("choose", "colour", asked)
     for board in world.boards:
         value = (values or {}).get(board, "red")

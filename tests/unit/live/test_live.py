@@ -32,7 +32,7 @@ from brownout.live.terminal import render, watch
 from brownout.protocols.registry import EVENTS, PROTOCOLS
 from brownout.replacing import write_text
 from eventful_runs import eventful, save
-from history_builder import World, is_event
+from history_builder import World, booted, is_event
 from live_runs import LiveRun, merge
 from prometheus_client.parser import text_string_to_metric_families
 from rich.console import Console
@@ -144,8 +144,7 @@ def test_what_a_client_merges_is_what_a_fresh_one_is_given(tmp_path: Path) -> No
 
 
 def test_a_board_without_power_is_shown_so_until_it_boots(tmp_path: Path) -> None:
-    world = World(3)
-    world.boot()
+    world = booted()
     run = LiveRun(tmp_path, world)
     run.folder.append_events(world.events)  # with the written times, which those of the faults follow
     run.folder.flush()
@@ -169,8 +168,7 @@ def test_a_board_without_power_is_shown_so_until_it_boots(tmp_path: Path) -> Non
 
 
 def test_cut_links_are_shown_by_pair(tmp_path: Path) -> None:
-    world = World(3)
-    world.boot()
+    world = booted()
     entry = {"id": "f01", "kind": "isolate", "at_s": 1.0, "for_s": 1.0, "boards": ["b2"], "select": None, "when": None}
     run = LiveRun(tmp_path, world, plan={"faults": [{**entry, "parameters": {}}], "duration_s": 5.0})
     run.receive(world.events)
@@ -244,8 +242,7 @@ def test_two_decisions_of_one_height_and_missing_events_are_seen(tmp_path: Path)
 
 def test_the_newest_event_is_told_once(tmp_path: Path) -> None:
     """A page takes its delay by it; told again with what clients do meanwhile, it would count as late."""
-    world = World(3)
-    world.boot()
+    world = booted()
     world.operate("put", "k1", "v1")
     run = LiveRun(tmp_path, world)
     follower = Follower(run.path)
@@ -265,8 +262,7 @@ def test_the_newest_event_is_told_once(tmp_path: Path) -> None:
 
 
 def test_events_that_come_twice_count_once(tmp_path: Path) -> None:
-    world = World(3)
-    world.boot()
+    world = booted()
     run = LiveRun(tmp_path, world)
     run.receive(world.events)
     run.receive(reversed(world.events))
@@ -300,8 +296,7 @@ def test_values_that_come_late_change_their_second() -> None:
 
 
 def test_a_run_ends_as_its_folder_says(tmp_path: Path) -> None:
-    world = World(3)
-    world.boot()
+    world = booted()
     run = LiveRun(tmp_path, world)
     follower = Follower(run.path)
     follower.step()
@@ -322,8 +317,7 @@ def test_a_run_ends_as_its_folder_says(tmp_path: Path) -> None:
 
 
 def test_a_folder_that_cannot_be_read_says_so(tmp_path: Path) -> None:
-    world = World(3)
-    world.boot()
+    world = booted()
     run = LiveRun(tmp_path, world)
     run.receive(world.events)
     with (run.path / "events.jsonl").open("ab") as file:
@@ -338,8 +332,7 @@ def test_a_folder_that_cannot_be_read_says_so(tmp_path: Path) -> None:
 
 
 def test_the_delay_until_an_event_is_read_is_measured(tmp_path: Path) -> None:
-    world = World(3)
-    world.boot()
+    world = booted()
     run = LiveRun(tmp_path, world)
     follower = Follower(run.path)
     follower.step()
@@ -376,8 +369,7 @@ def test_runs_are_found_and_those_that_go_on_are_followed(tmp_path: Path) -> Non
     library = Library(tmp_path)
     (row,) = library.table()
     assert row["name"] == past.name and not row["going"] and library.live() is None
-    world = World(3)
-    world.boot()
+    world = booted()
     run = LiveRun(tmp_path, world, "going")
     rows = {row["name"]: row for row in library.table()}
     live = library.live()
@@ -432,8 +424,7 @@ def test_keys_that_tell_runs_apart_are_offered() -> None:
 
 def test_times_are_those_of_the_campaign() -> None:
     """What came before it begins has no place in the curves, neither of a page that looked on nor of one that joins."""
-    world = World(3)
-    world.boot()
+    world = booted()
     picture = Picture()
     picture.manifest(world.history().manifest)
     picture.event({**asdict(world.events[0]), "received_ns": 7_200_000_000})

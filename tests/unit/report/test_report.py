@@ -15,7 +15,7 @@ from brownout.report import diagram, templates, write_report
 from brownout.report.page import brief, summary
 from brownout.report.svg import Scale, nice_step, ticks_path
 from eventful_runs import eventful, save
-from history_builder import World, is_event
+from history_builder import World, booted, is_event
 
 VOID = {"meta", "br", "input", "img", "link", "hr"}
 
@@ -145,8 +145,7 @@ def test_a_page_counts_as_the_campaign_does(tmp_path: Path) -> None:
 
 
 def test_one_value_has_no_percentile(tmp_path: Path) -> None:
-    world = World(3)
-    world.boot()
+    world = booted()
     world.operate("put", "k1", "v1")
     folder = save(world.history(), tmp_path)
     check_run(folder)
