@@ -1,6 +1,6 @@
-"""The bare course of a run: lives of boards, faults' grips on them, and when the host was too slow to see.
+"""The basic index of a run: boots, outages, and the times in which the host or the rig was too slow.
 
-As the record has it, before anybody asks whether a board lost power unplanned. Judges nothing.
+unplanned.py builds on it, and `Run` (run.py) extends it for the checks.
 """
 
 from __future__ import annotations
@@ -31,10 +31,11 @@ BROKER_SLACK_NS = 3_000_000_000
 
 
 class Course:
-    """boots: board -> its lives, in their order. late_ns, starved_ns: (from, until) of times that say little.
+    """boots: board -> its boots, in order.
 
-    troubles: failures of the surroundings (broker, proxy, host, recorder, machine) that no fault explains.
-    hindered_ns: all times in which the machine or the rig may have held boards up.
+    late_ns: times (from, until) in which the host read events late. starved_ns: times in which virtual boards lacked
+    processor time. troubles: failures of the broker, proxy, host, recorder or machine that no fault explains.
+    hindered_ns: all times in which one of these may have held boards up.
     """
 
     def __init__(self, history: History) -> None:

@@ -1,4 +1,4 @@
-"""Boot: a board from start to loss of power. Outage: what one fault did to which boards, and when. Judges nothing."""
+"""Boot: one board from a start until it stops. Outage: which boards one fault affected, and when."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ LEFT_OUT = frozenset(("left_out",))
 
 @dataclass
 class Boot:
-    """One life of a board, as far as the host heard of it."""
+    """The events that the host received from one boot of a board. Comments also call a boot a "life"."""
 
     board: str
     number: int
@@ -48,7 +48,7 @@ class Boot:
         return min(event.received_ns - event.now_ms * 1_000_000 for event in self.events)
 
     def done_ns(self, event: BoardEvent) -> int:
-        """When the board did what one of its events tells, at the latest."""
+        """The latest host time at which one of this boot's events can have happened."""
         return self.began_ns + event.now_ms * 1_000_000
 
     @cached_property

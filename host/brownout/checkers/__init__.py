@@ -1,6 +1,6 @@
-"""Judges a history: every checker in turn, and one verdict. `invalid` outranks `unknown` outranks `valid`.
+"""Runs every check on a history and combines the results: `invalid` outranks `unknown`, which outranks `valid`.
 
-Checkers are pure: they read a History, through its index `Run`, and nothing else. One file each.
+Each check is a module. It reads only the History, through the index `Run`, and has no side effects.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ def _checks(history: History, run: Run) -> list[Check]:
 
 @without_collector()
 def checked(history: History) -> list[Check]:
-    """What every check says of a run; of one that never began, only that it did not, and what crashed."""
+    """The result of every check. If the run never began, only that and any crashes are reported."""
     run = Run(history)
     if run.never_began:
         return [*([crashes.check(run)] if history.manifest.get("crashes") else []), telemetry.check(run)]
@@ -120,7 +120,7 @@ def judge(history: History) -> dict[str, Any]:
 
 @without_collector()
 def described(history: History, checks: list[Check]) -> dict[str, Any]:
-    """The document of verdict.json, from what `checked` came to."""
+    """The document of verdict.json, for the results of `checked`."""
     manifest = history.manifest
     moments = Moments(history)
     is_outage = bool(history.plan.get("under_test"))
@@ -144,7 +144,11 @@ def described(history: History, checks: list[Check]) -> dict[str, Any]:
 
 
 def document_of(check: Check, *, listed: bool = False) -> dict[str, Any]:
-    """listed: with each finding. Those of a night of outages are separate incidents; others follow from the first."""
+    """One check as verdict.json has it.
+
+    listed: include every finding. In an outage test each is a separate incident; elsewhere later findings usually
+    follow from the first.
+    """
     return {
         "name": check.name,
         "verdict": str(check.verdict),
@@ -157,13 +161,16 @@ def document_of(check: Check, *, listed: bool = False) -> dict[str, Any]:
 
 
 def overall(checks: list[Check]) -> Verdict:
-    """The worst verdict. What else a campaign's own check may say, such as "ok", counts as valid."""
+    """The worst verdict. Any other word from a campaign's own check, such as "ok", counts as valid."""
     said = [check.verdict for check in checks]
     return next((verdict for verdict in (Verdict.INVALID, Verdict.UNKNOWN) if verdict in said), Verdict.VALID)
 
 
 def verdict_of(folder: Path) -> dict[str, Any]:
-    """The verdict.json of a run; judged now where there is none. Earlier releases counted times as the record does."""
+    """Reads a run's verdict.json, or judges the run if there is none.
+
+    Earlier releases counted times from the start of the record; these are converted to the campaign's clock.
+    """
     if not (folder / VERDICT).exists():
         return judge(load(folder))
     document = read_verdict(folder)

@@ -1,7 +1,9 @@
 """Checks that no two boards decide differently: the values, the commands they apply, and the resulting state.
 
-Each boot of a board (a "life") counts separately, so a board also has to agree with its own earlier boots. Must not
-check whether a decision had a quorum: voting.py does.
+Boards agree on a log, one position (a "height") after another. At each height a board reports the value that it decided
+and each command that it applied, and from time to time a digest of its state. Each boot of a board (a "life") counts
+separately, so a board also has to agree with its own earlier boots. Whether a decision had a quorum is checked in
+voting.py.
 
 WRONG says what `invalid` means; the manual's table of checks is generated from it.
 """
@@ -19,8 +21,8 @@ from .evidence import Findings, agree
 
 WRONG = "boards decided different values at a height, applied different commands, or reached different states"
 CONTENT = ("operation", "client", "request", "key", "value", "expected", "status", "result")
-Life = tuple[Boot, list[BoardEvent]]
-Lives = dict[int, list[Life]]
+Life = tuple[Boot, list[BoardEvent]]  # a boot, and its events for the commands that it applied at one height
+Lives = dict[int, list[Life]]  # by height
 
 
 def check(run: Run) -> Check:
@@ -83,6 +85,6 @@ def _is_whole(boot: Boot, events: list[BoardEvent]) -> bool:
 
 
 def _within(part: list[Any], whole: list[Any]) -> bool:
-    """Whether `part` is `whole` with some left out."""
+    """Whether `part` is a subsequence of `whole`."""
     rest = iter(whole)
     return all(any(item == other for other in rest) for item in part)

@@ -1,7 +1,4 @@
-"""Whether boards come to hold the same state within the bound, by the digests of it that they tell.
-
-What a board tells of its state stands for all of it, so nothing here knows what is in it.
-"""
+"""Checks that all boards reach the same state within the bound. It compares only the digests that they report."""
 
 from __future__ import annotations
 
@@ -17,7 +14,7 @@ DIGESTS = frozenset({"digest"})
 
 
 def digests_of(run: Run, board: str, protocol: str) -> list[BoardEvent]:
-    """The digests of a protocol's state that the board told in its last life."""
+    """The digests of a protocol's state that the board reported in its last boot."""
     boot = run.last_boot(board)
     told = () if boot is None else boot.of(DIGESTS)
     return [event for event in told if event.fields["protocol"] == protocol]
@@ -31,10 +28,10 @@ def converged(
     differ: str,
     difference: Callable[[Run, str, str], Iterable[Shown]] = lambda *_boards: (),
 ) -> object:
-    """The digest that all boards told last; None if they differ, or if one told none.
+    """Checks convergence, and returns the common final digest; None if boards differ or one reported none.
 
-    changes: events of what clients wrote. differ: how boards are accused, as in "hold another store than". difference:
-    evidence from two boards that differ.
+    changes: the kinds of events that change the state. differ: the words for a difference, as in "hold another store
+    than". difference: returns evidence for two boards that differ.
     """
     digests = {board: digests_of(run, board, protocol) for board in run.live_boards()}
     if silent := [board for board, events in digests.items() if not events]:

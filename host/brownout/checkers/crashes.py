@@ -1,8 +1,7 @@
-"""The firmware never ends with an error, whatever happens around it: by the traceback on a board's console.
+"""Checks that the firmware never crashes, going by the tracebacks on the boards' consoles.
 
-A board starts again by itself, which would hide the error otherwise. Where a fault had taken up the heap, a board that
-finds no memory has done nothing wrong; nor has the protocol of an ESP32 whose Wi-Fi found none. Must not accuse
-firmware that was switched off.
+Boards restart by themselves, so a crash could otherwise go unnoticed. Running out of memory is excused while a fault
+fills the heap, and gives `unknown` if it was an ESP32's Wi-Fi that ran out.
 """
 
 from __future__ import annotations
@@ -50,7 +49,7 @@ def check(run: Run) -> Check:
 
 
 def _lacking(run: Run) -> str:
-    """What emulated chips do not have and their programs used: on a real one these may have gone another way."""
+    """Names peripherals that a program used and the emulator lacks. On a real chip it may behave differently."""
     chips = run.history.manifest.get("chips", {})
     used = sorted({part for chip in chips.values() for part in chip["lacks"]})
     return f"; it used what emulated chips lack: {', '.join(used)}" if used else ""

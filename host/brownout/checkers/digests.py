@@ -1,7 +1,7 @@
-"""Whether boards hold the same at the end, by the digests of somebody's own protocols.
+"""Compares the boards' final states in a user's own protocols, by their digests.
 
-Sound ones need not: a register that a majority keeps is another on the rest. So boards are accused only where their
-protocol says that all come to hold the same.
+Correct boards may differ: a register that a majority keeps can be stale on the rest. So a difference is a violation
+only if the protocol declares that all boards converge.
 """
 
 from __future__ import annotations

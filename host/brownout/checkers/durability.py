@@ -1,10 +1,9 @@
-"""Nothing that was acknowledged is lost: log operations stay in every log that reached them, gossip writes stay or are
-superseded by a greater stamp.
+"""Checks that no acknowledged write is lost.
 
-"Every live voter has it at the end" is judged for the voters that got so far; that all of them get there is
-`liveness.py`. A protocol of somebody's own that serves puts has no such log: there the last read of each key has to
-show the last write, or one that may have come after it. What only a board had whose journal a fault then took is not
-held against anybody.
+A write to the log must stay in every log that reached its height; liveness.py checks that all voters get there. A
+gossip write must stay, or be replaced by one with a greater stamp. A user's own protocol has no such log, so there the
+last read of each key must return the last write, or one that may have followed it. A write is excused if it existed
+only on a board whose journal a fault destroyed.
 """
 
 from __future__ import annotations
@@ -67,7 +66,7 @@ def _log(run: Run, acknowledged: list[Operation], findings: Findings) -> None:
 
 
 def _by_reads(run: Run, acknowledged: list[Operation], findings: Findings) -> None:
-    """What clients were told is written is there when a key is read for the last time, or has been replaced."""
+    """The last read of each key returns the last acknowledged write, or one that may have replaced it."""
     reads = {item.key: item for item in sorted(run.acknowledged(["get"]), key=lambda item: item.invoked_ns)}
     for key in sorted({item.key for item in acknowledged}):
         read = reads.get(key)
@@ -85,18 +84,18 @@ def _by_reads(run: Run, acknowledged: list[Operation], findings: Findings) -> No
 
 
 def _may_have_left(item: Operation, read: Operation) -> bool:
-    """Whether this wrote what was read, as far as its client knows."""
+    """Whether this operation may have written the value that was read."""
     is_write = item.operation in ("put", "cas") and (item.key, item.value) == (read.key, read.result)
     return is_write and item.outcome is not Outcome.FAIL
 
 
 def _settled(run: Run, item: Operation) -> bool:
-    """Whether the record had time to follow an operation up before it ended."""
+    """Whether the run went on long enough after an operation for its events to arrive."""
     return run.finished and item.finished_ns is not None and run.seen_ns(item.finished_ns, run.ended_ns) >= FRESH_NS
 
 
 def _absent(run: Run, item: Operation, height: int, told: dict[str, list[BoardEvent]], findings: Findings) -> None:
-    """Some boards told what they applied at that height; if one of them told all of it, the operation is not there."""
+    """Reports an operation that is missing at its height, if some board's record of that height is complete."""
     for board, events in told.items():
         last = events[-1]
         if run.life_of(last).whole_after(last.sequence):
@@ -137,9 +136,9 @@ def _deletes(run: Run) -> dict[str, Version]:
 
 
 def _known_at_the_end(run: Run) -> dict[str, Items]:
-    """What each live board is known to hold: what it told, and what others had told whose last digest was the same.
+    """What each live board is known to hold: its own updates, and those of boards with the same last digest.
 
-    What a board merged in its last moments before a cut is durable, and the event may be lost with the power.
+    The digests are needed because a merge just before a power cut is durable, while its event may be lost.
     """
     told = {board: final_items(run, board) for board in run.live_boards()}
     digests = [event for board in told for event in gossip_digests(run, board)[-1:]]
@@ -179,7 +178,7 @@ def _known_updates(run: Run, writer: str) -> dict[tuple[int, int], BoardEvent]:
 
 
 def _match(items: list[Operation], known: dict[tuple[int, int], BoardEvent]) -> list[Operation]:
-    """Acknowledged writes for which there is no record; each record serves one write."""
+    """The acknowledged writes that no event accounts for. Each event accounts for one write."""
     left = Counter((event.fields["key"], event.fields["value"]) for event in known.values())
     unmatched = []
     for item in items:
@@ -194,9 +193,10 @@ def _match(items: list[Operation], known: dict[tuple[int, int], BoardEvent]) -> 
 def _unheard(
     run: Run, board: str, unmatched: list[Operation], known: Iterable[tuple[int, int]], findings: Findings
 ) -> None:
-    """A board numbers its own updates; numbers that nobody heard of may be those writes, but no more than there are.
+    """Reports acknowledged writes without an event, unless lost events can explain them.
 
-    In its last life the highest number may be one that it told in an event that is missing.
+    A board numbers its updates, so each gap in those numbers may hide one write. So may each event that is missing from
+    its last boot.
     """
     if not unmatched or run.lost_journal_after(board, 0):
         return

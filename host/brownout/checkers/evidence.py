@@ -1,6 +1,7 @@
-"""How evidence names what it points at: a step of a board, an operation of a client, a stage of a fault.
+"""Collects the findings of a check, with the events, operations and faults that are their evidence.
 
-Plain JSON-able data, the same words everywhere, so that a reader of verdict.json finds the line in the record.
+Evidence is plain JSON with the same keys in every check, so that a reader of verdict.json can find the matching line in
+the run's files.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ def operation(of: Operation, note: str | None = None) -> dict[str, Any]:
 
 
 def fault(record: FaultRecord, note: str | None = None) -> dict[str, Any]:
-    """One stage in the life of a fault."""
+    """One stage of a fault, as evidence."""
     document: dict[str, Any] = {
         "fault": record.id,
         "kind": record.kind,
@@ -56,7 +57,7 @@ Found = tuple[str, Sequence[Mapping[str, Any]]]  # detail, evidence
 
 
 def entry(shown: Shown) -> Mapping[str, Any] | None:
-    """What stands in verdict.json for an event, an operation or a fault; what is worded already stays as it is."""
+    """Converts an event, an operation or a fault for verdict.json. A mapping is returned unchanged."""
     if isinstance(shown, BoardEvent):
         return step(shown)
     if isinstance(shown, Operation):
@@ -65,7 +66,7 @@ def entry(shown: Shown) -> Mapping[str, Any] | None:
 
 
 class Findings:
-    """Collects what one checker found, and becomes its Check: invalid outranks unknown outranks valid."""
+    """Collects what one checker finds. `check` turns it into a result: invalid outranks unknown, then valid."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -74,28 +75,28 @@ class Findings:
 
     @property
     def invalid(self) -> list[str]:
-        """What is wrong, in words, as far as it was found."""
+        """The violations found so far, as text."""
         return [detail for detail, _ in self._found[Verdict.INVALID]]
 
     @property
     def unknown(self) -> list[str]:
-        """What the record does not say, in words."""
+        """The questions that the record leaves open, as text."""
         return [detail for detail, _ in self._found[Verdict.UNKNOWN]]
 
     def wrong(self, detail: str, *evidence: Shown) -> None:
-        """Something that must never happen did. evidence: None is left out."""
+        """Reports a violation, which makes the check invalid. Evidence that is None is skipped."""
         self._found[Verdict.INVALID].append((detail, [one for one in map(entry, evidence) if one is not None]))
 
     def open(self, detail: str, *evidence: Shown) -> None:
-        """The record does not say."""
+        """Reports something that the record cannot settle, which makes the check unknown."""
         self._found[Verdict.UNKNOWN].append((detail, [one for one in map(entry, evidence) if one is not None]))
 
     def overdue(
         self, run: Run, since_ns: int, bound_ns: int, detail: str, *evidence: Shown, until_ns: int | None = None
     ) -> None:
-        """Something took longer than its bound: wrong if boards had all that time, else the record does not say.
+        """Reports a missed deadline: invalid if the boards had the whole time undisturbed, otherwise unknown.
 
-        until_ns: when it happened after all; None if it had not by the end of the run.
+        until_ns: when it finally happened; None if it had not by the end of the run.
         """
         had_time = run.seen_ns(since_ns, run.ended_ns if until_ns is None else until_ns) >= bound_ns
         if had_time and (run.finished or until_ns is not None):
@@ -104,14 +105,17 @@ class Findings:
             self.open(f"{detail}; {run.reserve}", *evidence)
 
     def unseen(self, times: int, judged: int, what: str) -> None:
-        """So often the check had something to judge, and nobody saw it in time. What was judged speaks for the rest."""
+        """Counts the cases that could not be judged because of delays outside the boards.
+
+        They make the check unknown only if no other case was judged.
+        """
         self.metrics["unseen"] = times
         if times and not judged:
             count = f"{times} time{'' if times == 1 else 's'}"
             self.open(f"{what}: {count}, and the host was too slow to see any, or boards lost power unplanned")
 
     def add(self, *checks: Check) -> None:
-        """Takes over what other checks found."""
+        """Adds the findings of other checks."""
         for check in checks:
             if check.verdict is not Verdict.VALID:
                 self._found[check.verdict].append((check.detail, list(check.evidence)))
@@ -134,7 +138,7 @@ def _listed(detail: str, evidence: Sequence[Mapping[str, Any]]) -> dict[str, Any
 
 
 def _first(found: Iterable[Found]) -> dict[str, Any] | None:
-    """The finding whose evidence was complete first; None if none has any with a time."""
+    """The finding whose last piece of evidence is the earliest; None if no evidence has a time."""
     complete = [(max(shown, key=_time_s), detail) for detail, shown in found if any(map(_time_s, shown))]
     if not complete:
         return None
@@ -144,7 +148,7 @@ def _first(found: Iterable[Found]) -> dict[str, Any] | None:
 
 
 def _time_s(entry: Mapping[str, Any]) -> float:
-    """When it happened, by the record; 0 if it does not say."""
+    """The time of a piece of evidence; 0 if it has none."""
     return float(entry.get("at_s") or entry.get("finished_s") or entry.get("invoked_s") or 0.0)
 
 
@@ -155,9 +159,9 @@ def agree(
     what: str,
     trail: Callable[[int], Iterable[BoardEvent]] = lambda _height: (),
 ) -> int:
-    """Finds heights of which boards told different values of a field; returns how many heights they told of.
+    """Reports each height at which boards gave different values for a field. Returns the number of heights.
 
-    what: the sentence, as in "height {} was decided differently". trail: height -> events that led there.
+    what: the message, as in "height {} was decided differently". trail: returns further evidence for a height.
     """
     heights: dict[int, dict[Any, BoardEvent]] = defaultdict(dict)
     for event in events:

@@ -1,7 +1,6 @@
-"""The gossip store: what was deleted stays deleted, nothing falls back, and after the last heal all boards come to hold
-the same within the bound.
+"""Checks the gossip store: deleted keys stay deleted, no key reverts, and all boards converge after the last heal.
 
-Judged from each board's own events. That acknowledged writes are among what all boards hold is `durability.py`.
+durability.py checks that the common state includes every acknowledged write.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ def check(run: Run) -> Check:
 
 
 def _no_way_back(run: Run, board: str, findings: Findings) -> int:
-    """An update that became the state of a board is newer than everything the board had for that key."""
+    """Each update that a board adopts is newer than what it had for that key. Returns the number of tombstones."""
     items: dict[str, Item] = {}
     tombstones = 0
     for event, key, item in updates(run, board):

@@ -1,7 +1,7 @@
-"""The gossip store of one board as its own events tell it. Shared by the checkers of durability and gossip.
+"""Reconstructs a board's gossip store from its events, for the checks of durability and gossip.
 
-Updates of a key are ordered by (stamp, writer). What a board told as written or merged is durable, so it carries over
-reboots; a board that lost its journal starts from nothing.
+Updates of a key are ordered by (stamp, writer). An update that a board reported as written or merged is durable and
+survives reboots. A board that has lost its journal starts with an empty store.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ def updates(run: Run, board: str) -> Iterator[tuple[BoardEvent, str | None, Item
 
 
 def final_items(run: Run, board: str, until: BoardEvent | None = None) -> dict[str, Item]:
-    """The greatest update of each key that the board is known to hold, tombstones included until it forgets them.
+    """The newest update of each key that the board is known to hold, including tombstones it has not dropped.
 
-    until: an event of its last life, for what it held then.
+    until: an event of its last boot; returns the store as it was then.
     """
     items: dict[str, Item] = {}
     for boot in run.boots.get(board, ()):
@@ -47,7 +47,7 @@ def items_at(run: Run, digest: BoardEvent) -> dict[str, Item]:
 
 
 def items_after(run: Run, digest: BoardEvent, held: dict[str, Item]) -> dict[str, Item]:
-    """What a board holds at the end that held these at a digest of its last life."""
+    """The store at the end of the run, given that the board held `held` at this digest of its last boot."""
     items = dict(held)
     for event in run.boots[digest.board][-1].of(UPDATES):
         if event.sequence > digest.sequence:
@@ -56,7 +56,7 @@ def items_after(run: Run, digest: BoardEvent, held: dict[str, Item]) -> dict[str
 
 
 def _follow(items: dict[str, Item], event: BoardEvent, number: int) -> None:
-    """Whoever forgets a tombstone had it, though the event of its merge may be lost: nothing older is left either."""
+    """Applies one event. A board that drops a tombstone must have had it, so any older update is gone too."""
     key = event.fields["key"]
     item = (event.fields["stamp"], event.fields.get("writer", number), event)
     if event.kind == "forgotten":

@@ -1,6 +1,6 @@
-"""Once the faults are over, things move again: operations succeed within the bound, and every voter has caught up.
+"""Checks that the boards make progress after the last fault: operations succeed in time, and voters catch up.
 
-Must not ask for progress while faults last: a majority may be away.
+No progress is required while faults last, since a majority may be unreachable.
 """
 
 from __future__ import annotations
@@ -56,12 +56,12 @@ def _progress(run: Run, findings: Findings) -> None:
 
 
 def _answered(item: Operation) -> bool:
-    """Done, or refused by the log itself (a cas that found another value): both needed a decision."""
+    """Whether the log decided the operation. A cas that found another value needed a decision too."""
     return item.finished_ns is not None and (item.outcome is Outcome.OK or item.status == "mismatch")
 
 
 def _caught_up(run: Run, findings: Findings) -> None:
-    """What was decided a bound ago, or by the last heal, every voter that should run must have by the end."""
+    """By the end, every running voter has all that was decided one bound earlier, or by the last heal."""
     voters = [board for board in run.voters if not run.is_dark_at_end(board)]
     mark_ns = max(run.healed_ns, run.ended_ns - run.progress_ns)
     target = run.highest(mark_ns)

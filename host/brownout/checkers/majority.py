@@ -1,8 +1,7 @@
-"""A majority that is healed gets on, however long a minority stays away: operations are decided within the bound.
+"""Checks that a healthy majority keeps deciding, however long a minority stays unreachable.
 
-Asks only where one fault alone keeps a minority away, for longer than the bound, and everything else is healed; a voter
-that lost its journal is not there either until it votes again. Must not ask for progress while anything else lasts;
-what comes after the last heal is liveness.py's.
+It applies only while a single fault keeps a minority away for longer than the bound. A voter that has lost its journal
+counts as away until it may vote again. liveness.py checks the time after the last heal.
 """
 
 from __future__ import annotations
@@ -59,10 +58,10 @@ def check(run: Run) -> Check:
 
 
 def _window(run: Run, outage: Outage, lapses: Lapses) -> tuple[int, int] | None:
-    """When this fault alone kept a minority of the weight away, and until when.
+    """The time (from, until) in which only this fault was active and kept a minority away; None if there is none.
 
-    Who is away is told when the fault is applied: its proof names the others too, whom isolated boards did not reach.
-    Weights are those at its end: if nothing was decided in between, none has moved since its begin.
+    The boards that are away come from the record of its application, because its proof also names the boards that they
+    could not reach. Weights are taken at its end: if nothing was decided, they have not changed.
     """
     if outage.kind not in AWAY_KINDS or outage.until_ns is None:
         return None
@@ -83,9 +82,9 @@ def _window(run: Run, outage: Outage, lapses: Lapses) -> tuple[int, int] | None:
 
 
 def _majority_may_vote(run: Run, outage: Outage, weights: Mapping[str, int], lapses: Lapses, from_ns: int) -> int:
-    """From when on, in this outage, those who are not away outweigh the others without the voters that lost a journal.
+    """The time in this outage from which the reachable boards that may vote are a majority.
 
-    A voter without its journal may not vote until the others have decided that it may, which takes a majority itself.
+    A voter that has lost its journal may not vote until the others admit it, which itself takes a majority.
     """
     until_ns = outage.until_ns or run.ended_ns
     away = outage.applied.boards
@@ -106,8 +105,10 @@ def _majority_may_vote(run: Run, outage: Outage, weights: Mapping[str, int], lap
 
 
 def _lapses(run: Run, board: str) -> list[tuple[int, int]]:
-    """When this voter could not vote: from the last that was heard before its journal was lost, until it had reached
-    the height that its admission names, or said at boot that it may vote.
+    """The times (from, until) in which this voter could not vote.
+
+    Each begins with its last event before it lost its journal. It ends when the voter reaches the height that its
+    admission names, or boots with the right to vote.
     """
     lapses = []
     since_ns: int | None = None

@@ -1,8 +1,9 @@
-"""Failure detection: nobody who lives is left for dead (accuracy), and who is gone is found out in time (completeness).
-Whoever is suspected has the suspicion time to say that it lives, with lifeguard longer the fewer confirm it.
+"""Checks failure detection: no running board stays marked as dead, and a missing board is detected in time.
 
-SWIM may be wrong for a while, so accuracy is judged at the end, after the bound for convergence; completeness for
-outages that outlast what the protocol's own periods allow, at observers that no fault touched meanwhile.
+SWIM may be wrong for a while, so the first (accuracy) is checked at the end of the run, after the bound for
+convergence. The second (completeness) is checked for outages that outlast the protocol's own periods, on observers that
+no fault affected. A suspected board must also get the full suspicion time to refute; with Lifeguard, that time is
+longer the fewer boards confirm the suspicion.
 """
 
 from __future__ import annotations
@@ -49,22 +50,22 @@ def check(run: Run) -> Check:
 
 
 def bound_ns(run: Run) -> int:
-    """How long a board may be gone before every observer must hold it for dead, by its own probes alone.
+    """The time after which every observer must have declared a missing board dead, even by its own probes alone.
 
-    Between two probes of one board lie at most two laps over the n - 1 others, less one; the period of the probe that
-    finds nobody follows, then the suspicion.
+    Two probes of the same board are at most two rounds over the n - 1 others apart, less one period. Add the period of
+    the failed probe, and the suspicion time.
     """
     return two_laps_ns(run) + run.setting("suspicion_ms") * 1_000_000 * _drawn_out(run)[1]
 
 
 def two_laps_ns(run: Run) -> int:
-    """How long one board may wait for another's probe: whoever holds it for dead by itself is put right then."""
+    """The longest time between two probes of one board by another. A probe also corrects a wrong `dead`."""
     periods = 2 * max(1, len(run.boards) - 1) * _drawn_out(run)[0]
     return periods * run.setting("probe_period_ms") * 1_000_000 + SLACK_NS
 
 
 def _drawn_out(run: Run) -> tuple[int, int]:
-    """How many times longer periods and suspicions may become, for want of health and of confirmations."""
+    """The factors by which Lifeguard may stretch probe periods and suspicions."""
     return 1 + run.options.get("health_most", 0), run.options.get("suspicion_most", 1)
 
 
@@ -98,7 +99,7 @@ def _accuracy(run: Run, views: dict[tuple[str, str], list[BoardEvent]], findings
 
 
 def _time_to_refute(run: Run, views: dict[tuple[str, str], list[BoardEvent]], findings: Findings) -> None:
-    """By the observer's own clock, from its suspicion to the death that it declares."""
+    """Checks the time from a suspicion to the declaration of death, on the observer's own clock."""
     for (observer, observed), changes in sorted(views.items()):
         least_ms = _least_suspicion_ms(run, observer, observed, views)
         for before, after in pairwise(changes):
@@ -112,7 +113,7 @@ def _time_to_refute(run: Run, views: dict[tuple[str, str], list[BoardEvent]], fi
 
 
 def _least_suspicion_ms(run: Run, observer: str, observed: str, views: dict[tuple[str, str], list[BoardEvent]]) -> int:
-    """How long a suspicion lasts at least, with as many others that confirm it as there can have been."""
+    """The shortest allowed suspicion, assuming that every board that may have confirmed it did."""
     least_ms = run.setting("suspicion_ms")
     enough = min(CONFIRMATIONS, max(0, len(run.boards) - 2))
     most = _drawn_out(run)[1]
@@ -142,9 +143,9 @@ def _left_some_out(run: Run, board: str) -> bool:
 
 
 def _dark_pairs(run: Run, lasted_ns: Callable[[int, int], int]) -> list[tuple[Outage, str, str, int]]:
-    """(outage, observer, board that is gone, until when) for what must have been found out.
+    """(outage, observer, missing board, until when) for each absence that an observer must have detected.
 
-    lasted_ns: how long a time was, or how long by a host that kept up.
+    lasted_ns: measures a time span, either in full or without the time in which the host lagged.
     """
     bound = bound_ns(run)
     pairs: list[tuple[Outage, str, str, int]] = []

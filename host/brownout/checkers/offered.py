@@ -1,6 +1,6 @@
-"""Checks that fit any protocol, for a check of one's own to call: `from brownout import agree, linearizable`.
+"""General checks that a user's own check can call: `from brownout import agree, linearizable`.
 
-Each returns a Check. `Findings.add` makes several of them one.
+Each returns a Check. `Findings.add` combines several.
 """
 
 from __future__ import annotations
@@ -16,20 +16,20 @@ TELLER = "teller"  # stands for the board that tells
 
 
 def linearizable(run: Run) -> Check:
-    """One order of all puts, gets and cas explains their answers."""
+    """Checks that some order of all puts, gets and cas operations explains their results."""
     return register.check(run)
 
 
 def durable(run: Run) -> Check:
-    """What clients were told is written is there at the end, or has been replaced."""
+    """Checks that every acknowledged write is still there at the end, or has been overwritten."""
     return durability.check(run)
 
 
 def agree(run: Run, event: str, *, by: str, on: str = "") -> Check:
-    """All boards tell the same in events of one kind that are alike in the fields `by`.
+    """Checks that events of one kind that match in the fields `by` also match in the fields `on`, on all boards.
 
-    on: fields that have to be the same; all others if left out. `teller` is the board that tells:
-    `agree(run, "led", by="term", on="teller")` says that no term has two leaders.
+    on: by default all other fields. The field `teller` is the board that reported the event: `agree(run, "led",
+    by="term", on="teller")` says that no term has two leaders.
     """
     findings = Findings(event)
     first: dict[tuple[Any, ...], BoardEvent] = {}
@@ -50,7 +50,7 @@ def agree(run: Run, event: str, *, by: str, on: str = "") -> Check:
 
 
 def grows(run: Run, event: str, field: str, *, by: str = "") -> Check:
-    """What a board tells in that field never falls, over reboots either; by: fields for each of which it is counted."""
+    """Checks that a field never decreases on a board, even across reboots. by: fields to group events by."""
     findings = Findings(event)
     highest: dict[tuple[Any, ...], BoardEvent] = {}
     for told in run.of(event):

@@ -1,8 +1,8 @@
-"""A board is held to what it told: after a reboot its durable state is never behind what had left it before.
+"""Checks that a board's durable state after a reboot is never behind what it had reported or sent before.
 
-Heights decided, votes sent, the lock, its incarnation, the number of its own gossip updates, its clock; and an answer
-to a client is a promise too, where it comes from a log that is voted on. A journal may be gone only where a fault took
-it, and then nothing is held against the new life here: that it must not vote is judged in `voting.py`.
+This covers decided heights, votes, its lock, its incarnation number, the count of its own gossip updates, its clock,
+and its answers to clients from the replicated log. A board may lose its journal only through a fault, and then starts
+afresh here; voting.py checks that it does not vote afterwards.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from ..protocols.operations import LOG_OPERATIONS
 from .evidence import Findings, step
 
 WRONG = "after a reboot, a board forgot something it had announced: its height, votes, lock, clock or client replies"
-# Proven while the board is off, and it comes back with the firmware and the journal that it had.
+# Faults that are proven while the board is off, and leave its firmware and journal intact.
 OFF_KINDS = frozenset(
     kinds_that(lambda kind: kind.darkens in (OFF, SPRUNG) and not kind.journal and kind.group != "firmware")
 )
 PROMISING = HEIGHT_KINDS | {"member", "written"}
 ASKED_ONCE_NS = 1_000_000_000  # clients turn to another board only after a longer wait (course/clients.py)
-# Vote -> fields of a boot with its round and value. Boards keep the last of each.
+# Each kind of vote, with the fields of the boot event that hold its round and value. Boards keep the last of each.
 KEPT = (
     ("prevote", "prevote_round", "prevoted"),
     ("precommit", "precommit_round", "precommitted"),
@@ -40,9 +40,9 @@ Vote = tuple[int, int, Any, BoardEvent]  # height, round, value, and who told it
 
 @dataclass
 class Told:
-    """What one board has told so far, each with the event that told it.
+    """What one board has reported so far, each item with the event that reported it.
 
-    numbers: of its height, its incarnation and its own gossip updates. votes: the last of each kind in KEPT.
+    numbers: its highest height, incarnation and gossip update number. votes: the last of each kind in KEPT.
     """
 
     stamp: int = 0
@@ -57,7 +57,7 @@ class Told:
             self.numbers[name] = number, by
 
     def above(self, name: str, number: int) -> BoardEvent | None:
-        """The event that told a higher number than this; None if none did."""
+        """The event that reported a higher number than this one; None if there is none."""
         reached, by = self.numbers[name]
         return by if reached > number else None
 
@@ -88,7 +88,7 @@ def check(run: Run) -> Check:
 
 
 def _lost_journal(run: Run, boot: Boot, findings: Findings) -> None:
-    """Without a fault that takes journals away, a board that finds none has broken every promise at once."""
+    """Reports a missing or invalid journal, unless a fault that destroys journals explains it."""
     first = boot.events[0]
     for outage in run.outages:
         if outage.kind in JOURNAL_KINDS and boot.board in outage.boards and outage.from_ns <= first.received_ns:
@@ -99,7 +99,7 @@ def _lost_journal(run: Run, boot: Boot, findings: Findings) -> None:
 
 
 def _rotten(run: Run, rot: list[FaultRecord], boot: Boot, start: BoardEvent, findings: Findings) -> None:
-    """The first life after bits turned over in records that count must not go on as if they were whole."""
+    """Reports a board that did not notice, at its next boot, that a fault had flipped bits in live records."""
     for record in rot:
         if record.at_ns > boot.began_ns:
             continue
@@ -109,7 +109,7 @@ def _rotten(run: Run, rot: list[FaultRecord], boot: Boot, start: BoardEvent, fin
 
 
 def _take(board: int | None, event: BoardEvent, told: Told, findings: Findings) -> None:
-    """Fold one event in; what a board tells may not fall back within one life either."""
+    """Adds one event to `told`, and reports a clock, height or update number that goes backwards."""
     fields = event.fields
     if event.stamp >= told.stamp:
         told.stamp, told.stamp_by = event.stamp, event
@@ -146,7 +146,7 @@ def _take(board: int | None, event: BoardEvent, told: Told, findings: Findings) 
 
 
 def _compare(boot: BoardEvent, told: Told, findings: Findings, has_log: bool) -> None:
-    """The durable state that a boot starts from, against what had been told before it."""
+    """Compares the durable state that a boot starts from with what the board had reported before."""
     fields, board = boot.fields, boot.board
     where = f"boot {boot.boot}"
     if has_log and not _compare_votes(boot, told, findings):
@@ -160,7 +160,7 @@ def _compare(boot: BoardEvent, told: Told, findings: Findings, has_log: bool) ->
 
 
 def _compare_votes(boot: BoardEvent, told: Told, findings: Findings) -> bool:
-    """The same of the log and its votes; False where a height is forgotten, which explains all else."""
+    """The same for the log and the votes. Returns False if a height is lost, which explains any other loss."""
     fields, board = boot.fields, boot.board
     where = f"boot {boot.boot}"
     if earlier := told.above("height", fields["next_height"]):
@@ -178,10 +178,10 @@ def _compare_votes(boot: BoardEvent, told: Told, findings: Findings) -> bool:
 
 
 def _answers(run: Run, findings: Findings) -> int:
-    """A board that answered for a height, and then lost power, must start from beyond that height.
+    """A board that answered a client at some height and then lost power must restart beyond that height.
 
-    Only where it is certain that this board answered (no other was asked too), in a life that ended before the boot in
-    question.
+    An answer counts only if no other board was asked too, and it came before the power cut. Returns how many answers
+    were checked.
     """
     answers: dict[str, list[tuple[int, int, Operation]]] = {}  # board -> (when, at which height, what) in order of time
     for item in run.acknowledged(LOG_OPERATIONS):

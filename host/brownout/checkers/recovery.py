@@ -1,9 +1,9 @@
-"""After a disaster: who came back how, and what is lost. A run that lost what it had acknowledged is never valid.
+"""Checks boards that were restored from a backup, and reports what is lost if too many journals are gone.
 
-A state that was saved lacks what its board promised since, so a board that took one back must not vote before the log
-admits it, and what it took must be what the log had at that height. Where voters with half of all weight or more have
-lost their journals, nothing can be decided any more, by any protocol that keeps its promises: then this check says up
-to which height the boards still know the log, and names the acknowledged operations above it, which are lost.
+A backup lacks the votes that its board cast later, so a restored board must not vote until the log admits it. Its
+restored state must match the log at that height. If voters with half of the weight or more have lost their journals, no
+safe protocol can decide anything again. The check then says up to which height the log survives, and lists the
+acknowledged operations above it.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def check(run: Run) -> Check:
 
 
 def _states(run: Run, restored: list[BoardEvent], findings: Findings) -> None:
-    """A restored state is that of the log: one digest for each height, whoever tells it."""
+    """A restored state has the same digest as the log at that height."""
     told: dict[int, BoardEvent] = {}
     for event in run.of("digest"):
         if event.fields["protocol"] == "vote":
@@ -51,7 +51,7 @@ def _states(run: Run, restored: list[BoardEvent], findings: Findings) -> None:
 
 
 def _no_vote_of_its_own(run: Run, restored: BoardEvent, findings: Findings) -> None:
-    """From the restore on the board votes only once it is admitted; it cannot know what it had promised."""
+    """A restored board votes only after it is admitted, since it cannot know which votes it had cast."""
     if restored.fields["votes"]:
         findings.wrong(
             f"{restored.board} says that it may vote with a state that was saved before it lost its journal", restored
@@ -78,7 +78,7 @@ def _no_vote_of_its_own(run: Run, restored: BoardEvent, findings: Findings) -> N
 
 
 def has_standing(run: Run, boot: Boot) -> bool | None:
-    """Whether the voter may vote at the end of this life; None where the record does not say."""
+    """Whether the voter may vote at the end of this boot; None if the record does not say."""
     if boot.start is None:
         return None
     if boot.start.fields["may_vote"] or any(map(run.is_own_admission, boot.events)):
@@ -87,7 +87,7 @@ def has_standing(run: Run, boot: Boot) -> bool | None:
 
 
 def _majority(run: Run, findings: Findings) -> None:
-    """Whether those who may still vote are a majority, and what is lost where they are not."""
+    """Reports the loss if the boards that may still vote are no majority."""
     lives = [boot for board in run.voters if (boot := run.last_boot(board)) is not None]
     without = [boot.board for boot in lives if has_standing(run, boot) is False]
     weights = run.weights_at(max(1, run.highest()))

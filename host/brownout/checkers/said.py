@@ -1,9 +1,9 @@
-"""Who voted for what in a log of heights and rounds, and who can have: what the record says to a specification's rules.
+"""Tells the rules of a voting protocol which boards voted for what, and which ones may have.
 
-A step is allowed by what others had said before. Nobody takes a vote back, so what allows a step goes on to allow it,
-and of all boards that take the same step only the first has to be judged. Where the record does not say, it speaks for
-the boards: a vote that can have been lost with a board's power counts as cast, and of two steps whose times are not
-certain either can have been the first. Must not know the rules of any protocol.
+A step is allowed by the votes that came before it. Votes are never withdrawn, so if several boards take the same step,
+only the first has to be checked. Doubt favours the boards: a vote whose event may have been lost in a power cut counts
+as cast, and two steps with overlapping time bounds may have happened in either order. This module knows no protocol's
+rules.
 """
 
 from __future__ import annotations
@@ -23,11 +23,13 @@ WHATEVER = object()  # any value, or none
 
 
 class Said:
-    """votes: place -> board -> (value, not cast before). first: (place, value) -> (done by, event of who did it first).
+    """An index of the votes that `boards` reported.
 
-    voters: those who can have voted. kinds: the events of the steps of `boards`; read: event -> its place and value.
-    whole: whether the record has every vote of this board at that height. asked: events that name a request which a
-    client had made by then.
+    votes: place -> board -> (value, earliest time). first: (place, value) -> (latest time, event) of the first board
+    that took this step.
+
+    kinds: the events that are steps. read: returns an event's place and value. whole: whether the record has every vote
+    of a board at a height. asked: events that name a client's request, which helps to bound the board's clock.
     """
 
     def __init__(
@@ -56,11 +58,11 @@ class Said:
                         self.first[step] = latest_ns, event
 
     def kept(self, board: str, place: Place, value: Any) -> None:
-        """A vote that a boot found in the journal: cast some time before."""
+        """Adds a vote that a board found in its journal at boot. It was cast at an unknown earlier time."""
         self.votes[place].setdefault(board, (value, -inf))
 
     def who(self, place: Place, value: Any, by_ns: float) -> list[str]:
-        """The voters that can have voted so by then. value: WHATEVER counts any vote."""
+        """The voters that can have cast this vote by then. With WHATEVER as the value, any vote counts."""
         told = self.votes.get(place, {})
         found = []
         for board in self.voters:

@@ -1,10 +1,8 @@
-"""What a second route promises: a board whose broker, or whose link to it, dies hears the others again within the
-bound, by another route.
+"""Checks that a board with a second route uses it in time when its broker, or its link to that broker, fails.
 
-A board says so itself, with the first message that came by the new route; one that is connected and hears nothing, as
-after it forgot to subscribe, has not come back. Where the broker was back before the bound, being connected to it again
-will do. Only boards that nothing else troubled meanwhile are judged, and only where their record has no hole. What a
-slow host saw late is not judged.
+A board reports `rerouted` with the first message that arrives on the new route. Being connected is not enough, since it
+may have failed to subscribe. If the old broker returns within the bound, reconnecting to it also counts. A case is
+skipped if another fault affected the board, its record has a gap, or the host lagged.
 """
 
 from __future__ import annotations
@@ -63,13 +61,13 @@ def _judge(boot: Boot, outage: Outage, site: str, within_ns: int, findings: Find
 
 
 def _boot_at(run: Run, board: str, at_ns: int) -> Boot | None:
-    """The life that the board was in, if it had begun a while before."""
+    """The boot that the board was in at that time, if it had been running for a while."""
     begun = [boot for boot in run.boots.get(board, ()) if boot.began_ns < at_ns - SETTLED_NS]
     return begun[-1] if begun else None
 
 
 def _route(boot: Boot, sites: Sites, at_ns: int) -> str | None:
-    """The route that the board had then, by its own word; None where it had none, or was just changing it."""
+    """The route that the board had last reported; None if it had none, or had just changed it."""
     told = [event for event in boot.events if event.kind in ("connected", "rerouted") and event.received_ns <= at_ns]
     if not told or told[-1].received_ns > at_ns - SETTLED_NS:
         return None
@@ -78,7 +76,7 @@ def _route(boot: Boot, sites: Sites, at_ns: int) -> str | None:
 
 
 def _troubled(run: Run, sites: Sites, board: str, outage: Outage, within_ns: int) -> bool:
-    """Whether another fault met the board or a broker then, or left nobody to be heard."""
+    """Whether another fault affected the board or a broker then, or no other board was reachable."""
     from_ns = outage.from_ns - SETTLED_NS
     others = [other for other in run.outages_in(from_ns, outage.from_ns + within_ns) if other is not outage]
     if any(board in other.boards or other.kind in BROKER_KINDS | MESSAGE_KINDS for other in others):
@@ -95,5 +93,5 @@ def _troubled(run: Run, sites: Sites, board: str, outage: Outage, within_ns: int
 
 
 def _heard_beyond(boot: Boot, until_ns: int) -> bool:
-    """Whether all is known of what this life told up to then."""
+    """Whether the record of this boot is complete up to that time."""
     return any(event.sequence <= boot.whole_until and event.received_ns > until_ns for event in boot.events)

@@ -1,9 +1,9 @@
-"""Whether the record is whole enough to judge by: finished, long enough, no gap inside a boot, every boot heard.
+"""Checks that the record is complete enough to judge: the run finished, was long enough, and no events are missing.
 
-Never `invalid`: a hole in the record is nobody's fault, it only means that a breach may hide in it. The tail that was
-in a board's memory when its power went is no hole; cable and broker each have a tail of their own. What was
-on its way through a broker when a fault killed it, or cut the board off, is counted (never safety events), and so is
-what a board left out because its memory was full; membership judges without either.
+The result is never `invalid`: a gap is no board's fault, but a violation may hide in it. Events that were still in a
+board's memory when it lost power are no gap; the cable and MQTT each have such a tail. Two other losses are only
+counted, since they never include safety events: messages in a broker that a fault killed or cut off, and events that a
+board dropped for lack of memory.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def check(run: Run) -> Check:
 
 
 def _left_out(run: Run, findings: Findings) -> str:
-    """What boards did not tell because they had no room for it, by kind."""
+    """Describes the events that boards dropped for lack of room, by kind."""
     kinds = Counter(kind for boots in run.boots.values() for boot in boots for kind in boot.left_out.values())
     if not kinds:
         return ""
@@ -56,7 +56,7 @@ def _left_out(run: Run, findings: Findings) -> str:
 
 
 def _malformed(run: Run, findings: Findings) -> str:
-    """What was no event, and whose it was to be. What a board of the run lacks for it is a gap, and found as one."""
+    """Describes messages that could not be decoded as events. Any event lost that way also shows up as a gap."""
     malformed = run.history.manifest.get("malformed")
     if not malformed:
         return ""
@@ -65,7 +65,7 @@ def _malformed(run: Run, findings: Findings) -> str:
 
 
 def _host(run: Run, findings: Findings) -> None:
-    """A host that took events late saw little of when they happened, and may be what broke a bound of time."""
+    """Reports the times in which the host read events late. Their timestamps are unreliable."""
     lag = run.history.manifest.get("host_lag", {})
     for from_ns, until_ns in run.late_ns:
         detail = f"the host was too slow: from {run.moment(from_ns)} to {run.moment(until_ns)} what boards told reached"
@@ -103,7 +103,7 @@ def _gaps(run: Run, findings: Findings) -> None:
 
 
 def _all_arrived(run: Run, lost: BoardEvent) -> bool:
-    """Whether what fell out of a board's ring had left by its cable before, and only the answer was late."""
+    """Whether the events that a board reports as overwritten did arrive, and only their acknowledgement was late."""
     first, last = lost.fields["first"], lost.fields["last"]
     heard = next((boot.heard for boot in run.boots[lost.board] if boot.number == lost.boot), frozenset())
     return last - first < len(heard) and heard.issuperset(range(first, last + 1))
@@ -129,9 +129,9 @@ def _boots(run: Run, findings: Findings) -> None:
 
 
 def _inner_gaps(run: Run, boot: Boot, channels: set[str], findings: Findings) -> None:
-    """Sequence numbers missing between events that did arrive, unless the gaps name them already.
+    """Reports missing sequence numbers within a boot, unless the record already lists gaps for it.
 
-    channels: those that the board was heard by in any life.
+    channels: those on which the board was heard in any boot.
     """
     if (boot.board, boot.number) in run.gapped:
         return
@@ -149,14 +149,14 @@ def _inner_gaps(run: Run, boot: Boot, channels: set[str], findings: Findings) ->
 
 
 def _cable_unheard(boot: Boot) -> bool:
-    """Whether nothing of a life came by its cable: power went before the first frame, and only MQTT was quicker."""
+    """Whether a boot was heard over MQTT only, as happens if power is cut before the first serial frame."""
     return all(event.channel == "mqtt" for event in boot.events)
 
 
 def _cut_short(run: Run, board: str, number: int) -> bool:
-    """Whether a fault that takes power explains that this life was never heard: it ended before it could speak.
+    """Whether a power fault may have ended this boot before it could send anything.
 
-    All that such a life promised is in the boot event of the next one.
+    Whatever such a boot stored shows in the boot event of the next one.
     """
     boots = run.boots.get(board, [])
     before = next((boot for boot in reversed(boots) if boot.number < number), None)

@@ -1,6 +1,7 @@
-"""Only what a client asked for is applied, as it was asked, once; and clients are told what was really applied.
+"""Checks that boards apply only what clients asked for, unchanged and once, and tell clients the true result.
 
-The same for gossip: what is merged is what its writer wrote. Admissions are made by boards, not by clients.
+For gossip, a merged update must be what its writer wrote. Admissions come from boards, so no client has to ask for
+them.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ def _asked_for(run: Run, asked: dict[tuple[int, int], Operation], findings: Find
 
 
 def _once(run: Run, findings: Findings) -> None:
-    """A request may stand in the log twice (it is sent again), but is applied once; lives of a board share a log."""
+    """A resent request may be in the log twice, but each board applies it only once, across all of its boots."""
     first: dict[tuple[str, int, int], BoardEvent] = {}
     for event in run.of("applied"):
         fields = event.fields
@@ -87,7 +88,7 @@ def _answers(run: Run, asked: dict[tuple[int, int], Operation], findings: Findin
 
 
 def _as_written(run: Run, findings: Findings) -> int:
-    """A stamp of a writer stands for one key and value, on every board, for ever."""
+    """A writer's stamp identifies one key and value on every board. Returns the number of merges."""
     known: dict[tuple[str, int], BoardEvent] = {}
     for event in run.of("written"):
         known.setdefault((event.board, event.fields["stamp"]), event)

@@ -1,7 +1,7 @@
-"""The rules of the vote: its specification, step by step (voting_steps.py), and who may vote at all.
+"""Checks that boards vote by the rules of the protocol (voting_steps.py), and only when they are allowed to.
 
-Holds over all lives of a board: a board that lost its journal and votes again in a round it had voted in is the classic
-amnesia bug.
+A board that has lost its journal may not vote until the log admits it again. Otherwise it could vote a second time in a
+round, which is the classic amnesia bug. So the rules apply across all boots of a board.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from . import voting_steps
 from .evidence import Findings
 
 WRONG = "a board voted twice in a round, against its lock or without the right to vote, or acted without a majority"
-# Proven while the board is off; a trap may leave it its power.
+# Faults that are proven while the board is off. Traps are not among them, since a trap may leave the power on.
 PROVEN_DARK = frozenset(kinds_that(lambda kind: kind.darkens in (OFF, SPRUNG) and kind.group != "board"))
 
 
@@ -31,7 +31,7 @@ def check(run: Run) -> Check:
     return findings.check(f"{votes} votes followed the rules, {recounted} majorities verified")
 
 
-# Standing: who may vote at all.
+# Standing: the right to vote.
 
 
 def _standing(run: Run, findings: Findings) -> None:
@@ -63,9 +63,10 @@ def _standing(run: Run, findings: Findings) -> None:
 
 
 def _admissions(run: Run, board: str, findings: Findings) -> None:
-    """An admission that was decided before this life began is an earlier life's, whose promises are lost.
+    """Reports a board that uses an admission which was granted to one of its earlier boots.
 
-    Only where it is certain: a fault's proof shows the board dark after somebody had told that decision.
+    That boot's votes may be lost. To be certain of the order, the admission must have been decided before a fault
+    proved the board to be off.
     """
     for record in run.history.faults:
         if record.stage is not FaultStage.PROVEN or record.kind not in PROVEN_DARK or board not in record.boards:
@@ -84,10 +85,10 @@ def _admissions(run: Run, board: str, findings: Findings) -> None:
 
 
 def _may_be_admitted(lives: list[Boot], start: BoardEvent) -> bool:
-    """Whether these lives may have been admitted without that having been told, their last events being lost.
+    """Whether one of these boots may have been admitted, and the event that says so was lost.
 
-    An admission is told in the step of its decision: whoever told all of its decisions, and something after the last
-    one, would have told it.
+    A board reports its admission in the same step as the decision. So if all of its decisions arrived, and an event
+    after the last one, the admission would have arrived too.
     """
     if start.fields["next_height"] > max(height_told(event) for life in lives for event in life.events):
         return True
@@ -101,7 +102,7 @@ def _may_be_admitted(lives: list[Boot], start: BoardEvent) -> bool:
 
 
 def _votes_of_life(run: Run, boot: Boot, findings: Findings) -> None:
-    """A life that began without standing votes only from the height that its admission names."""
+    """A board that boots without the right to vote may vote only from the height that its admission names."""
     if boot.start is not None and boot.start.fields["may_vote"]:
         return
     if boot.start is None and run.weights.get(boot.board, 0) > 0:

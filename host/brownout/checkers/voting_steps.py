@@ -1,9 +1,9 @@
-"""The vote as a model: each step that a board tells is held to the rule of the specification that allows it.
+"""Checks each step that a board reports against the rule of the specification that allows it.
 
-Tendermint (arXiv 1807.04938, algorithm 1; rules name its lines) for boards that crash and do not lie: a quorum is more
-than half of the weight, and one vote of a later round is cause enough to go there. Some rules speak of what the board
-did before, over all its lives; the others of what all boards can have said by then (said.py). A prevote for nothing may
-always come from a time-out. Must not judge who may vote: voting.py does.
+The specification is Tendermint (arXiv 1807.04938, algorithm 1; docstrings cite its lines), adapted to boards that crash
+but do not lie: a quorum is more than half of the weight, and one vote from a later round is enough to move there. Some
+rules depend on what the same board did before, in any boot; the others on what all boards can have sent by then
+(said.py). A prevote for nothing is always allowed, since a timeout can cause it. voting.py checks who may vote.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def judge_alone(run: Run, findings: Findings) -> None:
 
 
 def _own_steps(run: Run, board: str, lives: list[Boot], findings: Findings) -> None:
-    """A round has one prevote and then one precommit of a board, which does not come back to a round that it left."""
+    """A board prevotes once and then precommits once in a round, and never returns to a round that it has left."""
     votes: dict[Place, tuple[Any, BoardEvent]] = {}
     locks: dict[int, BoardEvent] = {}  # height -> the last precommit for a value
     for life in lives:
@@ -71,7 +71,7 @@ def _own_steps(run: Run, board: str, lives: list[Boot], findings: Findings) -> N
 
 
 def _keeps_lock(event: BoardEvent, lock: BoardEvent | None, findings: Findings) -> None:
-    """Lines 23 and 29: who precommitted a value prevotes another one only if a later majority prevoted that."""
+    """Lines 23 and 29: after a precommit, a board prevotes another value only if a later majority prevoted it."""
     fields = event.fields
     if lock is None or fields["value_id"] in (None, lock.fields["value_id"]):
         return
@@ -86,7 +86,7 @@ def _keeps_lock(event: BoardEvent, lock: BoardEvent | None, findings: Findings) 
 
 
 def judge_together(run: Run, findings: Findings) -> int:
-    """Returns how many decisions were recounted of which no vote can be missing."""
+    """Applies the rules that depend on other boards. Returns the number of decisions whose votes are all known."""
     model = Model(run, findings)
     model.tallies()
     rules = {
@@ -106,7 +106,7 @@ def judge_together(run: Run, findings: Findings) -> int:
 
 
 class Model:
-    """A rule takes a step, as the first board told it that can have taken it, and when that was at the latest."""
+    """The rules. Each gets the earliest event that took a step, and the latest time at which it can have happened."""
 
     def __init__(self, run: Run, findings: Findings) -> None:
         self.run = run
@@ -123,7 +123,7 @@ class Model:
         self._decided = {(place[1], value) for place, value in self.said.first if place[0] == "decided"}
 
     def tallies(self) -> None:
-        """Line 49: whoever decides says what weight it saw."""
+        """Line 49: the weight that a board reports with its decision is a majority."""
         for event in self.run.of("decided"):
             weight, total = event.fields["weight"], self._weigh((), event.fields["height"])[1]
             if not event.fields["caught_up"] and 2 * weight <= total:
@@ -139,14 +139,14 @@ class Model:
         self.recounted += all(board in told or self._is_whole(board, place[1]) for board in self.run.voters)
 
     def propose(self, event: BoardEvent, place: Place, value: Any, by_ns: float) -> None:
-        """Line 16: what is proposed anew for a majority of prevotes in an earlier round has had one."""
+        """Line 16: a value that is proposed again with a valid round had a majority of prevotes in that round."""
         valid_round = event.fields["valid_round"]
         if valid_round >= 0 and (few := self._few(("prevoted", place[1], valid_round), value, by_ns)):
             why = f"for a majority of round {valid_round}, where only {few} can have prevoted it"
             self._wrong(event, f"proposed {value} at {_named(event)}, {why}", "prevoted")
 
     def prevote(self, event: BoardEvent, place: Place, value: Any, by_ns: float) -> None:
-        """Lines 22 and 28: a value is what the round's proposer has proposed."""
+        """Lines 22 and 28: a board prevotes only the value that the round's proposer proposed."""
         if value is None:
             return
         proposal = ("proposed", *place[1:])
@@ -155,8 +155,10 @@ class Model:
             self._wrong(event, f"prevoted {value} at {_named(event)}, which nobody had proposed there", "proposed")
 
     def precommit(self, event: BoardEvent, place: Place, value: Any, by_ns: float) -> None:
-        """Line 36: a majority prevoted the value. For nothing, lines 44 and 61: no majority can come any more, or one
-        has voted for whatever.
+        """Line 36: a precommit for a value needs a majority of prevotes for it.
+
+        Lines 44 and 61: a precommit for nothing needs a majority of any prevotes, or so many for nothing that no value
+        can get a majority.
         """
         prevotes = ("prevoted", *place[1:])
         few = self._still_open(prevotes, by_ns) if value is None else self._few(prevotes, value, by_ns)
@@ -165,7 +167,7 @@ class Model:
             self._wrong(event, f"precommitted {what} at {_named(event)}, when only {few} can have prevoted", "prevoted")
 
     def catch_up(self, event: BoardEvent, place: Place, value: Any, _by_ns: float) -> None:
-        """What a board takes over without the votes for it, others have decided by them."""
+        """A value that a board adopts while catching up was decided by votes on another board."""
         height = place[1]
         if (height, value) not in self._decided and all(self._is_whole(board, height) for board in self.run.voters):
             self._wrong(event, f"took over {value} at height {height}, which nobody had decided", "decided")
@@ -202,13 +204,16 @@ class Model:
                     break
 
     def _few(self, place: Place, value: Any, by_ns: float) -> str:
-        """Who can have voted so by then; empty if that is a majority, or nobody knows the weights."""
+        """The boards that can have cast this vote by then, as text; empty for a majority, or if weights are unknown."""
         boards = self.said.who(place, value, by_ns)
         weight, total = self._weigh(boards, place[1])
         return "" if 2 * weight > total else f"{boards} (weight {weight} of {total})"
 
     def _still_open(self, place: Place, by_ns: float) -> str:
-        """Who can have voted by then; empty if a majority has, or so many for nothing that no value can get one."""
+        """The boards that can have voted by then, as text; empty if the outcome was settled.
+
+        It is settled once a majority has voted, or so many voted for nothing that no value can get a majority.
+        """
         few = self._few(place, WHATEVER, by_ns)
         if few:
             weight, total = self._weigh(self.said.who(place, None, by_ns), place[1])
@@ -216,7 +221,7 @@ class Model:
         return few
 
     def _weigh(self, boards: Iterable[str], height: int) -> tuple[int, int]:
-        """Their weight, and that of all; 1 of 1 where nobody knows."""
+        """The weight of these boards and the total weight; (1, 1) if the weights are unknown."""
         if height not in self._weights:
             self._weights[height] = self.run.weights_at(height)
         weights = self._weights[height]
@@ -227,7 +232,7 @@ class Model:
         return any(first <= height <= last for first, last in self._spans[board])
 
     def _wrong(self, event: BoardEvent, detail: str, kind: str) -> None:
-        """One finding a height for each kind of step. kind: of the votes that show it."""
+        """Reports at most one finding for each height and kind of step. kind: the votes to show as evidence."""
         height = event.fields["height"]
         if (event.kind, height) not in self._found:
             self._found.add((event.kind, height))
@@ -247,9 +252,9 @@ def _named(event: BoardEvent) -> str:
 
 
 def _spans(boots: list[Boot]) -> list[tuple[int, int]]:
-    """Heights (first, last), life by life, of which every vote that the board can have cast was told.
+    """For each boot, the range of heights (first, last) in which all of the board's votes are in the record.
 
-    Once a journal was lost nothing is certain any more: an earlier life may have voted further than it could tell.
+    The list ends at the first lost journal: the boot before it may have voted further than it could report.
     """
     return [_span(boot) for boot in takewhile(lambda boot: not boot.lost_journal, boots)]
 

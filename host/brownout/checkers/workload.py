@@ -1,6 +1,6 @@
-"""The answers that clients had are those of the model that the campaign names: a counter, a set, a log, and so on.
+"""Checks clients' results against the model that the campaign names: a counter, a set, a log, and so on.
 
-What is wrong says the model itself, in workloads/. Here its findings meet the time that boards had, and the record.
+The models in workloads/ find the problems. This module decides whether boards had enough time to converge.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from .evidence import Findings
 
 
 def model_of(history: History) -> Model | None:
-    """The model that judges answers by itself; a register's are judged by `linearizability` and `durability`."""
+    """The campaign's model, if it has its own judge. Registers have none: register.py and durability.py check them."""
     workload = history.plan.get("workload", {})
     model = MODELS.get(workload.get("model") or "")
     if model is None or model.judge is None:

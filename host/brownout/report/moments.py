@@ -1,4 +1,4 @@
-"""The time range of a run's drawings, and how times are written: by the clock of analysis/moments.py."""
+"""The time range of a run's drawings, and the report's formats for times and durations."""
 
 from __future__ import annotations
 
