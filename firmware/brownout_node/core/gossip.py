@@ -1,22 +1,26 @@
-"""A replicated key-value store that every board may write: rumours first, anti-entropy for whatever they missed.
+"""A replicated key-value store in which every board may write. Rumours spread updates, and repairs fill in the rest.
 
-State is merged, never ordered: of two updates of one key the higher (stamp, writer, number) stays, on every board and
-in whatever order they arrive. A delete is an update to null, a tombstone, until every board is known to have it.
-- Rumours: an update is pushed to a few random live boards at once, and again in each of the next gossip periods until
-  it has been pushed often enough for the size of the roster. Rumours move the version vector only in unbroken order.
-  With feedback the count begins anew with every board to which it was news (Demers' counter).
-- Anti-entropy (repair.py) completes the state and moves the vector past gaps.
-- Of what the vector covers, the latest update of each key is held until another one that it covers replaces it: others
-  take our word for that. So an update behind a gap, which no vector covers, only hides it.
-- Tombstones are forgotten once the vector of each other board, heard from that board itself, covers them, and ours
-  covers that board's own updates: then no older update of that key can still be new to us. The vector is stored with
-  it, so that a message from the past is known for one, after reboots too.
-- A board whose journal was lost counts its updates in a new lineage, so that no number comes twice, and serves nothing
-  until one complete repair. It may have taken up, from a board that was away, what the others have deleted and
-  forgotten: where vectors agree and states do not, all items are compared and such leftovers dropped.
-- Bounds: a client's new key is refused at config.store_keys, tombstones included; boards that write at once may
-  together pass that, so merges stop a little later, and what finds no room is not counted as seen.
-Must not tell a client that something was written before it is durable, and must not act on the age of anything.
+An update is (key, value, stamp, writer, number); the code calls that tuple `wire`. Of two updates to a key, the one
+with the higher (stamp, writer, number) wins, in whatever order they arrive. A delete writes None, a tombstone. Each
+writer numbers its updates, and a board's version vector says up to which number it has seen all of them: it "covers"
+these updates.
+
+- Rumours: a new update is pushed to a few random live boards at once, and again in the next gossip periods; larger
+  clusters push more often. With `gossip_feedback`, the count restarts whenever a receiver reports that the update was
+  new to it (Demers et al., 1987). A rumour advances the vector only if it has the very next number.
+- Repairs (anti-entropy, repair.py) fetch what is missing, and advance the vector past gaps.
+- Other boards rely on our vector, so for each key we keep the latest update that it covers. A newer update that it does
+  not cover yet only hides that one, which stays in `base`.
+- A tombstone is dropped once every other board has sent a vector that covers it, and our vector covers all of that
+  board's own updates. No older update to the key can be new to us after that. The vector is persisted in the same step,
+  so that a delayed message is recognised as old even after a reboot.
+- A board that lost its journal numbers its updates in a new range (a "lineage"), so that no number is used twice. It
+  takes no writes and answers no repairs until it has completed one. From a board that was away, it may have copied keys
+  that the others deleted. So if two vectors agree but the states differ, all items are compared and such keys dropped.
+- Clients cannot add a key beyond config.store_keys, tombstones included. Concurrent writers may exceed that together,
+  so merging allows half as many again. An update that does not fit is not counted as seen.
+
+A write must not be acknowledged before it is persisted, and nothing here may expire by age.
 """
 
 import hashlib
@@ -25,15 +29,15 @@ from . import codec, const, schema
 from .repair import Repair, add_within, advance, entries_of, known, line_of, load_vector, store_vector
 
 _ITEM = "kvuuu"
-_BYTES = const(440)  # of a rumour's items: what MAX_MESSAGE leaves beside the longest header
-_SLOTS = const(96)  # half as many again as config.store_keys may be; what an item hides is stored so many keys on
-_HIDDEN = const(8)  # that only the next boot needs: with more of them the vector is stored instead
+_BYTES = const(440)  # room for items in a rumour: MAX_MESSAGE less the longest header
+_SLOTS = const(96)  # journal slots: 1.5 times the largest config.store_keys. Those for `base` follow them
+_HIDDEN = const(8)  # entries of `base` that only the next boot needs; beyond that, the vector is persisted instead
 _MOST_LINES = const(280)
 _LINEAGE = const(24)
 _COUNT = const(0xFFFFFF)
-_CLIENTS = const(16)  # whose last request is remembered, so that one that is delivered twice is done once
+_CLIENTS = const(16)  # clients whose last request is remembered, so that a duplicate is not applied again
 
-# A held item: [wire form (key, value, stamp, writer, number), journal slot, pushes left, mask of boards that have it].
+# An entry of `items`: [the update, its journal slot, pushes left, bit mask of the peers that have seen its tombstone].
 _WIRE = const(0)
 _SLOT = const(1)
 _PUSHES = const(2)
@@ -49,17 +53,17 @@ class Gossip:
         self.node = node
         self._random = node.random("gossip")
         self._peers = [entry[0] for entry in config.roster if entry[0] != node.board]
-        pushes = 3  # and one for each doubling of the roster: less than one board in 50 misses all of so many
+        pushes = 3  # plus one per doubling of the cluster; then fewer than 2% of the boards miss an update
         while len(self._peers) >> (pushes - 3):
             pushes += 1
         self._periods = config.gossip_rounds or -(-pushes // config.gossip_fanout)
         self.items = {}
-        self.base = {}  # key -> the latest update that the vector covers, where it does not cover the item
+        self.base = {}  # key -> the latest update that the vector covers, if `items` holds a newer one
         self.vector = load_vector(stored, config.names)
         self._mix = 0  # exclusive or of the live items' hashes
         self._live = 0
         self._hot = []
-        self._fresh = {}  # with feedback: what came in this period
+        self._fresh = {}  # with gossip_feedback: the updates that were new in this period
         self._early = config.gossip_early
         self._requests = []  # (client, request, status), latest last
         self._reported = None
@@ -80,7 +84,7 @@ class Gossip:
             number = 0 if self.ready else node.boot << _LINEAGE
         self._own = line_of(node.board, number)
         self.vector[self._own] = number
-        self._stored = dict(self.vector)  # what the next boot will begin with
+        self._stored = dict(self.vector)  # the vector as persisted, which the next boot starts from
         for slot in range(_SLOTS):
             packed = stored.get(schema.JOURNAL_ITEM + slot)
             if packed is not None:
@@ -91,10 +95,10 @@ class Gossip:
                 if packed is not None:
                     self.base[wire[0]] = codec.unpack(_ITEM, packed)
 
-    # What others ask.
+    # Clients and the node.
 
     def digest(self):
-        """Of the live items; tombstones do not count, since boards forget them at different times."""
+        """A hash of the live items. Tombstones are left out, since boards drop them at different times."""
         return self._mix.to_bytes(8, "big")
 
     def fill_boot(self, state):
@@ -190,7 +194,7 @@ class Gossip:
                     self._hot.append(key)
 
     def _push_early(self, source):
-        """Pass news on at once, but only once in a gossip period: much news must not become many messages."""
+        """Pushes new updates at once, but only once per gossip period, so that a burst does not flood the network."""
         if self._early and self._hot:
             self._early = False
             self._push(source)
@@ -218,7 +222,7 @@ class Gossip:
     # Items.
 
     def merge(self, wire, repair):
-        """Take in one update. False where there is no room for it, or no sense in it: it does not count as seen."""
+        """Merges one update. Returns False if it is invalid or does not fit; then it does not count as seen."""
         key, value, stamp, writer, number = wire
         if writer not in self.node.config.names or not number & _COUNT or number >> 54:
             return False
@@ -255,7 +259,7 @@ class Gossip:
             self._stir(held[_WIRE], -1)
         self.items[key] = [wire, slot, 0, 0]
         self._remember(wire if held is None else held[_WIRE])
-        if self.ready:  # not what fills a store that was lost
+        if self.ready:  # a board that is refilling a lost store spreads no rumours
             self.items[key][_PUSHES] = self._periods
             if key not in self._hot:
                 self._hot.append(key)
@@ -265,7 +269,7 @@ class Gossip:
         self.node.persist(schema.JOURNAL_ITEM + slot, codec.pack(_ITEM, wire))
 
     def _remember(self, wire):
-        """Keep an update beneath its key's item where the vector, now or after a reboot, covers it but not the item."""
+        """Keeps an update in `base` if the current or the persisted vector covers it, but not the key's newer item."""
         key = wire[0]
         item = self.items[key][_WIRE]
         hidden = self.base.get(key)
@@ -284,12 +288,12 @@ class Gossip:
             if not known(self.vector, wire) or (hidden is not None and wire[2:] <= hidden[2:]):
                 return
             if hidden is not None and not known(stored, wire):
-                self._save()  # so that the one that was hidden until now need not stay
+                self._save()  # after this, the previous entry of `base` is not needed any more
         self.base[key] = wire
         self.node.persist(schema.JOURNAL_ITEM + _SLOTS + self.items[key][_SLOT], codec.pack(_ITEM, wire))
 
     def settle(self, key):
-        """What that key's item hid is needed no more."""
+        """Drops the key's entry from `base`."""
         del self.base[key]
         self.node.persist(schema.JOURNAL_ITEM + _SLOTS + self.items[key][_SLOT], None)
 
@@ -316,13 +320,13 @@ class Gossip:
         self._stored[self._own] = self.vector[self._own]
         self.node.persist(schema.JOURNAL_GOSSIP_NUMBER, codec.pack("u", (self.vector[self._own],)))
 
-    # What the repair reports.
+    # Called by repair.py.
 
     def complete(self, vector, keys, is_copy=True):
-        """All that `vector` covers is here: `keys`, with each update, is new; of a copy, all there is."""
+        """A repair has fetched all that `vector` covers. keys: key -> fetched update. is_copy: the peer sent all."""
         store = False
         for key in sorted(self.items) if is_copy else ():
-            if key not in keys:  # what the other board has seen and has no more goes
+            if key not in keys:  # if the peer has seen it and no longer holds it, it was deleted
                 if known(vector, self.items[key][_WIRE]):
                     self._forget(key)
                     store = True
@@ -342,7 +346,7 @@ class Gossip:
             self._save()
 
     def note_seen(self, source, vector):
-        """`source` said what it covers: mark the tombstones among that, and forget those that all boards have."""
+        """Marks the tombstones that the vector of `source` covers, and drops those that every board has seen."""
         for line in vector:
             if line & 1023 == source and vector[line] > self.vector.get(line, 0):
                 return

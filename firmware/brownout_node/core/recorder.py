@@ -1,24 +1,33 @@
-"""The flight recorder: a node that notes what it was given, so that the host can give it to the same code again.
+"""The flight recorder: a node that records its inputs, so that the host can replay them on the same code.
 
-RecordedNode stands in for Node where the configuration says `flight`. It notes each input in a few bytes and lets them
-leave as FLIGHT events, pieces of one stream for each boot. Contents of messages are not noted, for the host has them
-from its tap of the broker; of those that were refused it may not, so they are noted whole. The outputs are folded into
-one running CRC-32, and the state of one protocol after the other at intervals. What recording does hangs on the inputs
-alone, so that a replay with this class makes the very same stream. Must not change what the node does: it draws no
-random number and gives out no stamp.
+RecordedNode replaces Node if the configuration sets `flight`. Each input becomes an entry of a few bytes. The entries
+of one boot form a stream, which goes to the host in pieces, as FLIGHT events. Entries only identify messages, because
+the host captures their contents at the broker. Rejected messages are recorded in full, since the host may lack them.
 
-A board's message is named by how far its number (sequence) is from that of the last message heard from the same boot of
-that board, and its content goes into the CRC-32 of the outputs. Where that does not name it (the first of a boot, one
-that was overtaken or came twice, anything of the host's, and where `adversary` is loaded, which gives one number to two
-messages), by a CRC-32 of its own.
+To let a replay detect a difference, the stream also holds checksums: a running CRC-32 of all outputs, and now and then
+a CRC-32 of one protocol's state. The stream depends on the inputs alone, so a correct replay produces the same bytes.
+Recording must not change what the node does: it draws no random number and takes no timestamp from the logical clock.
 
-    entry    one byte: kind (2 bits), first of its step (1), milliseconds since the last entry (5; 31: a number follows)
-    TICK     nothing more
-    HEARD    source + 2 (a number; 0 is the host), CRC-32 of the message
-    NEXT     a number: (how far on - 1) * (1 + the greatest number of a board in the roster) + source
-    OTHER    one byte: REFUSED (source + 2, size, message), EMITTED (by the shell; its event tells what),
-             STATE (CRC-32), OUTPUT (CRC-32), STORED (size; see stored_state), BACK (the clock fell by a number of ms)
-Numbers are in base 128, low digits first; CRCs are big-endian.
+Most messages are NEXT entries. These identify a message by the distance from its sequence number to that of the
+previous message from the same boot of the same board; its content goes into the running CRC-32. A HEARD entry, with the
+message's own CRC-32, is used where that is ambiguous: for the first message of a boot, reordered or duplicated ones,
+those from the host, and all messages if `adversary` is loaded, which gives two messages the same number.
+
+An entry begins with one byte: its kind (2 bits), whether it is the first of its step (1 bit), and the milliseconds
+since the previous entry (5 bits; 31 means that a number with the remainder follows). Then comes, by kind:
+
+    TICK     nothing
+    HEARD    source + 2 as a number (0 is the host), then the CRC-32 of the message
+    NEXT     one number: (distance - 1) * (highest board id + 1) + source
+    OTHER    one byte that says which of these it is, then its data:
+             REFUSED  source + 2, size and bytes of a rejected message
+             EMITTED  nothing; the board's event loop, not a protocol, emitted an event
+             STATE    CRC-32 of the state of one protocol or of the clock
+             OUTPUT   the running CRC-32
+             STORED   size and bytes of what stored_state() returns
+             BACK     milliseconds by which the time went backwards
+
+Numbers are varints (7 bits per byte, low bits first). CRCs are big-endian.
 """
 
 import struct
@@ -39,20 +48,21 @@ OUTPUT = const(3)
 STORED = const(4)
 BACK = const(5)
 
-_LONGEST = const(31)  # a delay that an entry's first byte cannot hold
-_BATCH_BYTES = const(320)  # that many are worth an event
-_MOST_BYTES = const(380)  # in an event
-_LATEST_MS = const(250)  # after the first entry that waits: what has not left is gone when power is
-_STATE_TICKS = const(8)  # ticks between two looks at a protocol's state; each look is at another one
-# Pages of the journal whose values a boot tells, for the life before may have ended after its last entry left; and
-# after how many written ones entries leave at once, so that those are enough, and some more for what was under way.
+_LONGEST = const(31)  # a delay of this many milliseconds or more does not fit into an entry's first byte
+_BATCH_BYTES = const(320)  # entries are sent once this many bytes have collected
+_MOST_BYTES = const(380)  # per FLIGHT event
+_LATEST_MS = const(250)  # entries wait at most this long, because a power cut loses those that were not sent
+_STATE_TICKS = const(8)  # ticks between two STATE entries; protocols take turns
+# A power cut loses the last entries, so the host does not know the last writes to the journal. Each boot therefore
+# reports the values in the newest _RECENT_PAGES pages. For that to be enough, entries are sent after at most
+# _MOST_PAGES written pages; the difference covers entries that are still on their way.
 _RECENT_PAGES = const(16)
 _MOST_PAGES = const(10)
-_PAGE_BYTES = const(200)  # of values in a page, about
+_PAGE_BYTES = const(200)  # roughly how many bytes of values a page of the journal holds
 
 
 def width_of(config):
-    """What NEXT entries count in; 0: there are none."""
+    """The factor in NEXT entries: the highest board id + 1. It is 0 if this configuration cannot use such entries."""
     return 0 if "adversary" in config.protocols else 1 + max([row[0] for row in config.roster])
 
 
@@ -67,14 +77,14 @@ _NUMBER = bytearray(8)
 
 
 def fold(values, crc, seen):
-    """The CRC-32 over values and all that hangs on them, on every interpreter the same; functions do not count.
+    """Extends `crc` over these values and all that they refer to, except functions. Every Python gives the same result.
 
-    An object's fields count in the order of their names, and not by them: builds for boards shorten names, in order.
-    seen: the objects that are not entered, or not again.
+    An object's fields are taken in alphabetical order, and their names are left out: the build shortens names, but
+    keeps their order. seen: objects to skip. Each visited object is added to it.
     """
     for value in values:
         kind = type(value)
-        if kind is int and -1 <= value >> 62 <= 0:  # most of a state; texts of them all were half of a board's garbage
+        if kind is int and -1 <= value >> 62 <= 0:  # the common case, without allocating a string
             struct.pack_into(">q", _NUMBER, 0, value)
             crc = crc32(_NUMBER, crc)
         elif value is None:
@@ -103,10 +113,10 @@ def fold(values, crc, seen):
 
 
 def stored_state(stored, entropy):
-    """What a board starts from: what its journal was found to be, entropy, CRC-32 over all; keys; the latest values.
+    """Encodes what a board boots from: the journal's condition, the entropy, a CRC-32 of all records, keys and values.
 
-    Keys are numbers, each as the distance to the one before; then (place among the keys, size, value) of each value
-    that lies in the journal's last pages. The others are as the host has them from the life before.
+    Each key is stored as its distance from the previous one. Only the values in the journal's newest pages follow, as
+    (index of the key, size, value). The host knows the others from replaying the previous boot.
     """
     out = bytearray()
     put_number(out, stored.condition)
@@ -133,39 +143,39 @@ def stored_state(stored, entropy):
 
 
 class RecordedNode(Node):
-    """A Node that keeps a record.
+    """A Node that records its inputs.
 
-    `output` is the CRC-32 over all that was made ready to be stored and sent, and what NEXT entries stand for.
+    `output` is the running CRC-32 of all records and messages that it produced, and of the messages in NEXT entries.
     """
 
     def __init__(self, config, stored, about, entropy=0):
-        self._inside = True  # in one of the node's own calls: what it does then follows from the input
+        self._inside = True  # while the node handles an input; a replay emits the same events by itself
         self._stream = bytearray()
-        self._told = 0  # bytes of the stream that have left
+        self._told = 0  # bytes of the stream that were sent
         self._noted_ms = self._since_ms = 0
         self._fresh = True  # the next entry is the first of a step
         self._ticks = self._looks = 0
-        self._pages = 0  # written since entries left last
+        self._pages = 0  # journal pages written since entries were last sent
         self.output = 0
         self._width = width_of(config)
-        self._boots = {}  # board -> boot of the message that was heard from it last
-        self._sequences = {}  # board -> the number of that message
-        self.on_state = None  # called with (target, its CRC-32) at each look; for the host
+        self._boots = {}  # board -> boot number in its last message
+        self._sequences = {}  # board -> sequence number of its last message
+        self.on_state = None  # for the host's replay: called with (target, CRC-32) at each STATE entry
         self._stored = stored
         state = self.snapshot(stored, entropy)
         Node.__init__(self, config, stored, about, entropy)
         self._note(OTHER, 0, STORED)
         put_number(self._stream, len(state))
         self._stream += state
-        self._since_ms = -_LATEST_MS  # do not wait with it
+        self._since_ms = -_LATEST_MS  # send this first entry at once
         self._inside = False
 
     def snapshot(self, stored, entropy):
-        """What the recording says of the stored state."""
+        """The data of the STORED entry."""
         return stored_state(stored, entropy)
 
     def _note(self, kind, now_ms, number=-1):
-        # An entry begins: its kind and time, and the number that it has first.
+        # Begins an entry: appends its first byte, the delay and, if given, its first number.
         stream = self._stream
         if not stream:
             self._since_ms = now_ms
@@ -202,7 +212,7 @@ class RecordedNode(Node):
             stream += data
             return
         if 0 < source < self._width:
-            # How far on is its number, of the same boot as the one before it? Not above 0: that names none.
+            # `on` is the distance to the previous message of that boot. Only a positive one identifies this message.
             boot = self.heard_boot
             number = self._heard_sequence
             on = number - self._sequences[source] if self._boots.get(source) == boot else 0
@@ -236,11 +246,11 @@ class RecordedNode(Node):
             self.on_state(target, crc)
 
     def targets(self):
-        """What has state to be looked at, in turn: the protocols and the clock."""
+        """The objects that STATE entries cover, in turn: the protocols and the clock."""
         return self.protocols + [self.clock]
 
     def state_of(self, target):
-        """The CRC-32 over the state of one of them, in all its fields."""
+        """The CRC-32 of all fields of one target, without the other targets and what they share."""
         others = [other for other in self.targets() if other is not target]
         return fold((target,), 0, [self, self.config, self._stored] + others)
 
@@ -271,7 +281,7 @@ class RecordedNode(Node):
         return ready
 
     def _tell(self):
-        # What was noted leaves, with the outputs up to the step before this one.
+        # Sends the collected entries. The OUTPUT entry at their end covers all steps before the current one.
         stream = self._stream
         self._note(OTHER, self._noted_ms, OUTPUT)
         stream += struct.pack(">I", self.output)
@@ -283,7 +293,7 @@ class RecordedNode(Node):
             self._told += len(piece)
 
     def leave(self, at, piece):
-        """Let a piece of the stream out, `at` bytes after its beginning."""
+        """Emits a piece of the stream as a FLIGHT event. `at` is its offset in the stream."""
         self._event_sequence += 1
-        header = (self.boot, self._event_sequence, self.now_ms, self.clock._last)  # it gives out no stamp of its own
+        header = (self.boot, self._event_sequence, self.now_ms, self.clock._last)  # clock.now() would advance it
         self._events.append(codec.encode_event(*header, schema.FLIGHT, (at, piece)))

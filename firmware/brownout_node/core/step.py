@@ -1,19 +1,23 @@
-"""Carries out the effects of a node in the one order that is safe. Boards and the simulator both use it.
+"""Carries out a node's effects in the only safe order: persist, then send, then emit.
 
-What a replica promises must be durable before anybody hears of it (etcd raft's Ready contract): persist, then send,
-then emit. Must not interpret, reorder or merge the effects.
+Whatever a replica promises, such as a vote, must be on flash before anybody hears of it. Otherwise a power cut could
+make it forget a promise that others rely on. etcd's Raft library has the same rule for its `Ready`. Boards and the
+simulator both run this code. It must not interpret, reorder or merge the effects.
 """
 
 
 # native
 def step(node, journal, send, emit, after=None):
-    """Carry out what `node` made ready; return whether there was anything.
+    """Carries out the effects that `node` has collected, and returns whether there were any.
 
-    journal.append(records) makes all records durable, or stores none and raises JournalError; then nothing of this
-    step is sent, and the board starts anew. send(to, data) sends one message to a board or a group, emit(data) reports
-    one event to the host. Neither may raise MemoryError: once records are durable the step counts as done.
-    after(point) is called once records are durable (schema.AFTER_PERSIST) and once messages are sent
-    (schema.AFTER_SEND): faults use it to stop a board exactly there.
+    journal.append(records)  stores all records, or stores none and raises JournalError. Then nothing is sent, and
+                             replica.py decides whether to try again.
+    send(to, data)           sends one message to a board, a client or a group.
+    emit(data)               reports one event to the host.
+    after(point)             optional. It is called once the records are stored and once the messages are sent, so
+                             that a fault can stop the board at exactly that point.
+
+    `send` and `emit` must not raise MemoryError: once the records are stored, the step counts as done.
     """
     ready = node.take_ready()
     if ready is None:

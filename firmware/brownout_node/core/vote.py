@@ -1,12 +1,18 @@
-"""A replicated log decided by weighted votes in heights and rounds: propose, prevote, precommit, with locks.
+"""A replicated log. Boards decide one entry (a "height") at a time, in rounds of propose, prevote and precommit.
 
-Tendermint's rules (arXiv 1807.04938) for crash faults: a quorum is more than half of all weight, and a proposal's
-valid_round is trusted. Safety rests on promises that are durable before they are sent: at most one prevote and one
-precommit a round, and the lock. Nothing happens at a height until a command is pending or somebody votes; from then on
-the proposal and votes of the round are sent again until the height is decided, since any message may be lost. Commands
-reach every voter's pool and are proposed in batches, so that any proposer can go on with what another one began.
+These are Tendermint's rules (arXiv 1807.04938), simplified for boards that crash but do not lie: a quorum is more than
+half of the total weight, and a proposal's valid_round is trusted. In each round one board proposes a value, which is a
+batch of client commands. A board that sees a quorum of prevotes for it locks on it and precommits it. A quorum of
+precommits decides it. A vote for None ("nil") is a vote for no value; votes name a value by its hash, the `value_id`.
 
-Must not answer a client before the decision is in the effects of the same step, and must not decide anything by time.
+Safety rests on three promises, which are persisted before they are sent: at most one prevote per round, at most one
+precommit per round, and the lock. A locked board prevotes no other value, unless that has had a quorum since.
+
+A height begins when a command is pending or another board votes. From then on the round's proposal and votes are resent
+until the height is decided, since any message may be lost. Commands go to every voter's pool (register.py), so that any
+proposer can continue where another one stopped. catchup.py serves boards that have missed decisions.
+
+A client must not be answered before the decision is persisted, and a time-out must never decide a value.
 """
 
 from hashlib import sha256
@@ -22,10 +28,10 @@ _PROPOSING = const(0)  # waits for the proposal, or makes it
 _PREVOTING = const(1)  # has prevoted, waits for a quorum of prevotes
 _PRECOMMITTING = const(2)  # has precommitted, waits for a quorum of precommits
 
-_MAX_LATER = const(16)  # votes of the next height, kept until it begins; above it they are dropped, and come again
-_MAX_VALUES = const(8)  # proposals of one height that are kept
-_MAX_TIMEOUT_STEPS = const(10)  # time-outs stop growing there
-_SLOTS = const(3)  # stored proposals: locked, valid, prevoted
+_MAX_LATER = const(16)  # early votes for the next height that are kept; further ones are dropped and resent later
+_MAX_VALUES = const(8)  # proposed values kept per height
+_MAX_TIMEOUT_STEPS = const(10)  # time-outs grow with each round, up to this one
+_SLOTS = const(3)  # journal slots for proposed values: the locked, the valid and the prevoted one
 _DIGEST_HEIGHTS = const(16)
 _VOTE = "uuidid"  # height, round, prevote_round, prevoted, precommit_round, precommitted
 _LOCK = "uidid"  # height, locked_round, locked, valid_round, valid
@@ -57,36 +63,36 @@ class Vote:
         self.catchup = CatchUp(self, stored)
         self.pool = Pool(node, self.register)
         self.watch = None  # called when the log has grown; it may submit to the pool or send, and nothing else
-        self.skips = None  # whether a round's proposer has passed it on; see hand_over.py
+        self.skips = None  # skips(round): whether that round's proposer has given up its turn; see hand_over.py
         self._later = []
         self._slots = [None] * _SLOTS
         self._resend_ms = 0
         self._decided_ms = 0
-        self._digested = 0  # next height of the last digest sent
+        self._digested = 0  # the height at which the last digest was reported
         self._digest_ms = 0
         self._reset()
         self._restore(stored)
 
     def open_store(self, node, stored):
-        """What the log's commands are applied to."""
+        """Returns the state machine that decided commands are applied to. Subclasses may return another one."""
         return Register(node, stored)
 
     def _reset(self):
-        # Nothing is known of the current height.
+        # The state at the start of a height. `valid` is the latest value known to have had a quorum of prevotes.
         self.active = False
         self.round = 0
         self.step = _PROPOSING
         self.locked_round = self.valid_round = self.prevote_round = self.precommit_round = -1
         self.locked = self.valid = self.prevoted = self.precommitted = None
-        self.proposal = None  # (valid_round, value_id) of the round
+        self.proposal = None  # (valid_round, value_id) of the current round's proposal
         self.values = {}  # value_id -> value
-        self.prevotes = {}  # board -> (round, value_id) of its latest
+        self.prevotes = {}  # board -> (round, value_id) of its latest prevote
         self.precommits = {}
-        self._tally_round = 0  # an earlier round whose precommits may have come to a quorum
+        self._tally_round = 0  # an earlier round whose precommits may have reached a quorum since
         self._deadline_ms = None
 
     def _restore(self, stored):
-        # Take up the promises of the current height where the last boot left them.
+        # Restores the votes and the lock of the current height from the journal.
         height = self.register.next_height
         packed = stored.get(schema.JOURNAL_LOCK)
         if packed is not None:
@@ -123,7 +129,7 @@ class Vote:
         return self.register.digest()
 
     def is_dead(self, board):
-        """Whether membership thinks so; only ever used to wait less."""
+        """Whether the membership protocol considers that board dead. Only used to wait less, never for safety."""
         membership = self.node.protocol("membership")
         return membership is not None and membership.state_of(board) == schema.DEAD
 
@@ -158,7 +164,7 @@ class Vote:
             self.node.reply(client, request, schema.BUSY, None, 0)
 
     def propose(self, command):
-        """Put a command of this board's own to the log; False: no room. `register.outcome` tells what became of it."""
+        """Submits a command of the board itself; False if the pool is full. `register.outcome` has the result later."""
         taken = self.pool.submit(command)
         self.run()
         return taken
@@ -187,7 +193,7 @@ class Vote:
         return 2 * weight > self.total_weight
 
     def proposer(self, round):
-        """Heights go round by weight; the rounds of one height go through every voter."""
+        """Voters take turns at round 0 in proportion to their weight. Each further round goes to the next voter."""
         voters = self.voters
         height = self.register.next_height
         place = height % self.total_weight
@@ -203,7 +209,7 @@ class Vote:
         round = fields[1]
         next_height = self.register.next_height
         if height < next_height:
-            # Votes that cross the decision on their way are no sign that somebody is behind; those sent again are.
+            # A vote that arrives just after the decision is normal. A later one shows that its sender is behind.
             if height + 1 < next_height or self.node.now_ms - self._decided_ms >= self.node.config.resend_ms:
                 self.catchup.offer(source, height)
             return
@@ -221,7 +227,7 @@ class Vote:
             self._enter(round)
         value_id = fields[2]
         if kind == PROPOSAL:
-            value_id = self._remember(fields[3])  # its proposer has prevoted that
+            value_id = self._remember(fields[3])  # a proposal also counts as its proposer's prevote
             if round == self.round and self.proposal is None:
                 self.proposal = (fields[2], value_id)
         if kind != PREVOTE:
@@ -232,7 +238,7 @@ class Vote:
                 votes[source] = (round, value_id)
             if votes is self.prevotes or value_id is None:
                 return
-            votes = self.prevotes  # who precommits a value has prevoted it, or has seen that a majority did
+            votes = self.prevotes  # a precommit also counts as a prevote: its sender saw a quorum of those
 
     def _is_sound(self, source, proposal):
         _height, round, valid_round, value = proposal
@@ -253,7 +259,7 @@ class Vote:
 
     # native
     def _tally(self, votes, round):
-        # (value, its weight, weight of all votes of the round): a round has one value, its proposer's.
+        # Returns (value_id, weight for it, weight of all votes in the round). A round has only one proposed value.
         value_id = None
         weight = total = 0
         for board, own in self.voters:
@@ -265,7 +271,7 @@ class Vote:
                     weight += own
         return value_id, weight, total
 
-    # The state machine of one height. Each function makes one transition, or returns False where there is none to make.
+    # The state machine of one height. Each _on_* method makes one transition, or returns False if none is possible.
 
     # native
     def run(self):
@@ -300,8 +306,8 @@ class Vote:
             self.node.emit(schema.ROUND, (self.register.next_height, round, proposer))
 
     def _learn_valid(self):
-        # Boards do not lie, so a precommit shows that a majority prevoted the value, whoever saw those prevotes. Else
-        # the one that is locked on it would refuse all other proposals until its own turn.
+        # Boards do not lie, so one precommit proves that a quorum prevoted its value. Adopt that value: otherwise the
+        # board that is locked on it would refuse every proposal until its own turn came.
         for round, value_id in self.precommits.values():
             if round > self.valid_round and value_id in self.values:
                 self._set_valid(value_id, round)
@@ -312,7 +318,7 @@ class Vote:
 
     # native
     def _expired(self, total):
-        # The wait for more votes begins when a quorum has voted for whatever, and ends at the deadline.
+        # The time-out starts once a quorum has voted, for a value or for nil. Returns whether it is over.
         if self._deadline_ms is None:
             if self.quorum(total):
                 self._set_deadline(self.node.config.vote_timeout_ms)
@@ -349,7 +355,7 @@ class Vote:
                 self._precommit(value_id)
                 return True
         elif not self.quorum(weight + self.total_weight - total):
-            self._precommit(None)  # whoever is still to vote, no value can win this round
+            self._precommit(None)  # even with all missing votes, no value can reach a quorum in this round
             return True
         if self._expired(total):
             self._precommit(None)
@@ -373,7 +379,7 @@ class Vote:
         if value is None:
             commands = self.pool.batch()
             if not commands and not self.round:
-                return  # somebody else began this height: they first get the time to send what they began it for
+                return  # another board began this height; give its command time to arrive
             value = codec.pack(BATCH, (commands,))
         value_id = self._remember(value)
         self.proposal = (valid_round, value_id)
@@ -393,7 +399,7 @@ class Vote:
         if not self._on_prevoting():
             self._save_votes()
         elif self.precommitted is not None:
-            return  # others take a precommit for a prevote too, and a proposal for its proposer's
+            return  # the precommit that was just sent also counts as the prevote
         if value_id is None or self.proposer(self.round) != self.node.board:
             self._send_vote(PREVOTE, value_id)
 
@@ -421,7 +427,7 @@ class Vote:
         self.node.persist(schema.JOURNAL_VOTE, codec.pack(_VOTE, row))
 
     def _store_value(self, value_id, valid_round):
-        # In its old slot, or in one that no promise needs.
+        # Reuses the value's slot, or takes one that holds neither the locked, the valid nor the prevoted value.
         keep = (self.locked, self.valid, self.prevoted)
         slot = 0
         if value_id in self._slots:
@@ -461,14 +467,14 @@ class Vote:
         return True
 
     def decide(self, value, round, weight, caught_up):
-        """`value` is the decision of the next height: apply it, make all of it durable at once, answer who waits."""
+        """Takes `value` as decided at the current height: persists and applies it in one step, and answers clients."""
         node = self.node
         height = self.register.next_height
         commands = codec.unpack(BATCH, value)[0]
         node.persist(schema.JOURNAL_LOG + height % node.config.log_entries, codec.pack(ENTRY, (height, value)))
         node.emit(schema.DECIDED, (height, round, sha256(value).digest()[:8], weight, caught_up))
         if not caught_up and self.proposer(round) == node.board:
-            # Learners hear no votes: one whose client waits should not have to wait for its next poll.
+            # Learners receive no votes. Tell those that submitted a command, so that their clients need not wait.
             for source in self.pool.sources(commands):
                 if source not in self.weights and source != node.board:
                     node.send(source, schema.ENTRIES, (height, height + 1, [(value,)]))
@@ -485,8 +491,8 @@ class Vote:
             self._emit_digest()
 
     def _admit(self, height, command):
-        # Void unless it was asked for in this very boot: only then is it sure to be younger than the loss of the
-        # journal, and this board to have voted at no height above it.
+        # A voter that lost its journal may vote again once the log has admitted it. Only a request from this boot
+        # counts: it is certain to be newer than the loss, so this board cannot have voted at any later height.
         node = self.node
         self.pool.forget(command)
         if command[3] == str(node.board) and command[4] == str(node.boot) and not self.voting:
@@ -495,7 +501,7 @@ class Vote:
             node.emit(schema.ADMITTED, (node.board, height + 1))
 
     def superseded(self):
-        """The next height is a new one: forget the old one's votes, answer who waits, take what came early."""
+        """Moves on to a new height: drops the old votes, answers waiting clients, and takes votes that came early."""
         self._reset()
         self._decided_ms = self.node.now_ms
         self.pool.settle()

@@ -1,8 +1,11 @@
-"""Snowball: one value for each key, found by asking a few boards at random again and again (Team Rocket et al. 2019).
+"""Snowball: boards agree on one value per key by repeatedly polling a few others at random (Team Rocket et al., 2019).
 
-sampling.md tells how polls come to a value, how probable an error is, and what the bounds are. Preferences and what is
-accepted are durable before they are told; a reboot forgets the counts of polls only.
-Must not change what it has accepted, and must not tell a client of a value before that.
+Each board prefers one value for a key. A poll asks `k` boards for their preference, and a value that `alpha` of them
+name wins the poll. The board prefers the value with the most wins, and accepts one that wins `beta` polls in a row.
+sampling.md gives the options, the limits and the probability of an error.
+
+Preferred and accepted values are persisted before anybody hears of them; a reboot loses only the counts of polls. An
+accepted value must never change, and a client must not be told a value before it is accepted.
 """
 
 import hashlib
@@ -10,12 +13,15 @@ import hashlib
 from . import codec, schema
 from .errors import ConfigError
 
+# Kinds of messages.
 QUERY = 144
 ANSWER = 145
 KNOWN = 146
+# Operations of clients. Messages, operations and events are numbered independently.
 CHOOSE = 144
 CHOSEN = 145
 
+# Rows of (number, name, fields). schema.py lists the types: u is an unsigned integer, k a key, t a text.
 MESSAGES = (
     (QUERY, "sample_query", "poll:u key:k value:t"),  # value: what the asker prefers
     (ANSWER, "sample_answer", "poll:u key:k value:t"),
@@ -26,41 +32,42 @@ EVENTS = (
     (145, "accepted", "key:k value:t polls:u unclear:u"),  # unclear: how many of the polls had no outcome
 )
 OPERATIONS = (
-    # ok: it was accepted; mismatch: another value was, which the answer holds
+    # `choose` is answered ok if its value was accepted, and otherwise mismatch, with the accepted value.
     (CHOOSE, "choose", {"value": "colour", "weight": 4, "edges": ("red", "green", "blue")}),
     (CHOSEN, "chosen", {"value": None, "closing": True}),
 )
-OPTIONS = "k:5:1:20 alpha:4:1:20 beta:8:1:200 query_ms:600:10:60000 keys:16:1:64"
+OPTIONS = "k:5:1:20 alpha:4:1:20 beta:8:1:200 query_ms:600:10:60000 keys:16:1:64"  # name:default:minimum:maximum
+# For the host only: which events the report shows as votes, and which one means that the shared state changed.
 VOTES = (("preferred", "preferred", "key", "", "value"), ("accepted", "decision", "key", "", "value"))
 ABOUT = {"changes": "accepted"}
 
-_KEY = 0x23000  # + slot: (key, preferred, whether it is accepted)
+_KEY = 0x23000  # first journal key. Each slot holds (key, preferred value, whether it is accepted)
 _RECORD = "kto"
-_VALUES = 4
-_WAITERS = 16
-_MOST_PATIENCE = 16
-_BYTES = 440  # of what is known: what MAX_MESSAGE leaves beside the longest header
+_VALUES = 4  # per key whose wins are counted
+_WAITERS = 16  # requests that may wait for an accepted value
+_MOST_PATIENCE = 16  # the largest factor by which time-outs grow
+_BYTES = 440  # room for keys and values in a KNOWN message: MAX_MESSAGE less the longest header
 
 
 class Decision:
-    """One key. successes: value -> polls that it won."""
+    """The state of one key. `value` is the preferred value, and final once `accepted` is true."""
 
     def __init__(self, slot, value, accepted):
         self.slot = slot
         self.value = value
         self.accepted = accepted
-        self.successes = {value: 0}
-        self.last = None
-        self.row = 0
+        self.successes = {value: 0}  # value -> polls that it has won
+        self.last = None  # the value that won last
+        self.row = 0  # how many polls in a row it has won
         self.polls = 0
-        self.unclear = 0
-        self.poll = 0  # the number of the poll under way; 0: none
-        self.asked = []  # who has yet to answer
-        self.answers = {}
-        self.patience = 1  # how many times longer than usual answers are waited for
-        self.began_ms = 0
-        self.until_ms = 0
-        self.again_ms = 0
+        self.unclear = 0  # polls that no value won
+        self.poll = 0  # the number of the running poll, or 0
+        self.asked = []  # boards that have not answered it yet
+        self.answers = {}  # value -> how many boards have named it
+        self.patience = 1  # factor of the time-outs; it doubles when a poll times out
+        self.began_ms = 0  # when the poll began
+        self.until_ms = 0  # when it times out
+        self.again_ms = 0  # when its queries are resent
 
 
 class Sampling:
@@ -75,15 +82,15 @@ class Sampling:
             raise ConfigError("options.sampling.alpha: %d; allowed: more than half of k, up to k" % options["alpha"])
         self._peers = [entry[0] for entry in node.config.roster if entry[0] != node.board]
         self.k = min(options["k"], len(self._peers))
-        self.alpha = -(-options["alpha"] * self.k // options["k"])
+        self.alpha = -(-options["alpha"] * self.k // options["k"])  # scaled to the actual k, and rounded up
         self._beta = options["beta"]
         self._query_ms = options["query_ms"]
         self._most = options["keys"]
         self.keys = {}
         self._waiting = []  # (client, request, key, value)
-        self._number = self._random.below(1 << 28)  # an answer to an earlier boot must not count
+        self._number = self._random.below(1 << 28)  # of polls; random, so that answers to an earlier boot do not match
         self._reported = None
-        self._told = ""  # the last key that was told to somebody
+        self._told = ""  # the last key in the previous KNOWN message
         for slot in range(self._most):
             packed = stored.get(_KEY + slot)
             if packed is not None:
@@ -93,7 +100,7 @@ class Sampling:
         self._digest_at = self._random.below(node.config.digest_period_ms)
 
     def digest(self):
-        """Of what is accepted."""
+        """A hash of the accepted values, by which the host compares boards."""
         state = hashlib.sha256()
         for key in sorted(self.keys):
             if self.keys[key].accepted:
@@ -153,7 +160,7 @@ class Sampling:
                 self.node.emit(schema.DIGEST, ("sampling", 0, digest, count))
 
     def _tell(self, peer):
-        """As many keys as fit, each time the next ones: a board may have been asked of none of them."""
+        """Sends the next keys in turn, as many as fit, in case the peer has never been polled about them."""
         keys = sorted(self.keys)
         keys = [key for key in keys if key > self._told] + [key for key in keys if key <= self._told]
         batch = []
@@ -223,11 +230,11 @@ class Sampling:
             self.node.send(peer, QUERY, (decision.poll, key, decision.value))
 
     def _end(self, key, decision, value):
-        """A poll is over; `value`: what at least alpha prefer, or None."""
+        """Ends a poll. value: the one that at least alpha boards named, or None."""
         decision.poll = 0
         decision.polls += 1
         if 2 * (self.node.now_ms - decision.began_ms) < self._query_ms * (decision.patience // 2):
-            decision.patience //= 2
+            decision.patience //= 2  # the poll was fast, so shorten the time-outs again
         successes = decision.successes
         if value is None or (value not in successes and len(successes) >= _VALUES):
             decision.row = 0
