@@ -29,7 +29,7 @@ from ..recording.recording import FLIGHT, BoardRecord, BootRecord, Recording, ge
 from ..recording.stream import EMITTED, HEARD, OUTPUT, REFUSED, STATE, STORED, TICK, Entry, Stored
 from ..wire.events import HEADER_FIELDS, decode_arrays, decode_events
 
-SILENT_MS = 600  # a boot that ended sooner may have told nothing
+SILENT_MS = 600  # a boot that ended sooner may not have sent any of its recording
 MOST_DIFFERENT_KEYS = 6  # that are named
 KEPT = frozenset((FLIGHT, "boot", "trapped"))  # events that a replay does not make
 MESSAGES = frozenset((HEARD, REFUSED))
@@ -74,7 +74,7 @@ class BootResult:
 
 
 class ReplayedNode(RecordedNode):
-    """Keeps its recording in `stream`. by_events: pieces of that take numbers of events, as they did on the board."""
+    """Keeps its recording in `stream`. by_events: whether each piece uses up an event number, as on a real board."""
 
     def __init__(self, by_events: bool, snapshot: bytes, config: Config, stored: MemoryJournal, entropy: int) -> None:
         self._by_events = by_events
@@ -83,7 +83,7 @@ class ReplayedNode(RecordedNode):
         super().__init__(config, stored, ABOUT, entropy)
 
     def snapshot(self, _stored: MemoryJournal, _entropy: int) -> bytes:
-        """The board's own, since it depends on where values lie in the journal, and not on inputs."""
+        """Returns the recorded snapshot: it depends on the layout of the flash, which a replay does not have."""
         return self._snapshot
 
     def take_ready(self) -> Any:
@@ -98,7 +98,7 @@ class ReplayedNode(RecordedNode):
 
 
 class MemoryJournal:
-    """A journal without a flash: the core depends on its values, not on where they lie."""
+    """A journal in a dictionary, for replays, searches and tests. Protocols never see where a value lies in flash."""
 
     def __init__(self, content: dict[int, bytes], condition: int) -> None:
         self.content = dict(content)
@@ -232,7 +232,7 @@ class BoardReplay:
 
     def _one_step(self, node: ReplayedNode, boot: BootRecord) -> None:
         entries = boot.steps[self._at]
-        found = self._hearing.of(entries)  # before any is given
+        found = self._hearing.of(entries)  # raises Missing before the node has taken any input
         self._at += 1
         self.step += 1
         self.entries = entries

@@ -41,7 +41,7 @@ from .coverage import states
 from .novelty import Novelty
 from .swarm import Drawn, draw
 
-TASK_SEEDS = 1  # of one task: sending it costs little beside simulating it, and the last one ends soon
+TASK_SEEDS = 1  # seeds per task: sending a task is cheap, and small ones let a search stop soon
 AHEAD = 3  # tasks under way for each of the other workers
 DASK_WITHIN_S = 10  # for a scheduler to answer
 LOOK_S = 0.5
@@ -134,7 +134,7 @@ def planned(campaign: Campaign, rig: Rig, seed: int) -> tuple[Plan, Weather]:
     return plan(drawn.campaign, rig, seed), drawn.weather
 
 
-@seldom_collected()  # once, when the run's history has gone already
+@seldom_collected()  # collect garbage only once, after the run's history was freed
 def try_seed(campaign: Campaign, rig: Rig, seed: int) -> Tried:
     """Simulates one seed and judges it. An error of brownout itself becomes a verdict, so that other seeds go on."""
     began = time.process_time()
@@ -189,7 +189,7 @@ def try_seeds(campaign: Campaign, rig: Rig, seeds: Sequence[int], stop_at_first:
 
 
 class Workers(Protocol):
-    """Who tries seeds: this process, its children, or a Dask cluster. `close` gives up what has not begun."""
+    """Tries seeds in this process, in its children or on a Dask cluster. `close` cancels tasks that have not begun."""
 
     def results(self, tasks: Iterator[list[int]]) -> Iterator[list[Tried]]: ...
 
@@ -227,7 +227,7 @@ def explore(
     if isinstance(spec, ChipSpec):
         from ..labs.emulated.image import read_image
 
-        read_image(spec.image)  # or a sentence about it, before anything starts
+        read_image(spec.image)  # refuses a bad image before anything starts
         jobs = jobs or 1  # chips of one run work on all cores already
     check_support(campaign, rig)
     found = Found(campaign.name)

@@ -37,7 +37,7 @@ IMPLEMENTATION = "cpython sim"
 
 
 class World(Protocol):
-    """What a board needs of the world around it; world.py is one. depart_ns: when it has left the board."""
+    """What a board needs from its surroundings (see world.py). depart_ns: when the message leaves the board."""
 
     engine: Engine
 
@@ -61,7 +61,7 @@ class _Halted(Exception):
 
 
 class Powered:
-    """What a board is to its world, its switches and its testbed, whatever runs on it."""
+    """The state that simulated boards, emulated chips and Maelstrom nodes share, for the world and the testbed."""
 
     def __init__(self, world: Any, name: str, number: int) -> None:
         self.world = world
@@ -71,12 +71,12 @@ class Powered:
         self.on = False
         self.plugged = True
         self.starts = 0
-        self.life = 0  # counts power-ons; what was scheduled in an earlier life does nothing
+        self.life = 0  # changes with the power; calls that were scheduled in an earlier life do nothing
         self.exit = ""
         self.crashes: list[Crash] = []
         self.last_output_ns = 0
         self.drift_ppm = 0
-        self.requests_left: int | None = None  # for memory, until one fails; None: there is enough
+        self.requests_left: int | None = None  # allocations until one fails; None: there is enough memory
         self.release = 1
 
     def _end(self, why: str) -> None:
@@ -105,7 +105,7 @@ class SimBoard(Powered, Replica):
         self.config = Config(dict(document))
         super().__init__(world, name, self.config.board)
         self.mesh = self.config.mesh
-        self.wired = None if self.config.routes else self.mesh == "serial"  # by_cable, where that can never change
+        self.wired = None if self.config.routes else self.mesh == "serial"  # a constant by_cable, or None with routes
         self.spec = spec
         self._parts = parts or Parts()
         self.flash = self._parts.flash(int(spec.program_ms * 1e6), int(spec.erase_ms * 1e6))
@@ -115,9 +115,9 @@ class SimBoard(Powered, Replica):
         self.journal: Journal | None = None
         self.inbox: Any = []
         self.halted = False
-        self.degraded: list[str] = []  # why, each time
+        self.degraded: list[str] = []  # the reason for each time that it became degraded
         self.ahead_ms = 0
-        self.requests_refused = 0  # since the last press
+        self.requests_refused = 0  # allocations that failed since the last call of press()
         self._about = about
         self._random = Random(f"{seed} board {name}")
         self.uplink = Uplink(self, world.home(name), self._random)
@@ -129,11 +129,11 @@ class SimBoard(Powered, Replica):
 
     @property
     def by_cable(self) -> bool:
-        """Whether what it tells other boards goes by its cable."""
+        """Whether its messages to other boards currently go over the serial cable."""
         return self.mesh == "serial" or (self.uplink.routes is not None and self.uplink.by_cable)
 
     def upgrade(self) -> None:
-        """What it sends from now on is the next release's; the core that makes it is the same."""
+        """From now on its messages look like those of the next release. The code that runs stays the same."""
         self.release = next_release.RELEASE
         implementation, firmware = self._about
         self._about = (f"{implementation}, next release", bytes(byte ^ 0xFF for byte in firmware))
@@ -162,17 +162,17 @@ class SimBoard(Powered, Replica):
         self.world.power_changed(self)
 
     def power_off_within(self, effects: int) -> None:
-        """Let power go before the effect of that number (0 is the next) of what the board does from now on.
+        """Cuts the power after so many more effects; 0 cuts it before the next one.
 
-        A board that is dark already has nothing to lose, and starts whole.
+        This does nothing to a board that is off, so that its next boot is not affected.
         """
         if self.on:
             self._effects_left = effects
 
     def power_off_at_store(self, number: int) -> None:
-        """Let power go before a store of the board's program that comes too late: after something has left.
+        """Cuts the power just before a program's late store: one that follows a message in the same step.
 
-        number: 0 is the next one.
+        number: how many late stores to let pass first.
         """
         if self.on:
             self._stores_left = number
@@ -228,7 +228,7 @@ class SimBoard(Powered, Replica):
             self.engine.at(self.engine.now_ns + int(self.spec.connect_ms * 1e6), self.uplink.try_to_connect, life)
 
     def _crash(self, error: Exception) -> None:
-        """The firmware ends with an error: its supervisor starts it again, as main.py does."""
+        """Records an uncaught error of the firmware and restarts the board, as main.py does."""
         if isinstance(error, ProgramError):
             told, trace = str(error), error.told
         else:
@@ -241,14 +241,14 @@ class SimBoard(Powered, Replica):
         self.on = False
         self.exit = told
         if isinstance(error, ProgramError) and (error.hangs or never_began):
-            return  # each time costs seconds of real time
+            return  # no restart: each attempt would cost seconds of real time
         life = self.life
         self.engine.at(self.engine.now_ns + RESTART_NS, lambda: self.power_on("soft") if self.life == life else None)
 
     # Time.
 
     def now_ms(self) -> int:
-        """The board's own clock: milliseconds since its boot, as its oscillator has it. Never falls."""
+        """The board's own clock: milliseconds since its boot, including drift. It never goes backwards."""
         now_ns = self.engine.now_ns
         if self.drift_ppm:
             self._zero_ns -= (now_ns - self._looked_ns) * self.drift_ppm // 1_000_000
@@ -262,9 +262,9 @@ class SimBoard(Powered, Replica):
     now = now_ms
 
     def adjust_clock(self, ppm: int, ms: int) -> None:
-        """Run so much faster from now on, and be so much further ahead."""
+        """Makes the clock run `ppm` faster from now on, and jump ahead by `ms`."""
         if self.node is not None:
-            self.now_ms()  # what has passed until now, at the rate of until now
+            self.now_ms()  # account for the time so far at the old rate
             self._looked_ns = self.engine.now_ns
         self.drift_ppm += ppm
         self.ahead_ms += ms
@@ -272,13 +272,13 @@ class SimBoard(Powered, Replica):
     # Memory.
 
     def press(self, after: int | None) -> None:
-        """Let a request for memory fail after so many, in this life; None: there is enough again."""
+        """Makes allocations fail after so many more, until the next boot. None ends the memory pressure."""
         if after is not None:
             self.requests_refused = 0
         self.requests_left = after if self.node is not None or after is None else None
 
     def _request(self) -> None:
-        """Here a board asks for memory: for a message, for a tick's work, for what a step writes and sends."""
+        """Marks a place where a real board allocates memory. Raises MemoryError under memory pressure."""
         if self.requests_left is None or self.is_degraded:
             return
         if self.requests_left == 0:
@@ -401,7 +401,7 @@ class SimBoard(Powered, Replica):
             self._flush_due = False
             self.telemetry.flush(self.now_ms())
 
-    # Effects. Power can go before and after each.
+    # Effects. Power can fail before and after each.
 
     def append(self, records: list[tuple[int, bytes | None]]) -> None:
         assert self.journal is not None

@@ -11,7 +11,7 @@ from typing import Any
 
 
 class Engine:
-    """`now_ns` is the virtual time. heap: (time, order, function, arguments) of what is due; order: of the last one."""
+    """`now_ns` is the virtual time. `heap` holds (time, order, function, arguments); `order` counts scheduled calls."""
 
     def __init__(self) -> None:
         self.now_ns = 0
@@ -28,7 +28,7 @@ class Engine:
 
     @property
     def calls(self) -> int:
-        """How many calls were made so far: whatever is not due any more."""
+        """How many calls have been made so far."""
         return self.order - len(self.heap)
 
     @property

@@ -1,7 +1,7 @@
-"""A testbed of simulated boards that is recorded as a real one is, and runs as it would without.
+"""A simulated testbed that writes a flight recording, as real boards do.
 
-Recordings go straight into the run's folder instead of by telemetry: a run has the same course whether it is recorded
-or not, so a seed that a search found violates in a folder too. Must not be used by searches; it costs time.
+The recording goes straight into the run's folder, not through telemetry. So recording does not change the run, and a
+seed that failed in a search fails here too. Searches must not use this class, because recording takes time.
 """
 
 from __future__ import annotations

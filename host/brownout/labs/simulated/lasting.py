@@ -1,11 +1,11 @@
-"""Loses a message each time that it is sent, for a while, so that boards disagree about a round.
+"""Drops a message and all its repetitions for a while, so that boards disagree about a round.
 
     lasting.takes(source, target, data, now_ns)  ->  whether this message is lost
 
-What a message is about (its kind, height and round, else all that it says) is lost on its pair or it is not, by the
-seed; and where it is, so is every repetition, until `spell_ms` after the first. In rounds of `unheard_percent` one
-board hears the others, and nobody hears its votes; most proposals of such a round reach it alone. So a single board may
-take a lock, or decide. Must not know what is decided.
+Random loss rarely does that, since boards resend. Here the seed decides once per link and subject whether a message is
+lost. The subject is its kind, height and round, or else its whole content. Repetitions are lost too, until `spell_ms`
+after the first. In `unheard_percent` of the rounds, one board hears the others while its own votes are lost, and most
+proposals reach only that board. So it alone may lock or decide. Must not know what is decided.
 """
 
 from __future__ import annotations
@@ -17,13 +17,12 @@ from ...on_gateway.links.rules import numbers, said
 from ...protocols.registry import MESSAGES
 
 ROUNDS = ("round", "view")  # what protocols call an attempt at a height
-ALONE_PERCENT = 90.0  # of proposals to others, in a round in which nobody hears one board
+ALONE_PERCENT = 90.0  # of the proposals to other boards are lost in a round with an unheard board
 Header = Callable[[bytes], tuple[int, int | None]]
 
 
 def _place(fields: str) -> tuple[int, bool, bool]:
-    """How many numbers at its begin, the kind being the first, say what a message is about; whether it is a vote, and
-    whether it is a proposal."""
+    """Returns (how many leading numbers, including the kind, make up the subject; is a vote; is a proposal)."""
     names = [field.partition(":")[0] for field in fields.split()]
     in_round = len(names) > 1 and names[1] in ROUNDS
     return 2 + in_round + ("phase" in names), in_round and "value" not in names, in_round and "value" in names
@@ -47,7 +46,7 @@ class Lasting:
         self._seed = seed
         self._header = header
         self._kinds = {kind: (*_place(row[2]), percents.get(row[1], 0.0)) for kind, row in MESSAGES.items()}
-        self._until_ns: dict[tuple[str, str, object], int] = {}  # when the spell of what is lost ends; 0: it is not
+        self._until_ns: dict[tuple[str, str, object], int] = {}  # until when a subject is lost on a link; 0: never
         self._silent: dict[tuple[int, ...], str | None] = {}  # round -> the board that nobody hears in it
         self._last: tuple[str, bytes] = ("", b"")  # a message has many receivers
         self._lost = False
@@ -72,7 +71,7 @@ class Lasting:
         return now_ns < until_ns
 
     def _look(self, source: str, data: bytes) -> None:
-        """What is the same for all receivers."""
+        """Decodes a message once for all its receivers."""
         kind, height = self._header(data)
         count, is_vote, is_proposal, self._percent = self._kinds.get(kind, (0, False, False, 0.0))
         about = numbers(data, count) if self._percent or is_vote else ()
@@ -89,6 +88,6 @@ class Lasting:
         return self._silent[round]
 
     def _drawn(self, *about: object) -> float:
-        """A number from 0 to 100, always the same for the same."""
+        """A pseudo-random number from 0 to 100 that depends only on the seed and these arguments."""
         digest = blake2b(repr((self._seed, *about)).encode(), digest_size=4).digest()
         return int.from_bytes(digest, "big") * 100 / 2**32

@@ -1,6 +1,6 @@
-"""Supplies whose voltage can be set, and what it does to simulated boards and emulated chips. Must not draw anything.
+"""Adjustable power supplies for simulated boards and emulated chips.
 
-A board runs if its switch is on and its voltage is enough. Which voltage does what is weak_supply.py's to say.
+A board runs if its switch is on and its voltage is high enough. weak_supply.py says what each voltage does.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from ..weak_supply import OWN_V, STRONG, Chip, weakness
 if TYPE_CHECKING:
     from .board import SimBoard
 
-MOST_EFFECTS = 12  # that a board whose power is cut may still do, within the time that a switch takes
+MOST_EFFECTS = 12  # that a board may still carry out while its switch opens
 
 
 class Fed:
-    """Who has power: by the switches, and by the voltage."""
+    """Decides which boards run, from their switches and their voltages."""
 
     def __init__(self, boards: Mapping[str, SimBoard]) -> None:
         self.boards = boards
@@ -28,7 +28,7 @@ class Fed:
     def on(self, board: str) -> None:
         """Its switch goes on."""
         if board in self._starved or self.boards[board].flash.weakness is not None:
-            self._starved[board] = True  # no program is found in a flash that fails
+            self._starved[board] = True  # a board cannot boot from a failing flash
         else:
             self.boards[board].power_on()
 
@@ -47,7 +47,7 @@ class Fed:
             self.boards[board].power_off("its supply was too low")
 
     def feed(self, board: str) -> None:
-        """Its voltage is enough for all of it."""
+        """Its voltage is high enough for processor and flash again."""
         if self._starved.pop(board, False):
             self.boards[board].power_on()
 

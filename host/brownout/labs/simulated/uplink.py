@@ -1,4 +1,4 @@
-"""A simulated board's connection to its broker, and where it knows more routes than one, the way that it takes.
+"""A simulated board's connection to its broker, and its choice of a route if it has several.
 
 Does in virtual time what transport/mqtt.py does on a board; transport/routes.py, which chooses the route, is the
 firmware's own. Must not look into what passes.
@@ -106,7 +106,7 @@ class Uplink:
     # Routes.
 
     def heard(self) -> None:
-        """A message has come: by another route than before?"""
+        """Called for each message that arrives. Emits an event if the route has changed."""
         board = self._board
         if self.routes is None or board.node is None:
             return
@@ -120,7 +120,7 @@ class Uplink:
         engine.at(engine.now_ns + LOOK_MS * 1_000_000, self._look, self._board.life, self.routes.taken_ms)
 
     def _look(self, life: int, taken_ms: int) -> None:
-        """See whether an earlier route serves again, while this one stands."""
+        """Checks whether a preferred route works again, while staying connected to the current one."""
         board, routes = self._board, self.routes
         if life != board.life or board.halted or routes is None or routes.taken_ms != taken_ms:
             return
