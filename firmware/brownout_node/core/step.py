@@ -5,6 +5,8 @@ make it forget a promise that others rely on. etcd's Raft library has the same r
 simulator both run this code. It must not interpret, reorder or merge the effects.
 """
 
+from . import schema
+
 
 # native
 def step(node, journal, send, emit, after=None):
@@ -26,11 +28,11 @@ def step(node, journal, send, emit, after=None):
     if records:
         journal.append(records)
         if after is not None:
-            after(1)  # schema.AFTER_PERSIST
+            after(schema.AFTER_PERSIST)
     for to, data in messages:
         send(to, data)
     if messages and after is not None:
-        after(2)  # schema.AFTER_SEND
+        after(schema.AFTER_SEND)
     for data in events:
         emit(data)
     return True
