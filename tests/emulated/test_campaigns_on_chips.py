@@ -41,7 +41,7 @@ def test_a_known_bug_is_found_by_a_swarm_of_chips(tmp_path: Path) -> None:
     assert done.returncode == 1, done.stderr
     (violation,) = json.loads(done.stdout)["violations"]
     assert "voting" in violation["violated"]
-    assert "--rig chip --image" in violation["replay"]
+    assert "--rig chip" in violation["replay"] and f"--image {os.environ[IMAGE]}" in violation["replay"]
 
 
 def test_what_nobody_planned_is_named_with_its_board_and_time(tmp_path: Path) -> None:
