@@ -9,17 +9,16 @@ from pathlib import Path
 
 import pytest
 from brownout.analysis.anomalies import CLOCK, DIGEST, RANGE, VOTES, Anomaly, anomalies
-from brownout.campaign.file import parse_campaign
 from brownout.campaign.text import campaign_text
 from brownout.checkers import judge
 from brownout.cli import main
 from brownout.cli.run import show_verdict
-from brownout.document import Table, parse_document
 from brownout.errors import UsageError
 from brownout.history.types import BoardEvent
 from brownout.labs.simulated.runs import Simulated
 from eventful_runs import save
 from history_builder import MILLISECOND, World, booted, healthy
+from on_sim import parse
 
 
 def found(world: World, kind: str, **manifest: object) -> list[Anomaly]:
@@ -96,8 +95,8 @@ def test_what_was_refused_or_only_read_leaves_no_range() -> None:
 def test_ranges_survive_being_written_as_a_campaign() -> None:
     head = "[campaign]\nname = 'c'\nduration_s = 5\n"
     text = head + '[checks.ranges]\nlevel = [0, 100]\n"a key; of its own" = [-5, 5]\n'
-    campaign = parse_campaign(Table(parse_document(text.encode(), "c.toml"), "c.toml"))
-    again = parse_campaign(Table(parse_document(campaign_text(campaign).encode(), "c.toml"), "c.toml"))
+    campaign = parse(text, "c.toml")
+    again = parse(campaign_text(campaign), "c.toml")
     assert again.checks == campaign.checks
     assert campaign.checks.ranges == {"level": (0, 100), "a key; of its own": (-5, 5)}
 
@@ -106,7 +105,7 @@ def test_ranges_survive_being_written_as_a_campaign() -> None:
 def test_a_range_that_is_none_is_named(limits: str) -> None:
     text = f"[campaign]\nname = 'c'\nduration_s = 5\n[checks.ranges]\nlevel = {limits}\n"
     with pytest.raises(UsageError, match=r"checks\.ranges\.level.*whole numbers"):
-        parse_campaign(Table(parse_document(text.encode(), "c.toml"), "c.toml"))
+        parse(text, "c.toml")
 
 
 # Votes.

@@ -6,10 +6,9 @@ from dataclasses import replace
 
 import cbor2
 import pytest
-from brownout.campaign.file import Campaign, parse_campaign
+from brownout.campaign.file import Campaign
 from brownout.campaign.planner import plan
 from brownout.course.faults.flash_clock_heap import BLOCK_BYTES, rotten
-from brownout.document import Table, parse_document
 from brownout.errors import UsageError
 from brownout.labs.simulated.flash import SimFlash
 from brownout.labs.simulated.runs import simulate
@@ -20,13 +19,14 @@ from brownout_node.core.errors import JournalError
 from brownout_node.core.node import Node
 from brownout_node.degraded import Degraded
 from brownout_node.storage.journal import Journal, format_genesis
+from on_sim import parse
 
 SIM = load_rig("sim")
 
 
 def campaign(fault: str) -> Campaign:
     text = f"[campaign]\nname = 'x'\ndescription = 'x'\nduration_s = 10\nvoters = 3\n[[fault]]\n{fault}"
-    return parse_campaign(Table(parse_document(text.encode(), "x.toml"), "x.toml"))
+    return parse(text, "x.toml")
 
 
 def written(blocks: int) -> SimFlash:

@@ -12,10 +12,9 @@ from typing import Any
 
 import pytest
 from brownout import resources
-from brownout.campaign.file import Campaign, load_campaign, parse_campaign
+from brownout.campaign.file import Campaign, load_campaign
 from brownout.campaign.planner import Plan, plan
 from brownout.contracts import Support
-from brownout.document import Table, parse_document
 from brownout.errors import UsageError
 from brownout.faults import partitions
 from brownout.faults.kinds import KINDS, NEMESIS_KINDS
@@ -25,6 +24,7 @@ from brownout.protocols.registry import MESSAGES
 from brownout.rig.file import load_rig
 from hypothesis import given
 from hypothesis import strategies as st
+from on_sim import parse
 
 VIRTUAL = load_rig("virtual")
 NAMES = list(resources.campaigns())
@@ -33,7 +33,7 @@ BOARDS = [f"b{number}" for number in range(1, 6)]
 
 
 def campaign(text: str) -> Campaign:
-    return parse_campaign(Table(parse_document((HEAD + text).encode(), "x.toml"), "x.toml"))
+    return parse(HEAD + text, "x.toml")
 
 
 def one_fault(text: str, seed: int = 1) -> PlannedFault:

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from brownout.analysis.reroutes import reroute_figures
 from brownout.analysis.run import Run
-from brownout.campaign.file import load_campaign, parse_campaign
+from brownout.campaign.file import load_campaign
 from brownout.campaign.plan_file import read_plan
 from brownout.campaign.planner import plan
 from brownout.campaign.text import campaign_text
@@ -33,6 +33,7 @@ from brownout_node.core.config import Config
 from brownout_node.transport.routes import STEADY, Routes
 from eventful_runs import save
 from history_builder import World, booted
+from on_sim import parse
 
 THREE = Sites({"north": ("b1",), "middle": ("b2",), "south": ("b3", "b4")}, (10.0, 30.0), None, ("b3",))
 
@@ -62,7 +63,7 @@ def test_plain_data_and_back() -> None:
 
 def parsed(text: str) -> Any:
     head = '[campaign]\nname = "c"\nduration_s = 9.0\nvoters = 3\n'
-    return parse_campaign(Table(parse_document((head + text).encode(), "c.toml"), "c.toml"))
+    return parse(head + text, "c.toml")
 
 
 @pytest.mark.parametrize(
@@ -95,10 +96,8 @@ def test_what_is_wrong_is_named(text: str, told: str) -> None:
 
 def test_a_campaign_with_sites_is_text_and_plan_and_back() -> None:
     campaign = load_campaign("sites")
-    text = campaign_text(campaign).encode()
-    assert replace(parse_campaign(Table(parse_document(text, "c.toml"), "c.toml")), source="") == replace(
-        campaign, source=""
-    )
+    text = campaign_text(campaign)
+    assert replace(parse(text, "c.toml"), source="") == replace(campaign, source="")
     made = plan(campaign, load_rig("sim"), 3)
     assert read_plan(made.to_document()).to_document() == made.to_document()
     assert read_plan(made.to_document()).sites == campaign.sites

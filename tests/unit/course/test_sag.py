@@ -5,12 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from brownout.campaign.file import parse_campaign
-from brownout.campaign.planner import plan
-from brownout.document import Table, parse_document
 from brownout.history.types import FaultRecord, FaultStage
-from brownout.labs.simulated.runs import Simulated, simulate
+from brownout.labs.simulated.runs import Simulated
 from brownout.rig.file import load_rig
+from on_sim import parse, run_on_sim
 from thorough import many
 
 SIM = load_rig("sim")
@@ -19,7 +17,7 @@ HEAD = "[campaign]\nname = 'sags'\nduration_s = 4\nvoters = 3\n[workload]\nclien
 
 def run(more: str, seed: int = 1, at_s: float = 1.0) -> Simulated:
     text = f"{HEAD}[[fault]]\nkind = 'sag'\nselect = ['b2']\nat_s = {at_s}\n{more}\n"
-    return simulate(plan(parse_campaign(Table(parse_document(text.encode(), "s.toml"), "s.toml")), SIM, seed), SIM)
+    return run_on_sim(parse(text, "s.toml"), seed)
 
 
 def stages(done: Simulated, kind: str = "sag") -> dict[FaultStage, FaultRecord]:
@@ -115,5 +113,5 @@ def test_replicas_keep_every_promise(seed: int) -> None:
         HEAD.replace("voters = 3", "voters = 5")
         + "[nemesis]\nkinds = ['sag']\nevery_s = [0.4, 1.0]\nfor_s = [0.1, 1.0]\n"
     )
-    done = simulate(plan(parse_campaign(Table(parse_document(text.encode(), "s.toml"), "s.toml")), SIM, seed), SIM)
+    done = run_on_sim(parse(text, "s.toml"), seed)
     assert done.verdict == "valid", [check for check in done.checks if check["verdict"] != "valid"]

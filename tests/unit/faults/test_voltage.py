@@ -5,10 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from brownout.campaign.file import parse_campaign
-from brownout.document import Table, parse_document
 from brownout.errors import UsageError
 from brownout.faults.voltage import Corner, between, corners, length_s, lowest
+from on_sim import parse
 
 SAG = {"to_v": 2.5, "down_s": 0.2, "up_s": 0.4, "times": 1, "period_s": 1.0}
 
@@ -49,4 +48,4 @@ def test_a_campaign_has_to_leave_time_for_all_sags() -> None:
     with pytest.raises(
         UsageError, match=r"the fault may last until 9\.7 s; allowed: .* \+ the 8\.7 s of all sags up to"
     ):
-        parse_campaign(Table(parse_document(text.encode(), "x.toml"), "x.toml"))
+        parse(text, "x.toml")

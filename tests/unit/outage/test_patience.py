@@ -6,15 +6,14 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from brownout.campaign.file import parse_campaign
 from brownout.campaign.planner import plan
 from brownout.course.session import Session
-from brownout.document import Table, parse_document
 from brownout.history.types import FaultStage
 from brownout.labs.simulated.runs import MemoryRecord
 from brownout.labs.simulated.testbed import SimTestbed
 from brownout.outage.patience import PatientInjector
 from brownout.rig.file import load_rig
+from on_sim import parse
 
 CAMPAIGN = """
 [campaign]
@@ -45,7 +44,7 @@ class Patient(Session):
 def test_a_cut_takes_the_next_write_of_a_board_that_does_not_get_to_the_planned_one() -> None:
     text = CAMPAIGN.partition("[[fault]]")[0] + '[[fault]]\nkind = "cut_mid_write"\nat_s = 1\noperation = 100000\n'
     rig = load_rig("sim")
-    the_plan = plan(parse_campaign(Table(parse_document(text.encode(), "p.toml"), "p.toml")), rig, 1)
+    the_plan = plan(parse(text, "p.toml"), rig, 1)
     bed: Any = SimTestbed(the_plan, rig)
     bed.seen = SimpleNamespace(returning=lambda *_: False)
     bed.under_test = SimpleNamespace(back_within_s=5.0, writes_within_s=4.0)
@@ -58,7 +57,7 @@ def test_a_cut_takes_the_next_write_of_a_board_that_does_not_get_to_the_planned_
 def times(*, starts_in_s: float = 0.0, works_from_s: float = 0.0) -> dict[tuple[str, str], float]:
     """(fault, stage) -> when. starts_in_s: how long the broker takes. works_from_s: when boards work again."""
     rig = load_rig("sim")
-    the_plan = plan(parse_campaign(Table(parse_document(CAMPAIGN.encode(), "p.toml"), "p.toml")), rig, 1)
+    the_plan = plan(parse(CAMPAIGN, "p.toml"), rig, 1)
     bed: Any = SimTestbed(the_plan, rig)
     start = bed.broker.start
 
