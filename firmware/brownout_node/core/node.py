@@ -12,9 +12,9 @@ A protocol is a class with:
     on_command(client, request, operation, key, value, expected)
     digest() -> 8 bytes                          a hash of its state, for comparing boards
     fill_boot(state)                             optional: writes its durable state into the boot event
-It acts only through the node: now_ms, config, clock, random, protocol, persist, send, emit and reply. Its module must
-export the class as PROTOCOL. It may define MESSAGES, EVENTS and OPERATIONS (rows as in schema.py), OPTIONS (for
-config.options_of), and KEYS = True if it needs secret keys.
+A protocol acts only through these members of Node: now_ms, config, clock, random(), protocol(), persist(), send(),
+emit() and reply(). Its module must export the class as PROTOCOL. The module may also define MESSAGES, EVENTS and
+OPERATIONS (rows as in schema.py), OPTIONS (for config.options_of), and KEYS = True if it needs secret keys.
 
 The comment `# native` above a method makes the build compile it to machine code; see __init__.py.
 """
@@ -42,7 +42,7 @@ class Node:
         self.rejected = 0
         self.newer = 0  # how many messages had extra fields, from a later release
         self._sequence = 0
-        self.heard_boot = self._heard_sequence = 0  # boot and sequence number of the last message
+        self.heard_boot = self._heard_sequence = 0  # boot and sequence number of the last message received
         self._event_sequence = 1  # 1 is reserved for the boot event, which is emitted after protocols have loaded
         self._records = []
         self._messages = []
@@ -63,7 +63,7 @@ class Node:
         packed = stored.get(schema.JOURNAL_BOOT)
         if packed is not None:
             return codec.unpack("u", packed)[0] + 1
-        if stored.get(schema.JOURNAL_GENESIS) is not None:
+        if stored.get(schema.JOURNAL_GENESIS) is not None:  # written by the flasher, so this is the first boot
             return 1
         # The boot count was lost with the journal. Start far above any real count, so that reuse is unlikely.
         return 0x10000000 + entropy * 16
@@ -181,7 +181,7 @@ class Node:
 
     # native
     def emit(self, kind, fields):
-        """Report one event; it carries the boot, its number in this boot, the uptime and the logical time."""
+        """Report one event, with the boot number, a per-boot sequence number, the uptime and the logical time."""
         self._event_sequence += 1
         self._events.append(
             codec.encode_event(self.boot, self._event_sequence, self.now_ms, self.clock.now(), kind, fields)

@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Any
 
 from brownout.analysis.run import Run
-from brownout.checkers.agreement import compare, lives_applying
+from brownout.checkers.agreement import applied_by_height, compare
 from brownout.checkers.evidence import Findings, agree, step
 from brownout.faults.kinds import MALICE
 from brownout.history.types import BoardEvent, Check, FaultStage
@@ -38,7 +38,7 @@ def check(run: Run) -> Check:
     check_byzantine_steps.judge(run, honest, findings)
     states = (event for event in _told(run, "digest", honest) if event.fields["protocol"] == "byzantine")
     agree(findings, states, "digest", "honest boards' state at height {} differs")
-    lives = lives_applying(run, honest, "byzantine_applied")
+    lives = applied_by_height(run, honest, "byzantine_applied")
     compare(lives, CONTENT, findings)
     _asked_for(run, honest, findings)
     check_byzantine_answers.judge(run, honest, lives, findings)

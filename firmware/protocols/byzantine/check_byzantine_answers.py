@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from brownout.analysis.run import STATUS_NAMES, Run
-from brownout.checkers.agreement import Lives
+from brownout.checkers.agreement import AppliedByHeight
 from brownout.checkers.evidence import Findings
 from brownout.history.types import BoardEvent, Operation, Outcome
 from brownout.protocols.registry import OPERATIONS
@@ -18,7 +18,7 @@ from brownout.protocols.registry import OPERATIONS
 NAMES = ("bput", "bget")
 
 
-def judge(run: Run, honest: list[str], lives: Lives, findings: Findings) -> None:
+def judge(run: Run, honest: list[str], lives: AppliedByHeight, findings: Findings) -> None:
     """lives: of the honest boards."""
     applied: dict[tuple[int, int], dict[str | None, BoardEvent]] = {}  # (client, request) -> by the board it came from
     for height in sorted(lives):
@@ -75,7 +75,7 @@ def _answered(item: Operation, board: str) -> str:
     return f"{board} answered client {item.client}'s request {item.request}"
 
 
-def _nowhere(item: Operation, board: str, lives: Lives, findings: Findings) -> None:
+def _nowhere(item: Operation, board: str, lives: AppliedByHeight, findings: Findings) -> None:
     """Nobody told that it applied this. A board whose record of that height is whole says that it is not there."""
     for boot, events in lives.get(item.height or 0, ()):
         if boot.whole_after(events[-1].sequence):
@@ -99,7 +99,7 @@ def _order(done: list[tuple[Operation, int]], findings: Findings) -> None:
             return
 
 
-def _reads(run: Run, honest: list[str], lives: Lives, findings: Findings) -> None:
+def _reads(run: Run, honest: list[str], lives: AppliedByHeight, findings: Findings) -> None:
     """Each read that was applied has what the log put last under its key."""
     values: dict[str, BoardEvent] = {}  # the put that stands
     complete = True  # whether a key that is not there was never put
@@ -127,7 +127,7 @@ def _reads(run: Run, honest: list[str], lives: Lives, findings: Findings) -> Non
     findings.metrics["reads_compared"] = compared
 
 
-def _log(run: Run, honest: list[str], lives: Lives) -> Iterator[list[BoardEvent] | None]:
+def _log(run: Run, honest: list[str], lives: AppliedByHeight) -> Iterator[list[BoardEvent] | None]:
     """Height by height what a life with a whole record of it applied; None where there is no such life."""
     decided: dict[int, list[BoardEvent]] = {}
     for board in honest:

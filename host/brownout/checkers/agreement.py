@@ -1,9 +1,8 @@
 """Checks that no two boards decide differently: the values, the commands they apply, and the resulting state.
 
 Boards agree on a log, one position (a "height") after another. At each height a board reports the value that it decided
-and each command that it applied, and from time to time a digest of its state. Each boot of a board (a "life") counts
-separately, so a board also has to agree with its own earlier boots. Whether a decision had a quorum is checked in
-voting.py.
+and each command that it applied, and from time to time a digest of its state. Each boot of a board counts separately,
+so a board also has to agree with its own earlier boots. Whether a decision had a quorum is checked in voting.py.
 
 WRONG says what `invalid` means; the manual's table of checks is generated from it.
 """
@@ -21,8 +20,8 @@ from .evidence import Findings, agree
 
 WRONG = "boards decided different values at a height, applied different commands, or reached different states"
 CONTENT = ("operation", "client", "request", "key", "value", "expected", "status", "result")
-Life = tuple[Boot, list[BoardEvent]]  # a boot, and its events for the commands that it applied at one height
-Lives = dict[int, list[Life]]  # by height
+Applied = tuple[Boot, list[BoardEvent]]  # a boot, and its events for the commands that it applied at one height
+AppliedByHeight = dict[int, list[Applied]]
 
 
 def check(run: Run) -> Check:
@@ -35,15 +34,15 @@ def check(run: Run) -> Check:
     heights = agree(findings, run.of("decided"), "value_id", "height {} was decided differently", votes)
     states = (event for event in run.of("digest") if event.fields["protocol"] == "vote")
     findings.metrics["state_digests_compared"] = agree(findings, states, "digest", "the state at height {} differs")
-    compare(lives_applying(run, run.boots, "applied"), CONTENT, findings)
+    compare(applied_by_height(run, run.boots, "applied"), CONTENT, findings)
     deciding = {event.board for event in run.of("decided")}
     findings.metrics |= {"heights_decided": heights, "boards_deciding": len(deciding)}
     return findings.check(f"{heights} log positions (heights), and all boards agree on each")
 
 
-def lives_applying(run: Run, boards: Iterable[str], kind: str) -> Lives:
+def applied_by_height(run: Run, boards: Iterable[str], kind: str) -> AppliedByHeight:
     """Groups these boards' events of one kind by height, and within a height by boot."""
-    applied: Lives = defaultdict(list)
+    applied: AppliedByHeight = defaultdict(list)
     for boot in (boot for board in boards for boot in run.boots.get(board, ())):
         heights: dict[int, list[BoardEvent]] = defaultdict(list)
         for event in boot.of(frozenset({kind})):
@@ -53,18 +52,18 @@ def lives_applying(run: Run, boards: Iterable[str], kind: str) -> Lives:
     return applied
 
 
-def compare(applied: Lives, names: Sequence[str], findings: Findings) -> None:
+def compare(applied: AppliedByHeight, names: Sequence[str], findings: Findings) -> None:
     """Reports each height at which two boots applied different commands. names: the event fields to compare."""
     for height in sorted(applied):
         _compare(height, applied[height], names, findings)
 
 
-def _compare(height: int, lives: list[Life], names: Sequence[str], findings: Findings) -> None:
-    _, reference = max(lives, key=lambda life: (_is_whole(*life), len(life[1])))
-    if not any(_is_whole(*life) for life in lives):
+def _compare(height: int, boots: list[Applied], names: Sequence[str], findings: Findings) -> None:
+    _, reference = max(boots, key=lambda entry: (_is_whole(*entry), len(entry[1])))
+    if not any(_is_whole(*entry) for entry in boots):
         return  # every boot may have lost different events, so there is no complete list to compare with
     expected = [[event.fields[name] for name in names] for event in reference]
-    for boot, events in lives:
+    for boot, events in boots:
         contents = [[event.fields[name] for name in names] for event in events]
         if contents == expected:
             continue
@@ -72,14 +71,14 @@ def _compare(height: int, lives: list[Life], names: Sequence[str], findings: Fin
         if not _is_whole(boot, events) and _within(contents, expected):
             continue
         places = range(min(len(events), len(reference)))
-        odd = next((place for place in places if contents[place] != expected[place]), -1)
-        shown = events[odd], reference[odd]
+        differing = next((place for place in places if contents[place] != expected[place]), -1)
+        shown = events[differing], reference[differing]
         findings.wrong(f"height {height}: {boot.board} and {reference[0].board} applied different commands", *shown)
         return
 
 
 def _is_whole(boot: Boot, events: list[BoardEvent]) -> bool:
-    """Whether these are all of a boot's events for a height: none is missing before, between or just after them."""
+    """Whether a boot's events for a height are complete: none is missing between them, or next to either end."""
     first, last = events[0].sequence, events[-1].sequence
     return all(number in boot.heard for number in range(max(first - 1, 1), last + 2))
 

@@ -35,7 +35,7 @@ class PatientInjector(Injector):
 
     def begin_no_more(self) -> None:
         """Drops the faults that have not begun; those that have go on to their end."""
-        self.hurry.set()
+        self.no_new_faults.set()
 
     @property
     def waits_for_write(self) -> bool:
@@ -55,18 +55,18 @@ class PatientInjector(Injector):
     def _wait_for_turn(self, fault: PlannedFault) -> None:
         within_s = self.testbed.under_test.back_within_s + SLACK_S
         met = fault.boards or self.testbed.names
-        while not self.hurry.is_set():
+        while not self.no_new_faults.is_set():
             left_s = fault.at_s - self._passed_s()
             if left_s > 0:
-                self.hurry.wait(left_s if self._stands_since_ns is None else max(left_s, LOOK_S))
+                self.no_new_faults.wait(left_s if self._stands_since_ns is None else max(left_s, LOOK_S))
             elif self._waits_for_others(fault) or self.testbed.seen.returning(met, within_s):
                 self._stand(still=True)
-                self.hurry.wait(LOOK_S)
+                self.no_new_faults.wait(LOOK_S)
             else:
                 return
 
     def _may_begin(self, fault: PlannedFault) -> bool:
-        if self.hurry.is_set():
+        if self.no_new_faults.is_set():
             self.not_begun.append(fault.id)
             return False
         return True

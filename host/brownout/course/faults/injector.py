@@ -55,7 +55,7 @@ class Injector(Shared):
     def abandon(self) -> None:
         """Aborts all faults: active ones are healed at once, and no more begin."""
         self.stop.set()
-        self.hurry.set()
+        self.no_new_faults.set()
 
     def wait_for(self, fault: PlannedFault) -> None:
         """Waits for the fault's start time, or until the run is aborted."""

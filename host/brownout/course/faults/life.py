@@ -2,10 +2,10 @@
 
     planned -> applied -> proven or unproven -> healed
 
-A fault is recorded as planned once its trigger has come and its boards are chosen. It is proven when an independent
-observation confirms it, such as a console that falls silent; if it then ends early, it becomes unproven. The code for
-each kind of fault is in the other files of this folder, whose functions take an ActiveFault. Scheduling faults and
-choosing that code belong in injector.py.
+The first stage, `planned`, is recorded just before the fault is applied, once its time has come and its boards are
+known. A fault is proven when an independent observation confirms it, such as a console that falls silent; if it then
+ends early, it becomes unproven. The code for each kind of fault is in the other files of this folder, whose functions
+take an ActiveFault. injector.py schedules the faults and chooses that code.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from .standing import Poll, PowerHolds, Restored, Sags, boot_paths, keep_in_plac
 from .testbed import FaultTestbed
 
 Equipment = TypeVar("Equipment")
-PROOF_WITHIN_S = 5.0  # for an independent observation to confirm a fault, or for the event that triggers it
+PROOF_WITHIN_S = 5.0  # how long to wait for the observation that proves a fault, or for its trigger
 
 
 class Shared:
@@ -35,12 +35,12 @@ class Shared:
         self.testbed = testbed
         self.record = record
         self.start_ns = start_ns  # the campaign's time zero, on the run's clock
-        self.next_write_within_s = 0.0  # if `cut_mid_write`'s planned write never comes, how long to wait for any other
+        self.next_write_within_s = 0.0  # how long `cut_mid_write` waits for any write once it misses the planned one
         self.holds = PowerHolds()  # which faults keep which boards off
         self.sags = Sags()  # which faults lower the supply voltage of which boards
         self.restored = Restored()  # the cables, brokers and boards that faults have restored so far
-        self.stop = testbed.clock.signal()  # set after an error: faults that are in place end at once
-        self.hurry = testbed.clock.signal()  # set after Ctrl-C: no new fault begins or waits for a write
+        self.stop = testbed.clock.signal()  # aborts the run: active faults are healed at once
+        self.no_new_faults = testbed.clock.signal()  # set by Ctrl-C; faults that are in place run their course
         self._switches_free = testbed.clock.condition()
         self._switched: set[str] = set()  # boards that a fault is switching right now
 
@@ -123,7 +123,7 @@ class ActiveFault:
         boards which it switched off stay off. For a fault that removes something else, give these arguments:
 
         removed: what it removed, as resource key -> name for messages, such as {"cables/b1/": "the cable of b1"}.
-        present: returns the keys of those that have come back. One that another fault restored does not count.
+        present: returns the keys of removed resources that are back. `hold` ignores any that another fault restored.
         restored_before: `restored.count()` when the fault began, if that was earlier than this call.
         """
         shared = self.shared
@@ -136,15 +136,16 @@ class ActiveFault:
         shared.restored.note(removed or ())
 
     def begin(self) -> None:
-        """Wait for the event that triggers the fault, if any, and choose its boards: only now is the proposer known."""
-        moment = self._wait_for_moment()
+        """Waits for the fault's trigger, if it has one, then chooses its boards: only now is the proposer known."""
+        trigger = self._wait_for_trigger()
         if self.fault.select == "proposer":
             self.boards = (self.testbed.watch.proposer() or self.testbed.names[0],)
         else:
             self.boards = self.fault.boards
-        self.note(FaultStage.PLANNED, {"when": self.fault.when, "moment": moment} if self.fault.when else {})
+        self.note(FaultStage.PLANNED, {"when": self.fault.when, "moment": trigger} if self.fault.when else {})
 
-    def _wait_for_moment(self) -> Mapping[str, Any]:
+    def _wait_for_trigger(self) -> Mapping[str, Any]:
+        """Waits for the moment that the campaign names in `when`, such as "proposal in flight"; returns evidence."""
         if self.fault.when is None:
             return {}
         event = self.testbed.watch.wait_for_moment(self.fault.when, PROOF_WITHIN_S)
@@ -153,7 +154,7 @@ class ActiveFault:
         return {"reached": True, "board": event.board, "boot": event.boot, "sequence": event.sequence}
 
     def off(self, boards: Iterable[str]) -> None:
-        """Keeps these boards off, and switches those that no other fault has switched off yet."""
+        """Keeps these boards off until `on`, and switches off those that are not off already."""
         names = tuple(boards)
         with self.shared.switching(names):
             fresh = self.shared.holds.hold(self.fault.id, names)
