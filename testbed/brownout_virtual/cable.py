@@ -1,10 +1,10 @@
 """The USB cable of a virtual board: a pseudo-terminal that the host opens, bridged to the board's own terminal.
 
-Two terminals, because the board's comes and goes with its power while a host keeps its port open. The port is a
-symbolic link, there while the cable is plugged in and the board has power, as a USB device is; a host that holds it
-open over a power cut hears silence, over an unplugged cable the end of the line. Output that nobody reads is
-dropped, the oldest first, as USB does it. Must not look into the bytes, except for the Ctrl-C that must reach a
-board which has stopped reading.
+There are two terminals because the board's is recreated at each power cycle, while the host keeps its port open. Like a
+USB device, the port (a symbolic link) exists only while the cable is plugged in and the board has power. A host that
+holds it open reads nothing during a power cut, and end-of-file when the cable is unplugged. As with USB, output that
+nobody reads is dropped, oldest first. Must not inspect the bytes, except for Ctrl-C, which has to reach a board that
+has stopped reading.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from brownout.on_gateway.board_agent import CTRL_C, LFLAG
 CHUNK = 65536
 MAX_TO_HOST = 65536  # beyond that the oldest bytes are dropped
 MAX_TO_BOARD = 65536  # beyond that the host has to wait
-PIECE_S = 0.01  # of data that go at once, if the cable has a speed
+PIECE_S = 0.01  # a cable with a limited speed sends this much time's worth of data at once
 INTERRUPTS_APART_S = 0.05
 
 
@@ -55,7 +55,7 @@ class _End:
             self._rest.cancel()
 
     def read(self, bytes_per_s: int | None) -> bytes:
-        """What has come; nothing more is heard until it would have gone over a wire of that speed."""
+        """Reads what has arrived, then pauses for as long as those bytes would take at that speed."""
         try:
             data = os.read(self.file, CHUNK if bytes_per_s is None else max(1, int(bytes_per_s * PIECE_S)))
         except BlockingIOError:
@@ -116,7 +116,7 @@ class Cable:
             self._show_port()
 
     def unplug(self) -> None:
-        """Take the port away; who has it open reads the end of the line."""
+        """Removes the port. A host that has it open reads end-of-file."""
         if self._port is None:
             return
         port, self._port = self._port, None
@@ -126,7 +126,7 @@ class Cable:
         self._host_waits = False
 
     def rename(self, link: Path) -> None:
-        """The device is another one from now on, as after a renumbering: a fresh port under that name."""
+        """Replaces the port with a new one under another name, as when Linux renumbers a USB device."""
         plugged = self.plugged
         self.unplug()
         self.link.unlink(missing_ok=True)
@@ -142,9 +142,9 @@ class Cable:
     # The board's side.
 
     def attach(self, master: int, terminal: str, process: int) -> None:
-        """The board has power. `master`: our end of its terminal; `terminal`: the name of the board's end.
+        """Connects a board that has just started. master: our end of its terminal. terminal: the path of its end.
 
-        What nobody had read when its power went is gone: it would look like the first words of the new start.
+        After a power cut, unread output is discarded, because it would look like the first output of the new boot.
         """
         if not self._powered and self._port is not None:
             self._port.waiting.clear()
@@ -158,7 +158,7 @@ class Cable:
         self._show_port()
 
     def listen(self) -> None:
-        """The board has booted as far as hearing what the host says; what came meanwhile goes through."""
+        """Starts to forward the host's input, including what arrived while the board was booting."""
         assert self._board is not None
         self._ready = True
         waiting = bytes(self._board.waiting)
@@ -195,7 +195,7 @@ class Cable:
     # Bytes.
 
     def _from_board(self) -> bool:
-        """Pass one piece on, the oldest ones dropped that nobody reads; False where there is none."""
+        """Forwards one chunk of the board's output. Returns False if there was none."""
         assert self._board is not None
         data = self._board.read(self.bytes_per_s)
         self.tell_host(data)
@@ -216,7 +216,7 @@ class Cable:
         assert self._port is not None
         data = self._port.read(self.bytes_per_s)
         if self._board is None:
-            return  # no power: bytes fall off the cable's end
+            return  # the board has no power, so the bytes are lost
         if self._ready:
             self._forward(self._board, data)
         else:
@@ -253,7 +253,7 @@ class Cable:
         return after
 
     def _let_host_write(self) -> None:
-        """Hear the host again, once the board has read enough or is gone."""
+        """Resumes reading from the host once the board has caught up or is gone."""
         room = self._board is None or len(self._board.waiting) <= MAX_TO_BOARD // 2
         if self._host_waits and room and self._port is not None:
             self._host_waits = False

@@ -1,4 +1,4 @@
-"""A bench of namespaces for tests: made by the test, removed by it, whatever happens. Root only, and it says so."""
+"""A bench of network namespaces for tests, and MQTT clients that probe its links. Needs root."""
 
 from __future__ import annotations
 
@@ -116,7 +116,7 @@ class Probe:
             assert said.rc == paho.MQTT_ERR_SUCCESS, f"{self.board}: {paho.error_string(said.rc)}"
 
     def last_word(self) -> paho.MQTTMessageInfo:
-        """Say something to itself that the broker has to answer."""
+        """Publishes a message to itself that the broker must acknowledge."""
         return self._client.publish(f"bed/g/{self.board}/{self.board}", b"", qos=1)
 
     def wait_for(self, source: str, count: int, within_s: float = WITHIN_S) -> bool:
@@ -140,10 +140,10 @@ def probe_all(probes: Iterable[Probe], count: int) -> None:
 
 
 def settled(probes: Iterable[Probe]) -> None:
-    """Wait until all that was said has come, or was dropped.
+    """Waits until every message sent so far has arrived or been dropped.
 
-    A client's messages keep their order: once the broker has taken the last word of each, it has sent on what came
-    before; once each has an answer to its next word, it has read that.
+    A client's messages keep their order. After one round of acknowledged messages, the broker has forwarded all earlier
+    ones. After a second round, each client has read them.
     """
     everybody = list(probes)
     for _ in range(2):

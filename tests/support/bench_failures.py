@@ -1,4 +1,4 @@
-"""A campaign that is hurt while its faults stand, and what it leaves behind; for the tests of what befalls a bench.
+"""Runs a campaign on a bench, breaks the bench while the faults are active, and inspects what is left behind.
 
 Must not say how a run should have ended.
 """
@@ -69,7 +69,7 @@ class Ended:
 
     @property
     def why(self) -> str:
-        """What it says of what went wrong, whether that was the end of it or left something unknown."""
+        """The explanation of what went wrong, whether the run failed or ended with an unknown verdict."""
         return self.sentence or " ".join(self.stdout.split())
 
 
@@ -90,7 +90,7 @@ def mishap(bench: TestBench, gateway: str, *words: str) -> None:
 
 
 def after(seconds: float, action: Callable[[], object]) -> None:
-    """How long a machine takes to come back."""
+    """Waits for as long as a machine takes to come back, then acts."""
     time.sleep(seconds)
     action()
 
@@ -107,7 +107,7 @@ def dark(bench: TestBench) -> list[str]:
 
 
 def cut_off(bench: TestBench) -> list[str]:
-    """What stands on the gateways: elements of nftables' sets, and rules of the proxy."""
+    """Returns the link faults that are still active: elements of nftables sets, and rules of the proxy."""
     lab = bench.take()
     try:
         return [*elements(lab), *(str(count) for count in lab.switches().link.counts())]

@@ -1,4 +1,4 @@
-"""Commands by hand with a home of their own, in this process: starting Python anew takes longer than most of them."""
+"""Runs `brownout` commands in tests, in this process where possible: starting Python takes longer than most of them."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def document_of(folder: Path, *words: str, codes: tuple[int, ...] = (0, 1, 3)) -
 
 
 class Shell:
-    """flashed: what the first flash of its lab's boards said."""
+    """Runs commands with `home` as working and state directory. flashed: the result of the lab's first flash."""
 
     def __init__(self, home: Path) -> None:
         self.home = home

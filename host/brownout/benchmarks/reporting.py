@@ -1,6 +1,6 @@
-"""What follows a long run: how long judging, analysis and report of a million events take, and how fast a replay is.
+"""Times the verdict, analysis and report of a run with a million events, and measures the speed of a replay.
 
-The run is a simulated one told many times over (long_runs.py). Must not measure the making.
+The run is a simulated one repeated many times (long_runs.py). Must not count the time to build it.
 """
 
 from __future__ import annotations

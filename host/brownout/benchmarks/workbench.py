@@ -1,6 +1,6 @@
-"""What measurements share: a folder that goes away, labs, testbeds, processor time.
+"""What benchmarks share: a temporary folder, labs, testbeds, and a measure of processor time.
 
-Must not measure by itself, and must not leave a process behind.
+Must not take measurements itself, or leave a process behind.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class Workbench:
     ) -> None:
         self.progress = progress
         self.image = image  # of MicroPython, for emulated chips
-        self.histories = histories  # a folder with those of others
+        self.histories = histories  # a folder with porcupine's histories
         self.beside = beside  # a checkout of another commit
         self._stack = ExitStack()
         self._testbeds: dict[str, Testbed] = {}
@@ -81,7 +81,7 @@ class Workbench:
     ) -> Testbed:
         """A testbed of virtual boards that is not up yet."""
         folder = self.folder / name
-        while folder.exists():  # of a testbed that did not come up
+        while folder.exists():  # left by a testbed that failed to start
             folder = folder.with_name(f"{folder.name}-again")
         folder.mkdir()
         planned = [
@@ -113,7 +113,7 @@ class Workbench:
             testbed.__exit__(None, None, None)
 
     def close_testbeds(self) -> None:
-        """After a failure: whoever shares a testbed gets a new one."""
+        """Closes all testbeds after a failure, so that the next benchmark starts with new ones."""
         for name in list(self._testbeds):
             with suppress(Exception):  # it may be what failed
                 self.close_testbed(name)

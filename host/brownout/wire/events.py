@@ -1,6 +1,6 @@
-"""Decodes telemetry: bytes to events, each checked against the schema.
+"""Decodes telemetry from bytes to events, and checks each event against the schema.
 
-Pure: no threads, no sockets. Must not judge events by others; history/events.py and history/strays.py do.
+Pure: no threads, no sockets. Must not compare events with each other; history/events.py and history/strays.py do that.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ..programs.lines import TOLD, event_of
 from ..protocols.registry import EVENTS
 
 HEADER_FIELDS = 5
-# Kinds that have more to look at: fields that hang on the event's own number, or what a program told.
+# Kinds that need more than a type check: their fields depend on the sequence number, or come from a program.
 NUMBERED = ("boot", "lost_events", "left_out", TOLD)
 DIGEST_BYTES = 8
 
@@ -27,9 +27,9 @@ Column = tuple[str, tuple[type, ...], int, int]  # name, types, least and most o
 
 
 class EventError(Exception):
-    """Bytes that are not all events of the schema. The message says what is wrong with the first that is not.
+    """Some of the bytes are not valid events. The message describes the first invalid one.
 
-    events: the valid ones. count: of invalid ones. numbers: (boot, sequence) of invalid ones whose header is valid.
+    events: the valid ones. count: how many are invalid. numbers: (boot, sequence) of invalid ones with a valid header.
     """
 
     def __init__(
@@ -42,7 +42,7 @@ class EventError(Exception):
 
 
 MOST = 2**63 - 1  # of any number on the wire, and in a column of the record
-MOST_BOOT = 2**30  # a count that was lost begins anew between 2**28 and 2**29
+MOST_BOOT = 2**30  # a board that has lost its boot count restarts it between 2**28 and 2**29
 # Letter -> types, least, most: of a number, or of the length of a text or bytes.
 _TYPES: dict[str, tuple[tuple[type, ...], int, int]] = {
     "u": ((int,), 0, MOST),
@@ -54,7 +54,7 @@ _TYPES: dict[str, tuple[tuple[type, ...], int, int]] = {
     "d": ((bytes, type(None)), DIGEST_BYTES, DIGEST_BYTES),
     "b": ((bytes,), 0, 400),
 }
-LONGEST_REMARK = 200  # characters of what a message says of foreign bytes
+LONGEST_REMARK = 200  # characters of an error message, which may quote arbitrary input
 
 
 @cache
@@ -70,7 +70,7 @@ _HEADER: tuple[Column, ...] = (
     ("sequence", (int,), 1, MOST),
     ("now_ms", (int,), 0, MOST_MS),
     ("stamp", (int,), 0, MOST),
-    ("kind", (int,), -(2**64), 2**64),  # all of CBOR: an unknown one does not make the header wrong
+    ("kind", (int,), -(2**64), 2**64),  # any CBOR integer: an unknown kind leaves the header valid
 )
 
 
@@ -118,9 +118,9 @@ def decode_one(item: Any) -> Decoded:
 
 
 def decode_arrays(data: bytes) -> list[Any]:
-    """The array of each of the events, not checked against the schema; ValueError or CBORError where anything is wrong.
+    """Returns the array of each event without checking the schema. Raises ValueError or CBORError for invalid CBOR.
 
-    Wraps the batch into one array without a length, so that the decoder is called once.
+    Wraps the batch in one array of indefinite length, so that the decoder is called only once.
     """
     stream = io.BytesIO(b"\x9f" + data + b"\xff")
     items: list[Any] = cbor2.CBORDecoder(stream).decode()
@@ -144,7 +144,7 @@ def decode_events(data: bytes) -> list[Decoded]:
         try:
             item = decoder.decode()
             events.append(decode_one(item))
-        except Exception as error:
+        except Exception as error:  # CBOR tags for dates, fractions and patterns each raise their own errors
             wrong.append(f"event at byte {at} of {len(data)}: {error}"[:LONGEST_REMARK])
             if item is None:
                 break

@@ -1,7 +1,7 @@
-"""What paho-mqtt reads from and writes to: a socket that takes and gives many packets at once.
+"""A buffered socket for paho-mqtt, which reads and writes many packets in one system call.
 
-paho asks its socket three times for each packet (a byte, its length, the rest) and writes each answer by itself. With a
-call of the system each time, the host cannot take what a large rig tells (docs/performance.md). Must not know MQTT.
+paho reads each packet in three calls (type, length, rest) and writes each acknowledgement separately. With a system
+call for each, the host could not keep up with a large rig (docs/performance.md). Must not know MQTT.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ PIECE = 256 * 1024
 
 
 class Streams:
-    """Goes to paho as its TLS context, which is what paho has its streams made by; without a key they are in the clear.
+    """Poses as paho's TLS context, because paho lets that object wrap its sockets. Without a key there is no TLS.
 
-    Also meets a broker by the name in its certificate, which need not be the address that paho knows.
+    It checks the broker's certificate against the name in the key, which may differ from the address that paho uses.
     """
 
-    check_hostname = True  # here, so paho does not
+    check_hostname = True  # tells paho that this class does the check
 
     def __init__(self, key: BrokerKey | None) -> None:
         self.newest: Stream
@@ -50,7 +50,7 @@ class Stream:
         self._waiting = bytearray()
 
     def do_handshake(self) -> None:
-        """Comes with the first bytes: waited for here, a stalled broker would hold up whoever ends the connection."""
+        """Does nothing: the handshake happens with the first bytes, so that a stalled broker cannot block here."""
 
     def fill(self) -> None:
         try:
@@ -74,7 +74,7 @@ class Stream:
         return len(data)
 
     def flush(self) -> bool:
-        """Whether something is left for which the system has no room. A broken stream shows when it is read."""
+        """Sends what it can, and returns whether data is left. A broken connection shows at the next read."""
         try:
             if self._waiting:
                 del self._waiting[: self._inner.send(self._waiting)]

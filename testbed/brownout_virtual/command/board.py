@@ -27,7 +27,7 @@ from ..process import LabError, describe_exit, process_state, spawn
 
 SUPERVISOR = (sys.executable, "-P", "-m", "brownout_virtual.command.supervisor")
 ANSWERS_WITHIN_S = 15.0
-REFUSES_WITHIN_S = 5.0  # of its first start, an emulator has checked its options
+REFUSES_WITHIN_S = 5.0  # a failure this soon after the first start means a wrong command line
 RESTART_AFTER_S = 0.5  # a command that fails at once must not take the whole processor
 
 
@@ -44,7 +44,7 @@ def make_flash(path: Path, source: str, size: int) -> None:
 
 
 class CommandBoard:
-    """Has the power switch and the cable of a Chip. folder: where the command runs. seed: of the cells that tear."""
+    """Offers the same power switch and cable as Chip. folder: where the command runs. seed: for torn writes."""
 
     def __init__(self, name: str, words: Sequence[str], folder: Path, image: Path, port: Path, seed: int) -> None:
         self.name = name
@@ -68,11 +68,11 @@ class CommandBoard:
 
     @property
     def pid(self) -> int | None:
-        """Of the supervisor, which lives as long as any process of the command."""
+        """The id of the supervisor process, which lives as long as any process of the command."""
         return None if self._process is None else self._process.pid
 
     def threads(self) -> list[int]:
-        """Of all its processes, if the kernel lists children."""
+        """Returns the thread ids of all its processes, if the kernel lists children."""
         found: list[int] = []
         pids = [] if self.pid is None else [str(self.pid)]
         for pid in pids:
