@@ -68,7 +68,8 @@ def test_nothing_outlives_a_killed_host_and_healing_finishes_its_folder(
         see_gone(relatives)
     folder, runs = run.folder, str(run.runs)
 
-    assert "interrupted before its end" in brownout("check", str(folder), code=3).stdout  # readable as it was left
+    why = "the run never began" if phase == "flashing" else "interrupted before its end"
+    assert why in brownout("check", str(folder), code=3).stdout  # readable as it was left
     assert folder.name in brownout("heal", runs, code=0).stdout
     assert f"there was nothing to heal in {runs}" in brownout("heal", runs, code=0).stdout
     assert not (folder / "lab").exists()
