@@ -51,7 +51,10 @@ def _dark(power: Power, boards: Sequence[str]) -> dict[str, str]:
         if word != "on":
             found[board] = f"its switch says {word}"
         elif not state.on:
-            found[board] = "its switch says on, and its serial port does not come; is it plugged in?"
+            found[board] = (
+                "its switch says on, and its serial port does not come; is it plugged in? If the port has a new name, "
+                "brownout rig discover shows the names that stay"
+            )
     return found
 
 
