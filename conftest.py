@@ -141,12 +141,8 @@ def codec_of_clusters(request: pytest.FixtureRequest) -> Iterator[None]:
     if not any(getattr(value, "__module__", None) in CLUSTERS for value in vars(request.module).values()):
         yield
         return
-    from brownout.labs.simulated.quick_codec import CODEC, COMPARED_WITH, quick_codec
-    from brownout.labs.simulated.world import firmware_hashes
+    from brownout.labs.simulated.quick_codec import quick_codec
 
-    if firmware_hashes()[CODEC] != COMPARED_WITH:
-        yield
-        return
     with quick_codec():
         yield
 

@@ -16,6 +16,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 from .former import FormerModules
+from .former.firmware import EarlierFirmware
 
 if TYPE_CHECKING:
     from .analysis.lives import Boot as Boot
@@ -90,3 +91,4 @@ def __dir__() -> list[str]:
 
 
 sys.meta_path.insert(0, FormerModules())
+sys.meta_path.append(EarlierFirmware())

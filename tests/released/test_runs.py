@@ -1,4 +1,4 @@
-"""Runs that the preview recorded are judged and replayed as they were then."""
+"""Runs that the preview recorded are judged and replayed as they were then, and earlier firmware still runs."""
 
 from __future__ import annotations
 
@@ -9,8 +9,11 @@ from pathlib import Path
 
 import pytest
 from brownout.cli import main
+from brownout.history.folder import load
+from small_campaign import write_small
 
 DATA = Path(__file__).parent / "data"
+RELEASES = ("70f63ae", "5f14385", "732726a")
 
 
 def again(run: Path) -> list[str]:
@@ -39,3 +42,32 @@ def test_a_recorded_run_is_judged_and_replayed(
     assert main(["replay", str(run), "--json"]) == 0  # in a Python of its own, with the firmware of the run
     replayed = json.loads(capfd.readouterr().out)
     assert (replayed["replay"], replayed["steps"], replayed["replayed"]) == ("faithful", steps, steps)
+
+
+def unpacked(release: str, folder: Path) -> Path:
+    """That release's `firmware/`, as a user would have copied it."""
+    subprocess.run(["tar", "-xzf", DATA / f"firmware-{release}.tar.gz"], cwd=folder, check=True)
+    return folder / "firmware"
+
+
+@pytest.mark.rest
+@pytest.mark.parametrize("release", RELEASES)
+def test_the_simulator_runs_and_searches_the_firmware_of_an_earlier_release(
+    release: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    firmware = ["--firmware", str(unpacked(release, tmp_path))]
+    run = ["run", str(write_small(tmp_path)), "--rig", "sim", "--seed", "1", "--out", str(tmp_path / "runs")]
+    for words in (run, ["explore", "full-flash", "--seeds", "1-3", "--jobs", "1"], ["exhaustive", "--depth", "2"]):
+        assert main([*words, *firmware]) == 0, capfd.readouterr()
+
+
+@pytest.mark.rest
+@pytest.mark.system
+@pytest.mark.parametrize("release", RELEASES)
+def test_virtual_boards_run_the_firmware_of_an_earlier_release(
+    release: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    words = ["run", str(write_small(tmp_path)), "--seed", "1", "--out", str(tmp_path / "runs"), "--json"]
+    assert main([*words, "--firmware", str(unpacked(release, tmp_path))]) == 0, capfd.readouterr()
+    (run,) = (tmp_path / "runs").iterdir()
+    assert any(event.kind == "metrics" for event in load(run).events)

@@ -19,6 +19,7 @@ SCHEMA = CORE + "schema.py"
 HOSTS = CORE + "__init__.py"  # which lets hosts find protocols
 # The kinds of messages and of events that schema.py names for protocols which a board may or may not load.
 SCHEMA_KINDS = {"membership": range(16, 32), "gossip": range(32, 48), "vote": range(48, 64)}
+READS_TEXT = b"def _types("  # in a codec that takes its rows as one text; those of the first two releases do not
 FIELD = re.compile(rb"\b([a-z][a-z0-9_]*):(?=[a-z\[])")
 ROW_NAME = re.compile(rb'(\(\s*\w+,\s*|^\s*)"[a-z_]+"(?=,)')
 
@@ -29,7 +30,7 @@ def slimmed(modules: Mapping[str, bytes], entry: Iterable[bytes] = ()) -> dict[s
     named = {word for text in modules.values() for word in _named(text)}
     left_out = _left_out(modules)
     slim_ones = {name: slim(text, named, left_out if name == SCHEMA else ()) for name, text in modules.items()}
-    if not named:
+    if not named and READS_TEXT in modules.get(CORE + "codec.py", READS_TEXT):
         slim_ones = {name: _with_rows_as_text(text) for name, text in slim_ones.items()}
     if SCHEMA not in modules:
         return slim_ones

@@ -11,8 +11,7 @@ from random import Random
 from typing import Any
 
 import pytest
-from brownout.labs.simulated.quick_codec import CODEC, COMPARED_WITH, quick_codec
-from brownout.labs.simulated.world import firmware_hashes
+from brownout.labs.simulated.quick_codec import IS_COMPARED, quick_codec
 from brownout.protocols.registry import EVENTS, MESSAGES
 from brownout_node.core import codec, schema
 from changed_firmware import changed_firmware
@@ -132,13 +131,13 @@ def test_the_firmwares_own_functions_come_back() -> None:
 
 
 def test_it_stands_for_the_codec_that_it_was_compared_with() -> None:
-    assert firmware_hashes()[CODEC] == COMPARED_WITH, "when all others here pass, note the new hash there"
+    assert IS_COMPARED, "the codec has changed: put the start of its SHA-256 into COMPARED_WITH, and run these again"
 
 
 def test_a_codec_that_somebody_changed_is_what_simulated_boards_run(tmp_path: Path) -> None:
     line = "    items = _row(messages, _message_tables, schema.HEADER, kind)\n    data = pack_fields("
     slip = f"    if kind == {schema.PRECOMMIT} and fields[0] == 1:\n        raise IndexError('one')\n"
-    firmware = changed_firmware(tmp_path / "firmware", CODEC.removeprefix("brownout_node/"), line, slip + line)
+    firmware = changed_firmware(tmp_path / "firmware", "core/codec.py", line, slip + line)
     words = [sys.executable, "-m", "brownout", "run", str(write_small(tmp_path)), "--rig", "sim"]
     words += ["--seed", "1", "--out", str(tmp_path)]
     environment = {**os.environ, "PYTHONPATH": str(firmware)}

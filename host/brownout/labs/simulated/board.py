@@ -18,6 +18,7 @@ from brownout_node.core.node import Node
 from brownout_node.degraded import Degraded
 from brownout_node.replica import TELEMETRY_DELAY_MS, UNSTEADY_MS, Replica
 from brownout_node.storage.journal import Journal, format_genesis
+from brownout_node.transport.serial import read_events
 
 from ...flashing import next_release
 from ...history.types import Crash
@@ -453,6 +454,10 @@ class SimBoard(Powered, Replica):
         if self.plugged:
             self.world.events_by_cable(self, previous, events)
         return True
+
+    def send(self, payload: bytes) -> bool:
+        """The same as one frame, which is how the telemetry of earlier releases sends."""
+        return self.send_events(*read_events(payload))
 
     def acknowledge(self, boot: int, sequence: int) -> None:
         if self.node is not None and self.node.boot == boot:

@@ -15,6 +15,8 @@ import struct
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache, lru_cache
+from hashlib import sha256
+from pathlib import Path
 from threading import Lock
 from typing import Any
 
@@ -22,8 +24,8 @@ from brownout_node import telemetry
 from brownout_node.core import codec, schema
 from brownout_node.storage import journal
 
-CODEC = "brownout_node/core/codec.py"
 COMPARED_WITH = "1c888c50bc572ee4"  # the codec's hash when the tests last held both to each other
+IS_COMPARED = sha256(Path(codec.__file__).read_bytes()).hexdigest().startswith(COMPARED_WITH)
 MOST_VALUES = 1 << 14  # of one type whose bytes are kept: what a few runs have
 MOST_TOLD = 4096  # events: more than boards' rings hold together
 MOST_KEPT = 512  # decoded messages, and as many values: more than are under way at a time
@@ -279,6 +281,9 @@ _users = 0
 def quick_codec() -> Iterator[None]:
     """Let the firmware's core in this process use these functions meanwhile. Several threads may, at the same time."""
     global _users
+    if not IS_COMPARED:
+        yield
+        return
     with _lock:
         _users += 1
         for name, function in _functions().items():
