@@ -194,6 +194,11 @@ def _carry_out(arguments: Sequence[str] | None) -> int:
         if (place := blamed(error)) is not None:
             _say(f"error: {place}: {type(error).__name__}: {error}")
             return USAGE
+        from ..programs.lines import ProgramError
+
+        if isinstance(error, ProgramError):  # the user's program, such as one that has moved since a run was recorded
+            _say(f"error: {error}")
+            return USAGE
         if str(error) == DUCKDB_INTERRUPTED:
             _say("interrupted", before="\n")
             return INTERRUPTED

@@ -99,3 +99,12 @@ def test_what_cannot_be_shown_is_refused(folder: Path, tmp_path: Path, capsys: p
     ):
         assert main(["replay", *map(str, words), "--lines"]) == 2
         assert why in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("more", [[], ["--board", "b1"]])
+def test_a_replay_names_a_program_that_is_gone(
+    folder: Path, more: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["replay", str(folder), *more]) == 2
+    said = capsys.readouterr().err
+    assert "registers.py" in said and "Traceback" not in said
