@@ -104,14 +104,14 @@ class Node:
 
     def random(self, name):
         """The random number generator for `name`. Each name, board, boot and seed gives a different sequence."""
-        # Kept in `_handlers`, since a second dictionary costs heap. Names are strings, so they never clash with kinds.
+        # Kept in `_handlers` to save heap. The keys cannot clash: names are strings, and message kinds are integers.
         return self._handlers.setdefault(name, Prng(self.config.seed, self.board, self.boot, name))
 
     # Inputs.
 
     # native
     def receive(self, source, data, now_ms):
-        """Take one message from `source`, a board id, or HOST for clients and the controller. Bad bytes never raise."""
+        """Take one message; bad bytes never raise. `source` is a board id, or HOST for the test host and clients."""
         self.now_ms = now_ms
         try:
             cluster, sender, self.heard_boot, self._heard_sequence, kind, fields = codec.decode_message(data)
@@ -169,7 +169,7 @@ class Node:
 
     # native
     def send(self, to, kind, fields):
-        """Send one message to a board id, schema.ALL or schema.VOTERS. It may be lost, duplicated or reordered."""
+        """Send to a board id, a client id, schema.ALL or schema.VOTERS. Messages may be lost, repeated or reordered."""
         self._sequence += 1
         self._messages.append(
             (to, codec.encode_message(self.cluster, self.board, self.boot, self._sequence, kind, fields))

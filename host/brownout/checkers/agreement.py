@@ -4,7 +4,7 @@ Boards agree on a log, one position (a "height") after another. At each height a
 and each command that it applied, and from time to time a digest of its state. Each boot of a board counts separately,
 so a board also has to agree with its own earlier boots. Whether a decision had a quorum is checked in voting.py.
 
-WRONG says what `invalid` means; the manual's table of checks is generated from it.
+The constant `WRONG` describes an `invalid` verdict; the manual's table of checks is generated from it.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ def _compare(height: int, boots: list[Applied], names: Sequence[str], findings: 
 
 
 def _is_whole(boot: Boot, events: list[BoardEvent]) -> bool:
-    """Whether a boot's events for a height are complete: none is missing between them, or next to either end."""
+    """Whether the boot's sequence numbers have no gap, from just before the first event to just after the last."""
     first, last = events[0].sequence, events[-1].sequence
     return all(number in boot.heard for number in range(max(first - 1, 1), last + 2))
 

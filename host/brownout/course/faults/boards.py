@@ -22,7 +22,7 @@ def unplug(life: ActiveFault) -> None:
     life.proof(all(entry["port_gone"] for entry in evidence.values()), evidence)
     taken = {f"cables/{board}/": f"the cable of {board}" for board in life.boards}
     ports = dict(zip(taken, life.boards, strict=True))
-    life.hold(taken, lambda: [path for path, board in ports.items() if not life.testbed.port_gone(board, 0.0)])
+    life.keep_removed(taken, lambda: [path for path, board in ports.items() if not life.testbed.port_gone(board, 0.0)])
     life.testbed.cable.plug(life.boards)
     life.note(FaultStage.HEALED, {"plugged": life.testbed.cable.state(life.boards)})
 
@@ -35,7 +35,7 @@ def malice(life: ActiveFault) -> None:
     behaviour = 1 + MALICE.index(life.fault.kind)
     evidence = {board: {"turned": turn(life, board, behaviour, split)} for board in life.boards}
     life.proof(all(entry["turned"] for entry in evidence.values()), evidence)
-    life.hold()
+    life.keep()
     honest = {board: {"honest": turn(life, board, 0, ())} for board in life.boards}
     life.note(FaultStage.HEALED, honest)
 
@@ -72,9 +72,9 @@ def trap(life: ActiveFault) -> None:
         {board: {"sprung": board in sprung, "on": state.on, **dict(state.evidence)} for board, state in states.items()},
     )
     if power_off:
-        life.hold()
+        life.keep()
     else:
-        life.hold(*halts(life.testbed, sprung, states), restored)
+        life.keep_removed(*halts(life.testbed, sprung, states), restored)
     for board in set(armed) - set(sprung):  # a trap must not spring after all is healed; a power cut removes it too
         if not _arm(life, board, {**parameters, "count": 0}) and life.testbed.power.state([board])[board].on:
             raise RigError(f"fault {life.fault.id}: the trap of {board} cannot be removed: its serial port is not open")

@@ -49,7 +49,7 @@ def _broker(life: ActiveFault) -> None:
     evidence = {"site": site, "state": state, "answers_a_connection": not refused, "others_answer": alive}
     life.proof(refused and not state["running"], evidence)
     taken = {f"{BROKERS}{site}/": f"the broker of {site}"}
-    life.hold(taken, lambda: taken if serves(state, brokers.state(site)) else ())
+    life.keep_removed(taken, lambda: taken if serves(state, brokers.state(site)) else ())
     brokers.start(site)
     back = testbed.broker_of_site_answers(site, answers=True, within_s=BROKER_WITHIN_S)
     life.note(FaultStage.HEALED, {"site": site, "state": brokers.state(site), "answers_a_connection": back})
@@ -67,7 +67,7 @@ def _bridge(life: ActiveFault) -> None:
     }
     life.proof(not any(crossed.values()), {"between": [first, last], "crossed": crossed})
     taken = {f"{BROKERS}{min(first, last)} {max(first, last)}/": f"the bridge between {first} and {last}"}
-    life.hold(taken, lambda: taken if brokers.joined((first, last)) else ())
+    life.keep_removed(taken, lambda: taken if brokers.joined((first, last)) else ())
     brokers.join((first, last))
     until_ns = testbed.now_ns() + int(JOINED_WITHIN_S * 1e9)
     joined = False
@@ -85,7 +85,7 @@ def _uplink(life: ActiveFault) -> None:
     alive = testbed.broker_of_site_answers(site, answers=True, within_s=0.5)
     life.proof(all(gone.values()), {"site": site, "takes_no_connection": gone, "broker_answers": alive})
     taken = {f"{BROKERS}{site} {board}/": f"the link of {board} to {site}" for board in life.boards}
-    life.hold(taken, lambda: [f"{BROKERS}{site} {board}/" for board in brokers.reached_by(site, life.boards)])
+    life.keep_removed(taken, lambda: [f"{BROKERS}{site} {board}/" for board in brokers.reached_by(site, life.boards)])
     brokers.rejoin(site, life.boards)
     back = {board: testbed.uplink_answers(board, site) for board in life.boards}
     life.note(FaultStage.HEALED, {"site": site, "takes_a_connection": back})
@@ -102,7 +102,7 @@ def _only_broker(life: ActiveFault) -> None:
     state = broker.state()
     life.proof(unreachable, {"state": state, "answers_a_connection": not unreachable})
     taken = {BROKERS: "the broker"}
-    life.hold(taken, lambda: taken if serves(state, broker.state()) else ())
+    life.keep_removed(taken, lambda: taken if serves(state, broker.state()) else ())
     broker.start()
     back = life.testbed.wait_for_broker(answers=True, within_s=PROOF_WITHIN_S)
     life.note(FaultStage.HEALED, {"state": broker.state(), "answers_a_connection": back})

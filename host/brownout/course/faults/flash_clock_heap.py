@@ -50,7 +50,7 @@ def _bitrot(life: ActiveFault) -> None:
     blocks = {board: sorted({position // BLOCK_BYTES for position, _bit in drawn}) for board, drawn in bits.items()}
     proven = all(bits[board] and turned[board] == len(bits[board]) for board in life.boards)
     life.proof(proven, {"bits_turned": turned, "in_blocks": blocks})
-    life.hold()
+    life.keep()
     if running:
         life.off(life.boards)
     free = life.on(life.boards)
@@ -74,7 +74,7 @@ def _refuse(life: ActiveFault) -> None:
     from_ns = life.testbed.now_ns()
     life.conditions.refuse(life.boards, way, sectors, int(parameters.get("after", 0)))
     life.note(FaultStage.APPLIED, {"way": way, "sectors": sectors, "last_boots": boots})
-    life.hold()
+    life.keep()
     refused = life.conditions.refused(life.boards)
     told = {board: life.testbed.watch.degraded(board, from_ns) for board in life.boards}
     evidence = {board: {"refused": refused[board], "the_board_said": told[board]} for board in life.boards}
@@ -92,7 +92,7 @@ def _pressure(life: ActiveFault) -> None:
     kib = int(parameters.get("kib", 8))
     life.conditions.press(life.boards, kib, int(parameters["draw"]))
     life.note(FaultStage.APPLIED, {"kib_left": kib, "last_boots": boots})
-    life.hold()
+    life.keep()
     pressed = life.conditions.pressed(life.boards)
     told = {board: life.testbed.watch.degraded(board, from_ns) for board in life.boards}
     evidence = {board: {"pressed": pressed[board], "the_board_said": told[board]} for board in life.boards}
@@ -139,7 +139,7 @@ def _clock(life: ActiveFault) -> None:
     from_ns = life.testbed.now_ns()
     life.conditions.clock(life.boards, ppm=ppm, ms=ahead_ms)
     life.note(FaultStage.APPLIED, {"ppm": ppm, "ms": ahead_ms})
-    life.hold()
+    life.keep()
     lasted_s = (life.testbed.now_ns() - from_ns) / 1e9
     after = {board: _reading(life, board) for board in life.boards}
     expected_ms = ahead_ms + ppm * lasted_s / 1000

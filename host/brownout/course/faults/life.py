@@ -89,7 +89,7 @@ class ActiveFault:
         self.fault = fault
         self.boards: tuple[str, ...] = ()
         self._proven = False
-        self.switches: Mapping[str, PowerState] = {}  # what the switches said when it was proven
+        self.switches: Mapping[str, PowerState] = {}  # the state of each power switch when the fault was proven
 
     @property
     def conditions(self) -> Conditions:
@@ -111,29 +111,29 @@ class ActiveFault:
         self._proven = proven
         self.note(FaultStage.PROVEN if proven else FaultStage.UNPROVEN, evidence)
 
-    def hold(
-        self,
-        removed: Mapping[str, str] | None = None,
-        present: Callable[[], Iterable[str]] = tuple,
-        restored_before: int | None = None,
-    ) -> None:
+    def keep(self) -> None:
         """Keeps the fault in place for its duration, or until the run is aborted.
 
-        A proven fault is polled meanwhile, and becomes unproven if it ends early. By default the poll checks that the
-        boards which it switched off stay off. For a fault that removes something else, give these arguments:
-
-        removed: what it removed, as resource key -> name for messages, such as {"cables/b1/": "the cable of b1"}.
-        present: returns the keys of removed resources that are back. `hold` ignores any that another fault restored.
-        restored_before: `restored.count()` when the fault began, if that was earlier than this call.
+        If it is proven and has switched boards off, they are polled meanwhile. One that comes back makes it unproven.
         """
-        shared = self.shared
-        poll: Poll | None = None
-        if self._proven and removed is not None:
-            poll = poll_removed(self.testbed, shared.restored, removed, present, restored_before)
-        elif self._proven and (held := shared.holds.held_by(self.fault.id)):
-            poll = poll_power(self.testbed, held, self.switches)
-        keep_in_place(self.testbed, shared.stop, self.fault.for_s, poll, partial(self.note, FaultStage.UNPROVEN))
-        shared.restored.note(removed or ())
+        boards = self.shared.holds.held_by(self.fault.id)
+        self._keep(poll_power(self.testbed, boards, self.switches) if self._proven and boards else None)
+
+    def keep_removed(
+        self, removed: Mapping[str, str], present: Callable[[], Iterable[str]], restored_before: int | None = None
+    ) -> None:
+        """Like `keep`, for a fault that removes other resources than power, such as a cable or a broker.
+
+        removed: resource key -> name for messages, such as {"cables/b1/": "the cable of b1"}.
+        present: returns the keys of those that are back. Any that another fault has restored are ignored.
+        restored_before: the value of `shared.restored.count()` when they were removed; by default its value now.
+        """
+        restored = self.shared.restored
+        self._keep(poll_removed(self.testbed, restored, removed, present, restored_before) if self._proven else None)
+        restored.note(removed)
+
+    def _keep(self, poll: Poll | None) -> None:
+        keep_in_place(self.testbed, self.shared.stop, self.fault.for_s, poll, partial(self.note, FaultStage.UNPROVEN))
 
     def begin(self) -> None:
         """Waits for the fault's trigger, if it has one, then chooses its boards: only now is the proposer known."""
@@ -167,7 +167,7 @@ class ActiveFault:
         with self.shared.switching(names):
             free = self.shared.holds.release(self.fault.id, names)
             if free:
-                self.shared.restored.note(boot_paths(free))
+                self.shared.restored.note(boot_paths(free))  # a boot also ends a halt that another fault has caused
                 self.testbed.power.on(free)
         return free
 
