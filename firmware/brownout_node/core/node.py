@@ -11,10 +11,13 @@ A protocol is a class with:
     on_tick()                                    called every config.tick_ms
     on_command(client, request, operation, key, value, expected)
     digest() -> 8 bytes                          a hash of its state, for comparing boards
-    fill_boot(state)                             optional: writes its durable state into the boot event
-A protocol acts only through these members of Node: now_ms, config, clock, random(), protocol(), persist(), send(),
-emit() and reply(). Its module must export the class as PROTOCOL. The module may also define MESSAGES, EVENTS and
-OPERATIONS (rows as in schema.py), OPTIONS (for config.options_of), and KEYS = True if it needs secret keys.
+    fill_boot(state)                             for the built-in protocols: fills their slots of the boot event
+A protocol reads `board` (its own id), `boot` (the boot number), `now_ms`, `config` and `clock` from its node. It acts
+through persist(), send(), emit(), reply(), random() and protocol(). The other members of Node are for the event loop
+and the built-in protocols.
+
+A protocol's module must export the class as PROTOCOL. It may also define MESSAGES, EVENTS and OPERATIONS (rows as in
+schema.py), OPTIONS (for config.options_of), and KEYS = True if it needs secret keys.
 
 The comment `# native` above a method makes the build compile it to machine code; see __init__.py.
 """
@@ -40,16 +43,16 @@ class Node:
         self.board = config.board
         self.now_ms = 0
         self.rejected = 0
-        self.newer = 0  # how many messages had extra fields, from a later release
+        self.newer = 0  # counts messages from a newer release, which have extra fields
         self._sequence = 0
         self.heard_boot = self._heard_sequence = 0  # boot and sequence number of the last message received
         self._event_sequence = 1  # 1 is reserved for the boot event, which is emitted after protocols have loaded
         self._records = []
         self._messages = []
         self._events = []
-        self._handlers = {}
-        self._servers = {}
-        self.condition = stored.condition  # of the journal at boot: valid, missing or invalid
+        self._handlers = {}  # message kind -> function
+        self._servers = {}  # client operation -> the protocol that handles it
+        self.condition = stored.condition  # whether the journal was valid, missing or invalid at boot
         self.boot = self._next_boot(stored, entropy)
         self.clock = Clock(self, stored)
         self.persist(schema.JOURNAL_BOOT, codec.pack("u", (self.boot,)))
@@ -138,11 +141,11 @@ class Node:
     def command(self, client, request, operation, key, value, expected, now_ms):
         """Take a client's operation; the answer leaves as a REPLY to that client."""
         self.now_ms = now_ms
-        server = self._servers.get(operation)
-        if server is None:
+        protocol = self._servers.get(operation)
+        if protocol is None:
             self.reply(client, request, schema.REFUSED, None, 0)
         else:
-            server.on_command(client, request, operation, key, value, expected)
+            protocol.on_command(client, request, operation, key, value, expected)
 
     def tick(self, now_ms):
         """Advances the time: `now_ms` counts from the boot and never decreases."""
@@ -157,7 +160,7 @@ class Node:
 
     def _note_newer(self, source, kind):
         self.newer += 1
-        if not self.newer & (self.newer - 1):  # report only powers of two: the 1st, 2nd, 4th, 8th, ...
+        if not self.newer & (self.newer - 1):  # report only the 1st, 2nd, 4th, 8th, ... message from a newer release
             self.emit(schema.NEWER, (source, kind, self.newer))
 
     # Effects, collected until take_ready.

@@ -1,8 +1,9 @@
 """Checks that no two boards decide differently: the values, the commands they apply, and the resulting state.
 
 Boards agree on a log, one position (a "height") after another. At each height a board reports the value that it decided
-and each command that it applied, and from time to time a digest of its state. Each boot of a board counts separately,
-so a board also has to agree with its own earlier boots. Whether a decision had a quorum is checked in voting.py.
+and each command that it applied, and from time to time a digest of its state. A "boot" is the time from one start of a
+board to the next. Each boot counts separately, so a board also has to agree with its own earlier boots. Whether a
+decision had a quorum is checked in voting.py.
 
 The constant `WRONG` describes an `invalid` verdict; the manual's table of checks is generated from it.
 """
@@ -31,13 +32,13 @@ def check(run: Run) -> Check:
         """The votes at that height, as evidence for decisions that differ."""
         return sorted(run.at_height(height, *VOTES), key=lambda event: event.received_ns)[:24]
 
-    heights = agree(findings, run.of("decided"), "value_id", "height {} was decided differently", votes)
+    height_count = agree(findings, run.of("decided"), "value_id", "height {} was decided differently", votes)
     states = (event for event in run.of("digest") if event.fields["protocol"] == "vote")
     findings.metrics["state_digests_compared"] = agree(findings, states, "digest", "the state at height {} differs")
-    compare(applied_by_height(run, run.boots, "applied"), CONTENT, findings)
+    compare(applied_by_height(run, run.boots.keys(), "applied"), CONTENT, findings)
     deciding = {event.board for event in run.of("decided")}
-    findings.metrics |= {"heights_decided": heights, "boards_deciding": len(deciding)}
-    return findings.check(f"{heights} log positions (heights), and all boards agree on each")
+    findings.metrics |= {"heights_decided": height_count, "boards_deciding": len(deciding)}
+    return findings.check(f"{height_count} log positions (heights), and all boards agree on each")
 
 
 def applied_by_height(run: Run, boards: Iterable[str], kind: str) -> AppliedByHeight:

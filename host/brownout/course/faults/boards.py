@@ -19,7 +19,7 @@ def unplug(life: ActiveFault) -> None:
     life.testbed.cable.unplug(life.boards)
     life.note(FaultStage.APPLIED, {})
     evidence = {board: {"port_gone": life.testbed.port_gone(board, PROOF_WITHIN_S)} for board in life.boards}
-    life.proof(all(entry["port_gone"] for entry in evidence.values()), evidence)
+    life.record_proof(all(entry["port_gone"] for entry in evidence.values()), evidence)
     taken = {f"cables/{board}/": f"the cable of {board}" for board in life.boards}
     ports = dict(zip(taken, life.boards, strict=True))
     life.keep_removed(taken, lambda: [path for path, board in ports.items() if not life.testbed.port_gone(board, 0.0)])
@@ -34,7 +34,7 @@ def malice(life: ActiveFault) -> None:
     life.note(FaultStage.APPLIED, {"to": list(split)})
     behaviour = 1 + MALICE.index(life.fault.kind)
     evidence = {board: {"turned": turn(life, board, behaviour, split)} for board in life.boards}
-    life.proof(all(entry["turned"] for entry in evidence.values()), evidence)
+    life.record_proof(all(entry["turned"] for entry in evidence.values()), evidence)
     life.keep()
     honest = {board: {"honest": turn(life, board, 0, ())} for board in life.boards}
     life.note(FaultStage.HEALED, honest)
@@ -67,7 +67,7 @@ def trap(life: ActiveFault) -> None:
     else:
         sprung = [board for board in armed if life.testbed.silent(board, 1.0, within_s)]
     states = life.switches = life.testbed.power.state(life.boards)
-    life.proof(
+    life.record_proof(
         len(sprung) == len(life.boards),
         {board: {"sprung": board in sprung, "on": state.on, **dict(state.evidence)} for board, state in states.items()},
     )

@@ -47,7 +47,7 @@ def _broker(life: ActiveFault) -> None:
     alive = {name: testbed.broker_of_site_answers(name, answers=True, within_s=0.5) for name in others}
     # The others may be down by faults of their own; that this one is, and alone by us, its own state says.
     evidence = {"site": site, "state": state, "answers_a_connection": not refused, "others_answer": alive}
-    life.proof(refused and not state["running"], evidence)
+    life.record_proof(refused and not state["running"], evidence)
     taken = {f"{BROKERS}{site}/": f"the broker of {site}"}
     life.keep_removed(taken, lambda: taken if serves(state, brokers.state(site)) else ())
     brokers.start(site)
@@ -65,7 +65,7 @@ def _bridge(life: ActiveFault) -> None:
     crossed = {
         f"{one} -> {other}": testbed.crosses(one, other, within_s) for one, other in ((first, last), (last, first))
     }
-    life.proof(not any(crossed.values()), {"between": [first, last], "crossed": crossed})
+    life.record_proof(not any(crossed.values()), {"between": [first, last], "crossed": crossed})
     taken = {f"{BROKERS}{min(first, last)} {max(first, last)}/": f"the bridge between {first} and {last}"}
     life.keep_removed(taken, lambda: taken if brokers.joined((first, last)) else ())
     brokers.join((first, last))
@@ -83,7 +83,7 @@ def _uplink(life: ActiveFault) -> None:
     life.note(FaultStage.APPLIED, {"site": site})
     gone = {board: not testbed.uplink_answers(board, site) for board in life.boards}
     alive = testbed.broker_of_site_answers(site, answers=True, within_s=0.5)
-    life.proof(all(gone.values()), {"site": site, "takes_no_connection": gone, "broker_answers": alive})
+    life.record_proof(all(gone.values()), {"site": site, "takes_no_connection": gone, "broker_answers": alive})
     taken = {f"{BROKERS}{site} {board}/": f"the link of {board} to {site}" for board in life.boards}
     life.keep_removed(taken, lambda: [f"{BROKERS}{site} {board}/" for board in brokers.reached_by(site, life.boards)])
     brokers.rejoin(site, life.boards)
@@ -100,7 +100,7 @@ def _only_broker(life: ActiveFault) -> None:
     life.note(FaultStage.APPLIED, {})
     unreachable = life.testbed.wait_for_broker(answers=False, within_s=PROOF_WITHIN_S)
     state = broker.state()
-    life.proof(unreachable, {"state": state, "answers_a_connection": not unreachable})
+    life.record_proof(unreachable, {"state": state, "answers_a_connection": not unreachable})
     taken = {BROKERS: "the broker"}
     life.keep_removed(taken, lambda: taken if serves(state, broker.state()) else ())
     broker.start()

@@ -49,7 +49,7 @@ def _bitrot(life: ActiveFault) -> None:
     }
     blocks = {board: sorted({position // BLOCK_BYTES for position, _bit in drawn}) for board, drawn in bits.items()}
     proven = all(bits[board] and turned[board] == len(bits[board]) for board in life.boards)
-    life.proof(proven, {"bits_turned": turned, "in_blocks": blocks})
+    life.record_proof(proven, {"bits_turned": turned, "in_blocks": blocks})
     life.keep()
     if running:
         life.off(life.boards)
@@ -78,7 +78,7 @@ def _refuse(life: ActiveFault) -> None:
     refused = life.conditions.refused(life.boards)
     told = {board: life.testbed.watch.degraded(board, from_ns) for board in life.boards}
     evidence = {board: {"refused": refused[board], "the_board_said": told[board]} for board in life.boards}
-    life.proof(all(refused.values()), evidence)
+    life.record_proof(all(refused.values()), evidence)
     life.conditions.refuse(life.boards, "", (), 0)
     evidence = {board: {"went_on": True} for board in life.boards if refused[board] and told[board] is None}
     life.note(FaultStage.HEALED, evidence | life.boot_evidence([board for board in told if told[board]], boots))
@@ -96,7 +96,7 @@ def _pressure(life: ActiveFault) -> None:
     pressed = life.conditions.pressed(life.boards)
     told = {board: life.testbed.watch.degraded(board, from_ns) for board in life.boards}
     evidence = {board: {"pressed": pressed[board], "the_board_said": told[board]} for board in life.boards}
-    life.proof(all(pressed.values()), evidence)
+    life.record_proof(all(pressed.values()), evidence)
     life.conditions.press(life.boards, None, 0)
     life.note(FaultStage.HEALED, life.boot_evidence([board for board in life.boards if told[board]], boots))
 
@@ -149,7 +149,9 @@ def _clock(life: ActiveFault) -> None:
     }
     slack_ms = max(SLACK_MS, abs(expected_ms) / 4)
     proven = all(moved is not None and abs(moved - expected_ms) <= slack_ms for moved in moved_ms.values())
-    life.proof(proven, {"expected_ms": round(expected_ms, 1), "moved_ms": moved_ms, "within_ms": round(slack_ms, 1)})
+    life.record_proof(
+        proven, {"expected_ms": round(expected_ms, 1), "moved_ms": moved_ms, "within_ms": round(slack_ms, 1)}
+    )
     if kind != "jump":  # a clock that jumped stays ahead
         life.conditions.clock(life.boards, ppm=-ppm, ms=-ahead_ms)
     left = {board: _reading(life, board) for board in life.boards}

@@ -2,8 +2,8 @@
 
     planned -> applied -> proven or unproven -> healed
 
-The first stage, `planned`, is recorded just before the fault is applied, once its time has come and its boards are
-known. A fault is proven when an independent observation confirms it, such as a console that falls silent; if it then
+The first stage, `planned`, means that the fault is due and its boards are chosen, but nothing has been done to them
+yet. A fault is proven when an independent observation confirms it, such as a console that falls silent; if it then
 ends early, it becomes unproven. The code for each kind of fault is in the other files of this folder, whose functions
 take an ActiveFault. injector.py schedules the faults and chooses that code.
 """
@@ -21,7 +21,7 @@ from ...contracts import Conditions, PowerState, Supply, Support
 from ...errors import RigError
 from ...faults.planned import PlannedFault
 from ...history.types import FaultRecord, FaultStage
-from .standing import Poll, PowerHolds, Restored, Sags, boot_paths, keep_in_place, poll_power, poll_removed
+from .standing import Poll, PowerHolds, Restored, Sags, keep_in_place, poll_power, poll_removed, restart_keys
 from .testbed import FaultTestbed
 
 Equipment = TypeVar("Equipment")
@@ -35,7 +35,7 @@ class Shared:
         self.testbed = testbed
         self.record = record
         self.start_ns = start_ns  # the campaign's time zero, on the run's clock
-        self.next_write_within_s = 0.0  # how long `cut_mid_write` waits for any write once it misses the planned one
+        self.next_write_within_s = 0.0  # if `cut_mid_write` misses its target write, how long it waits for another
         self.holds = PowerHolds()  # which faults keep which boards off
         self.sags = Sags()  # which faults lower the supply voltage of which boards
         self.restored = Restored()  # the cables, brokers and boards that faults have restored so far
@@ -107,29 +107,29 @@ class ActiveFault:
     def note(self, stage: FaultStage, evidence: Mapping[str, Any]) -> None:
         self.shared.note(self.fault, stage, self.boards, evidence)
 
-    def proof(self, proven: bool, evidence: Mapping[str, Any]) -> None:
+    def record_proof(self, proven: bool, evidence: Mapping[str, Any]) -> None:
         self._proven = proven
         self.note(FaultStage.PROVEN if proven else FaultStage.UNPROVEN, evidence)
 
     def keep(self) -> None:
         """Keeps the fault in place for its duration, or until the run is aborted.
 
-        If it is proven and has switched boards off, they are polled meanwhile. One that comes back makes it unproven.
+        Polls the boards that a proven fault has powered off. If a board comes back early, the fault becomes unproven.
         """
         boards = self.shared.holds.held_by(self.fault.id)
         self._keep(poll_power(self.testbed, boards, self.switches) if self._proven and boards else None)
 
     def keep_removed(
-        self, removed: Mapping[str, str], present: Callable[[], Iterable[str]], restored_before: int | None = None
+        self, removed: Mapping[str, str], present: Callable[[], Iterable[str]], count_at_removal: int | None = None
     ) -> None:
-        """Like `keep`, for a fault that removes other resources than power, such as a cable or a broker.
+        """Like `keep`, for a fault that removes something other than power, such as a cable or a broker.
 
         removed: resource key -> name for messages, such as {"cables/b1/": "the cable of b1"}.
-        present: returns the keys of those that are back. Any that another fault has restored are ignored.
-        restored_before: the value of `shared.restored.count()` when they were removed; by default its value now.
+        present: returns the keys of the resources that have reappeared; those that another fault restored are ignored.
+        count_at_removal: what `shared.restored.count()` returned when the resources were removed; by default, now.
         """
         restored = self.shared.restored
-        self._keep(poll_removed(self.testbed, restored, removed, present, restored_before) if self._proven else None)
+        self._keep(poll_removed(self.testbed, restored, removed, present, count_at_removal) if self._proven else None)
         restored.note(removed)
 
     def _keep(self, poll: Poll | None) -> None:
@@ -167,7 +167,8 @@ class ActiveFault:
         with self.shared.switching(names):
             free = self.shared.holds.release(self.fault.id, names)
             if free:
-                self.shared.restored.note(boot_paths(free))  # a boot also ends a halt that another fault has caused
+                # Powering on also restarts a board whose firmware another fault has frozen, so record it as restored.
+                self.shared.restored.note(restart_keys(free))
                 self.testbed.power.on(free)
         return free
 

@@ -47,7 +47,7 @@ def _prove(life: ActiveFault, ids: set[str]) -> None:
     try:
         _watch_counters(life, ids, until_ns)
     except RigError as error:
-        life.proof(False, {"error": str(error)})
+        life.record_proof(False, {"error": str(error)})
         life.shared.stop.wait(max(0.0, (until_ns - life.testbed.now_ns()) / 1e9))
 
 
@@ -59,7 +59,7 @@ def _watch_counters(life: ActiveFault, ids: set[str], until_ns: int) -> None:
             counts = testbed.link.counts(ids)
             proven = link_proven(kind, life.boards, counts)
             if proven:
-                life.proof(True, link_evidence(counts))
+                life.record_proof(True, link_evidence(counts))
                 standing_rules = {count.rule for count in counts}
         stop.wait(min(LOOK_S, max(0.0, (until_ns - testbed.now_ns()) / 1e9)))
     counts = testbed.link.counts(ids)
@@ -67,11 +67,11 @@ def _watch_counters(life: ActiveFault, ids: set[str], until_ns: int) -> None:
         # Programs run only where Brownout itself carries every message, so the rules' own word is evidence enough.
         sealed = bool(counts) and cuts_everything(kind) and not any(count.passed for count in counts)
         proven = link_proven(kind, life.boards, counts) or (sealed and testbed.may_send_nothing)
-        life.proof(proven, link_evidence(counts))
+        life.record_proof(proven, link_evidence(counts))
     elif cuts_everything(kind) and any(count.passed for count in counts):
-        life.proof(False, {"leaked": link_evidence(counts)})
+        life.record_proof(False, {"leaked": link_evidence(counts)})
     elif lifted := standing_rules - {count.rule for count in counts}:
-        life.proof(False, {ENDED_EARLY: f"somebody lifted {', '.join(sorted(lifted))} before its time"})
+        life.record_proof(False, {ENDED_EARLY: f"somebody lifted {', '.join(sorted(lifted))} before its time"})
 
 
 def cuts_everything(kind: str) -> bool:

@@ -69,7 +69,7 @@ def run(life: ActiveFault, rules: Sequence[LinkRule]) -> None:
             proven_ns = _prove(life, ears, listening, [rule.id for rule in rules])
             life.shared.stop.wait(max(0.0, life.fault.for_s - (testbed.now_ns() - began_ns) / 1e9))
             if proven_ns and (leaked := ears.heard_since(proven_ns)):
-                life.proof(False, {"leaked": leaked})
+                life.record_proof(False, {"leaked": leaked})
         life.note(FaultStage.HEALED, {"heard_again": ears.wait_for(_awake(life), testbed.now_ns(), BACK_WITHIN_S)})
 
 
@@ -95,7 +95,7 @@ def flap(life: ActiveFault, rules: Sequence[LinkRule]) -> None:
                 leaked.intersection_update(ears.heard_since(drained_ns))
             stop.wait(period_s / 2)
     met = evidence["matched"] > 0 or testbed.may_send_nothing
-    life.proof(met and not leaked, evidence | ({"leaked": sorted(leaked)} if leaked else {}))
+    life.record_proof(met and not leaked, evidence | ({"leaked": sorted(leaked)} if leaked else {}))
     life.note(FaultStage.HEALED, {})
 
 
@@ -109,7 +109,7 @@ def _prove(life: ActiveFault, ears: Ears, listening: Callable[[], bool], rules: 
     try:
         return _wait_for_silence(life, ears, listening, rules)
     except RigError as error:
-        life.proof(False, {"error": str(error)})
+        life.record_proof(False, {"error": str(error)})
         return 0
 
 
@@ -124,10 +124,10 @@ def _wait_for_silence(life: ActiveFault, ears: Ears, listening: Callable[[], boo
         met = {count.source for count in testbed.link.counts(rules) if count.matched}
         evidence = {board: {"link_gone": board in met} for board in life.boards} | {"silent_s": round(silent_s, 2)}
         if silent_s >= SILENT_S and met >= set(life.boards):
-            life.proof(True, evidence)
+            life.record_proof(True, evidence)
             return int(testbed.now_ns())
         if stop.is_set() or testbed.now_ns() >= until_ns:
             talking = ears.heard_since(testbed.now_ns() - int(SILENT_S * 1e9))
-            life.proof(False, evidence | ({"leaked": talking} if talking else {}))
+            life.record_proof(False, evidence | ({"leaked": talking} if talking else {}))
             return 0
         stop.wait(LOOK_S if silent_s < SILENT_S else 4 * LOOK_S)

@@ -88,7 +88,7 @@ def _prove(life: ActiveFault, own_v: Mapping[str, float]) -> bool:
         current = {} if reading.amperes is None else {"amperes": reading.amperes}
         evidence[board] = {"volts": reading.volts, **current, **dict(reading.evidence)}
     proven = len(low) == len(life.boards)  # a supply that is off reads 0 V, whatever it was told
-    life.proof(proven, evidence)
+    life.record_proof(proven, evidence)
     return proven
 
 

@@ -171,7 +171,7 @@ def halts(
     states: what their switches said when it was proven. Beside the boards' own word that of switches counts that count
     starts.
     """
-    boots, paths = testbed.watch.boots(boards), dict(zip(boot_paths(boards), boards, strict=True))
+    boots, paths = testbed.watch.boots(boards), dict(zip(restart_keys(boards), boards, strict=True))
 
     def back() -> list[str]:
         now_boots, now = testbed.watch.boots(boards), testbed.power.state(boards)
@@ -185,7 +185,7 @@ def halts(
     return {path: f"{board}, which was halted," for path, board in paths.items()}, back
 
 
-def boot_paths(boards: Iterable[str]) -> list[str]:
+def restart_keys(boards: Iterable[str]) -> list[str]:
     """The paths that count as restored when these boards restart, which also ends a halt."""
     return [f"lives/{board}/" for board in boards]
 
