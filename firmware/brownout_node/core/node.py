@@ -1,8 +1,8 @@
 """One replica without any I/O: it takes messages and the time (`now_ms`), and returns effects.
 
 A Node holds what its protocols share (the logical clock, random numbers, sequence numbers, the pending effects) and
-passes each message to the protocol that handles its kind. It must not wait, read a clock, or touch a socket or flash:
-the board's event loop (shell.py) or the simulator feeds it, and step.py carries out what `take_ready` returns.
+passes each message to the protocol that handles its kind. It must not wait, or touch a hardware clock, a socket or
+flash: the board's event loop (shell.py) or the simulator feeds it, and step.py carries out what `take_ready` returns.
 
 A protocol is a class with:
     kinds, operations                            tuples of the message kinds and client operations that it handles
@@ -11,10 +11,10 @@ A protocol is a class with:
     on_tick()                                    called every config.tick_ms
     on_command(client, request, operation, key, value, expected)
     digest() -> 8 bytes                          a hash of its state, for comparing boards
-    fill_boot(state)                             for the built-in protocols: fills their slots of the boot event
-A protocol reads `board` (its own id), `boot` (the boot number), `now_ms`, `config` and `clock` from its node. It acts
-through persist(), send(), emit(), reply(), random() and protocol(). The other members of Node are for the event loop
-and the built-in protocols.
+    fill_boot(state)                             built-in protocols only: adds their state to the event emitted at boot
+A protocol reads `board` (its own id), `boot` (the boot number), `now_ms`, `config` and `clock` (the logical clock) from
+its node. It acts through persist(), send(), emit(), reply(), random() and protocol(). The other members of Node are for
+the event loop and the built-in protocols.
 
 A protocol's module must export the class as PROTOCOL. It may also define MESSAGES, EVENTS and OPERATIONS (rows as in
 schema.py), OPTIONS (for config.options_of), and KEYS = True if it needs secret keys.
@@ -106,7 +106,7 @@ class Node:
         self._handlers[kind] = handler
 
     def random(self, name):
-        """The random number generator for `name`. Each name, board, boot and seed gives a different sequence."""
+        """The random stream labelled `name` (any string). Each name, board, boot and seed gives a different stream."""
         # Kept in `_handlers` to save heap. The keys cannot clash: names are strings, and message kinds are integers.
         return self._handlers.setdefault(name, Prng(self.config.seed, self.board, self.boot, name))
 
@@ -114,7 +114,10 @@ class Node:
 
     # native
     def receive(self, source, data, now_ms):
-        """Take one message; bad bytes never raise. `source` is a board id, or HOST for the test host and clients."""
+        """Handles one incoming message. Malformed data is rejected without raising an exception.
+
+        source: a board id, or HOST for the test host and clients.
+        """
         self.now_ms = now_ms
         try:
             cluster, sender, self.heard_boot, self._heard_sequence, kind, fields = codec.decode_message(data)
@@ -139,7 +142,7 @@ class Node:
             handler(sender, kind, fields)
 
     def command(self, client, request, operation, key, value, expected, now_ms):
-        """Take a client's operation; the answer leaves as a REPLY to that client."""
+        """Handles a client's operation; the result is sent to that client as a REPLY."""
         self.now_ms = now_ms
         protocol = self._servers.get(operation)
         if protocol is None:
@@ -167,24 +170,24 @@ class Node:
 
     # native
     def persist(self, key, value):
-        """Make `value` (bytes; None deletes it) durable under a journal key before any pending message is sent."""
+        """Makes `value` (bytes; None deletes it) durable under a journal key before any pending message is sent."""
         self._records.append((key, value))
 
     # native
     def send(self, to, kind, fields):
-        """Send to a board id, a client id, schema.ALL or schema.VOTERS. Messages may be lost, repeated or reordered."""
+        """Sends to a board or client id, schema.ALL or schema.VOTERS. Messages may be lost, repeated or reordered."""
         self._sequence += 1
         self._messages.append(
             (to, codec.encode_message(self.cluster, self.board, self.boot, self._sequence, kind, fields))
         )
 
     def reply(self, client, request, status, value, height):
-        """Answer a client's request."""
+        """Answers a client's request."""
         self.send(client, schema.REPLY, (client, request, status, value, height))
 
     # native
     def emit(self, kind, fields):
-        """Report one event, with the boot number, a per-boot sequence number, the uptime and the logical time."""
+        """Reports one event, with the boot number, a per-boot sequence number, the uptime and the logical time."""
         self._event_sequence += 1
         self._events.append(
             codec.encode_event(self.boot, self._event_sequence, self.now_ms, self.clock.now(), kind, fields)

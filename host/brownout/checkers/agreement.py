@@ -5,7 +5,7 @@ and each command that it applied, and from time to time a digest of its state. A
 board to the next. Each boot counts separately, so a board also has to agree with its own earlier boots. Whether a
 decision had a quorum is checked in voting.py.
 
-The constant `WRONG` describes an `invalid` verdict; the manual's table of checks is generated from it.
+`WRONG` says what an `invalid` verdict means for this check; it appears in the manual's generated table of checks.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ def compare(applied: AppliedByHeight, names: Sequence[str], findings: Findings) 
 def _compare(height: int, boots: list[Applied], names: Sequence[str], findings: Findings) -> None:
     _, reference = max(boots, key=lambda entry: (_is_whole(*entry), len(entry[1])))
     if not any(_is_whole(*entry) for entry in boots):
-        return  # every boot may have lost different events, so there is no complete list to compare with
+        return  # each boot's report has gaps, so there is no complete list to compare with
     expected = [[event.fields[name] for name in names] for event in reference]
     for boot, events in boots:
         contents = [[event.fields[name] for name in names] for event in events]
@@ -79,7 +79,7 @@ def _compare(height: int, boots: list[Applied], names: Sequence[str], findings: 
 
 
 def _is_whole(boot: Boot, events: list[BoardEvent]) -> bool:
-    """Whether the boot's sequence numbers have no gap, from just before the first event to just after the last."""
+    """Whether `events` is known to be complete: every event of the boot arrived, from one before them to one after."""
     first, last = events[0].sequence, events[-1].sequence
     return all(number in boot.heard for number in range(max(first - 1, 1), last + 2))
 

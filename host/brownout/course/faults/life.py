@@ -3,9 +3,11 @@
     planned -> applied -> proven or unproven -> healed
 
 The first stage, `planned`, means that the fault is due and its boards are chosen, but nothing has been done to them
-yet. A fault is proven when an independent observation confirms it, such as a console that falls silent; if it then
-ends early, it becomes unproven. The code for each kind of fault is in the other files of this folder, whose functions
-take an ActiveFault. injector.py schedules the faults and chooses that code.
+yet. A fault is proven when an independent observation confirms it, such as a console that falls silent. If the
+fault's effect wears off too soon (a board comes back on, for example), the fault becomes unproven.
+
+The code for each kind of fault is in the other files of this folder, whose functions take an ActiveFault. injector.py
+schedules the faults and chooses that code.
 """
 
 from __future__ import annotations
@@ -46,14 +48,14 @@ class Shared:
 
     @contextmanager
     def switching(self, boards: Iterable[str]) -> Iterator[None]:
-        """Locks the switches of these boards, so that updating `holds` and switching the power are one step.
+        """Locks these boards' power switches, so that updating `holds` and switching the power happen atomically.
 
         Otherwise one fault could switch a board on just after another fault has begun to keep it off.
         """
         wanted = set(boards)
         with self._switches_free:
             while not self._switches_free.wait_for(lambda: not wanted & self._switched):
-                continue  # in simulated time another fault that woke up may have taken them first
+                continue  # under the simulated clock, another fault may wake first and take these switches
             self._switched |= wanted
         try:
             yield
@@ -124,9 +126,10 @@ class ActiveFault:
     ) -> None:
         """Like `keep`, for a fault that removes something other than power, such as a cable or a broker.
 
-        removed: resource key -> name for messages, such as {"cables/b1/": "the cable of b1"}.
+        removed: maps each resource's key to a readable name, such as {"cables/b1/": "the cable of b1"}.
         present: returns the keys of the resources that have reappeared; those that another fault restored are ignored.
-        count_at_removal: what `shared.restored.count()` returned when the resources were removed; by default, now.
+        count_at_removal: the value of `shared.restored.count()` when the resources were removed, which tells later
+            restorations from earlier ones. The default is its current value.
         """
         restored = self.shared.restored
         self._keep(poll_removed(self.testbed, restored, removed, present, count_at_removal) if self._proven else None)
@@ -137,15 +140,15 @@ class ActiveFault:
 
     def begin(self) -> None:
         """Waits for the fault's trigger, if it has one, then chooses its boards: only now is the proposer known."""
-        trigger = self._wait_for_trigger()
+        evidence = self._wait_for_trigger()
         if self.fault.select == "proposer":
             self.boards = (self.testbed.watch.proposer() or self.testbed.names[0],)
         else:
             self.boards = self.fault.boards
-        self.note(FaultStage.PLANNED, {"when": self.fault.when, "moment": trigger} if self.fault.when else {})
+        self.note(FaultStage.PLANNED, {"when": self.fault.when, "moment": evidence} if self.fault.when else {})
 
     def _wait_for_trigger(self) -> Mapping[str, Any]:
-        """Waits for the moment that the campaign names in `when`, such as "proposal in flight"; returns evidence."""
+        """Waits for the trigger named in `when`, such as "proposal in flight". Returns the evidence for it."""
         if self.fault.when is None:
             return {}
         event = self.testbed.watch.wait_for_moment(self.fault.when, PROOF_WITHIN_S)
@@ -175,7 +178,8 @@ class ActiveFault:
     def boot_evidence(self, boards: Iterable[str], boots: Mapping[str, int], *, wiped: bool = False) -> dict[str, Any]:
         """Waits for each board to report a new boot; one that does not makes the fault unproven.
 
-        boots: each board's boot number before the fault. wiped: the board also has to report that its journal is gone.
+        boots: each board's boot number before the fault.
+        wiped: if true, each board must also report that its journal is gone.
         """
         evidence: dict[str, Any] = {}
         for board in boards:
