@@ -1,12 +1,12 @@
-"""The firmware's codec as simulated boards call it: the same bytes, values and errors in a fraction of the time.
+"""A faster version of the firmware's codec for simulated boards, with the same bytes, values and errors.
 
     with quick_codec(): ...
 
-While it lasts, `codec.pack` and its siblings call a function for each kind, made from its row in the schema, and what
-was encoded or decoded once is not decoded again for the next board that hears it. Whatever is not plain (a value of
-another type or out of range, bytes that were damaged) goes to the firmware's own function, so that every error is its
-own. A codec that somebody has changed is not the one that this was compared with, and runs itself. Must not know what a
-message means, and must not give one list to two boards.
+Inside the block, `codec.pack` and its siblings call one function per kind, generated from that kind's row in the
+schema. Results are cached, so a message is not decoded again for each board that receives it. Any input that is not
+"plain" (a value of the wrong type or out of range, damaged bytes) falls back to the firmware's own function, so all
+errors come from the firmware. A modified codec has not been compared with this one, so it is never replaced. This
+module must not know what a message means, and must never hand the same list to two boards.
 """
 
 from __future__ import annotations
@@ -24,23 +24,23 @@ from brownout_node import telemetry
 from brownout_node.core import codec, schema
 from brownout_node.storage import journal
 
-COMPARED_WITH = "1c888c50bc572ee4"  # the codec's hash when the tests last held both to each other
+COMPARED_WITH = "1c888c50bc572ee4"  # the codec's hash when the tests last compared the two implementations
 IS_COMPARED = sha256(Path(codec.__file__).read_bytes()).hexdigest().startswith(COMPARED_WITH)
-MOST_VALUES = 1 << 14  # of one type whose bytes are kept: what a few runs have
-MOST_TOLD = 4096  # events: more than boards' rings hold together
-MOST_KEPT = 512  # decoded messages, and as many values: more than are under way at a time
+MOST_VALUES = 1 << 14  # cached encodings per type: enough for a few runs
+MOST_TOLD = 4096  # cached events: more than the rings of all boards hold together
+MOST_KEPT = 512  # cached decoded messages, and as many values: more than are in flight at once
 
-Items = tuple[Any, ...]  # a spec as the codec has it: the code of a type letter, or (limit, items of a list's rows)
+Items = tuple[Any, ...]  # a parsed spec: each item is the code of a type letter, or (limit, items of a list's rows)
 Function = Callable[..., Any]
 
 _NAMES = ("pack", "unpack", "encode_message", "decode_message", "encode_event")
 _own: dict[str, Function] = {name: getattr(codec, name) for name in _NAMES}
-told: dict[bytes, tuple[Any, ...]] = {}  # event -> what it was made of
+told: dict[bytes, tuple[Any, ...]] = {}  # encoded event -> the values it was encoded from
 _own_kind = telemetry._kind
 _own_entry = journal._entry
 _entry = lru_cache(MOST_KEPT)(
     lambda key, size: bytes(_own_entry(key, size))
-)  # heads of a journal's entries: few differ
+)  # the headers of journal entries; there are few distinct ones
 
 
 def _kind(data: bytes) -> int:
@@ -50,27 +50,27 @@ def _kind(data: bytes) -> int:
 
 
 class Odd(Exception):
-    """Not plain. As any other exception here it leaves the case to the firmware's own function."""
+    """The input is not plain. Like any other exception here, this falls back to the firmware's own function."""
 
 
 _middle, _large, _largest = (struct.Struct(form).pack for form in (">BH", ">BI", ">BQ"))
 
 
 def _number(value: int) -> bytes:
-    """That of one from 256 to 2**63 - 1."""
+    """Encodes an integer from 256 to 2**63 - 1."""
     if value < 1 << 16:
         return _middle(25, value)
     return _large(26, value) if value < 1 << 32 else _largest(27, value)
 
 
 class _Table(dict[Any, bytes]):
-    """value of one type letter -> its bytes, made when somebody first asks for them."""
+    """Maps values of one type letter to their encodings, which are computed on first use."""
 
     def __init__(self, letter: str) -> None:
         self._letter = letter
 
     def __missing__(self, value: Any) -> bytes:
-        # Most that come here: numbers of messages, stamps, and what clients write.
+        # The most common misses are sequence numbers, stamps, and the values that clients write.
         if type(value) is int and 255 < value < 1 << 63:
             data = _number(value)
         elif type(value) is str and 0 < len(value) < 24 and value.isascii():
@@ -84,7 +84,7 @@ class _Table(dict[Any, bytes]):
 
 
 def _heads(major: int, least: int, most: int) -> dict[int, bytes]:
-    """size -> the head of a list or string of it. One that is not allowed ends in a KeyError."""
+    """Maps each allowed size to the header of a list or string of that size. Other sizes raise KeyError."""
     heads = {}
     for size in range(least, most + 1):
         head = bytearray()
@@ -95,7 +95,7 @@ def _heads(major: int, least: int, most: int) -> dict[int, bytes]:
 
 _tables = {letter: _Table(letter) for letter in "uiktv"}
 _bytes_heads = {letter: _heads(0x40, *codec._SIZES[ord(letter)]) for letter in "db"}
-# What generated code says of a value of each type letter: when it is plain, and its bytes.
+# Code templates for each type letter: the test that a value is plain, and the expression that encodes it.
 _PLAIN = {
     "u": ("type({0}) is int", "u[{0}]"),
     "i": ("type({0}) is int", "i[{0}]"),
@@ -106,15 +106,15 @@ _PLAIN = {
     "t": ("type({0}) is str", "t[{0}]"),
     "v": ("({0} is None or type({0}) is str)", "v[{0}]"),
 }
-# The same of the two clocks in an event's header, whose values hardly ever come again.
+# Encoding templates for the two clocks in an event's header, whose values rarely repeat and are not worth caching.
 _CLOCKS = {name: f"number({name}) if 255 < {name} < {1 << 63} else u[{name}]" for name in ("now_ms", "stamp")}
 
 
 @cache
 def _packing(items: Items, header: str = "", first: bytes = b"") -> Function:
-    """(values of these names, fields) -> their array. Odd, or another exception, where anything is not plain.
+    """Generates a function that encodes (*header values, fields) as one array, and raises if anything is not plain.
 
-    first: what the array's bytes begin with; without it, the head of the array.
+    first: the bytes that the result starts with; by default, the array's header.
     """
     names = header.split()
     own = [f"f{at}" for at in range(len(items) - len(names))]
@@ -146,7 +146,7 @@ def pack({"".join(name + ", " for name in names)}fields):
 
 @cache
 def _copying(items: Items) -> Function | None:
-    """fields -> what decoding would give of them, sharing no list with them; None where there is no list."""
+    """Generates a function that deep-copies fields into their decoded form. Returns None if they contain no list."""
     if not any(isinstance(item, tuple) for item in items):
         return None
     names, made = [f"f{at}" for at in range(len(items))], []
@@ -163,7 +163,7 @@ def _copying(items: Items) -> Function | None:
 
 
 def _is_plain(packing: Function, *values: Any) -> bool:
-    """Whether that takes them."""
+    """Whether `packing` accepts these values."""
     try:
         packing(*values)
     except Exception:
@@ -172,7 +172,7 @@ def _is_plain(packing: Function, *values: Any) -> bool:
 
 
 def _remembering(packing: Function, spec: str, copy: Function, values: dict[Any, Any]) -> Function:
-    """That, and boards soon unpack what it packs: batches of commands, mostly."""
+    """Wraps `packing` to cache its input, since boards soon unpack what they pack (mostly batches of commands)."""
 
     def pack(fields: Any) -> bytes:
         data: bytes = packing(fields)
@@ -185,14 +185,14 @@ def _remembering(packing: Function, spec: str, copy: Function, values: dict[Any,
 
 
 def _functions() -> dict[str, Function]:
-    """In place of codec's own, by their names; with what they remember, for as long as no kind of message changes."""
+    """Returns replacements for the codec's functions, by name. Their caches are valid until a message kind changes."""
     told.clear()
     own_pack, own_unpack = _own["pack"], _own["unpack"]
     own_message, own_decode, own_event = _own["encode_message"], _own["decode_message"], _own["encode_event"]
     packings: dict[str, Function] = {}
-    messages: dict[int, tuple[Function, Function | None]] = {}  # kind -> what packs it, and what copies its fields
+    messages: dict[int, tuple[Function, Function | None]] = {}  # kind -> (its encoder, the copier of its fields)
     events: dict[int, Function] = {}
-    # message -> decoded, and what copies its fields where they have lists
+    # encoded message -> (decoded message, the copier of its fields if they contain lists)
     heard: dict[bytes, tuple[tuple[Any, ...], Function | None]] = {}
     values: dict[tuple[str, bytes], tuple[tuple[Any, ...], Function | None]] = {}
 
@@ -279,7 +279,7 @@ _users = 0
 
 @contextmanager
 def quick_codec() -> Iterator[None]:
-    """Let the firmware's core in this process use these functions meanwhile. Several threads may, at the same time."""
+    """Makes the firmware's core in this process use the fast functions. Several threads may do so at once."""
     global _users
     if not IS_COMPARED:
         yield
