@@ -130,6 +130,12 @@ def test_bugs_that_no_search_has_found_fit_the_firmware_and_have_a_test() -> Non
         assert f'@pytest.mark.bug("{mutant.name}")' in tests
 
 
+def test_the_readme_counts_the_known_bugs_as_the_catalogue_does() -> None:
+    readme = " ".join((ROOT / "README.md").read_text(encoding="utf-8").split())
+    assert f"[{len(CATALOGUE) + len(UNFOUND)} known bugs]" in readme
+    assert f"finds {len(CATALOGUE)} of them" in readme
+
+
 def test_every_mutant_is_in_the_page() -> None:
     """As it is in the catalogue, and found; `make mutants` writes the page."""
     rows = mutants.rows_of(mutants.PAGE.read_text(encoding="utf-8"))
