@@ -1,4 +1,4 @@
-"""Figures from a history: how fast decisions, operations and gossip were, and what a run covered. Judges nothing."""
+"""Computes metrics from a history: coverage, and the speed of decisions, operations and gossip. Gives no verdicts."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ __all__ = ["coverage", "summarise"]
 
 
 def summarise(history: History) -> dict[str, Any]:
-    """The metrics of verdict.json. Milliseconds of host time, except where a board's own clock is named."""
+    """The metrics of verdict.json, in milliseconds of host time unless a key names a board's own clock."""
     decisions = decision_times(history)
     spreads = item_spreads(history)
     latencies = operation_latencies(history)
@@ -44,7 +44,7 @@ def summarise(history: History) -> dict[str, Any]:
 
 
 def coverage(history: History) -> dict[str, Any]:
-    """What the run has exercised."""
+    """Counts what the run exercised: boots, events, operations, faults and heights."""
     kinds = Counter(event.kind for event in history.events)
     operations: dict[str, Counter[str]] = {}
     for operation in history.operations:

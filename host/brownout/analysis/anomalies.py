@@ -1,10 +1,8 @@
-"""Finds what looks wrong in a run, even where no check failed: states that differ, registers out of range,
-contradicting votes, clocks that run away, boards that lost power or fell silent without a planned fault.
+"""Finds anomalies in a run, even if no check failed.
 
-    anomalies(history)  ->  [Anomaly], in order of time
-
-An anomaly is a place to look at, not a verdict: a planned fault may have caused it. What lost or late messages can
-explain is none. Must not judge.
+These are states that differ, registers out of range, contradicting votes, runaway clocks, and boards that lost power or
+fell silent without a planned fault. An anomaly is a place to look, not a verdict: a planned fault may have caused it.
+Anything that lost or late messages can explain is not an anomaly. This module must not judge a run.
 """
 
 from __future__ import annotations
@@ -22,26 +20,26 @@ DIGEST = "divergent digest"
 RANGE = "register out of range"
 VOTES = "contradicting votes"
 CLOCK = "clock runs away"
-MOST = 100  # anomalies of one run; `count` has them all
+MOST = 100  # anomalies listed per run; `count` includes all of them
 
-SLACK_NS = 50_000_000  # what a clock may be off beyond that before it is said to run away
-OPEN = 1  # of the event `breaker`, as its causes: protocols/breaker
+SLACK_NS = 50_000_000  # the clock error allowed on top of DRIFT_PPM before a clock counts as runaway
+OPEN = 1  # a state of the `breaker` event; protocols/breaker defines it, and the causes below
 FLAGGED = {2: (DIGEST, "a voter has another state"), 5: (RANGE, "a register has left its range")}
 DONE = 0  # status of a command that was carried out
-# What a board says of its own votes: the event and the fields which, together, allow one value.
+# Events in which a board reports its own votes -> the fields that identify one vote, which may have only one value.
 OWN_VOTES: Mapping[str, tuple[str, ...]] = {
     "prevoted": ("height", "round"),
     "precommitted": ("height", "round"),
     "byzantine_proposed": ("height", "view"),
     "byzantine_voted": ("height", "view", "phase"),
 }
-HEARD_VOTES = ("byzantine_heard", "contradiction")  # what boards say of the votes of others
+HEARD_VOTES = ("byzantine_heard", "contradiction")  # events that report the votes of other boards
 APPLIED = ("applied", "byzantine_applied")
 
 
 @dataclass(frozen=True)
 class Anomaly:
-    """board: the suspect; where several boards differ, the last that reported. evidence: the events that show it."""
+    """board: the suspect; if several boards differ, the last one to report. evidence: the events that show it."""
 
     kind: str
     board: str
@@ -74,7 +72,7 @@ def anomalies(history: History) -> list[Anomaly]:
 
 
 def anomaly_figures(history: History) -> dict[str, Any]:
-    """The part of the metrics of verdict.json: how many of each kind, and the first of them."""
+    """The metric `anomalies` of verdict.json: a count per kind, and the first MOST anomalies."""
     found = anomalies(history)
     counts = Counter(anomaly.kind for anomaly in found)
     return {"count": len(found), "kinds": dict(sorted(counts.items())), "found": [a.document() for a in found[:MOST]]}
@@ -95,7 +93,7 @@ def _digests(told: Iterable[BoardEvent]) -> Iterator[Anomaly]:
 
 
 def _breakers(told: Iterable[BoardEvent]) -> Iterator[Anomaly]:
-    """Yields the breakers that boards opened for a fault in their own state."""
+    """Yields an anomaly for each breaker that a board opened because its own state was wrong."""
     for event in told:
         if event.kind == "breaker" and event.fields["state"] == OPEN and event.fields["cause"] in FLAGGED:
             kind, why = FLAGGED[event.fields["cause"]]
@@ -104,7 +102,7 @@ def _breakers(told: Iterable[BoardEvent]) -> Iterator[Anomaly]:
 
 
 def _ranges(told: Iterable[BoardEvent], ranges: Mapping[str, Any]) -> Iterator[Anomaly]:
-    """Yields writes outside their register's range: once each, not for every board that applied them."""
+    """Yields each write that is outside its register's range once, however many boards applied it."""
     seen: set[tuple[Any, ...]] = set()
     for event in told if ranges else ():
         if event.kind not in APPLIED or event.fields["status"] != DONE or event.fields["value"] is None:
@@ -127,7 +125,7 @@ def _number(value: str) -> int | None:
 
 
 def _votes(told: Iterable[BoardEvent], names: Mapping[int, str]) -> Iterator[Anomaly]:
-    """Yields boards that voted for two values where one is allowed, by their own events of all boots or by others'."""
+    """Yields cases of one board voting for two values, as reported by any of its own boots or by other boards."""
     said: dict[tuple[Any, ...], dict[Any, BoardEvent]] = defaultdict(dict)
     for event in told:
         if event.kind not in OWN_VOTES and event.kind not in HEARD_VOTES:
@@ -137,8 +135,8 @@ def _votes(told: Iterable[BoardEvent], names: Mapping[int, str]) -> Iterator[Ano
         known_before = len(known)
         for value in values:
             known.setdefault(value, event)
-        if len(known) > 1 and known_before < 2:  # one anomaly for each place
-            evidence = tuple({id(one): one for one in known.values()}.values())  # one event may tell both values
+        if len(known) > 1 and known_before < 2:  # one anomaly per vote
+            evidence = tuple({id(one): one for one in known.values()}.values())  # one event may hold both values
             where = ", ".join([place[1], *(f"{name} {number}" for name, number in place[2:])])
             detail = f"{where}: {' and '.join(str(value) for value in sorted(known, key=str))}"
             yield Anomaly(VOTES, place[0], event.received_ns, detail, evidence)
@@ -155,15 +153,15 @@ def _statement(event: BoardEvent, names: Mapping[int, str]) -> tuple[tuple[Any, 
     return (who, "byzantine", height, ("view", fields["view"]), ("phase", fields.get("phase", 0))), values
 
 
-# (ns, event): the earliest or latest time at which a board's millisecond count can have begun, by that event.
+# (ns, event): the earliest or latest host time at which a board's millisecond count can have begun, given that event.
 _Bound = tuple[int, BoardEvent]
 
 
 def _clocks(history: History) -> Iterator[Anomaly]:
     """Yields boots whose millisecond count cannot have run at the speed of the host's clock.
 
-    Every event bounds when the count began: from above, since it happened before the host received it; from below if
-    it names a client's request, since it happened after that was sent. With a right clock these bounds never cross.
+    Each event gives an upper bound on when the count began, because it happened before the host received it. An event
+    that names a client's request also gives a lower bound. With a correct clock these bounds never cross.
     """
     sent = first_sent(history.operations)
     for events in lives_of(history.events).values():
@@ -191,7 +189,7 @@ def _contradiction(events: list[BoardEvent], sent: Mapping[tuple[Any, Any], int]
 
 
 def _runaway(below: _Bound, above: _Bound, way: str) -> Anomaly | None:
-    """None where the bounds contradict each other by no more than a right clock may be off."""
+    """Returns an anomaly if the bounds cross by more than a correct clock's error can explain, otherwise None."""
     beyond_ns = below[0] - above[0]
     if beyond_ns <= SLACK_NS + abs(below[1].now_ms - above[1].now_ms) * DRIFT_PPM:
         return None

@@ -1,7 +1,7 @@
-"""Pairs causes with effects between boards: an update with its merges, a proposal with its votes.
+"""Pairs causes with their effects on other boards: an update with its merges, a proposal with its votes.
 
-`name_of` a cause equals `cause_of` its effects. Only events prove a pair, so a message that no event mentions is in
-none. Must not judge and must not draw.
+`name_of` for a cause equals `cause_of` for its effects. Pairs come only from events, so a message that no event
+mentions is never paired. This module must not judge or draw anything.
 """
 
 from __future__ import annotations

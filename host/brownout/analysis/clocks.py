@@ -1,11 +1,12 @@
 """Maps each board's clock to the host's, with a bound on the error.
 
-A board counts milliseconds from its boot. Every event happened before the host received it, and one that names a
-client's command after the client sent it. So events bound the host time at which the count began, from above and
-from below. The estimate is the middle of the two bounds, its error half their distance.
-Windows follow a clock that drifts, up to DRIFT_PPM. If the bounds still contradict each other, the clock jumped or
-drifts as no crystal does: windows become shorter, and the error covers all that a window and its neighbours allow.
-Must not assume that a message takes as long one way as the other.
+A board counts milliseconds from its boot. Every event happened before the host received it, and an event that names a
+client's command happened after the client sent it. Events therefore give an upper and a lower bound on the host time at
+which the count began. The estimate is the midpoint of the bounds, and its error is half their distance.
+
+Each time window has its own estimate, to follow a drift of up to DRIFT_PPM. If the bounds still cross, the clock jumped
+or drifts more than a crystal can. Shorter windows are then used, and the error covers the whole range that a window and
+its neighbours allow. This module must not assume that messages take equally long in both directions.
 """
 
 from __future__ import annotations
@@ -24,10 +25,10 @@ from ..protocols.registry import requesting
 
 WINDOW_MS = 5_000
 SHORTEST_MS = 100
-DRIFT_PPM = 100  # crystals of boards are within 50
+DRIFT_PPM = 100  # the crystals on boards are accurate to 50 ppm
 COUNT_NS = 1_000_000  # boards count whole milliseconds
 
-# From below: any event that names a client's request happened after the client sent it.
+# The lower bound: an event that names a client's request happened after the client sent that request.
 BOUNDS = """
 SELECT board, boot, now_ms // {window} AS number,
     max(sent_ns - (now_ms + 1) * 1000000 - abs(now_ms - (now_ms // {window} + 0.5) * {window}) * {drift}) AS below,
@@ -77,13 +78,13 @@ def estimate(tables: Connection) -> list[Window]:
     return windows
 
 
-# (number of the window, lower and upper bound of when the count began, latest beginning by which no event of the window
-# comes after its receipt)
+# One row per window: (its number, the lower and the upper bound on when the count began, the latest start time that
+# puts none of the window's events after its receipt).
 Rows = list[tuple[int, float, float, int]]
 
 
 def _bounds(tables: Connection, window_ms: int) -> dict[tuple[str, int], Rows]:
-    """(board, boot) -> its windows that have events. A drift of 1 ppm is 1 ns each millisecond."""
+    """(board, boot) -> its windows that have events. A drift of 1 ppm is 1 ns per millisecond."""
     found: dict[tuple[str, int], Rows] = {}
     query = BOUNDS.format(window=window_ms, drift=DRIFT_PPM)
     for board, boot, number, below, above, latest in tables.execute(query).fetchall():
@@ -118,9 +119,10 @@ def first_sent(operations: Iterable[Operation]) -> dict[tuple[int, int], int]:
 
 
 class Instants:
-    """When boards did what they tell, on the host's clock: not before one time, and not after another.
+    """Gives the earliest and the latest host time at which a board's event can have happened.
 
-    sent: as for `of_life`. trusted: whether boards' clocks went right; else only the host's own counts.
+    sent: as for `of_life`.
+    trusted: whether the boards' clocks ran correctly. If not, only the host's time of receipt is used.
     """
 
     def __init__(self, sent: Mapping[tuple[Any, Any], int], trusted: bool) -> None:
@@ -128,7 +130,7 @@ class Instants:
         self._trusted = trusted
 
     def of(self, life: Sequence[BoardEvent], events: Iterable[BoardEvent]) -> Iterator[tuple[float, float]]:
-        """(earliest, latest) of each of these events. life: all events of their boot."""
+        """Yields (earliest, latest) for each of these events. life: all events of their boot."""
         windows = of_life(life, self._sent) if self._trusted and life else []
         starts = [window.from_ms for window in windows]
         for event in events:
@@ -141,7 +143,7 @@ class Instants:
 
 
 def _bounds_of(events: Sequence[BoardEvent], sent: Mapping[tuple[Any, Any], int], window_ms: int) -> Rows:
-    found: dict[int, list[Any]] = {}  # as Rows; every search reads all its runs' events here
+    found: dict[int, list[Any]] = {}  # laid out like Rows; a hot path, since a search reads all its events here
     for event in events:
         number = event.now_ms // window_ms
         row = found.get(number) or found.setdefault(number, [number, -math.inf, math.inf, event.received_ns])
@@ -178,7 +180,7 @@ def _windows(life: tuple[str, int], rows: Rows, window_ms: int) -> Iterable[Wind
     spread = _spread(rows, window_ms)
     for (number, _, _, latest), (below, above) in zip(rows, spread, strict=True):
         base, bound = _middle(below, above, latest)
-        # Bounds are of the middle of a window; to its ends the clock may drift further.
+        # The bounds hold for the middle of a window; the clock may drift further towards its ends.
         bound = None if bound is None else bound + DRIFT_PPM * window_ms // 2
         yield Window(board, boot, number * window_ms, (number + 1) * window_ms, base, bound)
 
@@ -190,14 +192,14 @@ def _hulls(life: tuple[str, int], rows: Rows) -> Iterable[Window]:
     for number, _, above, latest in rows:
         first, end = bisect_left(numbers, number), bisect_right(numbers, number)
         around = [bound for row in bounded[max(0, first - 1) : end + 1] for bound in row[1:3]]
-        open_ended = first == end and not 0 < first < len(bounded)  # nothing is known beyond the first and the last
+        open_ended = first == end and not 0 < first < len(bounded)  # no bounds before the first or after the last
         bounds = (-math.inf, above) if open_ended else (min(around), max(around))
         base, bound = _middle(*bounds, latest)
         yield Window(board, boot, number * SHORTEST_MS, (number + 1) * SHORTEST_MS, base, bound)
 
 
 def _middle(below: float, above: float, latest: int) -> tuple[int, int | None]:
-    """(estimate, error). Adds half a millisecond, since boards round down to whole ones."""
+    """Returns (estimate, error). Adds half a millisecond, because boards round their time down."""
     if below == -math.inf:
         return latest, None
     middle = (below + above) / 2
@@ -213,7 +215,7 @@ def _store(tables: Connection, windows: Sequence[Window]) -> None:
 
 
 def summary(windows: Sequence[Window], zero_ns: int = 0) -> list[dict[str, object]]:
-    """One row a boot: when its count began, in ms since zero_ns, the error of that, and the clock's drift."""
+    """One row per boot: when its count began, in ms since zero_ns, the error of that time, and the clock's drift."""
     rows = []
     for (board, boot), life in groupby(windows, key=lambda window: (window.board, window.boot)):
         parts = list(life)

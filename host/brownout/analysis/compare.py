@@ -1,7 +1,7 @@
-"""Compares two groups of runs, split by a key of their manifests: their verdicts, and which metrics moved how far.
+"""Compares the verdicts and metrics of two groups of runs, which are split by a key of their manifests.
 
-A run counts once, by its median: values within a run depend on each other, and pooled they would show differences
-that do not exist. p-values are corrected for the number of metrics (Holm, 1979). Must not judge a run.
+Each run contributes only its median: values within a run are not independent, so pooling them would show differences
+that do not exist. p-values are corrected for the number of metrics (Holm, 1979). This module must not judge a run.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from .measures import interval_of, samples
 from .record import Record
 
 FIRMWARE = "firmware"
-MOST_TOLD = 8  # groups that a message names
-ENOUGH = 6  # runs of a group: with fewer, even a difference that all share may be chance
+MOST_TOLD = 8  # the most groups that an error message lists
+ENOUGH = 6  # runs per group; with fewer, even a difference that every run shows may be chance
 
 
 def compare(runs: Sequence[Path], by: str, progress: Progress = quiet) -> dict[str, Any]:
-    """The document of `brownout compare`; UsageError where the key does not make two groups.
+    """Builds the output of `brownout compare`. Raises UsageError unless the key yields exactly two groups.
 
-    by: `firmware` tells by the folder that --firmware named, and by the boards' files where that is the same.
+    by: a manifest key. `firmware` groups by the --firmware folder, or by the boards' files if the folder is the same.
     """
     whole, passed_over = _whole(runs)
     groups: dict[str, list[dict[str, float]]] = {}
@@ -61,7 +61,7 @@ def compare(runs: Sequence[Path], by: str, progress: Progress = quiet) -> dict[s
 
 
 def _whole(runs: Sequence[Path]) -> tuple[dict[Path, Mapping[str, Any]], dict[str, str]]:
-    """The manifests of the runs that ended by themselves, and why others are passed over."""
+    """Returns the manifests of the runs that ended normally, and the reason why each other run is skipped."""
     whole: dict[Path, Mapping[str, Any]] = {}
     passed_over = {}
     for run in runs:
@@ -78,7 +78,7 @@ def _whole(runs: Sequence[Path]) -> tuple[dict[Path, Mapping[str, Any]], dict[st
 
 
 def _firmwares(whole: Mapping[Path, Mapping[str, Any]]) -> dict[Path, str]:
-    """Run -> the name of its firmware's folder; with a digest where one name stands for different files."""
+    """Run -> the name of its firmware's folder. If all names are the same, a digest of the files is appended."""
     names = {run: firmware_of(manifest) for run, manifest in whole.items()}
     if len(set(names.values())) > 1:
         return names
@@ -86,7 +86,7 @@ def _firmwares(whole: Mapping[Path, Mapping[str, Any]]) -> dict[Path, str]:
 
 
 def summary(document: Mapping[str, Any]) -> str:
-    """Verdicts in a sentence: `new: 7 of 10 not valid; shipped: all 10 valid`."""
+    """Summarises the verdicts in one line: `new: 7 of 10 not valid; shipped: all 10 valid`."""
     parts = []
     for name, counts in document["verdicts"].items():
         count, valid = sum(counts.values()) - counts.get("none", 0), counts.get("valid", 0)
@@ -96,12 +96,12 @@ def summary(document: Mapping[str, Any]) -> str:
 
 
 def verdict_of(run: Path) -> str:
-    """What the run's verdict.json says; `none` without one."""
+    """The verdict in the run's verdict.json, or `none` if that file is missing."""
     return str(read_document(run, VERDICT).get("verdict")) if (run / VERDICT).exists() else "none"
 
 
 def _value(manifest: Mapping[str, Any], by: str, run: Path) -> str:
-    """The manifest's value of a key; dots lead into tables, as in timing.gossip_period_ms."""
+    """Looks up a key in the manifest. Dots select nested keys, as in timing.gossip_period_ms."""
     found: Any = manifest
     for part in by.split("."):
         if not isinstance(found, Mapping) or part not in found:
@@ -128,7 +128,7 @@ def _metric(name: str, before: list[float], after: list[float]) -> dict[str, Any
 
 
 def _correct(metrics: list[dict[str, Any]]) -> None:
-    """Holm's correction: of three p-values the smallest times 3, the next times 2; none below the one before it."""
+    """Holm's correction: of three p-values, multiplies the smallest by 3 and the next by 2, keeping their order."""
     least = 0.0
     for number, metric in enumerate(sorted(metrics, key=lambda metric: float(metric["chance"]))):
         least = min(1.0, max(least, metric["chance"] * (len(metrics) - number)))

@@ -1,7 +1,7 @@
-"""How fast each gossip update spread: until half, nine tenths and all of the boards had it, in host time.
+"""Measures how long each gossip update took to reach half, nine tenths and all of the boards, in host time.
 
-An update that a newer one overtook never reaches all boards, and that is no fault of the gossip; such updates are
-counted apart (`all_ms` is None).
+An update that a newer one overwrites never reaches all boards. That is not a failure of the gossip, so such updates are
+counted separately (`all_ms` is None).
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from ..history.types import History
 
 @dataclass(frozen=True)
 class Spread:
-    """One update, by writer and stamp. arrivals: sorted milliseconds after it was written, the writer's own 0 first."""
+    """One update, identified by writer and stamp. arrivals_ms: sorted times since the write; the writer's is 0."""
 
     key: str
     writer: str
@@ -55,9 +55,9 @@ def _until(times: Sequence[float], share: float, boards: int) -> float | None:
 
 
 def mean_curve(updates: Sequence[Sequence[float]], boards: int, points: int = 120) -> list[tuple[float, float]]:
-    """(milliseconds since the write, mean share of boards that have it), over the updates that reached all boards.
+    """Returns (ms since the write, mean share of boards that have the update), for updates that reached all boards.
 
-    updates: of each, sorted milliseconds until each board but the writer had it.
+    updates: for each update, the sorted times in ms at which the boards other than the writer received it.
     """
     whole = [after for after in updates if len(after) + 1 >= boards]
     if not whole or boards < 1:

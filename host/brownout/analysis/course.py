@@ -21,21 +21,21 @@ from .moments import zero_ns
 DARK_KINDS = frozenset(kinds_that(lambda kind: kind.darkens))
 DARK_WHEN_SPRUNG = frozenset(kinds_that(lambda kind: kind.darkens == SPRUNG))
 BROKER_KINDS = frozenset(kinds_that(lambda kind: kind.stops_broker))
-# Virtual boards share processors, and the lab records when they had to wait, by the kernel's count. Without that count
-# a slice is starved if half of the boards had a tick later than STARVED_MS; on a quiet machine ticks are within 50 ms.
+# Virtual boards share processors, and the lab uses the kernel's counters to record when they had to wait. Without
+# those, a time slice is starved if half the boards had a tick over STARVED_MS late. A quiet machine stays within 50 ms.
 STARVED_MS = 200
 SLICE_NS = 5_000_000_000
-# A fault of the broker explains its absence for this long before and after the times in the fault's record: the command
-# takes effect before it returns, and the host needs time to connect again.
+# A broker fault explains the broker's absence for this long before and after the fault's recorded times, because the
+# command takes effect before it returns and the host needs time to reconnect.
 BROKER_SLACK_NS = 3_000_000_000
 
 
 class Course:
     """boots: board -> its boots, in order.
-
-    late_ns: times (from, until) in which the host read events late. starved_ns: times in which virtual boards lacked
-    processor time. troubles: failures of the broker, proxy, host, recorder or machine that no fault explains.
-    hindered_ns: all times in which one of these may have held boards up.
+    late_ns: periods (from, until) in which the host read events late.
+    starved_ns: periods in which virtual boards lacked processor time.
+    troubles: failures of the broker, proxy, host, recorder or machine that no fault explains.
+    hindered_ns: all periods in which any of these may have delayed the boards.
     """
 
     def __init__(self, history: History) -> None:
@@ -48,11 +48,11 @@ class Course:
         self.proven = frozenset(record.id for record in history.faults if record.stage is FaultStage.PROVEN)
         self.zero_ns = zero_ns(history)
         self.healed_ns, self.ended_ns = _times(history)
-        self.finished = bool(history.manifest.get("finished"))  # else it was interrupted, and the end state says little
+        self.finished = bool(history.manifest.get("finished"))  # if not, it was interrupted and may not have settled
         self.starved_ns = _starved(history)
         self.troubles = _troubles(history, self.outages)
         self.late_ns = _late(history, self.outages, self.troubles)
-        # Without the recorder's failures, which affect no board and no check.
+        # Excludes the recorder's failures, which affect neither boards nor checks.
         self.failures = [trouble for trouble in self.troubles if trouble.what != "recorder"]
         self.hindered_ns = self.late_ns + self.starved_ns + [(one.from_ns, one.until_ns) for one in self.failures]
 
@@ -61,11 +61,11 @@ class Course:
         return setting(self.history.manifest, name)
 
     def since_s(self, at_ns: int) -> float:
-        """Converts a time of the record to seconds since the campaign began."""
+        """Converts a recorded time to seconds since the campaign began."""
         return (at_ns - self.zero_ns) / 1e9
 
     def moment(self, at_ns: int | None, digits: int = 1) -> str:
-        """The same as text; a dash for what never happened."""
+        """Formats a recorded time like `since_s`; None becomes a dash."""
         return "–" if at_ns is None else f"{self.since_s(at_ns):.{digits}f} s"
 
     @cached_property
@@ -106,7 +106,7 @@ def _boots(events: Iterable[BoardEvent]) -> dict[str, list[Boot]]:
 
 
 def _times(history: History) -> tuple[int, int]:
-    """When the last fault was healed, and when the run ended; from the record where the manifest does not say."""
+    """Returns when the last fault was healed and when the run ended, from the manifest or else from the history."""
     manifest = history.manifest
     healed, ended = manifest.get("healed_ns"), manifest.get("ended_ns")
     if healed is None:
@@ -115,14 +115,14 @@ def _times(history: History) -> tuple[int, int]:
 
 
 def _instants(history: History) -> Iterator[int]:
-    """Every time in the record, not of events alone: a killed host has not written the last of those."""
+    """Yields the times of events, faults and operations. A host that is killed has not written its last events."""
     yield from (event.received_ns for event in history.events)
     yield from (record.at_ns for record in history.faults)
     yield from (max(item.invoked_ns, item.finished_ns or 0) for item in history.operations)
 
 
 def _late(history: History, outages: Iterable[Outage], troubles: Iterable[Trouble]) -> list[tuple[int, int]]:
-    """(from, until) of times in which the host read events late, except while the broker was held up or gone."""
+    """The periods in which the host read events late, except while the broker was stalled or down."""
     held = [(one.from_ns, one.until_ns) for one in troubles if one.what == "broker"]
     return [
         (from_ns, until_ns)
@@ -133,7 +133,7 @@ def _late(history: History, outages: Iterable[Outage], troubles: Iterable[Troubl
 
 
 def _troubles(history: History, outages: Iterable[Outage]) -> list[Trouble]:
-    """The recorded failures since the campaign began, without the times in which a fault had stopped the broker."""
+    """The recorded failures since the campaign began, excluding periods in which a fault had stopped the broker."""
     began_ns = zero_ns(history)
     stops = sorted((outage for outage in outages if outage.kind in BROKER_KINDS), key=lambda outage: outage.from_ns)
     found = []
@@ -151,9 +151,9 @@ def _troubles(history: History, outages: Iterable[Outage]) -> list[Trouble]:
 
 
 def _starved(history: History) -> list[tuple[int, int]]:
-    """(from, until) of times in which virtual boards had too little processor time.
+    """The periods (from, until) in which virtual boards had too little processor time.
 
-    Ignores late ticks where the kernel's count exists: with free processors, boards are late by their own doing.
+    Ignores late ticks if the kernel's counters were recorded: with processors free, a late tick is the board's fault.
     """
     counted = history.manifest.get("processor")
     if counted is not None:
@@ -166,7 +166,7 @@ def _starved(history: History) -> list[tuple[int, int]]:
             boards = worst_ms[event.received_ns // SLICE_NS]
             boards[event.board] = max(event.fields.get("late_worst_ms", 0), boards.get(event.board, 0))
     late = [number for number, boards in sorted(worst_ms.items()) if median(boards.values()) > STARVED_MS]
-    # Metrics cover the slice before them too.
+    # A metrics event also covers the previous slice.
     return [((number - 1) * SLICE_NS, (number + 1) * SLICE_NS) for number in late]
 
 
@@ -176,7 +176,7 @@ def _outages(history: History) -> list[Outage]:
         applied = next((record for record in records if record.stage is FaultStage.APPLIED), None)
         if applied is None:
             continue
-        lives = {record.stage: record for record in records} | {FaultStage.APPLIED: applied}  # else the last of each
+        lives = {record.stage: record for record in records} | {FaultStage.APPLIED: applied}  # other stages: the last
         proof = lives.get(FaultStage.PROVEN)
         healed = lives.get(FaultStage.HEALED)
         from_ns = proof.at_ns if proof is not None and applied.kind in DARK_WHEN_SPRUNG else applied.at_ns
@@ -189,13 +189,13 @@ def _outages(history: History) -> list[Outage]:
 
 
 def _silenced(proof: FaultRecord | None) -> frozenset[str]:
-    """The boards whose links a proof shows to be gone; see course/faults/radio.py."""
+    """The boards that were proven to have lost their link; see course/faults/radio.py."""
     entries = [(board, proof.evidence.get(board)) for board in proof.boards] if proof is not None else []
     return frozenset(board for board, entry in entries if isinstance(entry, dict) and entry.get("link_gone"))
 
 
 def _cut_pairs(proof: FaultRecord | None) -> frozenset[tuple[str, str]]:
-    """The links on which a full cut was proven: "b1 -> b2" in its evidence is ("b1", "b2")."""
+    """The links that were proven to be fully cut. "b1 -> b2" in the evidence becomes ("b1", "b2")."""
     named = proof.evidence if proof is not None and proof.kind in PAIR_CUTS else ()
     parts = (name.partition(" -> ") for name in named)
     return frozenset((source, target) for source, arrow, target in parts if arrow)

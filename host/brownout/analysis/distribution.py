@@ -1,4 +1,4 @@
-"""Order statistics of a sample, the same everywhere a figure is printed."""
+"""Order statistics of a sample, shared so that every output computes them the same way."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def percentile(ordered: Sequence[float], percent: float) -> float:
 
 
 def distribution(values: Iterable[float | None]) -> dict[str, Any]:
-    """count, and where there is anything: min, p50, p90, p99, max. None is left out: what never happened."""
+    """Returns count and, unless it is 0, min, p50, p90, p99 and max. Skips None, which means "never happened"."""
     ordered = sorted(value for value in values if value is not None)
     if not ordered:
         return {"count": 0}

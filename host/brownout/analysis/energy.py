@@ -1,6 +1,6 @@
-"""What a run's boards drew, and what that comes to for each decision and message: from `power.csv`, if there is one.
+"""Computes each board's energy use, in total and per decision and message, from `power.csv` if the run has one.
 
-Counts from the campaign's begin to the record's end. Must not judge.
+Covers the time from the start of the campaign to the end of the run. This module must not judge a run.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from .intervals import brief
 from .record import Record
 from .tables import board_metrics
 
-HOLDS_S = 15.0  # that a sample stands for the time after it, where no other follows
+HOLDS_S = 15.0  # the longest that a sample is assumed to hold while no other follows
 SCALES = {"at_ms": 1e3, "millivolts": 1e3, "microamperes": 1e6}  # columns of the file, in the order of Drawn
 DECIDED = "SELECT board, count(*) FROM votes WHERE step = 'decision' AND NOT caught_up GROUP BY board"
 
 
 class Drawn(NamedTuple):
-    """One sample. at_s: since the record began."""
+    """One sample. at_s: seconds since the recording began."""
 
     at_s: float
     volts: float
@@ -29,7 +29,7 @@ class Drawn(NamedTuple):
 
 
 def samples(record: Record) -> dict[str, list[Drawn]]:
-    """Board -> what it drew, in order of time; empty of a run whose supplies measured nothing."""
+    """Board -> its samples, in time order. Empty if the run's power supplies measured nothing."""
     path = record.folder / POWER
     if not path.exists():
         return {}
@@ -44,7 +44,7 @@ def samples(record: Record) -> dict[str, list[Drawn]]:
 
 
 def energy(record: Record, drawn: dict[str, list[Drawn]]) -> list[dict[str, Any]]:
-    """One row a board."""
+    """Returns one row of figures per board."""
     decided = dict(record.rows(DECIDED))
     counted = board_metrics(record.folder)
     rows = []
@@ -69,7 +69,7 @@ def energy(record: Record, drawn: dict[str, list[Drawn]]) -> list[dict[str, Any]
 
 
 def _added(rows: Sequence[Drawn]) -> tuple[float, float, float]:
-    """(joules, coulombs, the seconds for which they are known)"""
+    """Integrates the samples. Returns (joules, coulombs, the seconds that the samples cover)."""
     joules = coulombs = seconds = 0.0
     for one, following in pairwise(rows):
         lasted_s = min(HOLDS_S, following.at_s - one.at_s)

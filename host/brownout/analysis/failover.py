@@ -1,15 +1,15 @@
 """Measures fail-over: how long decisions and answers to clients took after the proposer lost power.
 
-Only cuts that were aimed at the proposer count. A cut begins when the switch reports that it is off, a planned
-hand-over when the board was asked for it. Events of boards count from when the host received them, so figures include
-the delay of telemetry. Judges nothing.
+Only cuts that were aimed at the proposer count. A cut begins when the switch reports that it is off; a planned
+hand-over begins when it is requested. Events are timed by their arrival at the host, so the figures include the delay
+of telemetry. This module gives no verdicts.
 
-If the next turn is another board's anyway, the next decision comes at once, and the log stops only at the dead board's
-turn. So the first height that needed a later round is reported beside the next decision.
+If it is another board's turn to propose anyway, the next decision comes at once, and the log stalls only at the dead
+board's turn. So besides the next decision, the first height that needed a later round is reported.
 
-A client that asked the dead board hears nothing until it gives up and asks another. If all clients do, no height
-begins and nobody takes over. So their wait is split: until a running board took the command, and from there to the
-answer.
+A client that asked the dead board hears nothing until it gives up and asks another. While all clients wait like this,
+no height begins and no board takes over. A client's wait is therefore split in two: until a running board accepted the
+command, and from then until the answer.
 """
 
 from __future__ import annotations
@@ -34,23 +34,23 @@ POWER_KINDS = kinds_that(lambda kind: kind.fail_over)
 
 @dataclass(frozen=True)
 class FailOver:
-    """One proposer that lost power. Milliseconds of host time; None where it never happened."""
+    """One power cut of a proposer. Durations are in ms of host time, and None if the thing never happened."""
 
     fault: str
     board: str
     cut_ns: int  # or when it was asked to hand over
     planned: bool
-    in_flight: bool  # its last proposal was not known to be decided when the power was off
-    commit_ms: float | None  # until the next height that was new to all boards was decided
-    takeover_ms: float | None  # how long the first height took that needed a later round during the outage
+    in_flight: bool  # its last proposal was not known to be decided when the power went off
+    commit_ms: float | None  # until the first height that no board had decided before the cut was decided
+    takeover_ms: float | None  # the duration of the first height in the outage that needed a later round
     takeover_round: int | None  # that round
     client_gap_ms: float | None  # the longest time between two answers from the log that overlaps the outage
-    asking_ms: float | None  # the longest that a client waited until a running board took its command
-    log_wait_ms: float | None  # the longest from there to the answer, of commands taken during the outage
+    asking_ms: float | None  # the longest that a client waited until a running board accepted its command
+    log_wait_ms: float | None  # the longest wait from then to the answer, for commands accepted during the outage
 
 
 def failovers(history: History) -> list[FailOver]:
-    """One for every power cut that was aimed at the proposer and was applied, in order of time."""
+    """One entry per applied power cut that was aimed at the proposer, in time order."""
     aimed = {fault["id"] for fault in history.plan.get("faults", ()) if fault.get("select") == "proposer"}
     answers = answered_ns(history)
     heights = _Heights(history)
@@ -71,7 +71,7 @@ def applied_faults(history: History) -> list[tuple[FaultRecord, int | None]]:
 
 
 def first_decisions(history: History) -> list[BoardEvent]:
-    """The first decision heard of each height, in order of time. Catching up does not count."""
+    """The first decision received for each height, in time order. Catching up does not count."""
     firsts: dict[int, BoardEvent] = {}
     for event in history.received("decided"):
         if not event.fields["caught_up"]:
@@ -80,7 +80,7 @@ def first_decisions(history: History) -> list[BoardEvent]:
 
 
 def answered_ns(history: History) -> list[int]:
-    """When clients had their answers from the log, in order."""
+    """The sorted times at which clients received successful answers from the log."""
     asked = (item for item in history.operations if item.operation in LOG_OPERATIONS)
     return sorted(at_ns for item in asked if (at_ns := item.succeeded_ns) is not None)
 
@@ -100,7 +100,7 @@ def _failover(
 
 
 class _Heights:
-    """Finds the heights proposed and decided by a time."""
+    """Finds the highest heights that were proposed and decided by a given time."""
 
     def __init__(self, history: History) -> None:
         proposed: dict[str, list[tuple[int, int]]] = defaultdict(list)
@@ -114,14 +114,14 @@ class _Heights:
         self._times = [event.received_ns for event in self._firsts]
 
     def firsts_from(self, from_ns: int) -> Iterator[BoardEvent]:
-        """The first decision heard of each height, from that time on, in order."""
+        """The first decision received for each height, from `from_ns` on, in time order."""
         return (self._firsts[place] for place in range(bisect_left(self._times, from_ns), len(self._firsts)))
 
 
 def _takeover(firsts: Iterable[BoardEvent], cut_ns: int, healed_ns: int | None) -> tuple[float, int] | None:
-    """(milliseconds, round) of the first height in the outage that took a later round. firsts: those from the cut on.
+    """Returns (duration in ms, round) for the first height in the outage that needed a later round.
 
-    Counts from the previous decision, or from the cut if that came later.
+    The duration counts from the previous decision, or from the cut if that came later. firsts: decisions since the cut.
     """
     began_ns = cut_ns
     for event in firsts:
@@ -134,11 +134,11 @@ def _takeover(firsts: Iterable[BoardEvent], cut_ns: int, healed_ns: int | None) 
 
 
 def longest_gap_ms(answers: Sequence[int], from_ns: int, until_ns: int | None) -> float | None:
-    """The longest time between two successive answers that overlaps from..until; None if there is none.
+    """The longest time between two successive answers that overlaps from..until; None if there is no such pair.
 
-    answers: in order of time. What follows the last answer is no gap: the workload may have ended.
+    answers: in time order. The time after the last answer is not a gap, because the workload may have ended.
     """
-    first = max(0, bisect_left(answers, from_ns) - 1)  # one more on either side
+    first = max(0, bisect_left(answers, from_ns) - 1)  # include one more answer on each side
     last = len(answers) if until_ns is None else bisect_left(answers, until_ns) + 1
     pairs = [(earlier, later) for earlier, later in pairwise(answers[first:last]) if later > from_ns]
     gaps = [later - earlier for earlier, later in pairs if until_ns is None or earlier < until_ns]
@@ -156,10 +156,11 @@ class Waits:
         self._operations = Overlapping(answered, lambda item: (item.invoked_ns, item.finished_ns))
 
     def longest_ms(self, board: str, cut_ns: int, healed_ns: int | None) -> tuple[float | None, float | None]:
-        """(asking, log): the longest waits of operations that were under way while `board` was off.
+        """Returns (asking, log): the longest waits of operations that were pending while `board` was off.
 
-        asking: until another board took the command, or this one after it was back. If none did, because the command
-        had been decided before, until the answer. log: from there to the answer, of commands taken during the outage.
+        asking: until another board accepted the command, or this board did after it came back. If none did, because the
+            command had already been decided, until the answer.
+        log: from then until the answer, for commands accepted during the outage.
         """
         asking, log = [], []
         for item in self._operations.those(cut_ns, math.inf if healed_ns is None else healed_ns - 1):
@@ -171,7 +172,7 @@ class Waits:
                     break
             from_ns = max(item.invoked_ns, cut_ns)
             asking.append(max(0, taken_ns - from_ns))
-            if healed_ns is None or taken_ns < healed_ns:  # else what it waits for may be the next outage
+            if healed_ns is None or taken_ns < healed_ns:  # otherwise it may be waiting through the next outage
                 log.append(item.finished_ns - max(taken_ns, from_ns))
         return max(asking) / 1e6 if asking else None, max(log) / 1e6 if log else None
 
@@ -182,9 +183,9 @@ def propose_timeout_ms(manifest: Mapping[str, Any]) -> int:
 
 
 def failover_figures(history: History) -> dict[str, Any]:
-    """The metric `failover` of a verdict; also in units of the proposal time-out, which a take-over waits for.
+    """The metric `failover` of a verdict, in ms and in units of the proposal time-out, which a take-over waits for.
 
-    planned: the same figures of planned hand-overs, if there were any.
+    The key `planned` holds the same figures for planned hand-overs, if there were any.
     """
     found = failovers(history)
     timeout_ms = propose_timeout_ms(history.manifest)

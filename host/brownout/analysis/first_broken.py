@@ -1,4 +1,4 @@
-"""Finds what broke first in a run, when, and under which fault. Must not judge: checks say what is broken.
+"""Finds which check failed first in a run, when, and under which fault. It must not judge: only the checks do that.
 
 {"check": "voting", "at_s": 0.065, "when": "before the first fault", "faults": [], "detail": "b1 decided ..."}
 """
@@ -10,13 +10,14 @@ from typing import Any
 
 from .run import Run
 
-MOST_BOARDS = 8  # named one by one
+MOST_BOARDS = 8  # longer lists of boards are shown as a count
 
 
 def first_broken(index: Callable[[], Run], checks: Iterable[Mapping[str, Any]]) -> dict[str, Any] | None:
-    """checks: as verdict.json has them, with times since the campaign began. None if nothing is broken.
+    """Describes the earliest failure, or returns None if no check is invalid.
 
-    index: makes the run's index, which takes time and is asked for only if something is broken.
+    index: builds the run's index. That is slow, so it is called only if a check failed.
+    checks: as in verdict.json, with times since the campaign began.
     """
     broken = [check for check in checks if check["verdict"] == "invalid"]
     if not broken:
@@ -29,13 +30,13 @@ def first_broken(index: Callable[[], Run], checks: Iterable[Mapping[str, Any]]) 
 
 
 def broke_s(check: Mapping[str, Any]) -> float:
-    """When a check of verdict.json first failed; infinity if it does not say, so that it sorts last."""
+    """When a check of verdict.json first failed; infinity if that is unknown, so that it sorts last."""
     at_s = (check.get("first") or {}).get("at_s")
     return float("inf") if at_s is None else float(at_s)
 
 
 def _under(run: Run, at_s: float) -> dict[str, Any]:
-    """The faults in force at a time; where there were none, how long before or after one it was."""
+    """Describes the faults in effect at a time or, if there were none, how long ago the last one was healed."""
     at_ns = run.zero_ns + round(at_s * 1e9)
     there = [outage for outage in run.outages if outage.overlaps(at_ns, at_ns)]
     planned = run.history.planned_faults()
@@ -59,9 +60,9 @@ def _met(planned: Mapping[str, Mapping[str, Any]], outage: Any, run: Run) -> str
 
 
 def sides(fault: Mapping[str, Any], boards: Sequence[str], count: int) -> str:
-    """Who was cut off from whom: `b1 b2 b3 / b4 b5`, `b1 -> b2 b3`; of other faults, the boards.
+    """Describes the sides of a partition (`b1 b2 b3 / b4 b5`, `b1 -> b2 b3`), or the boards that another fault hit.
 
-    fault: as plan.json has it. boards: those that it met. count: how many there are.
+    fault: as in plan.json. boards: the boards that it affected. count: the number of boards in the run.
     """
     parameters = fault.get("parameters") or {}
     if groups := parameters.get("groups"):

@@ -1,6 +1,6 @@
-"""Finds the intervals that overlap a time, and the highest value reached by then. Sorted once.
+"""Sorted indexes that find the intervals that overlap a time, and the highest value reached by a time.
 
-Made for one query a fault, of which long runs have many. Must know nothing of runs.
+They keep one query per fault cheap, since long runs have many faults. This module must know nothing about runs.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class Overlapping(Generic[Thing]):
         self._begins = [begin for begin, *_ in spans]
         self._ends = [math.inf if end is None else end for _, end, *_ in spans]
         self._things = [thing for *_, thing in spans]
-        # The latest end up to each place. Where it is before a time, no earlier interval overlaps that time.
+        # The running maximum of the ends. Once it is before a time, no earlier interval overlaps that time.
         self._latest = list(accumulate(self._ends, max))
 
     def those(self, from_ns: int, until_ns: float) -> Iterator[Thing]:
@@ -46,18 +46,18 @@ class Reached:
         self._most = list(accumulate((value for _, value in ordered), max))
 
     def by(self, until_ns: int | None) -> int:
-        """The highest value up to then (None: of all); 0 if there is none."""
+        """The highest value up to that time (None: at any time), or 0 if there is no value."""
         place = len(self._times) if until_ns is None else bisect_right(self._times, until_ns)
         return self._most[place - 1] if place else 0
 
     def since(self, value: int) -> int | None:
-        """When this value or a higher one was first told."""
+        """When this value or a higher one was first reported."""
         place = bisect_right(self._most, value - 1)
         return self._times[place] if place < len(self._times) else None
 
 
 def fair_ns(from_ns: int, until_ns: int, slow: Iterable[tuple[int, int]]) -> int:
-    """How much of a time is left without the spells in `slow`, which may overlap."""
+    """The length of from..until without the periods in `slow`, which may overlap."""
     fair, at_ns = until_ns - from_ns, from_ns
     for late_ns, taken_ns in sorted(slow):
         begin, end = max(at_ns, late_ns), min(until_ns, taken_ns)

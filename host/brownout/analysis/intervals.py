@@ -1,7 +1,7 @@
-"""Confidence intervals of medians, and a test whether two groups differ. Deterministic.
+"""Confidence intervals for medians, and a test of whether two groups differ. Both are deterministic.
 
-The bootstrap of a median needs no random resamples: the chance of each order statistic to be a resample's median is a
-binomial sum (Efron, 1979). Must not know where values come from.
+Bootstrapping a median needs no random resampling: the probability that a given order statistic is a resample's median
+is a binomial sum (Efron, 1979). This module must not know where the values come from.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 CONFIDENCE = 0.95
-EXACT_UP_TO = 1_000_000_000  # bytes to add up for an exact p-value, half a second; beyond, a normal approximation
+EXACT_UP_TO = 1_000_000_000  # work limit for exact p-values, in bytes added (0.5 s); then a normal approximation
 UNLIKELY = 1e-7
 
 
@@ -41,7 +41,7 @@ def median(ordered: Sequence[float]) -> float:
 
 
 def median_interval(values: Sequence[float], confidence: float = CONFIDENCE) -> Interval | None:
-    """None without values. Of a single value low and high are -inf and inf."""
+    """Returns None if there are no values. For a single value, low and high are -inf and inf."""
     ordered = sorted(values)
     if not ordered:
         return None
@@ -56,7 +56,7 @@ def median_interval(values: Sequence[float], confidence: float = CONFIDENCE) -> 
 
 @lru_cache(maxsize=256)
 def median_weights(count: int) -> tuple[float, ...]:
-    """The chance of each of `count` sorted values to be the (lower) median of a resample of that size."""
+    """For each of `count` sorted values, the probability that it is the (lower) median of a resample of that size."""
     rank = (count + 1) // 2
     below = [_at_least(count, rank, k / count) for k in range(count + 1)]
     return tuple(below[k + 1] - below[k] for k in range(count))
@@ -69,7 +69,7 @@ def _log_ways(count: int) -> list[float]:
 
 
 def _at_least(count: int, rank: int, share: float) -> float:
-    """The chance of at least `rank` out of `count` where each has the chance `share`."""
+    """The probability of at least `rank` successes in `count` trials that each succeed with probability `share`."""
     if share <= 0.0 or share >= 1.0:
         return share
     if count > 400:  # normal approximation with continuity correction: off by less than 1 in 1,000
@@ -94,13 +94,13 @@ def _quantile(ordered: Sequence[float], weights: Sequence[float], share: float) 
 
 @dataclass(frozen=True)
 class Difference:
-    """b's median less a's, its bootstrap interval, and the p-value (`chance`)."""
+    """The median of b minus that of a, its bootstrap interval, and the p-value (`chance`)."""
 
     shift: float
     low: float
     high: float
     chance: float
-    exact: bool  # by all permutations, not by an approximation
+    exact: bool  # the p-value comes from all permutations, not from an approximation
 
     @property
     def moved(self) -> bool:
@@ -108,10 +108,10 @@ class Difference:
 
 
 def difference(a: Sequence[float], b: Sequence[float], *, seed: int = 1) -> Difference | None:
-    """Permutation test on the sum of ranks (Mann and Whitney), and a bootstrap of the difference of medians.
+    """Runs a permutation test on the rank sum (Mann and Whitney), and bootstraps the difference of the medians.
 
-    None where either group is empty. A single outlier does not move ranks. With three values each the p-value is at
-    least 0.1, so nothing can be shown. seed: unused.
+    Returns None if either group is empty. Ranks are robust against a single outlier. With three values per group the
+    p-value is at least 0.1, so no difference can be shown. seed: unused.
     """
     if not a or not b:
         return None
@@ -137,7 +137,7 @@ def _chance(ranks: tuple[int, ...], part: int, found: int) -> tuple[float, bool]
     return (math.erfc(max(0, off - 1) / (deviation * math.sqrt(2))) if deviation else 1.0), False
 
 
-@lru_cache(maxsize=16)  # metrics without equal values have the same ranks
+@lru_cache(maxsize=16)  # all metrics without ties have the same ranks
 def _sums(ranks: tuple[int, ...], part: int, digit_bytes: int) -> list[int]:
     """For each sum, how many subsets of `part` ranks have it.
 
@@ -158,7 +158,7 @@ def _ranks(values: Sequence[float]) -> list[int]:
 
 
 def _shift_interval(a: Sequence[float], b: Sequence[float]) -> tuple[float, float]:
-    """The bootstrap interval of the difference of medians; infinite where a group has one value."""
+    """The bootstrap interval of the difference of medians; infinite if a group has only one value."""
     if len(a) < 2 or len(b) < 2:
         return -math.inf, math.inf
     before, after = _likely_medians(a), _likely_medians(b)
@@ -169,6 +169,6 @@ def _shift_interval(a: Sequence[float], b: Sequence[float]) -> tuple[float, floa
 
 
 def _likely_medians(ordered: Sequence[float]) -> list[tuple[float, float]]:
-    """(value, its chance to be a resample's median), without the UNLIKELY ones."""
+    """(value, the probability that it is a resample's median), without values whose probability is UNLIKELY."""
     weighted = zip(ordered, median_weights(len(ordered)), strict=True)
     return [(value, weight) for value, weight in weighted if weight > UNLIKELY]

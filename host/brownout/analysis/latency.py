@@ -16,17 +16,17 @@ from ..protocols.votes import HEIGHT, PROPOSAL
 
 @dataclass(frozen=True)
 class Decision:
-    """One height, from the proposal that was decided."""
+    """The timing of one height, measured from the proposal that was decided."""
 
     height: int
     round: int
     proposer: str | None
     own_ms: float | None  # on the proposer's clock; None unless it reported both within one boot
-    all_ms: float | None  # host time from the proposal until the last voter's decision; None if one never told
+    all_ms: float | None  # host time from the proposal to the last voter's decision; None if a report is missing
 
 
 def voters(history: History) -> list[str]:
-    """Names of the boards with weight."""
+    """The names of the boards that have voting weight."""
     return [name for _, name, weight in history.manifest.get("roster", ()) if weight > 0]
 
 

@@ -21,7 +21,7 @@ class Boot:
     number: int
     order: int  # 0 is the board's first
     events: list[BoardEvent]
-    anew: bool = False  # the journal was lost, so boot numbers do not continue
+    anew: bool = False  # the journal was lost, so the boot number does not follow from the previous one
     _of: dict[frozenset[str], list[BoardEvent]] = field(default_factory=dict, repr=False)
 
     def of(self, kinds: frozenset[str]) -> list[BoardEvent]:
@@ -33,13 +33,13 @@ class Boot:
 
     @cached_property
     def start(self) -> BoardEvent | None:
-        """The boot event, or None where it never arrived."""
+        """The boot event, or None if it never arrived."""
         first = self.events[0]
         return first if first.kind == "boot" else None
 
     @cached_property
     def lost_journal(self) -> bool:
-        """Whether the journal was lost at this boot, or at one before it that was not heard."""
+        """Whether the journal was lost at this boot, or at an earlier boot of which no event arrived."""
         return self.anew or (self.start is not None and self.start.fields["journal"] != schema.JOURNAL_VALID)
 
     @cached_property
@@ -89,7 +89,7 @@ class Boot:
 
 @dataclass(frozen=True)
 class Outage:
-    """The boards that one fault affects, and the time. until_ns is None if it was never healed."""
+    """The boards that one fault affected, and when. until_ns is None if the fault was never healed."""
 
     fault: str
     kind: str
@@ -97,7 +97,7 @@ class Outage:
     from_ns: int
     until_ns: int | None
     applied: FaultRecord
-    cut_pairs: frozenset[tuple[str, str]] = field(default_factory=frozenset)  # directed, shown by counters
+    cut_pairs: frozenset[tuple[str, str]] = field(default_factory=frozenset)  # directed links, proven cut by counters
     silenced: frozenset[str] = field(default_factory=frozenset)  # boards that were proven to have no link at all
 
     def overlaps(self, from_ns: int, until_ns: int) -> bool:

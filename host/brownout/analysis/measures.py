@@ -1,7 +1,7 @@
-"""Measures a run: delays of votes and operations, spread of updates, outages; medians with bootstrap intervals.
+"""Measures a run: vote and operation delays, the spread of updates, and outages, as medians with intervals.
 
-Times between boards are on the host's clock (`clocks.py`), times within one board on its own. `compare.py` uses
-`samples`. Must not judge a run.
+Times between boards are on the host's clock (`clocks.py`); times within one board are on that board's clock.
+`compare.py` uses `samples`. This module must not judge a run.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from .lives import Outage
 from .record import Record
 from .traffic import traffic
 
-NANOSECONDS = 1e6  # in a millisecond
-# One row a voter and height: ms from proposal to prevote to precommit to decision. Nobody voted for heights that were
-# caught up on.
+NANOSECONDS = 1e6  # per millisecond
+# One row per voter and height: ms from proposal to prevote, to precommit, and to decision. Heights that a board only
+# caught up on are excluded, because it did not vote on them.
 DELAYS = """
 SELECT CAST(first.at_ns - proposed.at_ns AS DOUBLE) / 1e6, CAST(second.now_ms - first.now_ms AS DOUBLE),
     CAST(decided.now_ms - second.now_ms AS DOUBLE)
@@ -56,12 +56,12 @@ GROUP BY w.board, w.key, w.stamp, w.at_ns ORDER BY w.at_ns
 
 
 def measure(record: Record) -> dict[str, Any]:
-    """The document of a run's analysis."""
+    """Returns the analysis of a run as a JSON document."""
     return measured(record)[1]
 
 
 def samples(record: Record) -> dict[str, list[float]]:
-    """Metric -> its values. What ends in _ms is milliseconds; the three delays add up to a voter's decision."""
+    """Metric -> its values. Names that end in _ms are milliseconds; the three delays add up to the time to decide."""
     return measured(record)[0]
 
 
@@ -82,7 +82,7 @@ def measured(record: Record) -> tuple[dict[str, list[float]], dict[str, Any]]:
     }
     for name in ("redundancy", "bytes_per_decision"):
         if messages is not None and messages[name] is not None:
-            found[name] = [messages[name]]  # one figure a run, for runs to be compared by
+            found[name] = [messages[name]]  # one value per run, so that runs can be compared
     return found, {
         "events": record.count,
         "clocks": clocks.summary(record.clocks, record.run.zero_ns),
@@ -111,7 +111,7 @@ def _delays(record: Record) -> dict[str, list[float]]:
 
 
 def updates(record: Record) -> list[tuple[str, int, list[float]]]:
-    """(key, time written, milliseconds until each other board had it) of every reported update, in order of time."""
+    """(key, time written, ms until each other board had it) for every reported update, in time order."""
     cases = " ".join(f"WHEN '{name}' THEN {number}" for name, number in record.run.ids.items())
     rows = record.rows(SPREAD.format(numbers=f"CASE w.board {cases} END" if cases else "NULL"))
     return [
@@ -121,16 +121,17 @@ def updates(record: Record) -> list[tuple[str, int, list[float]]]:
 
 
 def own_decisions(record: Record) -> list[float]:
-    """Milliseconds from proposal to decision on the proposer itself, by its own clock, by height."""
+    """For each height, the ms from proposal to decision on the proposer itself, by its own clock."""
     return [float(row[0]) for row in record.rows(OWN)]
 
 
 def rumours(record: Record) -> dict[str, Any]:
-    """The share of boards that have an update, by gossip rounds since it was written: as measured, and as expected.
+    """The measured and the expected share of boards that have an update, by gossip rounds since it was written.
 
-    Counts the last update of each key only, since an overtaken one need not reach every board. Expected: in each round
-    every holder pushes to `gossip_fanout` others, drawn uniformly. residue: the share of boards that still lacked an
-    update when the run ended. to_all_ms: how long updates took that reached every board.
+    Counts only the last update of each key, because an overwritten one need not reach every board. The expected curve
+    assumes that in each round every holder pushes to `gossip_fanout` others, chosen uniformly.
+    residue: the share of boards that still lacked an update when the run ended.
+    to_all_ms: how long each update took to reach all boards, if it did.
     """
     boards = len(record.run.ids)
     last: dict[str, list[float]] = {}
@@ -161,7 +162,7 @@ def rumours(record: Record) -> dict[str, Any]:
 
 
 def _convergent_digests(record: Record) -> list[tuple[str, int, str]]:
-    """(board, time, digest) of the run's first protocol whose boards converge to one state, such as gossip."""
+    """(board, time, digest) rows for the run's first protocol whose boards converge to one state, such as gossip."""
     told = {name for (name,) in record.rows("SELECT DISTINCT protocol FROM digests")}
     name = next(iter(protocols_that(lambda row: row.changes, sorted(told))), "")
     return record.rows("SELECT board, at_ns, digest FROM digests WHERE protocol = ? ORDER BY at_ns, board", name)
@@ -180,7 +181,7 @@ def divergence(record: Record) -> list[list[float]]:
 
 
 def faults(record: Record) -> list[dict[str, Any]]:
-    """One row a fault: its longest time without a completed operation, and how long digests took to agree after it."""
+    """One row per fault: the longest time without a successful operation, and how long digests then took to agree."""
     done = sorted(at_ns for item in record.history.operations if (at_ns := item.succeeded_ns) is not None)
     end_ns = int(record.history.manifest["ended_ns"])
     told = _convergent_digests(record)
@@ -222,7 +223,7 @@ def _agreed_ns(rows: Iterable[tuple[Any, ...]], boards: set[str]) -> int | None:
 
 
 def _suspicions(record: Record) -> tuple[list[float], int]:
-    """(milliseconds from each fault to the first suspicion of a board in it, number of false suspicions)."""
+    """Returns (ms from each fault to the first suspicion of each board it hit, the number of false suspicions)."""
     names = record.run.names
     told = record.rows("SELECT board, at_ns, subject FROM members WHERE state <> ? ORDER BY at_ns", schema.ALIVE)
     first: dict[tuple[str, str], float] = {}
@@ -242,9 +243,8 @@ def _suspicions(record: Record) -> tuple[list[float], int]:
 
 
 def _expected(record: Record) -> dict[str, Any]:
-    """expected_periods: in SWIM (Das, Gupta, Motivala, DSN 2002) the mean time until somebody probes a dead board.
-
-    expected_ms is that with a probe's own timeout on top.
+    """expected_periods: the mean time until a dead board is probed in SWIM (Das, Gupta, Motivala, DSN 2002).
+    expected_ms: the same in milliseconds, plus the probe's own timeout.
     """
     others = len(record.run.ids) - 1
     if others < 1:

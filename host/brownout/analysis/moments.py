@@ -1,7 +1,8 @@
-"""Converts recorded times to seconds since the campaign began, which the terminal, reports and replays show.
+"""Converts recorded times to seconds since the campaign began, as the terminal, reports and replays show them.
 
-The record counts nanoseconds from the start of flashing, seconds or minutes earlier. Here a fault with `at_s = 2` is at
-2 s. An event is shown when it happened, by the board's own clock (clocks.py), not when the host received it.
+Recorded times are nanoseconds from the start of flashing, which is seconds or minutes earlier. After conversion, a
+fault with `at_s = 2` is at 2 s. An event is shown at the time it happened, by the board's own clock (clocks.py), not at
+the time the host received it.
 """
 
 from __future__ import annotations
@@ -14,18 +15,18 @@ from typing import Any
 from ..history.types import BoardEvent, History
 from .clocks import COUNT_NS, Window, first_sent, lives_of, of_life
 
-CLOCK = "clock"  # key of verdict.json that names the clock of its times; without it they are the record's
+CLOCK = "clock"  # the key of verdict.json that names its clock; if it is missing, times are as recorded
 CAMPAIGN = "campaign"
 TIMES = ("at_s", "invoked_s", "finished_s", "healed_s")  # keys of verdict.json whose values are times
 
 
 def zero_ns(history: History) -> int:
-    """When the campaign began; 0 of a run that never got so far."""
+    """When the campaign began; 0 if the run never got that far."""
     return int(history.manifest.get("began_ns") or 0)
 
 
 class Moments:
-    """The times of one run. history: with all its events."""
+    """Converts the times of one run. history: must include all events."""
 
     def __init__(self, history: History) -> None:
         self._history = history
@@ -33,11 +34,11 @@ class Moments:
         self._windows: dict[tuple[str, int], list[Window]] = {}
 
     def since_s(self, at_ns: float) -> float:
-        """Converts a time of the record."""
+        """Converts a recorded time."""
         return round((at_ns - self.zero_ns) / 1e9, 6)
 
     def at_s(self, board: str, boot: int, now_ms: int) -> float | None:
-        """Converts a board's own time, `now_ms` since its boot; None if nothing was heard of that boot."""
+        """Converts a board's own time, `now_ms` since its boot; None if no event of that boot arrived."""
         life = (board, boot)
         if not self._lives.get(life):
             return None
@@ -56,7 +57,7 @@ class Moments:
         return first_sent(self._history.operations)
 
     def told(self, found: Any) -> Any:
-        """Converts all times in a part of verdict.json that has those of the record."""
+        """Returns a copy of a part of verdict.json, with all its recorded times converted."""
         if isinstance(found, list | tuple):
             return [self.told(part) for part in found]
         if not isinstance(found, Mapping):
@@ -70,7 +71,7 @@ class Moments:
         return entry
 
     def _event_s(self, entry: Mapping[str, Any]) -> float | None:
-        """The time of the event that an entry names; for an anomaly, of its last evidence."""
+        """The time of the event that an entry refers to; for an anomaly, the time of its last piece of evidence."""
         shown = entry.get("evidence")
         if isinstance(shown, list):
             return shown[-1].get("at_s") if shown else None

@@ -1,6 +1,6 @@
-"""What a run of Maelstrom's nodes cost: messages for each operation, and the time until all nodes hold a value.
+"""Measures the cost of a run of Maelstrom nodes: messages per operation, and the time until all nodes hold a value.
 
-These are the figures by which the broadcast challenges of Gossip Glomers are marked.
+The broadcast challenges of Gossip Glomers are graded by these figures.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from ..workloads.model import answered
 from ..workloads.set import SET, spans_of
 from .distribution import distribution
 
-MESSAGES = "node_messages"  # in the manifest: how many the nodes sent to each other and exchanged with services
+MESSAGES = "node_messages"  # manifest key: how many the nodes sent to each other or exchanged with services
 
 
 def node_figures(history: History) -> dict[str, Any]:
-    """Empty for other runs. starved: nodes had to wait for a processor, which adds to latencies and retries."""
+    """Empty for other kinds of run. starved: nodes had to wait for a processor, which adds latency and retries."""
     messages, operations = history.manifest.get(MESSAGES), history.operations
     if messages is None or not operations:
         return {}
@@ -36,10 +36,10 @@ def node_figures(history: History) -> dict[str, Any]:
 
 
 def stable_latencies_ms(operations: Sequence[Operation]) -> Iterator[float]:
-    """For each acknowledged element: the time from its addition to the last read, of any board, that lacked it.
+    """For each acknowledged element, yields the time from its addition to the last read on any board that lacked it.
 
-    Takes the reads from the last to the first, and looks only into the gaps between their ranges. Elements that a
-    board's last read lacks are left out: they never became stable.
+    Goes through the reads backwards, and searches only the gaps between their ranges. Elements that are missing from a
+    board's last read are skipped, because they never became stable.
     """
     added_ns = {int(str(item.value)): item.invoked_ns for item in answered(operations, "add")}
     never_missed = sorted(added_ns)

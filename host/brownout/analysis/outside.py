@@ -1,6 +1,6 @@
-"""What boards had and showed while somebody else's firmware ran on them: power, network, and when they worked again.
+"""Reconstructs when boards that run third-party firmware had power and network, and when they worked again.
 
-Reads the events that outage/seen.py makes. Judges nothing.
+Reads the events that outage/seen.py produces. Gives no verdicts.
 """
 
 from __future__ import annotations
@@ -16,16 +16,17 @@ from .lives import Outage
 from .run import Run
 
 POWER, NETWORK = "power", "network"
-BAD_NETWORK = "bad network"  # there, and slow or lossy
-SLACK_NS = 1_000_000_000  # for a sign of work to reach the record
+BAD_NETWORK = "bad network"  # connected, but slow or lossy
+SLACK_NS = 1_000_000_000  # the time allowed for a sign of work to be recorded
 
 
 @dataclass(frozen=True)
 class Return:
-    """A board had all that it needs again. what: of POWER and NETWORK, which was gone, or BAD_NETWORK.
+    """The end of an outage: a board has everything that it needs again.
 
-    faults: the kinds of those that took it.
-    works_ns: when it showed that it works; None: not before `until_ns`, when the next outage or the run's end came.
+    what: what was missing: POWER, NETWORK or both, or BAD_NETWORK.
+    faults: the kinds of the faults that caused the outage.
+    works_ns: when the board showed that it works; None if not by `until_ns`, the next outage or the end of the run.
     """
 
     board: str
@@ -38,13 +39,13 @@ class Return:
 
     @property
     def took_s(self) -> float:
-        """How long it took, or had at least."""
+        """How long the board took to work again or, if it never did, how long it had."""
         return ((self.works_ns or self.until_ns) - self.at_ns) / 1e9
 
 
 @dataclass(frozen=True)
 class Spell:
-    """A time without a change in what a board had."""
+    """A period in which a board's power and network did not change."""
 
     from_ns: int
     until_ns: int
@@ -57,13 +58,13 @@ def under_test(run: Run) -> UnderTest:
 
 
 def longest_pause_ns(every_s: float) -> int:
-    """The longest time that a board which promises a sign of work so often may go without one."""
+    """The longest pause allowed to a board that promises a sign of work every `every_s` seconds."""
     return int(2 * every_s * 1e9) + SLACK_NS
 
 
 def spells(run: Run, board: str) -> list[Spell]:
-    """The times of a board's run, by what it had."""
-    gone: dict[str, bool] = {}  # power, or what takes the network -> whether it is gone
+    """Splits a board's run into periods, by whether it had power and network."""
+    gone: dict[str, bool] = {}  # POWER, or a cause of network loss -> whether it is down now
     found: list[Spell] = []
     began_ns = run.zero_ns
     changes: list[tuple[int, str, bool, BoardEvent | None]] = [
@@ -75,17 +76,17 @@ def spells(run: Run, board: str) -> list[Spell]:
         )
         for event in events_of(run, board, POWER, NETWORK)
     ]
-    for trouble in run.troubles:  # of a broker, host or lab, without which nothing that a board sends arrives
+    for trouble in run.troubles:  # a failed broker, host or lab means that nothing from the board arrives
         if trouble.what == board or trouble.what not in ("recorder", *run.ids):
             name = f"{trouble.what} {trouble.how}"
             changes += [(trouble.from_ns, name, True, None), (trouble.until_ns, name, False, None)]
     for at_ns, what, is_gone, event in sorted(changes, key=lambda change: change[0]):
-        if at_ns < run.zero_ns:  # what brought the boards up is no outage
+        if at_ns < run.zero_ns:  # bringing the boards up is not an outage
             gone[what] = is_gone
             continue
         changed_ns = max(at_ns, began_ns)
         found.append(_spell(began_ns, changed_ns, gone))
-        if what == POWER and event is not None and event.fields["why"] == "reset":  # it is not there for a moment
+        if what == POWER and event is not None and event.fields["why"] == "reset":  # a reset is a momentary outage
             found.append(Spell(changed_ns, changed_ns, False, found[-1].network))
         gone[what] = is_gone
         began_ns = changed_ns
@@ -98,13 +99,13 @@ def _spell(from_ns: int, until_ns: int, gone: Mapping[str, bool]) -> Spell:
 
 
 def events_of(run: Run, board: str, *kinds: str) -> list[BoardEvent]:
-    """A board's events of these kinds, in the order of time."""
+    """A board's events of these kinds, in time order."""
     told = (event for event in run.of(*kinds) if event.board == board)
     return sorted(told, key=lambda event: (event.received_ns, event.boot, event.sequence))
 
 
 def returns(run: Run, board: str) -> Iterator[Return]:
-    """Each time that a board got back what it needs in order to work."""
+    """Yields a Return for each time that a board regained what it needs in order to work."""
     needs_network = under_test(run).needs_network(board)
     signs = [event.received_ns for event in events_of(run, board, "works")]
     lost_ns, what = 0, set[str]()
@@ -117,7 +118,7 @@ def returns(run: Run, board: str) -> Iterator[Return]:
             what |= missing
         elif what and spell.until_ns > spell.from_ns:
             until_ns = spell.until_ns
-            for later in there[place + 1 :]:  # what it does not need may change meanwhile
+            for later in there[place + 1 :]:  # a network that it does not need may come and go meanwhile
                 if not later.power or (needs_network and not later.network):
                     break
                 until_ns = later.until_ns
@@ -133,7 +134,7 @@ def returns(run: Run, board: str) -> Iterator[Return]:
 
 
 def bad_networks(run: Run, board: str) -> list[Outage]:
-    """The faults that made its network slow or lossy."""
+    """The faults that made the board's network slow or lossy."""
     return [one for one in run.outages if one.kind in AMOUNTS and board in one.boards]
 
 
@@ -143,6 +144,6 @@ def _first(signs: Sequence[int], from_ns: int, until_ns: int) -> int | None:
 
 
 def _kinds(run: Run, board: str, from_ns: int, until_ns: int) -> tuple[str, ...]:
-    """The kinds of faults that affected the board then."""
+    """The kinds of the faults that affected the board in that period."""
     met = [one for one in run.outages_in(from_ns, until_ns) if board in one.boards or not one.boards]
     return tuple(dict.fromkeys(one.kind for one in met))

@@ -1,7 +1,7 @@
-"""A run's folder opened for analysis: its events as DuckDB tables, its operations and faults beside them.
+"""Opens a run's folder for analysis, with its events as DuckDB tables alongside its operations and faults.
 
-A run may have millions of events, so Python holds only those of the LIGHT kinds, as a History. Must not judge and must
-not word anything.
+A run may have millions of events, so only those of the LIGHT kinds are loaded into Python, as a History. This module
+must not judge a run or produce text for people.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ OPERATION_COLUMNS = {
     **dict.fromkeys(("type", "operation", "key", "value", "expected", "board", "result", "status"), "VARCHAR"),
     **dict.fromkeys(("index", "time_ns", "process", "client", "request", "height"), "BIGINT"),
 }
-# Proposals, votes and decisions of every protocol that has some, in one table; step: as in protocols/votes.py.
+# The proposals, votes and decisions of all protocols in one table. The column `step` is as in protocols/votes.py.
 VOTES = """
 CREATE TEMP TABLE votes AS SELECT board, boot, sequence, now_ms, kind, at_ns, {step} AS step,
     TRY_CAST(fields->>'height' AS BIGINT) AS height,
@@ -63,10 +63,10 @@ LEFT JOIN (SELECT * FROM lines WHERE type <> 'invoke') AS ended ON began."index"
 
 
 class Record:
-    """One run. Use as a context manager.
+    """One run, opened for analysis. Use it as a context manager.
 
-    Tables: events, operations; timed (events with at_ns, the host's time of the event by the board's clock, and
-    bound_ns, how far off that may be); votes, items, digests, members, made from it.
+    Its tables are `events`, `operations` and `timed`, and `votes`, `items`, `digests` and `members`, which are derived
+    from `timed`. `timed` is `events` plus at_ns, the board's time converted to host time, and bound_ns, its error.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -79,7 +79,7 @@ class Record:
         if self.history.manifest.get("ended_ns") is None:
             self.history.manifest = {**self.history.manifest, "ended_ns": last_ns or 0}
         self.run = Run(self.history)
-        self.steps = steps_of(self.history.plan)  # loads the run's protocols, whose events `estimate` asks for
+        self.steps = steps_of(self.history.plan)  # loads the run's protocols; `estimate` needs their events
         self.clocks = clocks.estimate(self.tables)
         kinds, step = in_queries(self.steps)
         for statement in (VOTES.format(kinds=kinds, step=step), ITEMS, DIGESTS, MEMBERS):
@@ -90,7 +90,7 @@ class Record:
 
     @cached_property
     def timing(self) -> Config:
-        """The boards' settings: the plan's over the defaults."""
+        """The boards' settings: the defaults, overridden by the plan."""
         return lone_config(self.history.plan.get("timing") or {})
 
     def close(self) -> None:
@@ -104,7 +104,7 @@ class Record:
 
 
 def connect_operations(tables: Connection, folder: Path) -> None:
-    """Gives a connection the table `operations` of a run's folder."""
+    """Creates the table `operations` from a run's folder."""
     lines = table_files.json_lines(folder / OPERATIONS, OPERATION_COLUMNS)
     tables.execute(f"CREATE TEMP VIEW lines AS SELECT * FROM {lines} WHERE type IS NOT NULL")
     tables.execute(JOINED)

@@ -1,4 +1,4 @@
-"""Measures recovery from each healed fault: until the next decision, the next operation, and boards had caught up."""
+"""Measures the time from each healed fault to the next decision, the next operation, and the boards catching up."""
 
 from __future__ import annotations
 
@@ -16,28 +16,28 @@ from .run import height_told
 
 @dataclass(frozen=True)
 class Recovery:
-    """Seconds after one fault was healed; None where it never happened."""
+    """The recovery from one fault, in seconds after it was healed; None for anything that never happened."""
 
     fault: str
     kind: str
     healed_s: float
     first_decision_s: float | None
     first_operation_s: float | None
-    caught_up_s: Mapping[str, float | None]  # board of the fault -> until it had all that was decided by the heal
+    caught_up_s: Mapping[str, float | None]  # affected board -> until it had every decision made before the heal
 
     def document(self) -> dict[str, Any]:
         return {name: _rounded(value) for name, value in vars(self).items()}
 
 
 def _rounded(value: Any) -> Any:
-    """Seconds to the millisecond, those of each board too."""
+    """Rounds seconds to the millisecond, including those in a mapping by board."""
     if isinstance(value, Mapping):
         return {board: _rounded(seconds) for board, seconds in sorted(value.items())}
     return round(value, 3) if isinstance(value, float) else value
 
 
 def recoveries(history: History) -> list[Recovery]:
-    """One for every healed fault, in order of healing."""
+    """One entry per healed fault, in the order of healing."""
     healed = [record for record in history.faults if record.stage is FaultStage.HEALED]
     heights: dict[str, list[tuple[int, int]]] = defaultdict(list)  # board -> (time received, next height)
     for event in history.events:

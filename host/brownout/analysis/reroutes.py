@@ -1,8 +1,8 @@
-"""Measures changes of route between sites: how long boards were cut off, and how long the log stood still.
+"""Measures route changes between sites: how long boards were cut off, and how long the log stalled.
 
-A board reports `rerouted` with the first message by another route, and how long it had none, by its own clock since it
-noticed. The host measures from the fault until that event arrives. For the log, it takes the longest gap between two
-decisions, and between two answers to clients, around each fault of a broker or bridge. Judges nothing.
+When the first message arrives by a new route, a board reports `rerouted`, with the time since it noticed that it had no
+route, by its own clock. The host measures from the fault until that event arrives. For the log, it takes the longest
+gap between two decisions, and between two answers to clients, around each broker or bridge fault.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from .distribution import distribution
 from .failover import answered_ns, applied_faults, first_decisions, longest_gap_ms
 
 KINDS = SITE_KINDS
-CAUSED_WITHIN_NS = 30_000_000_000  # a change of route later than this after a fault has another cause
+CAUSED_WITHIN_NS = 30_000_000_000  # a route change later than this after a fault is not attributed to it
 
 
 @dataclass(frozen=True)
 class Reroute:
-    """One change of route. gap_ms: by the board. heard_ms: by the host, since the fault; None if no fault caused it."""
+    """One route change. gap_ms: the board's figure. heard_ms: host time since the fault that caused it, if any."""
 
     board: str
     at_s: float
@@ -44,7 +44,7 @@ class Reroute:
 
 
 def reroutes(history: History) -> list[Reroute]:
-    """All changes of route that boards told, in order of time."""
+    """All route changes that boards reported, in time order."""
     sites = Sites.from_document(history.plan["sites"])
     at_sites = (record for record, _ in applied_faults(history) if "site" in record.evidence)
     deaths = [record for record in at_sites if record.kind in ("broker", "uplink")]
@@ -66,7 +66,7 @@ def _reroute(event: BoardEvent, sites: Sites, deaths: Iterable[FaultRecord]) -> 
 
 
 def reroute_figures(history: History) -> dict[str, Any]:
-    """The metric `reroutes` of a verdict, where the run has sites."""
+    """The metric `reroutes` of a verdict, for runs that have sites."""
     found = reroutes(history)
     away = [item for item in found if not item.is_home]
     return {

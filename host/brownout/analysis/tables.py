@@ -1,6 +1,6 @@
-"""A run's folder as tables for SQL (DuckDB): `events`, `operations`, `faults`; and counts that are easiest told in SQL.
+"""Opens a run's folder as the DuckDB tables `events`, `operations` and `faults`, and computes some counts in SQL.
 
-Works on finished and on interrupted folders. For questions that no report answers:
+Works on finished and on interrupted runs. Use it for questions that no report answers:
 
     with connect(Path("runs/...")) as tables:
         tables.sql("SELECT board, count(*) FROM events WHERE kind = 'prevoted' GROUP BY board")
@@ -28,7 +28,7 @@ METRICS = (*METRICS_SUMMED, "late_worst_ms", "least_heap_free", "least_system_fr
 
 
 def connect(folder: Path) -> Connection:
-    """A connection in memory with one view or table for each part of the record."""
+    """Returns an in-memory connection with one view or table for each part of the record."""
     check(folder, read_document(folder, MANIFEST))
     connection = table_files.database()
     connect_events(connection, folder)
@@ -39,15 +39,15 @@ def connect(folder: Path) -> Connection:
 
 
 def events_by_board(folder: Path) -> list[tuple[str, str, int]]:
-    """(board, kind, how many), by board and kind."""
+    """(board, kind, number of events), sorted by board and kind."""
     with table_files.connect() as connection:
         connect_events(connection, folder)
         return connection.execute("SELECT board, kind, count(*) FROM events GROUP BY ALL ORDER BY ALL").fetchall()
 
 
 def board_metrics(folder: Path) -> dict[str, dict[str, Any]]:
-    """Board -> counters summed over its boots, the latest tick, the least free heap, and the least memory that an
-    ESP32's system had left for Wi-Fi (None on other boards)."""
+    """Board -> its counters summed over all boots, its worst tick delay, its lowest free heap, and the lowest memory
+    that an ESP32's system had left for Wi-Fi (None on other boards)."""
     sums = ", ".join(f"sum(CAST(last->>'{name}' AS BIGINT)) AS {name}" for name in METRICS_SUMMED)
     with table_files.connect() as connection:
         connect_events(connection, folder)

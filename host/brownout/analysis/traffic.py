@@ -1,8 +1,8 @@
-"""Measures what messages cost: copies of an update received for each useful one, and bytes for each decision.
+"""Measures the cost of messages: copies of an update received per useful copy, and bytes per decision.
 
-Boards record which messages they heard, by number or CRC-32, and the host's tap has the contents: both lie in the run's
-folder (docs/replay.md). A run that was not recorded has no such figures. A message counts once where it was sent, and
-once at every board that heard it. Must not run a board, and must not keep the contents.
+Boards record which messages they received, by number or CRC-32, and the host's tap records the contents. Both are in
+the run's folder (docs/replay.md), so only recorded runs have these figures. A message counts once at its sender and
+once at every board that received it. This module must not run a board, and must not keep the contents.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from .record import Record
 
 # Message kind -> index of the field that lists its updates.
 ITEMS_AT = {schema.RUMOUR: 6, schema.REPAIR: 8}
-LOG = range(schema.REQUEST, schema.STATE_PAGE + 1)  # kinds of messages of `vote`
-MOST_BYTES = 8_000_000  # of recordings that are read, about 1.2 million messages; of larger runs, those of some boards
-HEAD = 6  # fields of a message's header
+LOG = range(schema.REQUEST, schema.STATE_PAGE + 1)  # the message kinds of `vote`
+MOST_BYTES = 8_000_000  # limit on recordings read, about 1.2 million messages; further boards are skipped
+HEAD = 6  # the number of fields in a message's header
 UNREADABLE = -1
 
-# Recordings arrive in pieces. What follows a missing piece cannot be read.
+# Recordings arrive in pieces. Nothing after a missing piece can be read.
 PIECES = """
 SELECT board, boot, CAST(fields->>'at' AS BIGINT) AS place, fields->>'data' FROM events WHERE kind = 'flight'
     AND board IN ({boards}) ORDER BY board, boot, place
@@ -54,7 +54,7 @@ class Content(NamedTuple):
 
 @dataclass
 class Heard:
-    """What boards heard. unknown: messages that the tap does not have. boards: whose recordings were read."""
+    """Counts of received messages. unknown: those that the tap missed. boards: those whose recordings were read."""
 
     boards: tuple[str, ...] = ()
     messages: Counter[int] = field(default_factory=Counter)
@@ -64,7 +64,7 @@ class Heard:
 
 
 def traffic(record: Record) -> dict[str, Any] | None:
-    """redundancy, bytes for each decision, and messages by kind; None of a run that was not recorded."""
+    """Returns redundancy, bytes per decision, and messages by kind; None if the run was not recorded."""
     if not (record.folder / tap.FOLDER / tap.BOARDS).exists():
         return None
     check(record.folder, record.history.manifest, (FLIGHT_BOARDS, FLIGHT_TAP))
@@ -76,12 +76,12 @@ def traffic(record: Record) -> dict[str, Any] | None:
     heard = _heard(record, widths, contents, pieces)
     if not heard.messages:
         return None
-    # Of a large run only some boards were read; figures are scaled up to all.
+    # In a large run only some boards are read, so the figures are scaled up to all boards.
     share = len(heard.boards) / len(numbers)
     marks = ", ".join("?" for _ in heard.boards)
     useful = int(record.rows(MERGED.format(boards=marks), *heard.boards)[0][0])
     decisions = int(record.rows(HEIGHTS)[0][0])
-    # What a log sends that decides: bytes for each decision are theirs, whoever catches up by them.
+    # Bytes per decision count all messages of the protocols that decide, including those used for catching up.
     deciding = protocols_that(lambda row: row.decides, record.run.protocols)
     kinds = {*LOG, *(kind for name in deciding for kind in PROTOCOLS[name].messages)}
     of_the_log = sum(size for kind, size in heard.sizes.items() if kind in kinds)
@@ -101,7 +101,7 @@ def traffic(record: Record) -> dict[str, Any] | None:
 def _by_kind(
     heard: Heard, sent: Mapping[int, Counter[str]], share: float, names: Mapping[str, str]
 ) -> list[dict[str, Any]]:
-    """Sorted by bytes, the most first. names: kind, as text -> name, as the run recorded them."""
+    """One row per message kind, most bytes first. names: kind (as a string) -> name, as the run recorded them."""
     known = {str(UNREADABLE): "unreadable", **{str(kind): row[1] for kind, row in MESSAGES.items()}, **names}
     rows = [
         {
@@ -120,12 +120,12 @@ Pieces = dict[tuple[str, int], list[tuple[int, bytes]]]
 
 
 def _place(source: int, crc: int) -> int:
-    """Source and CRC-32 in one integer, which halves the memory for a run with millions of messages."""
+    """Packs source and CRC-32 into one integer, which halves the memory for a run with millions of messages."""
     return (source + 2) << 32 | crc
 
 
 class Contents:
-    """The tapped messages. A message's name is source, boot and number in one integer, so the next one's is 1 more."""
+    """The tapped messages. A "name" packs source, boot and number into one integer, so the next message is name + 1."""
 
     def __init__(self) -> None:
         self._names: dict[int, int] = {}  # by place
@@ -139,13 +139,13 @@ class Contents:
         boot, number = numbered(data)
         name = (source << 32 | boot) << 32 | number
         if source < 0 or boot < 0 or self._by_name.setdefault(name, content) is not content:
-            name = -1 - place  # from the host, broken, or with a number used before: named by its CRC-32
+            name = -1 - place  # from the host, corrupt, or with a reused number: identified by its CRC-32
             self._by_name[name] = content
         self._names[place] = name
         return content
 
     def of(self, entry: Entry, last: dict[int, int]) -> Content | None:
-        """The content of a recorded message; None if the tap missed it. last: source -> name of the message before."""
+        """The content of a recorded message; None if the tap missed it. last: source -> its previous message's name."""
         before = last.pop(entry.source, None)
         name = self._names.get(_place(entry.source, entry.crc)) if not entry.on else before and before + entry.on
         if name is None or name not in self._by_name:
@@ -155,7 +155,7 @@ class Contents:
 
 
 def _tapped(folder: Path, names: Mapping[int, str]) -> tuple[Contents, dict[int, Counter[str]], Pieces]:
-    """Reads the tap: contents, what boards sent by kind, and pieces of recordings that did not come as events."""
+    """Reads the tap. Returns contents, counts of sent messages by kind, and recording pieces not sent as events."""
     contents = Contents()
     sent: dict[int, Counter[str]] = {}
     pieces: Pieces = {}
@@ -173,7 +173,7 @@ def _tapped(folder: Path, names: Mapping[int, str]) -> tuple[Contents, dict[int,
 
 
 def look_at(data: bytes) -> Content:
-    """Decodes what is counted of a message. One that an adversary or a fault has broken is UNREADABLE."""
+    """Decodes a message's kind, size and updates. One that an adversary or a fault has corrupted is UNREADABLE."""
     try:
         fields = cbor2.loads(data)
         kind = fields[HEAD - 1]
@@ -184,7 +184,7 @@ def look_at(data: bytes) -> Content:
 
 
 def _heard(record: Record, widths: Mapping[str, int], contents: Contents, pieces: Pieces) -> Heard:
-    """Reads board after board, up to MOST_BYTES. widths: board -> width_in its configuration."""
+    """Reads one board's recordings after another, up to MOST_BYTES. widths: board -> its `width_in`."""
     heard = Heard()
     read = 0
     for name, width in widths.items():

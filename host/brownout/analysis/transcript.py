@@ -1,7 +1,7 @@
-"""Reads a run's transcript for people: with faults and crashes between its lines, and the verdict's evidence marked.
+"""Prepares a run's transcript for display: inserts faults and crashes, and marks the verdict's evidence.
 
-Knows the two forms that lines have, Brownout's own and Maelstrom's, well enough to say which line is a message, and
-which line sent it. Must not judge: the verdict names the evidence.
+Parses both line formats, Brownout's and Maelstrom's, just far enough to recognise a message and find the line that sent
+it. This module must not judge a run: the verdict names the evidence.
 """
 
 from __future__ import annotations
@@ -23,10 +23,9 @@ LONGEST_LABEL = 18
 
 
 class Meaning(NamedTuple):
-    """kind: MESSAGE, CLIENT or OTHER. label: a word for it.
-
-    same: what the line that sent a message and the line that read it have in common; of a client, (client, request).
-    to: the board that a message is for, where `same` does not say.
+    """kind: MESSAGE, CLIENT or OTHER. label: a short name to display.
+    same: a key shared by the lines that sent and read a message; for a client, (client, request).
+    to: the board that a message is addressed to, if `same` does not include that.
     """
 
     kind: str
@@ -36,7 +35,7 @@ class Meaning(NamedTuple):
 
 
 def lines(folder: Path, history: History) -> Iterator[Line]:
-    """All lines in the order of time, with a note for each fault and crash."""
+    """All lines in time order, with a note for each fault and crash."""
     notes = [
         Line(record.at_ns, board, NOTE, f"{record.id} {record.kind.replace('_', ' ')} {record.stage}")
         for record in history.faults
@@ -70,7 +69,7 @@ def meaning(line: Line) -> Meaning:
 
 
 def _label(body: Any) -> str:
-    """What a body is called: its type, or else its first word."""
+    """A label for a message body: its type, or else its first word."""
     if isinstance(body, dict):
         named = [value for key, value in body.items() if key.lower() in ("type", "kind")]
         body = named or [*(value for value in body.values() if isinstance(value, str)), *body]
@@ -80,9 +79,9 @@ def _label(body: Any) -> str:
 
 
 def senders(shown: Sequence[Line], meanings: Sequence[Meaning]) -> dict[int, int]:
-    """Place of each line that reads a message -> place of the line that sent it, if that is among these.
+    """Maps the index of each line that reads a message to the index of the line that sent it, if that is in `shown`.
 
-    Of equal messages it is the latest that this board has not read yet; of a duplicate, the latest.
+    Among identical messages it picks the latest that this board has not read yet; for a duplicate, simply the latest.
     """
     sent: dict[Any, list[int]] = defaultdict(list)
     taken: set[tuple[int, str]] = set()
@@ -99,9 +98,9 @@ def senders(shown: Sequence[Line], meanings: Sequence[Meaning]) -> dict[int, int
 
 
 class Evidence:
-    """Says which lines the verdict points at: the requests and replies of its operations, and crashes.
+    """Identifies the lines that the verdict refers to: the requests and replies of its operations, and crashes.
 
-    failed_ns: when the first promise broke; None if none did, or nobody can say when.
+    failed_ns: when the first check failed; None if none did, or the time is unknown.
     """
 
     def __init__(self, verdict: Mapping[str, Any], zero_ns: int) -> None:

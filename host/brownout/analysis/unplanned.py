@@ -1,8 +1,8 @@
-"""Finds what happened to boards without a planned fault: a pulled plug, a restart, a hang.
+"""Finds incidents on boards that no planned fault explains: a pulled plug, a restart, a hang.
 
-A restart is planned if a fault affected the board's power or flash. After an error of the firmware it does not count
-either: the check `crashes` reports that. The reset cause tells a loss of power from a watchdog. Silence counts only for
-boards that send metrics regularly, which simulated ones do not. Must not judge.
+A restart is planned if a fault affected the board's power or flash. A restart after a firmware error is skipped too,
+because the check `crashes` reports it. The reset cause distinguishes a power loss from a watchdog reset. Silence counts
+only for boards that send metrics regularly, which simulated boards do not. This module must not judge a run.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from .lives import Boot, Outage
 
 POWER, RESTART, SILENCE = "loss of power", "restart", "silence"
 AFTER_NS = 1_000_000_000  # a fault may still cause a boot this long after it was healed
-RECOVERS_NS = 15_000_000_000  # the same for faults of flash or heap: the board itself checks whether it can start
-REGULAR = 3  # metrics that a board must have sent for its silence to count
+RECOVERS_NS = 15_000_000_000  # the same for flash and heap faults: the board itself checks if it can start
+REGULAR = 3  # how many metrics events a board must have sent for its silence to count
 SILENT_PERIODS = 3
-SILENT_MS = 5000  # at least
+SILENT_MS = 5000  # the minimum, however short the period
 BY_ITSELF = ("soft", "hard", "wdt", "watchdog", "reset", "deepsleep")  # reset causes of a board that kept its power
 CLOCKS = frozenset(kinds_that(lambda kind: kind.group == "clock"))
 FAILING = frozenset(kinds_that(lambda kind: kind.group in ("storage", "memory") or kind.carried_out_by == SUPPLY))
@@ -32,7 +32,7 @@ STARTS_ANEW = FAILING | frozenset(kinds_that(lambda kind: kind.darkens)) | froze
 
 @dataclass(frozen=True)
 class Unplanned:
-    """from_ns: when the board was last heard. until_ns: when it was back, or the run's end."""
+    """from_ns: when the board was last heard from. until_ns: when it was back, or the end of the run."""
 
     kind: str
     board: str
@@ -47,7 +47,7 @@ class Unplanned:
 
 
 def find(run: Course) -> list[Unplanned]:
-    """The earliest first."""
+    """Returns all unplanned incidents, earliest first."""
     found = []
     metrics = Counter(event.board for event in run.by_kind.get("metrics", ()))
     for board, lives in run.boots.items():
@@ -84,7 +84,7 @@ def _is_planned(run: Course, before: Boot, life: Boot) -> bool:
         if life.board not in outage.boards or outage.kind not in STARTS_ANEW or outage.applied.at_ns > heard_ns:
             continue
         after_ns = RECOVERS_NS if outage.kind in FAILING else AFTER_NS
-        never_sprung = outage.kind in DARK_WHEN_SPRUNG and outage.fault not in run.proven  # it may at any time
+        never_sprung = outage.kind in DARK_WHEN_SPRUNG and outage.fault not in run.proven  # it can still fire
         if outage.until_ns is None or never_sprung or began_ns <= outage.until_ns + after_ns:
             return True
         if last_ns <= outage.until_ns and _is_awaited(run, outage, before):
@@ -93,14 +93,14 @@ def _is_planned(run: Course, before: Boot, life: Boot) -> bool:
 
 
 def _is_awaited(run: Course, outage: Outage, before: Boot) -> bool:
-    """Whether the board got power again and had not started when the fault was noted as healed."""
+    """Whether the board had power again but had not yet booted when the fault was recorded as healed."""
     healed = [record for record in run.history.faults if (record.id, record.at_ns) == (outage.fault, outage.until_ns)]
     said = healed[-1].evidence.get(before.board) if healed else None
     return isinstance(said, dict) and said.get("booted") is False
 
 
 def _silences(run: Course, lives: list[Boot]) -> Iterator[Unplanned]:
-    """Yields the times in which a running board sent no events, and the last one if it was never heard again."""
+    """Yields the periods in which a running board sent no events, including a final one that lasts to the end."""
     board = lives[0].board
     bound_ms = max(SILENT_MS, SILENT_PERIODS * run.setting("metrics_period_ms"))
     for life in lives:
@@ -120,7 +120,7 @@ def _silences(run: Course, lives: list[Boot]) -> Iterator[Unplanned]:
 def _explained(run: Course, board: str, from_ns: int, until_ns: int, bound_ns: int) -> bool:
     """Whether a fault, a crash or a busy machine may have kept the board silent.
 
-    Half a second of a busy machine explains half a second of silence, not nine.
+    A busy machine explains only as much silence as it lasted: half a second does not explain nine.
     """
     return (
         fair_ns(from_ns, until_ns, run.hindered_ns) <= bound_ns
