@@ -26,8 +26,8 @@ from ..protocols.registry import PROTOCOLS
 from . import crashes, telemetry, under_load, workload
 from .outage import provisions
 
-# The modules that check a run, in the order of the verdict. Each runs if boards have loaded one of the protocols, or
-# served one of the operations, that are listed with it; with none listed it always runs. Modules are loaded on demand.
+# The check modules, in the order in which the verdict lists them. Each runs if the boards have loaded one of the
+# protocols, or served one of the operations, listed with it; if none is listed it always runs. They load on demand.
 FIRST = {
     "agreement": ("vote",),
     "promises": ("vote", "membership"),
@@ -48,7 +48,7 @@ OF_OUTAGES = (
 
 
 def checks_of(protocols: Iterable[str], served: Iterable[str] = ()) -> list[Callable[[Run], Check]]:
-    """The checks for boards that have loaded these, in the order of the verdict. served: operations of clients."""
+    """The checks for boards that have loaded these protocols, in verdict order. served: the clients' operations."""
     names = tuple(protocols)
     there = {*names, *(PROTOCOLS[name].acts_as for name in names if name in PROTOCOLS)}
     there |= set(served).intersection(LOG_OPERATIONS)  # any other operation may share its name with a protocol
@@ -81,7 +81,7 @@ def _checks(history: History, run: Run) -> list[Check]:
 
 @without_collector()
 def checked(history: History) -> list[Check]:
-    """The result of every check. If the run never began, only that and any crashes are reported."""
+    """Runs every check. If the run never began, reports only that fact and any crashes."""
     run = Run(history)
     if run.never_began:
         return [*([crashes.check(run)] if history.manifest.get("crashes") else []), telemetry.check(run)]
@@ -114,13 +114,13 @@ def _all_checks(run: Run) -> list[Check]:
 
 
 def judge(history: History) -> dict[str, Any]:
-    """The document of verdict.json."""
+    """Checks a history and returns the contents of verdict.json."""
     return described(history, checked(history))
 
 
 @without_collector()
 def described(history: History, checks: list[Check]) -> dict[str, Any]:
-    """The document of verdict.json, for the results of `checked`."""
+    """Builds the contents of verdict.json from the results of `checked`."""
     manifest = history.manifest
     moments = Moments(history)
     is_outage = bool(history.plan.get("under_test"))
@@ -144,10 +144,10 @@ def described(history: History, checks: list[Check]) -> dict[str, Any]:
 
 
 def document_of(check: Check, *, listed: bool = False) -> dict[str, Any]:
-    """One check as verdict.json has it.
+    """One check, in the form that it has in verdict.json.
 
     listed: include every finding. In an outage test each is a separate incident; elsewhere later findings usually
-    follow from the first.
+        follow from the first.
     """
     return {
         "name": check.name,
@@ -161,7 +161,7 @@ def document_of(check: Check, *, listed: bool = False) -> dict[str, Any]:
 
 
 def overall(checks: list[Check]) -> Verdict:
-    """The worst verdict. Any other word from a campaign's own check, such as "ok", counts as valid."""
+    """The worst verdict. Any other value from a campaign's own check, such as "ok", counts as valid."""
     said = [check.verdict for check in checks]
     return next((verdict for verdict in (Verdict.INVALID, Verdict.UNKNOWN) if verdict in said), Verdict.VALID)
 
@@ -178,7 +178,7 @@ def verdict_of(folder: Path) -> dict[str, Any]:
 
 
 def check_run(folder: Path) -> dict[str, Any]:
-    """Load a run's folder, judge it, and write its verdict.json."""
+    """Loads a run's folder, judges it, and writes its verdict.json."""
     document = judge(load(folder))
     RunFolder(folder).write_verdict(document)
     return document

@@ -1,6 +1,6 @@
-"""The share of operations that succeed, during faults too, is at least the campaign's `availability`.
+"""Checks that the share of operations that succeed, even during faults, is at least the campaign's `availability`.
 
-An operation counts only if the first board that was asked answered it.
+An operation succeeds only if the first board that was asked answered it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ def check(run: Run) -> Check:
     missed = [item for item in operations if not _served(item)]
 
     def is_excused(item: Operation) -> bool:
-        """It had no answer in time while the machine was too busy, or when the run broke off."""
+        """Whether it got no answer in time while the machine was too busy, or because the run ended first."""
         until_ns = item.invoked_ns + timeout_ns
         is_silent = item.finished_ns is None or len(item.tried) > 1
         return is_silent and (run.was_late(item.invoked_ns, until_ns) or until_ns > run.ended_ns)

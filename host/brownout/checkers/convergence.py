@@ -28,10 +28,11 @@ def converged(
     differ: str,
     difference: Callable[[Run, str, str], Iterable[Shown]] = lambda *_boards: (),
 ) -> object:
-    """Checks convergence, and returns the common final digest; None if boards differ or one reported none.
+    """Checks convergence. Returns the common final digest, or None if boards differ or one reported no digest.
 
-    changes: the kinds of events that change the state. differ: the words for a difference, as in "hold another store
-    than". difference: returns evidence for two boards that differ.
+    changes: the kinds of events that change the state.
+    differ: the phrase that describes a difference between boards in a finding.
+    difference: returns evidence for two boards that differ.
     """
     digests = {board: digests_of(run, board, protocol) for board in run.live_boards()}
     if silent := [board for board, events in digests.items() if not events]:
@@ -54,7 +55,7 @@ def converged(
     slowest = max(reached_ns, key=lambda board: reached_ns[board])
     took_ns = max(0, reached_ns[slowest] - quiet_ns)
     findings.metrics["converged_after_s"] = round(took_ns / 1e9, 3)
-    if took_ns > run.converge_ns and run.finished:  # else nobody knows since when all was whole
+    if took_ns > run.converge_ns and run.finished:  # otherwise the time of the last heal is unknown
         detail = f"{slowest} came to hold what all hold {took_ns / 1e9:.2f} s after the last change or heal"
         detail += f"; allowed are {run.converge_ns / 1e9:.1f} s"
         late = digests[slowest][-2:]
@@ -63,6 +64,6 @@ def converged(
 
 
 def _since(events: list[BoardEvent], digest: object) -> int:
-    """When the board last came to that digest; earlier visits to it do not count."""
+    """When the board last changed to that digest; earlier periods with the same digest do not count."""
     held = takewhile(lambda event: event.fields["digest"] == digest, reversed(events))
     return list(held)[-1].received_ns

@@ -34,7 +34,7 @@ def check(run: Run) -> Check:
         ):
             continue
         entry = {"board": board, "at_s": round(at_ns / 1e9, 6), "error": crash["error"], "trace": crash["trace"]}
-        is_new = (board, crash["error"]) not in told  # a board that starts again may meet the same ever again
+        is_new = (board, crash["error"]) not in told  # a board that restarts may hit the same error repeatedly
         told.add((board, crash["error"]))
         if short := FOR_WIFI.search(crash["error"]):
             findings.open(f"{board} ran out of memory for {short[1]}, at {run.moment(at_ns)}; {MORE_ROOM}", entry)

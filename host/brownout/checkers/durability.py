@@ -19,7 +19,7 @@ from .evidence import Findings, operation
 from .items import Item, final_items, gossip_digests, items_after, items_at, same_at_the_end, updates
 
 WRONG = "an acknowledged write is lost"
-FRESH_NS = 2_000_000_000  # events of the last moments may not have arrived
+FRESH_NS = 2_000_000_000  # the last events of a run may not have arrived
 Items = dict[str, Item]  # by key
 Version = tuple[int, int]  # stamp, writer
 
@@ -66,7 +66,7 @@ def _log(run: Run, acknowledged: list[Operation], findings: Findings) -> None:
 
 
 def _by_reads(run: Run, acknowledged: list[Operation], findings: Findings) -> None:
-    """The last read of each key returns the last acknowledged write, or one that may have replaced it."""
+    """Checks that the last read of each key returns the last acknowledged write, or one that may have replaced it."""
     reads = {item.key: item for item in sorted(run.acknowledged(["get"]), key=lambda item: item.invoked_ns)}
     for key in sorted({item.key for item in acknowledged}):
         read = reads.get(key)
@@ -105,13 +105,13 @@ def _absent(run: Run, item: Operation, height: int, told: dict[str, list[BoardEv
 
 
 def _gossip(run: Run, acknowledged: list[Operation], findings: Findings) -> None:
-    """Match acknowledged writes with the boards' own record, then look for each on every live board at the end."""
+    """Matches acknowledged writes with the boards' events, then looks for each on every live board at the end."""
     by_board: dict[str, list[Operation]] = defaultdict(list)
     for item in acknowledged:
         by_board[item.board].append(item)
     final = _known_at_the_end(run)
     deleted = _deletes(run)
-    # Younger ones may not be everywhere yet; the gossip check looks at the end state as a whole.
+    # Recent writes may not have spread yet; the gossip check covers the final state as a whole.
     same = same_at_the_end(run) and not run.was_late(run.ended_ns - run.converge_ns, run.ended_ns)
     fresh_ns = FRESH_NS if same else run.converge_ns
     for board, items in by_board.items():
@@ -143,7 +143,7 @@ def _known_at_the_end(run: Run) -> dict[str, Items]:
     told = {board: final_items(run, board) for board in run.live_boards()}
     digests = [event for board in told for event in gossip_digests(run, board)[-1:]]
     alike: dict[Any, Items] = defaultdict(dict)
-    gone: dict[Any, dict[str, Version]] = defaultdict(dict)  # the deletes that a board of that digest forgot
+    gone: dict[Any, dict[str, Version]] = defaultdict(dict)  # deletes dropped by a board with that digest
     for event in digests:
         common, forgotten = alike[event.fields["digest"]], gone[event.fields["digest"]]
         for key, item in items_at(run, event).items():
@@ -165,7 +165,7 @@ def _written(item: Operation) -> str | None:
 
 
 def _known_updates(run: Run, writer: str) -> dict[tuple[int, int], BoardEvent]:
-    """The updates of one writer by (number, stamp), from its own record or from those who merged them."""
+    """The updates of one writer by (number, stamp), from its own events or those of the boards that merged them."""
     known: dict[tuple[int, int], BoardEvent] = {}
     for event in run.of("written"):
         if event.board == writer:
@@ -234,13 +234,13 @@ def _still_there(
             detail = f"an acknowledged write of {key!r} at {writer} is not on {board} at the end"
             report = (
                 findings.open if board in run.gapped_boards else findings.wrong
-            )  # it may have told that it merged it
+            )  # the event of its merge may have been lost
             report(detail, event, None if item is None else item[2])
             return
 
 
 def _had_elsewhere(run: Run, writer: str, stamp: int) -> bool:
-    """Whether another board, that kept its journal, had this update."""
+    """Whether another board had this update and did not lose its journal afterwards."""
     number = run.ids[writer]
     return any(
         event.fields["stamp"] == stamp and event.fields["writer"] == number

@@ -13,12 +13,12 @@ from typing import Any
 from ..analysis.run import Run
 from ..history.types import BoardEvent, Check, FaultRecord, Operation, Verdict
 
-EVIDENCE_AT_MOST = 40  # entries of one check; the first counter-examples say it all
-FINDINGS_AT_MOST = 1000  # of one check that are listed one by one
+EVIDENCE_AT_MOST = 40  # entries per check; the first counter-examples are enough
+FINDINGS_AT_MOST = 1000  # findings per check that are listed individually
 
 
 def step(event: BoardEvent, note: str | None = None) -> dict[str, Any]:
-    """One event of one board: boot and sequence find it in events.parquet."""
+    """One board event, as evidence. Its boot and sequence locate it in events.parquet."""
     document = event.reference() | {name: value for name, value in event.fields.items() if name != "board"}
     if "board" in event.fields:
         document["of_board"] = event.fields["board"]
@@ -26,7 +26,7 @@ def step(event: BoardEvent, note: str | None = None) -> dict[str, Any]:
 
 
 def operation(of: Operation, note: str | None = None) -> dict[str, Any]:
-    """One operation of a client: client and request find it in history.jsonl."""
+    """One client operation, as evidence. Its client and request locate it in history.jsonl."""
     names = ("client", "request", "operation", "key", "value", "board", "status", "result", "height")
     document: dict[str, Any] = {name: getattr(of, name) for name in names}
     document["invoked_s"] = round(of.invoked_ns / 1e9, 6)
@@ -121,7 +121,7 @@ class Findings:
                 self._found[check.verdict].append((check.detail, list(check.evidence)))
 
     def check(self, fine: str) -> Check:
-        """The finished check; `fine` is its detail where nothing was found."""
+        """Returns the finished check. `fine` is its detail if nothing was found."""
         for verdict, found in self._found.items():
             if found:
                 evidence = [entry for _, entries in found for entry in entries]

@@ -29,7 +29,7 @@ def check(run: Run) -> Check:
 
 
 def _no_way_back(run: Run, board: str, findings: Findings) -> int:
-    """Each update that a board adopts is newer than what it had for that key. Returns the number of tombstones."""
+    """Checks that each update that a board adopts is newer than the one it had. Returns the number of tombstones."""
     items: dict[str, Item] = {}
     tombstones = 0
     for event, key, item in updates(run, board):
@@ -43,7 +43,7 @@ def _no_way_back(run: Run, board: str, findings: Findings) -> int:
             items[key] = item
             continue
         if known[:2] == item[:2]:
-            continue  # the very same
+            continue  # the same update again
         if known[2].fields["value"] is None and not deleted:
             detail = f"{board} brought back the deleted key {key!r}: stamp {item[0]} of board {item[1]} became"
             detail += f" its state after the tombstone with stamp {known[0]} of board {known[1]}"
@@ -54,7 +54,7 @@ def _no_way_back(run: Run, board: str, findings: Findings) -> int:
 
 
 def _difference(run: Run, like: str, odd: str) -> list[dict[str, object]]:
-    """The updates in which two boards differ, as far as their events tell."""
+    """The updates in which two boards differ, as far as their events show."""
     ours, theirs = final_items(run, like), final_items(run, odd)
     steps: list[dict[str, object]] = []
     for key in sorted(set(ours) | set(theirs)):

@@ -12,12 +12,12 @@ from ..analysis.run import Run
 from ..history.types import BoardEvent
 from .convergence import digests_of
 
-Item = tuple[int, int, BoardEvent]  # stamp, writer, the event by which the board came to have it
+Item = tuple[int, int, BoardEvent]  # stamp, writer, and the event with which the board got the update
 UPDATES = frozenset({"written", "merged", "forgotten"})
 
 
 def updates(run: Run, board: str) -> Iterator[tuple[BoardEvent, str | None, Item | None]]:
-    """(event, key, item) in the board's own order; (boot event, None, None) where it starts from nothing."""
+    """Yields (event, key, item) in the board's own order, and (boot event, None, None) when its store is reset."""
     number = run.ids.get(board, 0)
     for boot in run.boots.get(board, ()):
         if boot.lost_journal:
@@ -71,6 +71,6 @@ def gossip_digests(run: Run, board: str) -> list[BoardEvent]:
 
 
 def same_at_the_end(run: Run) -> bool:
-    """Whether all boards that run at the end told the same digest last."""
+    """Whether all boards that are running at the end reported the same final digest."""
     last = [gossip_digests(run, board)[-1:] for board in run.live_boards()]
     return all(last) and len({events[0].fields["digest"] for events in last}) == 1

@@ -61,7 +61,7 @@ def _answered(item: Operation) -> bool:
 
 
 def _caught_up(run: Run, findings: Findings) -> None:
-    """By the end, every running voter has all that was decided one bound earlier, or by the last heal."""
+    """Checks that at the end every running voter has all that was decided one bound earlier, or by the last heal."""
     voters = [board for board in run.voters if not run.is_dark_at_end(board)]
     mark_ns = max(run.healed_ns, run.ended_ns - run.progress_ns)
     target = run.highest(mark_ns)

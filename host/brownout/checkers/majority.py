@@ -58,10 +58,10 @@ def check(run: Run) -> Check:
 
 
 def _window(run: Run, outage: Outage, lapses: Lapses) -> tuple[int, int] | None:
-    """The time (from, until) in which only this fault was active and kept a minority away; None if there is none.
+    """The period (from, until) in which this was the only active fault and kept a minority away, or None.
 
-    The boards that are away come from the record of its application, because its proof also names the boards that they
-    could not reach. Weights are taken at its end: if nothing was decided, they have not changed.
+    The absent boards are taken from the fault's `applied` record, because its proof also names the boards that they
+    could not reach. Weights are taken at the end of the fault: if nothing was decided, they have not changed.
     """
     if outage.kind not in AWAY_KINDS or outage.until_ns is None:
         return None

@@ -24,9 +24,9 @@ WRONG = (
     "a live board is still considered dead at the end, no board detected a long outage, or a suspected board had too "
     "little time to refute the suspicion"
 )
-SLACK_NS = 500_000_000  # late ticks, and a switch that takes its time
-MAY_GO_ON = ("power_flap", "sag")  # a board need not be gone for as long as these last
-CONFIRMATIONS = 3  # of others, after which lifeguard waits no longer than plain membership does
+SLACK_NS = 500_000_000  # allows for late ticks and a slow switch
+MAY_GO_ON = ("power_flap", "sag")  # a board may be running during part of these faults
+CONFIRMATIONS = 3  # with this many from other boards, Lifeguard waits no longer than plain membership
 
 
 def check(run: Run) -> Check:
@@ -152,7 +152,7 @@ def _dark_pairs(run: Run, lasted_ns: Callable[[int, int], int]) -> list[tuple[Ou
     for outage in run.outages:
         until_ns = outage.until_ns if outage.until_ns is not None else run.ended_ns
         if outage.kind in DARK_KINDS and outage.fault not in run.proven:
-            continue  # nobody knows whether the power ever went: a switch may lie, and what was armed may not spring
+            continue  # the power may never have gone off: a switch can lie, and an armed cut may not fire
         if outage.kind in DARK_KINDS:
             for gone in sorted(outage.boards):
                 until = run.back_ns(gone, outage.from_ns, until_ns)
@@ -180,7 +180,7 @@ def _apart(run: Run, outage: Outage) -> list[tuple[str, str]]:
 
 
 def _undisturbed(run: Run, outage: Outage, observer: str, gone: str, until_ns: int) -> bool:
-    """Whether the observer ran through all of it, connected, and no other fault touched either."""
+    """Whether the observer was running and connected throughout, and no other fault affected either board."""
     for other in run.outages_in(outage.from_ns, until_ns):
         if other.fault == outage.fault:
             continue
@@ -191,7 +191,7 @@ def _undisturbed(run: Run, outage: Outage, observer: str, gone: str, until_ns: i
     lives = [life for life in run.boots[observer] if life.began_ns < outage.from_ns]
     if not lives or run.back_ns(observer, outage.from_ns, until_ns) != until_ns:
         return False
-    # What a board did not get rid of before its power went, such as what it saw while it was cut off, is lost.
+    # Events that a board had not delivered when it lost power, such as those from while it was cut off, are lost.
     last = lives[-1]
     return last is run.boots[observer][-1] or last.done_ns(last.events[-1]) >= until_ns
 

@@ -12,7 +12,7 @@ from ..history.types import BoardEvent, Check
 from . import durability, register
 from .evidence import Findings
 
-TELLER = "teller"  # stands for the board that tells
+TELLER = "teller"  # a pseudo-field: the board that reported the event
 
 
 def linearizable(run: Run) -> Check:

@@ -1,7 +1,7 @@
-"""A check that a campaign brings along: a file beside it with `check(run) -> Check`, run from the text in the plan.
+"""Runs a campaign's own check: a file next to it that defines `check(run) -> Check`, using the copy in the plan.
 
-It runs with the rights of whoever judges: judge only runs whose checks you would run yourself. Must not hide an error
-of the check: it is named with its line.
+The check runs with the privileges of the user who judges the run, so judge only runs whose checks you trust. This
+module must not hide an error in the check: it reports the error with its line.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from ..protocols.registry import line_of, run_source
 
 
 def check(run: Run, file: str, source: str) -> Check:
-    """Judge `run` by the check in `source`, the text of `file`. UsageError where that is none, or fails."""
+    """Runs the check in `source`, the text of `file`. Raises UsageError if it defines no check, or the check raises."""
     module = ModuleType(f"brownout_own_{file.removesuffix('.py')}")
     run_source(file, source, module)
     judge = getattr(module, "check", None)

@@ -35,7 +35,7 @@ KEPT = (
     ("precommit", "precommit_round", "precommitted"),
     ("lock", "locked_round", "locked"),
 )
-Vote = tuple[int, int, Any, BoardEvent]  # height, round, value, and who told it
+Vote = tuple[int, int, Any, BoardEvent]  # height, round, value, and the event that reported it
 
 
 @dataclass
@@ -178,12 +178,12 @@ def _compare_votes(boot: BoardEvent, told: Told, findings: Findings) -> bool:
 
 
 def _answers(run: Run, findings: Findings) -> int:
-    """A board that answered a client at some height and then lost power must restart beyond that height.
+    """Checks that a board that answered a client at some height and then lost power restarts beyond that height.
 
     An answer counts only if no other board was asked too, and it came before the power cut. Returns how many answers
     were checked.
     """
-    answers: dict[str, list[tuple[int, int, Operation]]] = {}  # board -> (when, at which height, what) in order of time
+    answers: dict[str, list[tuple[int, int, Operation]]] = {}  # board -> (time, height, operation), in time order
     for item in run.acknowledged(LOG_OPERATIONS):
         boards = run.takers.get((item.client, item.request), set()) | {item.board}
         if item.height is None or item.finished_ns is None or len(boards) > 1:

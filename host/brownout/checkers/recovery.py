@@ -38,7 +38,7 @@ def check(run: Run) -> Check:
 
 
 def _states(run: Run, restored: list[BoardEvent], findings: Findings) -> None:
-    """A restored state has the same digest as the log at that height."""
+    """Checks that each restored state has the same digest as the log at that height."""
     told: dict[int, BoardEvent] = {}
     for event in run.of("digest"):
         if event.fields["protocol"] == "vote":
@@ -51,7 +51,7 @@ def _states(run: Run, restored: list[BoardEvent], findings: Findings) -> None:
 
 
 def _no_vote_of_its_own(run: Run, restored: BoardEvent, findings: Findings) -> None:
-    """A restored board votes only after it is admitted, since it cannot know which votes it had cast."""
+    """Checks that a restored board votes only after it is admitted, since it cannot know which votes it had cast."""
     if restored.fields["votes"]:
         findings.wrong(
             f"{restored.board} says that it may vote with a state that was saved before it lost its journal", restored
@@ -62,7 +62,7 @@ def _no_vote_of_its_own(run: Run, restored: BoardEvent, findings: Findings) -> N
             rest = [event for event in boot.events if event.sequence > restored.sequence]
         elif boot.order > run.life_of(restored).order:
             if boot.lost_journal:
-                return  # what it was given back is lost too
+                return  # the restored state is lost too
             rest = boot.events
         else:
             continue
@@ -74,7 +74,7 @@ def _no_vote_of_its_own(run: Run, restored: BoardEvent, findings: Findings) -> N
                 findings.wrong(f"{detail} before the log has admitted it", restored, event)
                 return
         if not boot.is_whole:
-            return  # its admission may be among what did not arrive
+            return  # its admission may be among the missing events
 
 
 def has_standing(run: Run, boot: Boot) -> bool | None:
@@ -87,7 +87,7 @@ def has_standing(run: Run, boot: Boot) -> bool | None:
 
 
 def _majority(run: Run, findings: Findings) -> None:
-    """Reports the loss if the boards that may still vote are no majority."""
+    """Reports what is lost if the boards that may still vote are not a majority."""
     lives = [boot for board in run.voters if (boot := run.last_boot(board)) is not None]
     without = [boot.board for boot in lives if has_standing(run, boot) is False]
     weights = run.weights_at(max(1, run.highest()))
@@ -111,7 +111,7 @@ def _majority(run: Run, findings: Findings) -> None:
 
 
 def lost_above(acknowledged: list[Operation], height: int) -> list[Operation]:
-    """Acknowledged changes that no board knows any more: those answered from a height that none has reached."""
+    """The acknowledged writes that no board still has: those answered at a height that no board has reached."""
     lost = [
         item
         for item in acknowledged

@@ -1,9 +1,9 @@
 """Tells the rules of a voting protocol which boards voted for what, and which ones may have.
 
-A step is allowed by the votes that came before it. Votes are never withdrawn, so if several boards take the same step,
-only the first has to be checked. Doubt favours the boards: a vote whose event may have been lost in a power cut counts
-as cast, and two steps with overlapping time bounds may have happened in either order. This module knows no protocol's
-rules.
+A step is justified by the votes that came before it. Votes are never withdrawn, so if several boards take the same
+step, only the first has to be checked. Boards get the benefit of the doubt: a vote whose event may have been lost in a
+power cut counts as cast, and two steps with overlapping time bounds may have happened in either order. This module
+knows no protocol's rules.
 """
 
 from __future__ import annotations
@@ -25,11 +25,12 @@ WHATEVER = object()  # any value, or none
 class Said:
     """An index of the votes that `boards` reported.
 
-    votes: place -> board -> (value, earliest time). first: (place, value) -> (latest time, event) of the first board
-    that took this step.
+    votes: place -> board -> (value, earliest time).
+    first: (place, value) -> (latest time, event) of the first board that took this step.
 
-    kinds: the events that are steps. read: returns an event's place and value. whole: whether the record has every vote
-    of a board at a height. asked: events that name a client's request, which helps to bound the board's clock.
+    kinds: the events that are steps. read: returns an event's place and value.
+    whole: returns whether the record has every vote of a board at a height.
+    asked: the events that name a client's request, which help to bound the board's clock.
     """
 
     def __init__(

@@ -16,7 +16,7 @@ from ..rig.sites import Sites
 from .evidence import Findings
 
 WRONG = "a board with a second route did not use it within `reroute_within_s`"
-SETTLED_NS = 1_500_000_000  # a board whose route changed so shortly before may be on its way anyway
+SETTLED_NS = 1_500_000_000  # a board whose route changed this recently may still be switching
 MESSAGE_KINDS = frozenset(kinds_that(lambda kind: kind.withholds))
 DEFAULT_WITHIN_S = 3.0
 

@@ -1,7 +1,7 @@
 """Checks that the record is complete enough to judge: the run finished, was long enough, and no events are missing.
 
-The result is never `invalid`: a gap is no board's fault, but a violation may hide in it. Events that were still in a
-board's memory when it lost power are no gap; the cable and MQTT each have such a tail. Two other losses are only
+The result is never `invalid`: a gap is not a board's fault, but it may hide a violation. Events that were still in a
+board's memory when it lost power are not a gap; the cable and MQTT each lose such a tail. Two other losses are only
 counted, since they never include safety events: messages in a broker that a fault killed or cut off, and events that a
 board dropped for lack of memory.
 """
@@ -19,8 +19,8 @@ from ..history.types import BoardEvent, Check, Outcome
 from .evidence import Findings, step
 
 OPERATIONS_AT_LEAST = 10
-LESSER = "none of them a safety event"  # how a gap says that it can only hide membership and metrics
-BOOT_SLACK_NS = 15_000_000_000  # a life that could not speak may end so long after the fault that ended it
+LESSER = "none of them a safety event"  # marks a gap that can hide only membership and metrics
+BOOT_SLACK_NS = 15_000_000_000  # a boot that sent nothing may end this long after the fault that ended it
 
 
 def check(run: Run) -> Check:
@@ -135,7 +135,7 @@ def _inner_gaps(run: Run, boot: Boot, channels: set[str], findings: Findings) ->
     """
     if (boot.board, boot.number) in run.gapped:
         return
-    # Each channel keeps its own order: only an event that no channel has overtaken may be a tail.
+    # Each channel is ordered, so a missing event may be a lost tail until every channel has delivered a later one.
     last = {event.channel: event.sequence for event in boot.events}
     overtaken = min(last.values()) if last.keys() == channels else 0
     for before, after in pairwise(boot.events):

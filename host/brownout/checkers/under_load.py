@@ -1,7 +1,8 @@
-"""Keeps a busy machine from making a verdict better.
+"""Keeps a busy machine from improving a verdict.
 
-Checks leave out what they cannot judge while boards had too little processor time. A violation may be among it. So a
-check that passed on a busy machine is repeated as if the machine had been quiet; if it fails then, it is `unknown`.
+Checks skip the cases that they cannot judge because boards had too little processor time, and those may include a
+violation. So a check that passed on a busy machine is repeated as if it had been idle; if it fails then, it is
+`unknown`.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from ..history.types import Check, Verdict
 
 
 def judged(run: Run, checks_of: Callable[[Run], list[Check]]) -> list[Check]:
-    """The checks of a run, of which none is valid only because the machine was busy."""
+    """Runs the checks, and makes `unknown` any that is valid only because the machine was busy."""
     checks = checks_of(run)
     if not run.starved_ns:
         return checks

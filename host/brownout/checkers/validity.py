@@ -36,7 +36,7 @@ def _asked_for(run: Run, asked: dict[tuple[int, int], Operation], findings: Find
         fields = event.fields
         name = OPERATIONS.get(fields["operation"], str(fields["operation"]))
         if name == "admit" or schema.FIRST_OWN <= fields["client"] <= schema.LAST_OWN:
-            continue  # of the boards' own; those of commit are judged by its check
+            continue  # commands of the boards themselves; `commit` checks its own
         count += 1
         content = (fields["client"], fields["request"], name, fields["key"], fields["value"], fields["expected"])
         if content in checked:

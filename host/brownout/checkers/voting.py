@@ -37,7 +37,7 @@ def check(run: Run) -> Check:
 def _standing(run: Run, findings: Findings) -> None:
     restores = protocols_that(lambda row: row.restores, run.protocols)
     for board, boots in run.boots.items():
-        lost: Boot | None = None  # the life in which the board lost its standing, until it is admitted again
+        lost: Boot | None = None  # the boot in which the board lost its standing; None once it is readmitted
         admitted: BoardEvent | None = None
         for boot in boots:
             start = boot.start
@@ -106,7 +106,7 @@ def _votes_of_life(run: Run, boot: Boot, findings: Findings) -> None:
     if boot.start is not None and boot.start.fields["may_vote"]:
         return
     if boot.start is None and run.weights.get(boot.board, 0) > 0:
-        return  # not known; the telemetry check says so
+        return  # unknown; the telemetry check reports the missing boot event
     from_height: int | None = None
     for event in boot.events:
         if run.is_own_admission(event):

@@ -24,12 +24,12 @@ OWN_STEPS = frozenset(("boot", "proposed", *VOTES, "round"))
 STEPS = frozenset(("proposed", *VOTES, "round", "decided"))
 ASKED = frozenset(("submitted", "applied"))
 EVIDENCE_AT_MOST = 12  # votes of one height
-CAUGHT_UP = "caught up"  # a decision that others told
-# Vote -> fields of a boot with the round and the value of the board's last one.
+CAUGHT_UP = "caught up"  # a decision that was learned from other boards
+# Kind of vote -> the fields of the boot event that hold the round and the value of the board's last such vote.
 KEPT = {"prevoted": ("prevote_round", "prevoted"), "precommitted": ("precommit_round", "precommitted")}
 
 
-# What a board's own steps forbid it.
+# Rules that depend on a board's own earlier steps.
 
 
 def judge_alone(run: Run, findings: Findings) -> None:
@@ -82,7 +82,7 @@ def _keeps_lock(event: BoardEvent, lock: BoardEvent | None, findings: Findings) 
         findings.wrong(detail, lock, event)
 
 
-# What others must have said before.
+# Rules that depend on the votes of other boards.
 
 
 def judge_together(run: Run, findings: Findings) -> int:
@@ -150,7 +150,7 @@ class Model:
         if value is None:
             return
         proposal = ("proposed", *place[1:])
-        told = self.said.votes.get(proposal)  # a round has one
+        told = self.said.votes.get(proposal)  # a round has only one proposal
         if not any(told is None or board in told for board in self.said.who(proposal, value, by_ns)):
             self._wrong(event, f"prevoted {value} at {_named(event)}, which nobody had proposed there", "proposed")
 
@@ -190,7 +190,7 @@ class Model:
         for ((kind, height, round), _), first in self.said.first.items():
             if round and kind != "decided" and first[0] < entered[height].get(round, (inf,))[0]:
                 entered[height][round] = first
-        # From there on boards may have left out the rounds of one that had passed on its turns (hand_over.py).
+        # From this height on, boards may skip the rounds of a board that has handed over its turns (hand_over.py).
         passed = min((event.fields["from_height"] for event in self.run.of("passing", "promised")), default=inf)
         for height, rounds in entered.items():
             by_ns = inf
@@ -228,7 +228,7 @@ class Model:
         return (1, 1) if weights is None else (sum(weights[board] for board in boards), sum(weights.values()))
 
     def _is_whole(self, board: str, height: int) -> bool:
-        """Whether one life covers the height from before the board's first vote there to after its last."""
+        """Whether one boot's record covers this height from before the board's first vote there to after its last."""
         return any(first <= height <= last for first, last in self._spans[board])
 
     def _wrong(self, event: BoardEvent, detail: str, kind: str) -> None:
@@ -260,8 +260,10 @@ def _spans(boots: list[Boot]) -> list[tuple[int, int]]:
 
 
 def _span(boot: Boot) -> tuple[int, int]:
-    """The first height is where the life began with no vote cast before it; the last was decided, or left behind,
-    with no event missing up to there. Empty (last below first) where the boot event is missing.
+    """The range of heights (first, last) for which this boot's events include all of the board's votes.
+
+    first is the lowest height at which it had not voted before this boot. last is the highest that it decided or left
+    before any event went missing. The range is empty (last < first) if the boot event is missing.
     """
     if boot.start is None:
         return 1, 0

@@ -1,1 +1,1 @@
-"""Checks of firmware that is not ours, by what boards show from outside. Each returns None if it has nothing to say."""
+"""Checks of third-party firmware, based on what can be seen from outside. Each returns None if it does not apply."""

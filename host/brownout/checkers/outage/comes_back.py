@@ -1,6 +1,6 @@
-"""After each outage of power or network a board works again, within the time that the campaign allows it.
+"""Checks that a board works again after each power or network outage, within the time that the campaign allows.
 
-Nor does it stop working while it has both. A machine that was too slow to see it accuses nobody.
+It also must not stop working while it has both. Boards are not blamed if the host was too slow to observe them.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ def check(run: Run) -> Check:
 
 
 def _is_flap(run: Run, back: Return) -> bool:
-    """Whether one fault took away again what it had given back a moment before, as it was meant to."""
+    """Whether a flapping fault took the power or network away again, as intended, just after restoring it."""
     met = run.outages_in(back.at_ns, back.until_ns)
     return any(
         one.kind in FLAPS
@@ -80,7 +80,7 @@ def _is_flap(run: Run, back: Return) -> bool:
 
 
 def _unplanned(run: Run, findings: Findings) -> None:
-    """Names starts that no fault explains. One without a network may be how a board connects again."""
+    """Reports restarts that no fault explains. A restart during a network outage may be how a board reconnects."""
     patience_ns = int(under_test(run).back_within_s * 1e9)
     woke = {(event.board, event.boot) for event in run.of("reason") if kind_of(event.fields["reason"]) == "deep-sleep"}
     found = [one for one in run.unplanned if one.kind != SILENCE]
@@ -94,7 +94,7 @@ def _unplanned(run: Run, findings: Findings) -> None:
 
 
 def _judge(run: Run, back: Return, bound_s: float, findings: Findings) -> bool:
-    """Whether this outage says anything: the board worked again, or had the time to."""
+    """Judges one outage. Returns whether it is conclusive: the board worked again, or had enough time to."""
     if back.took_s <= bound_s:
         return back.works_ns is not None
     what = f"{back.board} did not work again within {bound_s:g} s of {_named(back)} at {run.moment(back.at_ns)}"
@@ -117,7 +117,7 @@ def _named(back: Return) -> str:
 
 
 def _calm(run: Run, board: str, findings: Findings) -> None:
-    """Finds times in which a board had all that it needs, and showed no work."""
+    """Reports periods in which a board had everything it needs but showed no sign of work."""
     wanted = under_test(run)
     most_ns = longest_pause_ns(wanted.every_s)
     signs = [event.received_ns for event in events_of(run, board, "works")]
@@ -140,7 +140,7 @@ def _calm(run: Run, board: str, findings: Findings) -> None:
 
 
 def _kind(back: Return) -> str:
-    """Of what it says something. A start with a new connection shows nothing of a lost one."""
+    """The kind of outage that this counts as. Power comes first: a fresh boot does not test reconnecting."""
     return next(kind for kind in NAMES if kind in back.what)
 
 
@@ -150,7 +150,7 @@ def _counted(judged: list[Return]) -> str:
 
 
 def _by_fault(judged: list[Return]) -> dict[str, dict[str, float]]:
-    """Kinds of faults -> how often, and the times until the board worked."""
+    """Fault kinds -> the number of outages, and the median and longest time until the board worked again."""
     found: dict[str, list[float]] = {}
     for back in judged:
         found.setdefault(", ".join(back.faults) or "none", []).append(back.took_s)

@@ -1,4 +1,4 @@
-"""What the consoles of a run do say, for whoever has a pattern that fits none of their lines. Must not judge."""
+"""Samples a run's console output, to help a user whose pattern matches no line. This module must not judge a run."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ DIGITS = re.compile(r"\d+")
 
 
 def lines_there(run: Run) -> str:
-    """A few lines that differ in more than their numbers, those of starts first."""
+    """Quotes a few lines that differ in more than their numbers, preferring those printed soon after a boot."""
     found: dict[str, str] = {}
     for event in sorted(run.of("line"), key=lambda event: (event.now_ms, event.board)):
         found.setdefault(DIGITS.sub("0", event.fields["text"]), event.fields["text"])

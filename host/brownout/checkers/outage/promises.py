@@ -1,12 +1,13 @@
-"""Compares what a board finds after each start with what it had promised, found before or was asked to keep.
+"""Compares the values that a board finds after each boot with those it had promised, found or been asked to keep.
 
     about = habits([events of b1, events of b2])
     for look in looks(events of b1, about):
         look.lost, look.unsure
 
-A start has to find the last value of each key. Another one is right only if it was being written when power went. The
-board says so itself (`saving KEY VALUE`), or the host had asked for it, or it follows from how the key's values go: a
-number that grows has grown. Must not know where the events come from, nor what a check makes of them.
+After a boot, the board must find the last value of each key. Another value is correct only if it was being written when
+the power went off. That is known if the board announced it (`saving KEY VALUE`), if the host had asked for it, or if it
+fits the key's pattern, as when a counter has grown. This module must not know where the events come from, or how a
+check uses the results.
 """
 
 from __future__ import annotations
@@ -18,24 +19,25 @@ from dataclasses import dataclass, field
 
 from ...history.types import BoardEvent
 
-HALF = "half promised"  # a line that a power cut has torn: no promise, but whoever began to say it had stored that
+HALF = "half promised"  # a line torn by a power cut: not a promise, but the board had stored the value
 LOOKED_AT = ("power", "boot", "asked", "saving", "promised", HALF, "found", "forgot", "works")
 SAID = ("saving", "promised", "found")
-HEARD_WITHIN_NS = 2_000_000_000  # a cable's lines may be read so long after a message that was sent later
+HEARD_WITHIN_NS = 2_000_000_000  # a serial line may arrive this long after a message that was sent later
 NUMBER = re.compile(r"-?\d+(?:\.\d+)?")
-LEAP = 10  # times what it counts in its longest life: nobody counts so far beyond a promise
-SELDOM = 10  # a number that rises so many times more often than it falls is a counter that overflows
+LEAP = 10  # a counter cannot plausibly jump by more than this many times its largest rise in one boot
+SELDOM = 10  # a number that rises this many times more often than it falls is a counter that overflows
 COMES_AGAIN = "its values come again, so that this one may be old or new"
 NEW_WORDS = "it may have been written just then"
 
 
 @dataclass
 class Habit:
-    """How the values of one key go, by all that the boards of a run say of it.
+    """The pattern of one key's values, learned from everything that the boards of a run report about it.
 
-    promised: how often, and asked: how often after the host had wished for that value. forms: of what was promised,
-    without its digits. rose, fell: steps from one number to the next. most: that a number rose in one life.
-    after: value -> what came next.
+    promised: how often a value was promised. asked: how often the host had asked for that value first.
+    forms: the promised values, with every number replaced by 0.
+    rose, fell: how often a number went up or down. most: its largest rise within one boot.
+    after: value -> counts of the values that followed it.
     """
 
     promised: int = 0
@@ -50,7 +52,7 @@ class Habit:
     after: dict[str, Counter[str]] = field(default_factory=dict)
 
     def learn(self, values: dict[str, None], value: str) -> None:
-        """values: that the key had before without a loss among them, the last one at the end."""
+        """Learns from one promise. values: the key's earlier values since its last loss, the most recent last."""
         self.promised += 1
         self.forms.add(_form(value))
         last = next(reversed(values), value)
@@ -63,18 +65,18 @@ class Habit:
         values[value] = None
 
     def is_next(self, value: str, last: str) -> bool:
-        """Whether `value` is what follows, as modes do that come in turns. Of two that alternate nobody can say."""
+        """Whether `value` always follows `last`, as in a cycle of modes. Two that alternate are ambiguous: False."""
         after, later = (self.after.get(one, Counter[str]()) for one in (last, value))
         return len(after) == 1 and after[value] > 1 and last not in later
 
 
 def habits(boards: Iterable[Iterable[BoardEvent]]) -> dict[str, Habit]:
-    """boards: the events of each, of LOOKED_AT and in order."""
+    """Learns the Habit of each key. boards: for each board, its events of the LOOKED_AT kinds, in order."""
     about: dict[str, Habit] = {}
     for events in boards:
-        before: dict[str, dict[str, None]] = {}  # key -> its values up to the last start, the last one at the end
+        before: dict[str, dict[str, None]] = {}  # key -> its values before the last boot, the most recent last
         values: dict[str, dict[str, None]] = {}
-        first: dict[str, str] = {}  # key -> its first value since the last start, and the last that was promised
+        first: dict[str, str] = {}  # key -> its first value since the last boot; `said` has the last one promised
         said: dict[str, str] = {}
         asked: list[str] = []
         for event in events:
@@ -113,7 +115,7 @@ def _are_numbers(*values: str) -> bool:
 
 
 def _open(asked: list[str], value: str) -> list[str]:
-    """What was asked for after the last wish that this value fulfils."""
+    """The requests that are still open: those after the last one that this value fulfils."""
     met = [place for place, text in enumerate(asked) if _names(text, value)]
     return asked[met[-1] + 1 :] if met else asked
 
@@ -124,10 +126,11 @@ def _names(text: str, value: str) -> bool:
 
 @dataclass(frozen=True)
 class Look:
-    """What a start has found of a key.
+    """The result of comparing one key after a boot.
 
-    last: what it should have found. at: the line that says what it did, or the work that was begun without one.
-    went_ns: when power had gone. unsure: why nobody can say whether it was lost.
+    last: the event with the value that the board should have found.
+    at: the line that reports what it found, or the sign of work if it began to work without such a line.
+    went_ns: when the power went off. unsure: if it cannot be decided whether the value was lost, the reason.
     """
 
     last: BoardEvent
@@ -139,11 +142,12 @@ class Look:
 
 @dataclass
 class Known:
-    """One key of a board. last: what it was promised or found to be. due: the same, as long as a start has to find it.
+    """The tracked state of one key on one board.
 
-    earlier: the values from before that start, back to the last loss. since: what was promised after it. writes: what
-    the board has announced since `last`, writing: the same when power went. half: the beginning of a last promise that
-    was torn.
+    last: the last value that was promised or found. due: the same, while the current boot has yet to find it.
+    earlier: the values from before this boot, back to the last loss. since: the values since this boot.
+    writes: the writes that the board has announced since `last`. writing: the same when the power went off.
+    half: the start of the last promise, if a power cut tore that line.
     """
 
     last: BoardEvent
@@ -155,7 +159,7 @@ class Known:
     half: str = ""
 
     def start(self) -> None:
-        if self.due is None:  # else the life before ended too soon to say anything
+        if self.due is None:  # otherwise the previous boot ended before it reported anything
             self.writing = []
         self.due = self.last
         self.earlier.update(self.since)
@@ -169,7 +173,7 @@ class Known:
         self.half = ""
 
     def compare(self, found: str, habit: Habit, asked: list[str]) -> tuple[bool, str]:
-        """Whether this value means a loss, and why nobody can say, if that is so."""
+        """Returns (whether this value means that data was lost, the reason if that cannot be decided)."""
         assert self.due is not None
         last = self.due.fields["value"]
         if found == last or found in self.writing + self.since or (self.half and found.startswith(self.half)):
@@ -186,23 +190,27 @@ class Known:
             return not habit.comes_again, COMES_AGAIN if unsure else ""
         if are_numbers:
             step = float(found) - float(last)
-            if habit.fell:  # a counter overflows soon after it has loaded nearly erased cells, and is still a counter
+            if habit.fell:  # a counter that loads nearly erased cells soon overflows, but is still a counter
                 return habit.rose > SELDOM * habit.fell and step > LEAP * habit.most, ""
             return habit.rose > 0 and not 0 < step <= LEAP * habit.most, ""
         if _form(found) in habit.forms:
             return False, ""
-        has_new_words = 1 < habit.promised < 2 * len(habit.forms)  # then a value that nobody knows is no surprise
+        has_new_words = 1 < habit.promised < 2 * len(habit.forms)  # then an unknown value is no surprise
         return (False, NEW_WORDS) if has_new_words else (True, "")
 
 
 def looks(
     events: Iterable[BoardEvent], about: Mapping[str, Habit], tells_within_ns: int = HEARD_WITHIN_NS
 ) -> Iterator[Look]:
-    """events: of one board and LOOKED_AT, in order. tells_within_ns: how long after its first work it may say more."""
+    """Yields a Look for each key that a board found, or failed to find, after a boot.
+
+    events: one board's events of the LOOKED_AT kinds, in order.
+    tells_within_ns: how long after its first sign of work the board may still report what it found.
+    """
     known: dict[str, Known] = {}
     asked: list[str] = []
     went_ns = works_ns = 0
-    is_heard, has_defaults = True, False  # whether all of this life was heard, and whether it has found nothing
+    is_heard, has_defaults = True, False  # whether this boot was seen in full, and whether it found no data
     for event in events:
         if event.kind == "power" and not event.fields["there"]:
             went_ns = event.received_ns
@@ -222,7 +230,7 @@ def looks(
                 if one.due is not None and (event.kind == "forgot" or about[key].is_found):
                     yield Look(one.due, event, went_ns, True)
                     known.pop(key)
-                    if one.since:  # it goes on from there
+                    if one.since:  # continue from the values since this boot
                         known[key] = Known(one.last, since=one.since)
                 one.due = None
         elif event.kind == "saving" and event.fields["key"] in known:
@@ -239,6 +247,6 @@ def looks(
                 if lost:
                     one.earlier.clear()
             asked = _open(asked, value)
-            if event.kind == "promised" or not (has_defaults or one.since):  # some say twice what they have found
+            if event.kind == "promised" or not (has_defaults or one.since):  # some boards report a find twice
                 known[key] = one
                 one.note(event)

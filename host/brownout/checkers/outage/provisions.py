@@ -1,8 +1,8 @@
-"""What a run shows of ETSI EN 303 645, section 5.9 (resilience to outages): evidence for an assessment, no certificate.
+"""Maps a run's results to ETSI EN 303 645, section 5.9 (resilience to outages). This is evidence, not a certificate.
 
-The three provisions in short: 5.9-1, outages of power and network were thought of; 5.9-2, the device goes on working
-locally without a network, and comes back cleanly after a loss of power; 5.9-3, it connects again in an orderly way that
-the infrastructure can bear.
+The three provisions in short: 5.9-1, the design allows for power and network outages; 5.9-2, the device keeps working
+locally without a network, and recovers cleanly from a loss of power; 5.9-3, it reconnects in an orderly way that the
+infrastructure can handle.
 """
 
 from __future__ import annotations

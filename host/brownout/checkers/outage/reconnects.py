@@ -1,6 +1,6 @@
-"""Boards come back to their broker in an orderly way: none tries more often in a second than the campaign allows.
+"""Checks that boards reconnect in an orderly way: none makes more attempts per second than the campaign allows.
 
-Many boards that all try at once keep a broker from starting, and an access point from serving anybody.
+Many boards that all retry at once can keep a broker from starting, or an access point from serving any client.
 """
 
 from __future__ import annotations
@@ -37,12 +37,12 @@ def check(run: Run) -> Check | None:
 
 
 def _times(run: Run, board: str) -> list[int]:
-    """When a board began to connect."""
+    """The sorted times at which a board began a connection attempt."""
     told = events_of(run, board, "attempt")
     return sorted(event.received_ns - event.fields["ago_ms"] * 1_000_000 for event in told)
 
 
 def busiest(times: list[int]) -> tuple[int, int]:
-    """How many of these times lie in one second at most, and when that second began."""
+    """Returns the largest number of these times that fall within one second, and when that second began."""
     found = [(bisect_left(times, at_ns + SECOND_NS) - place, at_ns) for place, at_ns in enumerate(times)]
     return max(found, key=lambda one: one[0], default=(0, 0))

@@ -1,7 +1,7 @@
-"""What a board has promised to remember it still knows after each start, and so what it found there.
+"""Checks that after each boot a board still has what it promised to remember, and what it had found earlier.
 
-A board promises by a line of its console once something is stored, and says after a start what it has found. What comes
-of the two is for promises.py to say. Nothing is held against a board whose first lines nobody could hear.
+A board makes a promise by printing a line once a value is stored, and reports after a boot which values it found.
+promises.py compares the two. A board is not blamed if its first lines could not be captured.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from .consoles import lines_there
 from .promises import LOOKED_AT, Habit, Look, habits, looks
 
 WRONG = "after a start a board did not know any more what it had promised to remember"
-MOMENTS_S = (0.1, 0.5, 1.0, 5.0, 30.0)  # between a promise and the cut that followed it
+MOMENTS_S = (0.1, 0.5, 1.0, 5.0, 30.0)  # bucket limits for the time from a promise to the next cut
 ANNOUNCE = "let it count up, or print `saving KEY VALUE` before each write"
 
 
 @dataclass
 class Moment:
-    """Cuts that came so long after a promise at most."""
+    """One bucket: the cuts that came at most `within_s` after a promise, and how many of them lost data."""
 
     within_s: float | None
     cuts: int = 0
@@ -75,7 +75,7 @@ def _was_promised(look: Look, about: Mapping[str, Habit]) -> bool:
 
 
 def _counts(look: Look, about: Mapping[str, Habit], wanted: UnderTest) -> bool:
-    """Not what only looks like a setting: `found` alone stands in many consoles, of a sensor or a network."""
+    """Filters out lines that only resemble a setting: many consoles print `found` about a sensor or a network."""
     return look.at.kind == "found" or wanted.found != FOUND or _was_promised(look, about)
 
 
@@ -101,7 +101,7 @@ def _judge(run: Run, board: str, look: Look, findings: Findings, *, is_setting: 
 
 
 def _silent(board: str, made: Sequence[BoardEvent], told: Sequence[BoardEvent], findings: Findings) -> None:
-    """Names a board that has started since its first promise, and never said what it had found."""
+    """Reports a board that has booted since its first promise, but never reported what it found."""
     starts = [event for event in told if event.kind == "boot" and event.received_ns > made[0].received_ns]
     why = "let it print `found KEY VALUE`, or name the line that says so as `found`"
     if any(event.fields.get("unheard") for event in starts):
@@ -112,7 +112,7 @@ def _silent(board: str, made: Sequence[BoardEvent], told: Sequence[BoardEvent], 
 
 
 def _unmet(run: Run, wanted: UnderTest, findings: Findings) -> bool:
-    """Whether a pattern of the campaign fits no line: then nobody knows what the boards promised or found."""
+    """Reports each campaign pattern that matches no line, which leaves promises unknown. Returns whether any did."""
     are_heard = not any(event.fields.get("unheard") for event in run.of("boot"))
     are_heard = are_heard and _asks(run)
     for kind, text, usual in (("promised", wanted.promised, PROMISED), ("found", wanted.found, FOUND)):
@@ -122,7 +122,7 @@ def _unmet(run: Run, wanted: UnderTest, findings: Findings) -> bool:
 
 
 def _count(moments: list[Moment], after_s: float, lost: bool) -> None:
-    """Counts a cut that came so long after a promise; none where the board started anew with its power on."""
+    """Counts a cut that came `after_s` after a promise. A restart without a power cut is not counted."""
     if after_s >= 0:
         moment = next(one for one in moments if one.within_s is None or after_s <= one.within_s)
         moment.cuts += 1

@@ -1,7 +1,7 @@
-"""Why a board says that it started is true: we know what its supply did.
+"""Checks the reset reason that a board reports against what its power supply is known to have done.
 
-A board that calls a power cut a watchdog leads everybody who reads its logs astray. Many chips say another word than
-"power" after a loss of power; only what that cannot cause is held against a board.
+A board that reports a power cut as a watchdog reset misleads anyone who reads its logs. Many chips report something
+other than "power" after a power loss, so only reasons that a power loss cannot cause count as wrong.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def check(run: Run) -> Check | None:
                 continue
             told += 1
             reason = event.fields["reason"]
-            fits = event.fields.get("power_fits", fits_power(reason))  # the word alone, in older records
+            fits = event.fields.get("power_fits", fits_power(reason))  # older records have only the reason
             if start is not None and start.fields["reset_cause"] == "power" and not fits:
                 what = f"{board} gave {reason} as the reason of its start at {run.moment(start.received_ns)}"
                 findings.wrong(f"{what}, and its power had been cut", start, event)

@@ -1,4 +1,4 @@
-"""Without a network a board goes on with what it can do by itself, by the sign that the campaign names for that."""
+"""Checks that a board keeps doing its local work without a network, going by the sign that the campaign names."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def check(run: Run) -> Check | None:
 
 
 def _accuse(run: Run, board: str, from_ns: int, until_ns: int, findings: Findings, *, excused: bool) -> None:
-    """excused: the machine was too slow for boards to show anything."""
+    """Reports a period without local work. excused: the machine was too slow for boards to show any sign of work."""
     times = f"from {run.moment(from_ns)} to {run.moment(until_ns)}"
     what = f"{board} did nothing {times}, while it had no network"
     if excused:
