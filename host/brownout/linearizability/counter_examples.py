@@ -1,4 +1,4 @@
-"""Finds a small part that still fails in a history that is not linearizable. Must not judge a history."""
+"""Reduces a non-linearizable history to a small part that still fails. This module must not judge a history."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from typing import Any
 from .models import ANY, Call, Model
 from .search import Answer, Search
 
-SHRINK_STEPS = 1_000_000  # about 4 s for all keys that fail; what is not found by then stays in the counter-examples
+SHRINK_STEPS = 1_000_000  # about 4 s for all failing keys; calls not removed by then stay in the counter-examples
 
 
 def prune(history: Sequence[Call], model: Model) -> list[Call]:
-    """Leave out what cannot change the answer: unknown reads, and unknown updates whose value nobody can have seen.
+    """Removes calls that cannot change the result: unfinished reads, and unfinished updates that no call can have seen.
 
-    "It never happened" is always a way out for the latter, and no other call needs their value. Without this a broker
-    that was away for a second leaves dozens of unknown writes, each of which doubles the search.
+    Such an update can always be treated as if it never happened, and no other call needs its value. Without pruning, a
+    broker that was down for a second leaves dozens of unfinished writes, each of which doubles the search.
     """
     history = [call for call in history if call.end is not None or call.action not in model.looks]
     unknown = [call for call in history if call.end is None]
@@ -38,7 +38,7 @@ def prune(history: Sequence[Call], model: Model) -> list[Call]:
 
 
 class _Seen:
-    """Counts the values that some calls prove to have been there."""
+    """Counts the values that a set of calls has observed."""
 
     def __init__(self, model: Model, calls: Iterable[Call]) -> None:
         self._model = model
@@ -64,9 +64,10 @@ class _Seen:
 
 
 def shortest_failing_prefix(failed: Search, model: Model, steps: int) -> tuple[list[Call], Call, bool]:
-    """Finds the first moment at which a history fails: (calls until then, the one that ends there, is that sure?)
+    """Finds the first moment at which a history fails.
 
-    Calls that end later count as unfinished. The search got past every end before its furthest one.
+    Returns (the calls up to then, the call that ends then, whether the steps sufficed to be sure). Calls that end later
+    count as unfinished. The failed search already got past every end before its furthest one.
     """
     history = failed.history
     ends = sorted((call.end, place) for place, call in enumerate(history) if call.end is not None)
@@ -109,12 +110,12 @@ def _until(history: Sequence[Call], end: int, place: int) -> list[Call]:
 
 
 def shrink(calls: list[Call], culprit: Call, model: Model, steps: int = SHRINK_STEPS) -> tuple[list[Call], bool]:
-    """Leaves out calls while the rest still fails. Returns the rest, and whether the steps sufficed to make it minimal.
+    """Removes calls while the rest still fails. Returns the rest, and whether the steps sufficed to make it minimal.
 
-    Only reads may go, and updates that no remaining call has seen: a history that is linearizable with these is so
-    without them, so what is left proves the whole history wrong. Larger pieces are tried first, later calls before
-    earlier ones, because reads come after what they read. Single calls go in order of time, so that of updates to the
-    same value the last one stays.
+    It removes only reads, and updates that no remaining call has seen. A linearizable history stays linearizable
+    without those, so the rest proves that the whole history is wrong. Larger pieces are tried first, and later calls
+    before earlier ones, because reads follow the updates that they read. Single calls are tried in time order, so that
+    the last of several updates to the same value stays.
     """
     kept = list(calls)
     seen = _Seen(model, kept)
@@ -127,13 +128,13 @@ def shrink(calls: list[Call], culprit: Call, model: Model, steps: int = SHRINK_S
             if not gone and size == 1 and piece[0] is not culprit and _replaced(piece[0], kept, model):
                 gone = piece
                 seen.remove(piece[0])
-            steps -= 1 + len(kept) // 8 if size == 1 else 1  # the cost of looking, in steps of a search
+            steps -= 1 + len(kept) // 8 if size == 1 else 1  # the cost of this attempt, in search steps
             if gone:
                 left = {id(call) for call in gone}
                 rest = [call for call in kept if id(call) not in left]
                 alone = Search(rest, model)
                 alone.go_on(max(0, steps))
-                steps -= alone.steps + len(rest)  # laying out a call takes about as long as a step
+                steps -= alone.steps + len(rest)  # setting up a call takes about as long as a step
                 if alone.answer is Answer.NO:
                     kept, shrunk = rest, True
                 else:
@@ -148,7 +149,7 @@ def shrink(calls: list[Call], culprit: Call, model: Model, steps: int = SHRINK_S
 
 
 def _take_out(piece: list[Call], culprit: Call, model: Model, seen: _Seen) -> list[Call]:
-    """The calls of a piece that may be left out together. What they saw is removed from `seen`."""
+    """Returns the calls of a piece that may be removed together, and removes their observations from `seen`."""
     gone = []
     for call in reversed(piece):
         if call is culprit:
@@ -170,9 +171,9 @@ def _replaced(update: Call, calls: Sequence[Call], model: Model) -> bool:
 
 
 def unseen(update: Call, calls: Sequence[Call], model: Model) -> bool:
-    """True if no call can have seen this very update.
+    """True if no call can have seen this particular update.
 
-    A call that saw its value was over before the update, or began after another update that came after this one.
+    That holds if each call that saw its value ended before the update began, or began after a later update replaced it.
     """
     others = [call for call in calls if call is not update]
     ended = math.inf if update.end is None else update.end

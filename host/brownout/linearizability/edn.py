@@ -1,9 +1,9 @@
-"""Reads EDN, the notation in which Clojure prints data (edn-format.org), one value after the other, with its place.
+"""Parses EDN, the notation in which Clojure prints data (edn-format.org), into values with their positions.
 
-An integer, a text and nil become Python's own; whatever Python would take for one of those is an Atom, so that `:a`,
-`"a"` and `a`, 1, 1.0 and `true` are different values. All of them can be compared and hashed. What Clojure prints and
-nobody can read back, such as `#object[...]`, is kept as an UNREADABLE atom for whoever needs that value to refuse it.
-Must not know what a value means.
+Integers, strings and nil become native Python values. Anything that Python could confuse with those becomes an Atom, so
+that `:a`, `"a"` and `a`, or 1, 1.0 and `true`, stay distinct. All values can be compared and hashed. Output that
+Clojure cannot read back, such as `#object[...]`, becomes an UNREADABLE atom, which a caller rejects if it needs that
+value. This module must not know what a value means.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from typing import Any, NamedTuple
 
 from ..texts import QUOTES, typographic
 
-DEEPEST = 200  # collections within each other
-LONGEST = 1_000_000  # characters of one text, name or number
-MOST_KNOWN = 50_000  # names and numbers that are remembered, since most come again
+DEEPEST = 200  # the deepest nesting of collections
+LONGEST = 1_000_000  # characters in one string, name or number
+MOST_KNOWN = 50_000  # size of the cache of parsed names and numbers, most of which repeat
 
 
 class EdnError(ValueError):
-    """Text that is no EDN. position: at which character."""
+    """The text is not valid EDN. position: the character offset of the error."""
 
     def __init__(self, message: str, position: int) -> None:
         super().__init__(message)
@@ -30,7 +30,7 @@ class EdnError(ValueError):
 
 
 class Kind:
-    """The type of an atom. It equals only itself, so that no vector of two texts equals an atom."""
+    """The type of an atom. It equals only itself, so that no vector of two strings equals an atom."""
 
     __slots__ = ("written",)
 
@@ -64,19 +64,19 @@ WORDS: dict[str, Any] = {"nil": None, "true": TRUE, "false": FALSE}
 
 
 class Map(dict[Any, Any]):
-    """A map that can itself be in a set, or be what a register holds. Nobody changes one."""
+    """A hashable map, so that it can be a member of a set or a register's value. It must never be modified."""
 
     def __hash__(self) -> int:  # type: ignore[override]
         return hash(frozenset(self.items()))
 
 
-# What a text cannot hold as it is. EDN has no short escape for the other control characters.
+# Characters that a string must escape. EDN has no short escape for the other control characters.
 ESCAPED = {code: f"\\u{code:04x}" for code in range(32)}
 ESCAPED |= str.maketrans({"\\": "\\\\", '"': '\\"', "\t": "\\t", "\r": "\\r", "\n": "\\n"})
 
 
 def written(value: Any) -> str:
-    """A value as EDN, for a message or an exported history."""
+    """Formats a value as EDN, for a message or an exported history."""
     if value is None:
         return "nil"
     if isinstance(value, str):
@@ -90,7 +90,7 @@ def written(value: Any) -> str:
     return repr(value)
 
 
-# One token, with the white space and commas before it. The groups are told apart by their numbers.
+# One token, with the white space and commas before it. The number of the matching group gives its kind.
 NAME, TEXT, NAMES, OPEN, CLOSE, TAG, LETTER, PRINTED, STRANGE = range(1, 10)
 TOKEN = re.compile(
     r"""[\s,]*+(?:
@@ -118,7 +118,7 @@ SPACE = re.compile(r"(?:[\s,]|;[^\n]*+)*+")
 
 
 class _Names(dict[str, Any]):
-    """Names and numbers by how they are written."""
+    """A cache of parsed names and numbers, keyed by their token."""
 
     def __missing__(self, token: str) -> Any:
         if len(self) >= MOST_KNOWN:
@@ -156,7 +156,7 @@ def _text(quoted: str) -> str:
     if "\\" not in quoted:
         return quoted
     text = ESCAPE.sub(_meant, quoted)
-    # Java writes what lies beyond 16 bits as two halves.
+    # Java writes characters beyond 16 bits as surrogate pairs.
     return text.encode("utf-16", "surrogatepass").decode("utf-16", "surrogatepass") if "\\u" in quoted else text
 
 
@@ -184,7 +184,7 @@ def _rare(kind: int, token: str) -> Any:
 
 
 def _closed(opened: str, bracket: str, parts: list[Any]) -> Any:
-    """The collection that ends here."""
+    """Builds the collection that this bracket closes."""
     if opened[-1:] != PAIRS[bracket]:
         raise ValueError(f"{opened!r} is closed by {bracket!r}" if opened else f"{bracket!r} closes nothing")
     if bracket != "}":
@@ -203,7 +203,7 @@ def _closed(opened: str, bracket: str, parts: list[Any]) -> Any:
 
 
 def _opening(text: str) -> tuple[int, str]:
-    """Finds where the members of a vector or list of collections begin, and its closing bracket."""
+    """If the text is a vector or list of collections, returns where its members begin and its closing bracket."""
     place = SPACE.match(text).end()  # type: ignore[union-attr]
     closes = {"[": "]", "(": ")"}.get(text[place : place + 1], "")
     inner = SPACE.match(text, place + 1).end()  # type: ignore[union-attr]
@@ -211,9 +211,9 @@ def _opening(text: str) -> tuple[int, str]:
 
 
 def read(text: str, *, apart: bool = False) -> Iterator[tuple[int, Any]]:
-    """(where it begins, value) of each value in the text. EdnError where it is no EDN.
+    """Yields (position, value) for each value in the text. Raises EdnError if the text is not valid EDN.
 
-    apart: a text that is one vector or list of collections gives its members, one after the other.
+    apart: if the text is a single vector or list of collections, yield its members one by one.
     """
     first, closes = _opening(text) if apart else (0, "")
     names = _Names()
@@ -267,7 +267,7 @@ def read(text: str, *, apart: bool = False) -> Iterator[tuple[int, Any]]:
 
 
 def plain(value: Any) -> Any:
-    """A value for a JSON document: what JSON does not have is a text, as EDN writes it."""
+    """Converts a value for JSON. Types that JSON lacks become strings in EDN notation."""
     if value is None or isinstance(value, str | int):
         return value
     if isinstance(value, tuple) and not isinstance(value, Atom):

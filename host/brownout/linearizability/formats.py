@@ -1,7 +1,7 @@
-"""Reads the events of a history that others recorded, from EDN, JSON or Jepsen's log.
+"""Reads the events of a history that another tool recorded, from EDN, JSON or Jepsen's log.
 
-docs/checkers.md shows each format. Fields that no model needs are skipped; a line that cannot be read is a FormatError
-that names it. Must not know models, nor which events belong together: recorded.py does.
+docs/checkers.md shows each format. Fields that no model needs are skipped. An unreadable line raises a FormatError that
+names it. This module must not know about models, or which events belong together: recorded.py handles that.
 """
 
 from __future__ import annotations
@@ -24,13 +24,14 @@ NEMESIS = Atom(KEYWORD, "nemesis")
 
 
 class FormatError(Exception):
-    """A line that does not belong into a history of this format. Names the line, says what is allowed."""
+    """A line is not valid in this format. The message names the line and says what is allowed."""
 
 
 class Event(NamedTuple):
-    """One line. found: the value that a failed compare-and-set saw instead, as a tuple, which is empty if not recorded.
+    """One line of a history. process, action, key and value are UNTOLD (which is not nil) if the line lacks them.
 
-    process, action, key and value are UNTOLD, which is not nil, if the line does not have them. time: as recorded.
+    found: a tuple with the value that a failed compare-and-set saw instead; empty if that value was not recorded.
+    time: as recorded.
     """
 
     line: int
@@ -44,7 +45,7 @@ class Event(NamedTuple):
 
 
 def events(text: str, form: str) -> Iterator[Event]:
-    """Every event, in order, those of the nemesis too. FormatError at the first line that cannot be read."""
+    """Yields every event in order, including those of the nemesis. Raises FormatError at the first unreadable line."""
     begun = text.count("invoke")
     if begun > MOST_OPERATIONS:
         first_beyond = next(islice(re.finditer("invoke", text), MOST_OPERATIONS, None))
@@ -56,13 +57,13 @@ def events(text: str, form: str) -> Iterator[Event]:
 
 
 def guessed(text: str) -> str | None:
-    """Guesses the format by a text's beginning."""
+    """Guesses the format from the beginning of a text."""
     match = BEGINNING.match(text)
     return None if match is None else match.lastgroup.replace("_", "-") if match.lastgroup else None
 
 
 class _Lines:
-    """Converts places in a text to line numbers. Each place is behind the one before."""
+    """Converts offsets in a text to line numbers. Offsets must be given in increasing order."""
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -74,7 +75,7 @@ class _Lines:
         return self._line
 
     def shown(self, place: int) -> str:
-        """The line, for a message."""
+        """The line at that offset, shortened for a message."""
         begin = self._text.rfind("\n", 0, place) + 1
         end = self._text.find("\n", place, begin + 200)
         return short(self._text[begin : end if end >= 0 else begin + 200])
@@ -85,11 +86,11 @@ def short(line: str) -> str:
     return repr(text if len(text) <= 80 else text[:77] + "...")
 
 
-# Maps, whatever they are written in.
+# Operations that are written as maps, in EDN or JSON.
 
 
 def _word(value: Any) -> Any:
-    """A keyword or text as a text."""
+    """Converts a keyword, or a string such as ":read", to a plain string."""
     if isinstance(value, Atom):
         return value.value if value.kind is KEYWORD else value
     return value.removeprefix(":") if isinstance(value, str) else value
@@ -145,7 +146,7 @@ BLANK = re.compile(r"[ \t\r\n]*+")
 
 
 def _json_events(text: str) -> Iterator[Event]:
-    """Objects, one after the other, or one array of them."""
+    """Reads a sequence of JSON objects, or one array of them."""
     decoder = json.JSONDecoder(object_pairs_hook=_object, parse_float=_number)
     lines = _Lines(text)
     place = _after_blanks(text, 0)
@@ -210,7 +211,7 @@ def _within_limits(document: Any) -> None:
 
 
 def _from_json(value: Any) -> Any:
-    """The same value as EDN would have it, to be compared and hashed."""
+    """Converts a JSON value to its EDN equivalent, which can be compared and hashed."""
     if isinstance(value, bool):
         return TRUE if value else FALSE
     if isinstance(value, list):
@@ -218,8 +219,8 @@ def _from_json(value: Any) -> Any:
     return edn.Map({name: _from_json(part) for name, part in value.items()}) if isinstance(value, dict) else value
 
 
-# Jepsen's log has `process type function value` between tabs, and at the end why something failed. Each version puts
-# something else before it; in history.txt nothing is.
+# Jepsen's log has `process type function value` separated by tabs, followed by the reason for a failure. Each version
+# of Jepsen puts a different prefix before that; history.txt has none.
 
 ENTRY = r"(?:\d{4}-[^\t]*\t)?(?:TRACE|DEBUG|INFO|WARN|ERROR|FATAL)\b"
 ANY_ENTRY = re.compile(ENTRY)
@@ -230,9 +231,9 @@ OPERATION_BEGINS = re.compile(r"\s*\d+\s+:\w")
 
 
 def _jepsen_events(text: str) -> Iterator[Event]:
-    """Skips other entries, and the lines that continue them."""
+    """Reads the operations in a Jepsen log. Skips other entries, and their continuation lines."""
     values: dict[str, Any] = {}
-    goes_on = False  # the line before may have been the first of several
+    goes_on = False  # whether the previous entry may continue on this line
     for number, line in enumerate(text.split("\n"), 1):
         message, is_entry = _message(line)
         match = JEPSEN_LINE.match(message)

@@ -1,8 +1,8 @@
-"""Checks keys for linearizability: could operations have happened one at a time, each between its two ends?
+"""Checks keys for linearizability: could the operations have happened one at a time, each between its start and end?
 
 search.py has the algorithm. An operation whose end is unknown may take effect at any time after its invocation, or
-never. Keys are searched in turns on one budget of steps, so that a hard key starves no other. Must know nothing of
-boards, telemetry or files: `register.py` brings a run here, `histories.py` somebody else's record.
+never. Keys take turns on a shared budget of steps, so that a hard key cannot starve the others. This module must know
+nothing about boards, telemetry or files: `register.py` passes in runs, and `histories.py` external histories.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from .counter_examples import SHRINK_STEPS, prune, shortest_failing_prefix, shri
 from .models import Call, Model
 from .search import DEFAULT_STEPS, Answer, Search
 
-STEPS_PER_CALL = 10  # of a long history; a call with no concurrent ones takes a single step
-FIRST_SLICE = 1_000  # steps of a key's first turn; each next one has twice as many
+STEPS_PER_CALL = 10  # the budget for long histories; a call with no concurrent ones takes a single step
+FIRST_SLICE = 1_000  # steps in a key's first turn; each later turn gets twice as many
 
 
 @dataclass(frozen=True)
 class Finding:
-    """The answer, and for NO a small sub-history that already fails, in order of invocation, ending in `culprit`.
+    """The answer and, for NO, a small sub-history that still fails, in order of invocation, ending in `culprit`.
 
-    minimal: no call can be left out: the rest would not fail, or would lack a value that one of them may have seen.
+    minimal: removing any call would make the rest pass, or would remove a value that another call may have seen.
     """
 
     answer: Answer
@@ -41,7 +41,7 @@ def check_key(calls: Iterable[Call], model: Model, steps: int | None = None) -> 
 
 
 def check_keys(keys: Mapping[Key, Iterable[Call]], model: Model, steps: int | None = None) -> dict[Key, Finding]:
-    """Judge every key, in turns, and find a counter-example where one fails. steps: see search_keys."""
+    """Judges every key, and finds a counter-example for each one that fails. steps: see search_keys."""
     searches = search_keys(keys, model, steps)
     findings = {key: Finding(search.answer, steps=search.steps) for key, search in searches.items()}
     failed = [key for key, finding in findings.items() if finding.answer is Answer.NO]
@@ -54,7 +54,7 @@ def check_keys(keys: Mapping[Key, Iterable[Call]], model: Model, steps: int | No
 
 
 def search_keys(keys: Mapping[Key, Iterable[Call]], model: Model, steps: int | None = None) -> dict[Key, Search]:
-    """Searches every key, in turns. steps: for all of them together; None: DEFAULT_STEPS, more for long histories."""
+    """Searches the keys in turns. steps: the total budget; by default DEFAULT_STEPS, or more for long histories."""
     searches = {}
     for key, calls in keys.items():
         ordered = sorted(calls, key=lambda call: (call.start, -1 if call.end is None else call.end))

@@ -1,6 +1,6 @@
-"""Sequential models of one key: a register with compare-and-set, or a text that grows.
+"""Sequential models of one key: a register with compare-and-set, or a string that is appended to.
 
-A model says which results a state allows, and which values a call proves. Must not know of time or search.
+A model defines which results a state allows, and which values a call observes. It must not know of time or search.
 """
 
 from __future__ import annotations
@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from typing import Any
 
 
-@dataclass(slots=True, unsafe_hash=True)  # frozen, each of many would take three times as long to make
+@dataclass(slots=True, unsafe_hash=True)  # not frozen: that would make creating one three times as slow
 class Call:
-    """One operation on one key; nobody changes it. `end` is None where nobody knows whether, or when, it took effect.
+    """One operation on one key; never modified. `end` is None if it is unknown whether, or when, it took effect.
 
-    action: a model's own word; argument and result as that model reads them. name: what evidence calls it.
+    The model defines the meaning of action, argument and result. name: identifies the call in evidence.
     """
 
     start: int
@@ -25,21 +25,21 @@ class Call:
     name: Any = None
 
 
-# Stands for a value that was not recorded: nil is a value like any other.
+# Stands for a value that was not recorded. None cannot, because nil is a value like any other.
 UNTOLD: Any = object()
 
-# A model's step takes (state, call) and returns the next state, or REFUSED where that result cannot come of that state.
+# A model's step takes (state, call) and returns the next state, or REFUSED if that state cannot give the call's result.
 REFUSED: Any = object()
 Step = Callable[[Any, Call], Hashable]
 
 
 @dataclass(frozen=True)
 class Model:
-    """How operations change and show one key.
+    """How operations change and observe one key.
 
-    looks: read-only actions. observed: the values that a call proves to have been there, or ANY. made: the value that a
-    call writes, or adds to a text. parts: an observed value proves all that it contains. replaces: actions that
-    overwrite all that was there.
+    looks: the read-only actions. replaces: the actions that overwrite the whole state.
+    observed: the values that a call proves the key has held, or ANY. made: the value that a call writes or appends.
+    parts: whether observing a value also proves every part that it contains.
     """
 
     initial: Hashable
@@ -71,7 +71,7 @@ def _register_observed(call: Call) -> Sequence[Any]:
         return (call.argument[0],)
     if call.action == "write":
         return ()
-    # A mismatch without a value says only what the register did not hold: it may have seen any other value.
+    # A mismatch without a value shows only what the register did not hold, so it may have seen any other value.
     return (ANY,) if call.action == "mismatch" and call.result is UNTOLD else (call.result,)
 
 

@@ -1,8 +1,8 @@
-"""Counts which values the calls of one key have yet to see, and which updates can still make them.
+"""Counts the values that the calls of one key have yet to see, and the updates that can still produce them.
 
-This spares a search two dead ends: to overwrite a value that a call has yet to see and no update makes again, and to
-try every moment for an update that nobody sees. Values are counted in groups: each value of a register is one, and of a
-text all that follows one put. Must not search.
+This lets the search avoid two dead ends: overwriting a value that a call has yet to see and no update writes again, and
+trying every position for an update that no call sees. Values are counted in groups: for a register each value is a
+group, and for a string all states that follow one put. A "look" is a read-only call. This module must not search.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from typing import Any
 
 from .models import ANY, REFUSED, Call, Model
 
-MOST_COMPARED = 100_000_000  # characters to search for texts that no look returned; beyond that all count as seen
-NONE = -1  # the last element of each list of counts, for calls that do not count there
+MOST_COMPARED = 100_000_000  # limit on characters searched for unread appends; beyond it all count as seen
+NONE = -1  # indexes a spare last slot in each list of counts, for calls that do not count there
 
 
 class Place:
@@ -36,11 +36,11 @@ class Place:
 
 
 class Needs:
-    """The counts go down as calls are placed, and up as they are taken back.
+    """The counts go down as calls are placed, and up as the search backtracks.
 
-    waiting: known calls of each group that have yet to see it. makers: updates that have yet to make it. wanted: calls
-    that have yet to see a value, whether or not their end is known; where there are none an update to it is idle.
-    left: known looks of each text that have yet to see it. hopeless: a call that no order explains.
+    waiting: per group, the completed calls that have yet to see it. makers: the updates that have yet to produce it.
+    wanted: per value, all calls that have yet to see it, completed or not. If there are none, an update to it is idle.
+    left: per string, the completed looks that have yet to see it. hopeless: a call that no order explains.
     """
 
     def __init__(self, history: Sequence[Call], model: Model) -> None:
@@ -48,7 +48,7 @@ class Needs:
         self.hopeless: Call | None = None
         self.waiting, self.makers, self.wanted, self.left = ([0] for _ in range(4))
         self.open = 0
-        self.dead: Any = object()  # one value in place of every state that no call sees
+        self.dead: Any = object()  # a single value that replaces every state that no call sees
         self._replaced = _Replaced(call for call in history if call.action in model.replaces)
 
     def _with(self, history: Sequence[Call]) -> Iterable[tuple[Call, Place]]:
@@ -60,7 +60,7 @@ class Needs:
             self.hopeless = call
 
     def count(self, place: Place, by: int) -> None:
-        """by: 1 for a call that waits to be placed, -1 once it is."""
+        """by: 1 when a call becomes unplaced, -1 when it is placed."""
         self.waiting[place.needs] += by
         self.makers[place.makes] += by
         self.wanted[place.asks] += by
@@ -69,7 +69,7 @@ class Needs:
             self.open += by
 
     def is_idle(self, place: Place) -> bool:
-        """True if no remaining call sees what this update makes, so that it may happen at any harmless moment."""
+        """True if no remaining call sees this update's value, so it can be placed wherever it does no harm."""
         return place.is_blind and not self.wanted[place.value]
 
     def after(self, place: Place, group: int, state: Any, following: Any) -> Any:
@@ -78,7 +78,7 @@ class Needs:
 
 
 class RegisterNeeds(Needs):
-    """A group is a value."""
+    """For a register, each value is a group."""
 
     def __init__(self, history: Sequence[Call], model: Model) -> None:
         super().__init__(history, model)
@@ -115,7 +115,7 @@ class RegisterNeeds(Needs):
 
 
 class TextNeeds(Needs):
-    """A group is all that follows one put. A look that fits several groups needs none of them."""
+    """For a string, a group is all states that follow one put. A look that fits several groups needs none of them."""
 
     def __init__(self, history: Sequence[Call], model: Model) -> None:
         super().__init__(history, model)
@@ -159,11 +159,11 @@ class TextNeeds(Needs):
             self.count(place, 1)
 
     def _rank(self, history: Sequence[Call], chains: dict[int, set[str]]) -> None:
-        """The texts of each group by length: a text only grows, so that they are seen in that order."""
+        """Sorts each group's strings by length. A string only grows, so they must be seen in that order."""
         self._chains: dict[int, tuple[list[int], list[str], int]] = {}
         ranks: dict[tuple[int, str], int] = {}
         for group, texts in chains.items():
-            ordered = sorted(texts, key=lambda text: (len(text), text))  # a set's own order changes with the process
+            ordered = sorted(texts, key=lambda text: (len(text), text))  # set order differs between processes
             self._chains[group] = [len(text) for text in ordered], ordered, len(ranks)
             ranks.update({(group, text): len(ranks) + number for number, text in enumerate(ordered)})
         self.left = [0] * (len(ranks) + 1)
@@ -199,7 +199,7 @@ class TextNeeds(Needs):
 
 
 class _Origins:
-    """Finds the groups that a text may belong to: it begins with the put, and goes on with something appended."""
+    """Finds the groups that a string may belong to: it begins with the put and continues with an appended value."""
 
     def __init__(self, groups: dict[str, int], appended: set[str]) -> None:
         self._groups, self._appended = groups, appended
@@ -221,7 +221,7 @@ class _Origins:
 
 
 class _Replaced:
-    """The latest start of an update that was over before a call began: the call sees nothing that ended earlier."""
+    """Finds the latest start of any update that ended before a call began. The call sees none that ended earlier."""
 
     def __init__(self, updates: Iterable[Call]) -> None:
         spans = sorted((call.end, call.start) for call in updates if call.end is not None)
@@ -234,7 +234,7 @@ class _Replaced:
 
 
 class _Span:
-    """The times of the updates to one value."""
+    """The time spans of the updates that write one value."""
 
     def __init__(self, updates: Iterable[Call]) -> None:
         spans = sorted((call.start, math.inf if call.end is None else call.end) for call in updates)

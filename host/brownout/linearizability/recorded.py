@@ -1,7 +1,7 @@
-"""Makes calls of the events in a recorded history: which two belong together, on which key, and with what result.
+"""Turns the events of a recorded history into calls: pairs invocations with completions, and finds keys and results.
 
-docs/checkers.md describes the events. Must not guess: an event that lacks something or contradicts another is a
-FormatError, which names its line. Must not judge anything.
+docs/checkers.md describes the events. This module must not guess or judge: an event that is incomplete or contradicts
+another raises a FormatError that names its line.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ __all__ = ["ACTIONS", "EXTENSIONS", "READERS", "TYPES", "Event", "FormatError", 
 
 ACTIONS = {"cas-register": ("read", "write", "cas"), "kv-append": ("get", "put", "append")}
 LOOKS = ("read", "get")
-PLAIN = frozenset((int, str, type(None), type(UNTOLD)))  # types of values that are what they seem
+PLAIN = frozenset((int, str, type(None), type(UNTOLD)))  # types that cannot contain an unreadable value
 
 
 class Recorded(NamedTuple):
-    """The name of a Call: its lines in the file. last_line: of its completion, if it has one."""
+    """Identifies a Call by its lines in the file. last_line: the line of its completion, if it has one."""
 
     process: Any
     first_line: int
@@ -33,9 +33,9 @@ class Recorded(NamedTuple):
 
 
 def read(lines: Iterable[str] | str, form: str, model: str, *, cas_mismatch: bool = False) -> dict[Any, list[Call]]:
-    """Key -> calls. FormatError where a line is not of that format, or no operation of that model.
+    """Key -> calls. Raises FormatError if a line is not in that format, or is not an operation of that model.
 
-    cas_mismatch: a cas that failed has always found another value than the expected one.
+    cas_mismatch: assume that every failed cas found a value other than the expected one.
     """
     return calls_of(read_events(lines, form), model, cas_mismatch=cas_mismatch)
 
@@ -70,7 +70,7 @@ def calls_of(
 
 
 def placed(mine: list[Event], *, by_time: bool) -> Iterable[tuple[Any, Event]]:
-    """(its place in the order, event) of each, the earliest first."""
+    """Returns (position, event) pairs, earliest first. The position is the event's index, or its time."""
     if not by_time:
         return enumerate(mine)
     timed = [(moment(event.time), event) for event in mine]
@@ -80,7 +80,7 @@ def placed(mine: list[Event], *, by_time: bool) -> Iterable[tuple[Any, Event]]:
 
 
 def moment(time: Any) -> Any:
-    """The time of an event as a number, from a number or a date; None where it is neither."""
+    """Converts an event's time, a number or a date, to a number; None if it is neither."""
     if type(time) is int:
         return time
     if isinstance(time, Atom):
@@ -108,7 +108,7 @@ def going_back(mine: list[Event]) -> tuple[Event, Event] | None:
 
 
 def _is_nemesis(event: Event) -> bool:
-    """True for the nemesis. JSON has no keywords: there, a process "nemesis" is one only if it tells `info`."""
+    """True for the nemesis. JSON has no keywords, so there a process "nemesis" counts only for `info` events."""
     process = event.process
     return process == NEMESIS or (event.type == "info" and process in ("nemesis", ":nemesis"))
 
@@ -130,7 +130,7 @@ def is_pair(value: Any) -> bool:
 
 
 def _has_pairs(mine: list[Event]) -> bool:
-    """True if values are `[key value]`, as reads show by `[key nil]`, and cas by `[key [old new]]`."""
+    """True if values have the form `[key value]`, judging by reads of `[key nil]` and cas of `[key [old new]]`."""
     telling: dict[bool, Event] = {}
     for event in mine:
         if event.type != "invoke" or event.value is UNTOLD:
@@ -167,9 +167,9 @@ def _by_key(mine: list[Event]) -> list[Event]:
 
 
 def paired(mine: Iterable[tuple[Any, Event]]) -> Iterator[tuple[Any, Event, Any, Event | None]]:
-    """(when, invocation, when, completion) of each operation, in the order of their ends; those without one come last.
+    """Yields (start, invocation, end, completion) for each operation, by their ends; unfinished ones come last.
 
-    mine: (when it was, event), the earliest first.
+    mine: (position, event) pairs, earliest first.
     """
     going_on: dict[Any, tuple[Any, Event]] = {}
     for at, event in mine:
@@ -214,7 +214,7 @@ def _allowed(event: Event, model: str) -> None:
         if type(told) not in PLAIN:
             _readable(line, name, told)
     if kind in ("info", "fail"):
-        return  # the value of these may say why
+        return  # their value may be an error message
     if value is UNTOLD:
         if kind == "ok" and action in LOOKS:
             raise FormatError(f"line {line}: no value says what this {action} returned; nothing is `null` or `nil`")
@@ -231,7 +231,7 @@ def _allowed(event: Event, model: str) -> None:
 
 
 def _readable(line: int, name: str, value: Any) -> None:
-    """FormatError where it holds what Clojure printed and nobody can read: two of those may look the same."""
+    """Raises FormatError if the value contains an UNREADABLE atom, since two different ones may print alike."""
     parts = [value]
     while parts:
         part = parts.pop()
@@ -246,7 +246,7 @@ def _readable(line: int, name: str, value: Any) -> None:
 
 
 def _same_operation(began: Event, ended: Event) -> None:
-    """FormatError where the end contradicts the beginning. What it does not tell again is as it was."""
+    """Raises FormatError if a completion contradicts its invocation. It may omit the key and the value."""
     if ended.action != began.action or ended.key not in (began.key, UNTOLD):
         raise FormatError(
             f"line {ended.line}: {ended.action} of key {_key(ended)!r} ends what began at line {began.line} as"
@@ -275,5 +275,5 @@ def _call(start: Any, began: Event, end: Any, ended: Event | None, cas_mismatch:
         return Call(start, end, "mismatch", began.value, ended.found[0] if ended.found else UNTOLD, name)
     result = ended.value if ended is not None and kind == "ok" and action in LOOKS else None
     if result is None and action == "get":
-        result = ""  # a text that was never put is empty
+        result = ""  # a key that was never put holds the empty string
     return Call(start, end, action, None if action in LOOKS else began.value, result, name)

@@ -1,8 +1,8 @@
-"""The search for an order in which the calls of one key could have happened one at a time.
+"""Searches for an order in which the calls of one key could have happened one at a time.
 
-It is Wing and Gong's with Lowe's memoisation (as in Knossos and porcupine): walk the history in order of time, try each
-update that may come next, remember every (set of calls done, state) that was reached, go back where a call had to be
-complete and could not be placed. What cannot end well is not tried (needs.py). Must know nothing of boards or files.
+This is Wing and Gong's algorithm with Lowe's memoisation, as in Knossos and porcupine. It walks the history in time
+order, tries each update that may come next, remembers every (set of calls done, state) reached, and backtracks at the
+end of a call that could not be placed. needs.py prunes dead ends. It must know nothing about boards or files.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class _Node:
 
     def __init__(self, call: Call | None, index: int, place: Any = None) -> None:
         self.call = call  # None: this is an end
-        self.index = index  # the call's, in the list of those with a known end or in that of the others
+        self.index = index  # the call's index among the calls with a known end, or among the others
         self.order = 0
         self.place = place  # the call's entry in Needs
         self.end: _Node | None = None
@@ -39,7 +39,7 @@ class _Node:
 
 
 def _linked(history: Sequence[Call], places: Sequence[Place]) -> _Node:
-    """Starts and ends in order of time; at the same instant a start comes first, which makes the calls concurrent."""
+    """Links starts and ends in time order. At the same instant starts come first, which makes the calls concurrent."""
     edges: list[tuple[int, int, int, _Node]] = []
     counts = [0, 0]
     for place, call in enumerate(history):
@@ -51,7 +51,7 @@ def _linked(history: Sequence[Call], places: Sequence[Place]) -> _Node:
             start.end = _Node(None, place)
             start.end.start = start
             edges.append((call.end, 1, place, start.end))
-    edges.sort()  # no two have the same first three
+    edges.sort()  # the first three fields are unique, so nodes are never compared
     head = last = _Node(None, 0)
     for order, (*_, node) in enumerate(edges, 1):
         node.order = order
@@ -74,7 +74,7 @@ def _relink(node: _Node) -> None:
         node.next.previous = node
 
 
-DEFAULT_STEPS = 4_000_000  # about 15 s for all keys together; a search that needs more says so: the verdict is unknown
+DEFAULT_STEPS = 4_000_000  # about 15 s for all keys together; if a search needs more, the verdict is unknown
 NOWHERE = _Node(None, -1)
 FREE, CHOICE, LAST = range(3)  # how a call was placed: safely, as one of several choices, or as the last one
 
@@ -82,14 +82,14 @@ Done = tuple[int, int, int]
 
 
 class Search:
-    """The search of one key, which can be interrupted and resumed. `answer` is OPEN until it is known.
+    """The search for one key, which can be paused and resumed. `answer` is OPEN until it is known.
 
-    The set of calls done is kept as (how many of the first are all done, bits of those behind them, bits of unknown
-    ones), so that it stays small however long the history is. furthest: the last end that the search could not pass.
+    The set of calls done is stored as (length of the prefix that is all done, bits for later calls, bits for unfinished
+    calls), so that it stays small however long the history is. furthest: the latest end that the search could not pass.
 
-    A look that fits the state is placed at once, before any update, and never tried elsewhere: it changes nothing, so
-    whatever order works with it later works with it here. An idle update is placed right before one that replaces what
-    there is, or where it has to be over; to try it elsewhere as well would double the search each time.
+    A look (a read-only call) that fits the state is placed at once and never tried elsewhere: it changes nothing, so
+    any order that works with it later also works with it here. An idle update is placed just before one that replaces
+    the state, or at its own end; trying it elsewhere too would double the search each time.
     """
 
     def __init__(self, history: Sequence[Call], model: Model) -> None:
@@ -112,7 +112,7 @@ class Search:
             self.answer = Answer.NO
 
     def go_on(self, steps: int) -> Answer:
-        """Search on for so many steps of the model at most."""
+        """Continues the search for at most `steps` steps of the model."""
         if self.answer is not Answer.OPEN:
             return self.answer
         step, needs, first, left = self._model.step, self.needs, self._head, steps
@@ -126,7 +126,7 @@ class Search:
                 if node is None or not needs.is_idle(node.start.place):
                     node = self._stopped(node)
                     continue
-                node, kind = node.start, LAST  # an idle update that has to be over here
+                node, kind = node.start, LAST  # an idle update that must be placed before its end
             elif self._looking is not node.place.is_look or (not self._looking and needs.is_idle(node.place)):
                 node = node.next
                 continue
@@ -138,7 +138,7 @@ class Search:
             if self._looking:
                 node = node.next if following is REFUSED else self._place_free(node)
                 continue
-            # An unknown call that changes nothing is as good as none: do not branch on it.
+            # An unfinished call that changes nothing might as well not have happened, so do not branch on it.
             if following is not REFUSED and (node.end is not None or following != self._state):
                 following = needs.after(node.place, self._group, self._state, following)
                 if following is not REFUSED:
@@ -153,7 +153,7 @@ class Search:
         return self.answer
 
     def _is_new(self) -> bool:
-        """True if no search went on from these calls and this state before. Every look that fits is placed by now."""
+        """True if this set of calls and state has not been explored yet. Every look that fits is placed by now."""
         here = (self._done, self._state)
         if here in self._reached:
             return False
@@ -162,7 +162,7 @@ class Search:
         return True
 
     def _stopped(self, end: _Node | None) -> _Node | None:
-        """Goes back from the end of a call that could not be placed."""
+        """Backtracks from the end of a call that could not be placed."""
         if end is not None and (self.furthest is None or end.order > self.furthest.order):
             self.furthest = end
         return self._back()
@@ -196,7 +196,7 @@ class Search:
         return before.next
 
     def _update(self, node: _Node, following: Any, kind: int) -> None:
-        """Place an update, and what is idle with it: before it where it replaces all, after it where nobody looks."""
+        """Places an update, and the idle ones that it hides by replacing them or by leaving a state no call sees."""
         self._place(node, kind)
         self._state, self._looking = following, True
         if node.place.makes != NONE:
@@ -226,6 +226,6 @@ def _with(done: tuple[int, int, int], node: _Node) -> tuple[int, int, int]:
 
 
 def search(history: Sequence[Call], model: Model, limit: int = DEFAULT_STEPS) -> tuple[Answer, int]:
-    """One search on its own; returns the answer and how many steps of the model it took."""
+    """Runs a single search. Returns the answer and the number of model steps that it took."""
     alone = Search(history, model)
     return alone.go_on(limit), alone.steps
