@@ -1,4 +1,4 @@
-"""Finds what is wrong with a single read, transaction or list, without looking for circles."""
+"""Finds anomalies in a single read, transaction or list, without searching for cycles."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from ..linearizability.edn import written
 from .recorded import APPEND, Transaction
 from .versions import Versions
 
-MOST_SHOWN = 12  # elements of a list in a text
+MOST_SHOWN = 12  # list elements shown in a message
 
 
 class Finding(NamedTuple):
-    """One anomaly. words call its transactions T1, T2, ..."""
+    """One anomaly. words: sentences that refer to its transactions as T1, T2, ..."""
 
     anomaly: str
     transactions: tuple[int, ...]
@@ -21,7 +21,7 @@ class Finding(NamedTuple):
 
 
 def listed(elements: Sequence[Any]) -> str:
-    """A list for people to read: the middle of a long one is left out."""
+    """Formats a list for display, leaving out the middle of a long one."""
     if len(elements) > MOST_SHOWN:
         elements = [*elements[:3], ..., *elements[-3:]]
     return "[" + " ".join("..." if element is ... else written(element) for element in elements) + "]"
@@ -50,7 +50,7 @@ def _orders(name: str, versions: Versions) -> Iterator[Finding]:
 
 
 def _strange_elements(name: str, versions: Versions) -> Iterator[Finding]:
-    """Elements of reads that are there twice, or that nobody appended, or only a failed transaction."""
+    """Finds read elements that occur twice, were never appended, or were appended by a failed transaction."""
     whole = versions.longest[1]
     strange = {element for element in whole if element not in versions.appended}
     strange |= {element for _who, read in versions.strays for element in read if element not in versions.appended}
@@ -70,7 +70,7 @@ def _strange_elements(name: str, versions: Versions) -> Iterator[Finding]:
 
 
 def _dirty_updates(name: str, versions: Versions, transactions: Sequence[Transaction]) -> Iterator[Finding]:
-    """Elements of committed transactions after one of a failed one; those between may have failed as well."""
+    """Finds committed elements that follow a failed transaction's element; those in between may have failed too."""
     failed = None
     for element in versions.longest[1] if versions.aborted else ():
         if element in versions.aborted:
@@ -84,7 +84,7 @@ def _dirty_updates(name: str, versions: Versions, transactions: Sequence[Transac
 
 
 def _own_steps(number: int, transaction: Transaction) -> Iterator[Finding]:
-    """Reads that contradict what their transaction itself read or appended before, or foresee what it will append."""
+    """Finds reads that contradict their transaction's earlier steps, or contain an element that it appends later."""
     keys = [key for _function, key, _value in transaction.steps]
     if len(set(keys)) == len(keys):
         return
@@ -107,7 +107,7 @@ def _own_steps(number: int, transaction: Transaction) -> Iterator[Finding]:
 
 
 def _middles(transactions: Sequence[Transaction], lists: Mapping[Any, Versions]) -> Iterator[Finding]:
-    """Reads whose last element is one after which its transaction appended another."""
+    """Finds intermediate reads (G1b): those that end between two appends of another transaction."""
     for number, transaction in enumerate(transactions):
         latest: dict[Any, Any] = {}
         for function, key, value in transaction.steps:
@@ -123,8 +123,8 @@ def _middles(transactions: Sequence[Transaction], lists: Mapping[Any, Versions])
 
 
 def _lost_updates(transactions: Sequence[Transaction]) -> Iterator[Finding]:
-    """Committed transactions that first read the same of a list and then appended to it."""
-    those: dict[tuple[Any, int, Any], list[int]] = {}  # (key, how many elements, the last one) -> who
+    """Finds committed transactions that read the same version of a list and then appended to it."""
+    those: dict[tuple[Any, int, Any], list[int]] = {}  # (key, length, last element) -> transactions
     for number, transaction in enumerate(transactions):
         if transaction.outcome != "ok" or len(transaction.steps) == 1:
             continue

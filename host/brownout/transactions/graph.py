@@ -1,7 +1,7 @@
-"""Joins transactions by what came directly before what, and says why.
+"""Builds the dependency graph: which transaction directly precedes which, and why.
 
-An edge is a bit for each reason. To keep edges few, some lead through junctions, which are negative numbers: from many
-transactions to a junction, and ON from there to many others. Must not look for circles.
+An edge is a bit mask of reasons. To keep the number of edges low, some pass through junctions, which are negative node
+numbers: many transactions lead to a junction, and ON edges lead on to many others. It must not search for cycles.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from .findings import Finding
 from .recorded import APPEND, READ, Transaction
 from .versions import NOTHING, Versions
 
-# The second appended after the first; read what it appended; came later in the process; began after its end; the first
-# did not see what the second appended. Where several hold, the first of them is told.
+# The second transaction appended after the first; read what it appended; came later in the same process; began after it
+# ended; or appended something that the first did not see. If several hold, the first in this list is reported.
 OVERWROTE, SAW, PROCESS, TIME, MISSED, ON = (1 << bit for bit in range(6))
 DATA = OVERWROTE | SAW | MISSED
 
@@ -25,7 +25,7 @@ Name = Callable[[int], str]  # what a finding calls a transaction: T1, T2, ...
 
 
 class Builder:
-    """Begins with the order within processes and in time, as far as forbidden anomalies depend on them."""
+    """Builds a graph, starting with process order and real-time order if any forbidden anomaly depends on them."""
 
     def __init__(self, transactions: Sequence[Transaction], forbidden: frozenset[str]) -> None:
         self.graph: Graph = {number: {} for number in range(len(transactions))}
@@ -89,7 +89,7 @@ def _join_list(builder: Builder, versions: Versions) -> None:
 
 
 def _join_unseen(builder: Builder, versions: Versions) -> None:
-    """Puts appends that nobody saw after the last one that was seen, and after whoever saw that one last."""
+    """Orders unread appends after the last element that was read, and after the reads that ended with it."""
     writers = list(dict.fromkeys(versions.unseen.values()))
     last = versions.last
     if last is not NOTHING:
@@ -100,7 +100,7 @@ def _join_unseen(builder: Builder, versions: Versions) -> None:
 
 
 def _chain(builder: Builder, writers: Sequence[int]) -> list[int]:
-    """Junctions, of which each leads to as many of the writers as its place says, and one more."""
+    """Builds a chain of junctions in which junction i leads to the first i + 1 writers."""
     chain: list[int] = []
     for writer in writers:
         junction = builder.junction()
@@ -112,7 +112,7 @@ def _chain(builder: Builder, writers: Sequence[int]) -> list[int]:
 
 
 def _join_processes(builder: Builder, transactions: Sequence[Transaction]) -> None:
-    """One whose end nobody knows may take effect after the next one of its process."""
+    """Adds process order. A transaction with an unknown outcome may take effect after the next one of its process."""
     latest: dict[Any, int] = {}
     for number, transaction in enumerate(transactions):
         if transaction.process is None or transaction.outcome == "fail":
@@ -124,12 +124,12 @@ def _join_processes(builder: Builder, transactions: Sequence[Transaction]) -> No
 
 
 def _join_times(builder: Builder, transactions: Sequence[Transaction]) -> None:
-    """Joins what ended to what began later, through one junction for all that ended between two beginnings."""
+    """Adds real-time order, through one junction for all transactions that ended between two starts."""
     moments = [(one.began, False, number) for number, one in enumerate(transactions) if one.outcome != "fail"]
     moments += [(one.ended, True, number) for number, one in enumerate(transactions) if one.ended is not None]
     junction, is_open = 0, False
     for _place, ends, number in sorted(moment for moment in moments if moment[0] is not None):
-        if not ends:  # of what begins and ends at the same place, neither is first
+        if not ends:  # starts sort first, so a start and an end at the same instant are concurrent
             if junction:
                 builder.join(junction, number, ON)
             is_open = False
@@ -166,7 +166,7 @@ def explained(
     transactions: Sequence[Transaction],
     because: Callable[[int, int, int, Name], str],
 ) -> Finding:
-    """A cycle with a sentence for each step of it. `because` may name transactions that are not part of the cycle."""
+    """Describes a cycle with one sentence per step. `because` may name transactions that are not part of the cycle."""
     names = {number: f"T{place}" for place, (number, _reason) in enumerate(steps, 1)}
     words = []
     for (first, reason), (second, _next) in pairwise([*steps, steps[0]]):

@@ -1,4 +1,4 @@
-"""Judges a history of transactions on lists or registers by a consistency level, and tells its anomalies."""
+"""Checks a history of transactions on lists or registers against a consistency level, and reports its anomalies."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ MOST_KEPT = 10  # findings of each anomaly
 
 @dataclass
 class Judgement:
-    """findings: the first of each anomaly that the level forbids, the plainest anomalies first; counts: all of them."""
+    """findings: the first few of each anomaly that the level forbids, simplest anomaly first. counts: their totals."""
 
     transactions: Sequence[Transaction]
     level: str
@@ -60,9 +60,9 @@ def judge(
     model: str = LISTS,
     initial: Any = None,
 ) -> Judgement:
-    """Judges one file. FormatError, which names file and line, if it cannot be read.
+    """Judges one file. Raises FormatError, with the file and line, if it cannot be read.
 
-    order: as in histories.judge. initial: the value that every register begins with.
+    order: as in histories.judge. initial: the initial value of every register.
     """
 
     def found(events: list[Event], by_time: bool) -> Judgement:
@@ -132,7 +132,7 @@ def _steps(transaction: Transaction, model: str) -> str:
 
 
 def document(judgement: Judgement) -> dict[str, Any]:
-    """The document of `brownout check --json`: a verdict and one check, as for a run."""
+    """The output of `brownout check --json`: a verdict and one check, as for a run."""
     weakest, others = judgement.broken
     if judgement.findings:
         named = ", ".join(f"{anomaly} ({judgement.counts[anomaly]})" for anomaly in judgement.findings)

@@ -1,12 +1,12 @@
-"""The anomalies by their names, which are those of jepsen-io/elle, and which of them each consistency level forbids."""
+"""The names of the anomalies, as in jepsen-io/elle, and which of them each consistency level forbids."""
 
 from __future__ import annotations
 
 G0, G1C, SINGLE, NONADJACENT, G2 = "G0", "G1c", "G-single-item", "G-nonadjacent-item", "G2-item"
 CIRCLES = (G0, G1C, SINGLE, NONADJACENT, G2)
-ORDERS = ("", "-process", "-realtime")  # what else a circle needs: the order within processes, or that in time
+ORDERS = ("", "-process", "-realtime")  # the extra edges a cycle needs: none, process order, or real-time order
 
-# What one read shows by itself comes first, since it often is the cause of a circle as well.
+# Anomalies of a single read come first, because they often cause a cycle as well.
 MEANINGS = {
     "duplicate-elements": "a read returned an element twice",
     "garbage-read": "a read returned a value that nobody wrote",
@@ -24,9 +24,9 @@ MEANINGS = {
     G2: "a cycle in which transactions missed what the next one wrote",
 }
 
-OF_PREDICATES, OF_CURSORS = "G-single", "G-cursor"  # no transaction on lists shows these; they tell levels apart
+OF_PREDICATES, OF_CURSORS = "G-single", "G-cursor"  # never found in lists; they only distinguish levels
 
-# Level -> the weaker levels that it contains, and the anomalies that it forbids besides.
+# Level -> the weaker levels that it includes, and the additional anomalies that it forbids.
 _ADDED: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "read-uncommitted": ((), (G0, "duplicate-elements", "garbage-read")),
     "read-committed": (("read-uncommitted",), (G1C, "G1a", "G1b", "dirty-update", "future-read", "incompatible-order")),
@@ -70,19 +70,19 @@ def meaning(anomaly: str) -> str:
 
 
 def rank(anomaly: str) -> tuple[int, int]:
-    """What to sort anomalies by: those that need no order of processes or of time come first."""
+    """The sort key for anomalies: those that need neither process order nor real-time order come first."""
     kind, order = parts(anomaly)
     return ORDERS.index(order), list(MEANINGS).index(kind)
 
 
 def implied(circle: str, order: str) -> set[str]:
-    """The weaker circles that need not be looked for where this one is."""
+    """This kind of cycle and the weaker kinds that it implies, which need not be searched for once it is found."""
     weaker = (G1C,) if circle == G0 else CIRCLES[CIRCLES.index(circle) :] if circle in (SINGLE, NONADJACENT) else ()
     return {name + later for name in (circle, *weaker) for later in ORDERS[ORDERS.index(order) :]}
 
 
 def broken_by(anomalies: set[str]) -> tuple[list[str], list[str]]:
-    """The levels that a system with these anomalies does not have: the weakest of them, and the others."""
+    """The levels that these anomalies violate: (the weakest ones, the others)."""
     broken = [level for level, forbidden in LEVELS.items() if forbidden & anomalies]
     weakest = [level for level in broken if not any(LEVELS[other] < LEVELS[level] for other in broken)]
     return weakest, [level for level in broken if level not in weakest]

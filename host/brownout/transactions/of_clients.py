@@ -1,4 +1,4 @@
-"""Judges the transactions that clients of a run had: their requests and answers are JSON."""
+"""Judges the transactions of a run's clients, whose requests and answers are JSON."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from .recorded import FUNCTIONS, LISTS, READ, Step, Transaction
 
 
 def transaction_of(item: Operation, place: int, model: str = LISTS) -> Transaction:
-    """ValueError or TypeError where the answer is none to what was asked."""
+    """Converts an operation. Raises ValueError or TypeError if the answer does not fit the request."""
     asked = json.loads(item.value or "")
     is_known = item.outcome is Outcome.OK
     told = json.loads(item.result or "") if is_known else asked
@@ -32,7 +32,7 @@ def transaction_of(item: Operation, place: int, model: str = LISTS) -> Transacti
 def problems(
     operations: Sequence[Operation], level: str, model: str = LISTS
 ) -> Iterator[tuple[str, tuple[Operation, ...]]]:
-    """One for each anomaly: a sentence, and the transactions that show it. They are called c1003-7: client, request."""
+    """Yields a sentence and the transactions for each anomaly, named by client and request, as in c1003-7."""
     asked = sorted(operations, key=lambda item: (item.finished_ns or item.invoked_ns, item.invoked_ns))
     made = []
     for place, item in enumerate(asked):

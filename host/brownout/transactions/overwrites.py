@@ -1,9 +1,9 @@
-"""Infers which values of a register were written after which, and finds the cycles that follow from that order.
+"""Infers the order in which a register's values were written, and finds the cycles that follow from that order.
 
-Unlike a read of a list, a read of a register does not show what was there before. Two things are taken for granted: the
-initial value comes first, and a write comes after what its own transaction read. Any other order is inferred only where
-the opposite order would be an anomaly that the consistency level forbids, so a correct system is never accused. Not
-every order can be inferred: deciding serializability of registers is NP-complete.
+Unlike a read of a list, a read of a register does not show earlier values. Two things are assumed: the initial value
+comes first, and a write comes after the values that its own transaction read. Any other order is inferred only if the
+opposite order would be an anomaly that the consistency level forbids, so a correct system is never blamed. Not every
+order can be inferred: deciding serializability of registers is NP-complete.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class Proof(NamedTuple):
 
 
 class Overwrites:
-    """The order of values that follows if cycles up to this kind, through this order (see names.py), do not occur."""
+    """The order of values that must hold if there is no cycle up to this kind, using this order (see names.py)."""
 
     def __init__(
         self, transactions: Sequence[Transaction], registers: Mapping[Any, Register], kind: str, order: str
@@ -166,10 +166,10 @@ def _told(proof: Proof, name: Name) -> str:
 def cycles_in(
     transactions: Sequence[Transaction], registers: Mapping[Any, Register], forbidden: frozenset[str]
 ) -> tuple[Graph, list[Finding]]:
-    """The graph with all that the level lets us infer, and the cycles that need the fewest assumptions.
+    """Returns the graph with every edge that the level allows inferring, and the cycles with the fewest assumptions.
 
     A cycle that rests on an inferred order shows only that it, or the anomaly which that order rules out, has occurred.
-    It is named after the milder of the two, so that no level is called broken that may hold.
+    It is named after the milder of the two, so that a level that may hold is never reported as violated.
     """
     premises = [(kind, order) for order in ORDERS for kind in (G0, G1C, SINGLE) if kind + order in forbidden]
 

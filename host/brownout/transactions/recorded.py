@@ -1,7 +1,7 @@
-"""Makes transactions of the events of a recorded history, in which each value is a list of writes and reads.
+"""Turns the events of a recorded history, in which each value is a list of writes and reads, into transactions.
 
-docs/checkers.md describes the events. An event that contradicts another, or that cannot be read, is a FormatError that
-names its line. Must not judge anything.
+docs/checkers.md describes the events. An event that is unreadable or contradicts another raises a FormatError that
+names its line. This module must not judge anything.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ FUNCTIONS: dict[str, dict[Any, str]] = {
     for model, words in ((LISTS, [("append", APPEND), ("r", READ)]), (REGISTERS, [("w", WRITE), ("r", READ)]))
 }
 
-Step = tuple[str, Any, Any]  # (APPEND or WRITE, key, value), or (READ, key, what it returned: of a list, a tuple)
+Step = tuple[str, Any, Any]  # (APPEND or WRITE, key, value), or (READ, key, result); a list's result is a tuple
 
 
 class Transaction(NamedTuple):
-    """What a client knows of one transaction.
+    """One transaction, as its client saw it.
 
-    outcome: `ok`; `fail` if it did not happen; `info` if nobody knows, and then reads are left out. began and ended are
-    places in the order of events, None where nobody told the beginning, or where no answer came.
+    outcome: `ok`, `fail` (it did not happen) or `info` (unknown). Reads are kept only for `ok`.
+    began, ended: positions in the order of events. None if no invocation was recorded, or the outcome is not `ok`.
     """
 
     process: Any
@@ -40,7 +40,7 @@ class Transaction(NamedTuple):
 
 
 def transactions_of(events: list[Event], model: str = LISTS, *, by_time: bool = False) -> list[Transaction]:
-    """In the order of their ends. A history without any invocation says nothing about what was at the same time."""
+    """The transactions, in the order of their ends. A history without invocations gives no real-time order."""
     ordered = placed(events, by_time=by_time)
     if not any(event.type == "invoke" for event in events):
         return [_ended(None, event, None, event, model) for _place, event in ordered]
@@ -48,7 +48,7 @@ def transactions_of(events: list[Event], model: str = LISTS, *, by_time: bool = 
 
 
 def _ended(began_at: Any, began: Event, ended_at: Any, ended: Event | None, model: str) -> Transaction:
-    """The transaction of these two events, which are one if nobody told its beginning."""
+    """Builds a transaction from its two events, which are the same event if no invocation was recorded."""
     outcome = "info" if ended is None else ended.type
     if outcome not in TYPES[1:]:
         raise FormatError(f"line {began.line}: unknown type {outcome!r}; allowed: {', '.join(TYPES)}")
@@ -87,7 +87,7 @@ def _told(value: Any) -> str:
 
 
 def _same_steps(began: Event, ended: Event, asked: tuple[Step, ...], steps: tuple[Step, ...]) -> None:
-    """FormatError where a transaction ends with other steps than it began with."""
+    """Raises FormatError if a transaction's completion has different steps from its invocation."""
     if len(asked) != len(steps) or any(
         old[:2] != new[:2] or (old[0] is not READ and old[2] != new[2]) for old, new in zip(asked, steps, strict=True)
     ):

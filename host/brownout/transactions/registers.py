@@ -1,6 +1,6 @@
-"""Finds what is wrong with single reads of registers, and indexes who wrote and who read each value.
+"""Finds anomalies in single reads of registers, and indexes which transactions wrote and read each value.
 
-A value is written to a key only once, so a read tells which transaction it saw. None is the initial value.
+Each value is written to a key only once, so a read identifies the transaction that it saw. None is the initial value.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from .recorded import WRITE, Transaction
 
 @dataclass(slots=True)
 class Register:
-    """One key. Transactions are numbers.
+    """One key. Each field maps values to transaction numbers.
 
-    writers: of every value. versions: of the values that others may read, which are the last that a transaction wrote,
-    unless it failed. readers: of every value that a committed transaction read and had not written itself.
+    writers: all values. versions: those that others may read: the last write of each transaction that did not fail.
+    readers: the values that committed transactions read and had not written themselves.
     """
 
     writers: dict[Any, int] = field(default_factory=dict)
@@ -35,7 +35,7 @@ def last_writes(transaction: Transaction) -> dict[Any, Any]:
 
 
 def registers_of(transactions: Sequence[Transaction]) -> dict[Any, Register]:
-    """FormatError where a value is written twice, since no read could tell the two writes apart."""
+    """Key -> its index. Raises FormatError if a value is written twice, since no read could tell the writes apart."""
     registers: dict[Any, Register] = defaultdict(Register)
     for number, transaction in enumerate(transactions):
         for function, key, value in transaction.steps:

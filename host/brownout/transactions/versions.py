@@ -1,6 +1,6 @@
-"""Finds the order in which elements were appended to each list: a read shows the order of all that it returned.
+"""Finds the order in which elements were appended to each list, from reads, which return elements in order.
 
-The longest read of a list counts. Must not judge transactions.
+The longest read of a list decides. This module must not judge transactions.
 """
 
 from __future__ import annotations
@@ -14,25 +14,25 @@ from ..linearizability.formats import FormatError
 from ..linearizability.models import UNTOLD
 from .recorded import APPEND, Transaction
 
-NOTHING: Any = object()  # stands before the first element: whoever saw an empty list saw this one last
+NOTHING: Any = object()  # a sentinel before the first element; the "last element" of an empty read
 
 
 @dataclass(slots=True)
 class Versions:
-    """One list. Transactions are numbers.
+    """One list. Transactions are identified by their numbers.
 
-    order: the elements as the longest read shows them, those left out that no transaction appended which may have taken
-    effect. unseen: appended after these, since no read shows them.
+    order: the elements of the longest read, without those that only a failed transaction, or none, appended.
+    unseen: the elements that no read shows, and which therefore come after those.
     """
 
-    appended: dict[Any, int] = field(default_factory=dict)  # element -> who appended it
-    aborted: dict[Any, int] = field(default_factory=dict)  # the same of transactions that failed
-    reads: list[tuple[int, tuple[Any, ...]]] = field(default_factory=list)  # (who, what), of committed transactions
+    appended: dict[Any, int] = field(default_factory=dict)  # element -> the transaction that appended it
+    aborted: dict[Any, int] = field(default_factory=dict)  # the same for transactions that failed
+    reads: list[tuple[int, tuple[Any, ...]]] = field(default_factory=list)  # (transaction, elements), if committed
     longest: tuple[int, tuple[Any, ...]] = (-1, ())
-    strays: list[tuple[int, tuple[Any, ...]]] = field(default_factory=list)  # those that it does not begin with
+    strays: list[tuple[int, tuple[Any, ...]]] = field(default_factory=list)  # reads that contradict `longest`
     order: list[Any] = field(default_factory=list)
     unseen: dict[Any, int] = field(default_factory=dict)
-    readers: dict[Any, list[int]] = field(default_factory=dict)  # the last element that they saw -> who
+    readers: dict[Any, list[int]] = field(default_factory=dict)  # element -> transactions whose read ended with it
     previous: dict[Any, Any] = field(default_factory=dict)  # element -> the one before it, or NOTHING
 
     @property
@@ -40,7 +40,7 @@ class Versions:
         return self.order[-1] if self.order else NOTHING
 
     def before(self, element: Any) -> Any:
-        """The element after which this one was appended; of an unseen one, the last that was seen. UNTOLD: unknown."""
+        """The element before this one; for an unseen element, the last one that was seen. UNTOLD if it is unknown."""
         return self.previous.get(element, self.last if element in self.unseen else UNTOLD)
 
     def put_in_order(self) -> None:
@@ -58,7 +58,7 @@ class Versions:
 
 
 def versions_of(transactions: Sequence[Transaction]) -> dict[Any, Versions]:
-    """Key -> its list. FormatError where an element is appended twice, since no read could tell the two apart."""
+    """Key -> its list. Raises FormatError if an element is appended twice, since no read could tell the two apart."""
     lists: dict[Any, Versions] = {}
     for number, transaction in enumerate(transactions):
         committed = transaction.outcome == "ok"
