@@ -1,1 +1,1 @@
-"""A run in the formats of others: one file a format, each with `export(run, out) -> Path`. Must not judge a run."""
+"""Exports a run to other formats: one module per format, with `export(run, out) -> Path`. None may judge a run."""

@@ -1,7 +1,7 @@
-"""A run's folder as one archive, which checks and replays wherever brownout is installed.
+"""Packs a run's folder into one archive, which can be checked and replayed wherever brownout is installed.
 
-The same folder gives the same bytes. Must hold all of the run, but no owners and no folders of this machine: paths in
-the run's documents lose the folders that they begin with.
+The same folder always gives the same bytes. The archive must contain the whole run, but no file owners and no folder
+names from this machine, so leading folders are stripped from the paths in the run's documents.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ README = """The run {run}, of brownout.
 """
 
 
-TELLING = (MANIFEST, VERDICT, FAULTS, REPORT)  # and logs may name folders; other files do not
+TELLING = (MANIFEST, VERDICT, FAULTS, REPORT)  # only these files and the logs can contain folder names
 
 
 def export(run: Path, out: Path) -> Path:
@@ -59,14 +59,14 @@ def export(run: Path, out: Path) -> Path:
                     data = folders.sub(b"", data)
                 if inside == FAULTS:
                     cut = f"{zlib.crc32(data):08x}"
-                elif inside == MANIFEST and FAULTS in sums:  # which comes later
+                elif inside == MANIFEST and FAULTS in sums:  # FAULTS sorts first, so `cut` is its new checksum
                     data = data.replace(sums[FAULTS].encode(), cut.encode())
                 _add(archive, f"{name}/{inside}", data)
     return out
 
 
 def _folders(run: Path, manifest: Mapping[str, Any]) -> re.Pattern[bytes]:
-    """Matches the folders that a run's documents may name: where it lies, where it was made, and who made it."""
+    """Matches the folders that a run's documents may name: its current and original location, and the user's home."""
     lab = manifest.get("lab", {}).get("directory")
     rig = manifest.get("rig_file")
     known = [run.absolute().parent, run.resolve().parent, Path.home()]

@@ -1,6 +1,6 @@
-"""A run's history of registers in EDN as transactions, as elle.rw-register reads them. Must not judge a run.
+"""Exports a run's register operations as EDN transactions for elle.rw-register. Must not judge a run.
 
-Each operation is a transaction of reads `[:r key value]` and writes `[:w key value]`; a compare-and-set is one of both.
+Each operation becomes a transaction of reads `[:r key value]` and writes `[:w key value]`; a cas has one of each.
 """
 
 from __future__ import annotations
@@ -29,5 +29,5 @@ def _steps(event: Event) -> list[str]:
     if event.function == "write":
         return [f"[:w {key} {written(event.value)}]"]
     expected, new = event.value
-    seen = expected if event.type == "ok" else None  # only then it is known what was there
+    seen = expected if event.type == "ok" else None  # the old value is known only if the cas succeeded
     return [f"[:r {key} {written(seen)}]", f"[:w {key} {written(new)}]"]

@@ -1,7 +1,7 @@
-"""A run's history of registers in EDN, one map a line, as Jepsen writes history.edn. Must not judge a run.
+"""Exports a run's register operations as EDN, one map per line, like Jepsen's history.edn. Must not judge a run.
 
-With several keys, each value is a pair `[key value]`, as in Jepsen's independent tests. With one key, values stand
-alone, as Knossos takes them, and the key has a field of its own.
+With several keys, each value is a pair `[key value]`, as in Jepsen's independent tests. With one key, values are plain,
+as Knossos expects, and the key has its own field.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def _line(event: Event, in_pairs: bool) -> str:
 
 
 def edn_map(event: Event, function: str, value: str, **more: str) -> str:
-    """An event as Jepsen writes one. value, more: in EDN already."""
+    """Formats an event as Jepsen does. `value` and `more` must already be EDN."""
     fields = {
         "index": str(event.index),
         "time": written(event.time_ns),

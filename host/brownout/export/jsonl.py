@@ -1,4 +1,4 @@
-"""A run's history of registers in JSON Lines, one event a line, as `brownout check` reads it. Must not judge a run."""
+"""Exports a run's register operations as JSON Lines that `brownout check` can read. Must not judge a run."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def export(run: Path, out: Path) -> Path:
 
 
 def _document(event: Event) -> dict[str, Any]:
-    """error and found only where the event has them."""
+    """An event as a JSON object; `error` and `found` appear only if they are set."""
     names = {"time_ns": "time", "function": "f"}
     told = {names.get(name, name): value for name, value in vars(event).items()}
     return {name: value for name, value in told.items() if value is not None or name not in ("error", "found")}

@@ -1,6 +1,6 @@
-"""The client operations of a run as Jepsen's events: what happened to the registers of the log, in order.
+"""Converts a run's client operations on the log's registers into an ordered list of Jepsen events.
 
-Only operations that the log orders: those of gossip have another promise than a register's. Must not judge them.
+Gossip operations are left out, because they do not have a register's guarantees. This module must not judge a run.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ FUNCTIONS = {"put": "write", "get": "read", "cas": "cas"}
 
 @dataclass(frozen=True)
 class Event:
-    """One line. error: why it is fail or info. found: what a cas saw instead of the expected value."""
+    """One line. error: the reason for `fail` or `info`. found: the value that a cas saw instead of the expected one."""
 
     index: int
     time_ns: int | None
@@ -31,9 +31,10 @@ class Event:
 
 
 def register_events(history: History) -> list[Event]:
-    """Invocations and completions in order of time; at the same time, invocations first, so that they are concurrent.
+    """Invocations and completions in time order. On a tie invocations come first, so that operations are concurrent.
 
-    An operation whose result is unknown is an info at the end, as it may happen until then. UsageError without any.
+    An operation with an unknown result gets an `info` event at the very end, since it may take effect until then.
+    Raises UsageError if the run has no such operations at all.
     """
     wanted = _one_at_a_time([item for item in history.operations if item.operation in LOG_OPERATIONS])
     if not wanted:

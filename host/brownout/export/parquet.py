@@ -1,4 +1,4 @@
-"""Every event of a run as Parquet, in the order of time; the columns are those of `table.py`. Must not judge a run."""
+"""Exports a run's events as Parquet, in time order, with the columns of `table.py`. Must not judge a run."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A run as a trace for Perfetto or chrome://tracing: boards, clients and faults as tracks. Must not judge a run.
+"""Exports a run as a trace for Perfetto or chrome://tracing, with tracks for boards, clients and faults.
 
-The JSON of "Trace Event Format" (Google): microseconds; metadata (M), slices (X) and instants (i).
+Uses Google's JSON Trace Event Format: microseconds; metadata (M), slices (X) and instants (i). Must not judge a run.
 """
 
 from __future__ import annotations

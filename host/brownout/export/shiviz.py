@@ -1,8 +1,8 @@
-"""A run as a log for ShiViz: what boards and clients did, with vector clocks of what certainly came before what.
+"""Exports a run as a ShiViz log: the events of boards and clients, with vector clocks for their proven causal order.
 
-Two lines an event: `host {clock}` and its text; the expression for ShiViz is PARSER. A message is only in the clocks
-where the record proves one: an update and its merging, a proposal and the votes for it, a command and its submission,
-its application and the answer. So what is shown as concurrent may have been ordered. Must not judge a run.
+Each event has two lines, `host {clock}` and its text; PARSER is the expression to give ShiViz. The clocks include a
+message only if the record proves it: an update and its merge, a proposal and its votes, a command and its submission,
+its application and the answer. Events shown as concurrent may therefore have been ordered. Must not judge a run.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from ..replacing import write_text
 
 SUFFIX = ".shiviz.log"
 PARSER = r"(?<host>\S*) (?<clock>{.*})\n(?<event>.*)"
-KINDS = ("boot", "written", "merged", "submitted", "applied")  # and what protocols vote by
+KINDS = ("boot", "written", "merged", "submitted", "applied")  # in addition to the protocols' voting events
 
 
 @dataclass
 class Step:
-    """One event of one host. causes: names of steps elsewhere that came before; name: what others call it."""
+    """One event of one host. causes: the names of steps on other hosts that precede it. name: its own name."""
 
     host: str
     text: str
@@ -89,7 +89,7 @@ def _of_client(item: Operation) -> list[Step]:
 def clocked(hosts: dict[str, list[Step]]) -> list[tuple[Step, dict[str, int]]]:
     """Every step with its vector clock, in an order in which causes come first.
 
-    Boards that lie may name a cause that comes after its effect. Then the earliest waiting step goes on without it.
+    A lying board may name a cause that comes after its effect. The earliest waiting step then proceeds without it.
     """
     known = {step.name for of_host in hosts.values() for step in of_host if step.name is not None}
     done: dict[Hashable, dict[str, int]] = {}

@@ -1,7 +1,7 @@
-"""Every event of a run as one table, with the host's time of each by its board's clock: what CSV and Parquet share.
+"""Writes all events of a run as one table, for the CSV and Parquet exports.
 
-at_ns is nanoseconds of the host's clock, bound_ns how far off it may be (empty: nothing bounds it). Events never pass
-through Python. Must not judge a run.
+at_ns is the board's time converted to host nanoseconds, and bound_ns its possible error (empty if unbounded). Events
+never pass through Python. This module must not judge a run.
 """
 
 from __future__ import annotations

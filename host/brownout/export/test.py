@@ -1,7 +1,7 @@
-"""Turns a run that violated a check into a pytest file that fails for the same reason until the firmware is mended.
+"""Turns a run that violated a check into a pytest file that fails for the same reason until the firmware is fixed.
 
-The run is shrunk with the firmware that its boards ran; the test runs the small campaign on simulated boards with the
-firmware that Python imports then. So it needs no hardware, no broker and not the run.
+The run is shrunk with the firmware that its boards ran. The test runs the shrunk campaign on simulated boards, with
+whichever firmware Python imports at that time, so it needs no hardware, no broker and no copy of the run.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def test_{name}(tmp_path: Path) -> None:
 {copying}    assert violations(tmp_path / "campaign.toml", CHECK, SEEDS) == []
 '''
 
-# Where the campaign brings protocols and a check of its own: what is mended lies beside the test.
+# For a campaign with its own protocols and check: fixed versions of those files go next to the test.
 OWN = """SOURCES = {sources!r}  # as the run had them; a file of that name beside this one counts instead
 """
 COPYING = """    for name, text in SOURCES.items():
@@ -52,7 +52,7 @@ COPYING = """    for name, text in SOURCES.items():
 """
 
 
-# Where a program answers for the boards: it stays where it is, and is found from the test's folder.
+# For a run of a program: the program is not copied, but found relative to the test's folder.
 PLACE = '.replace("FOLDER", str(Path(__file__).parent.resolve() / {folder!r}))'
 
 
@@ -64,7 +64,7 @@ def export(
     time_limit_s: float = DEFAULT_LIMIT_S,
     progress: Callable[[str, dict[str, int]], None] = lambda _what, _size: None,
 ) -> Path:
-    """Write the test and return its path: `out`, or test_<campaign>_<check>.py here. UsageError: nothing to test."""
+    """Writes the test to `out` or ./test_<campaign>_<check>.py, and returns its path. UsageError: nothing to test."""
     recorded = read_run(run)
     place_for(out or Path("test_of_a_run.py"))
     shrunk = shrink(recorded, load_rig("sim"), check=check, time_limit_s=time_limit_s, progress=progress)
