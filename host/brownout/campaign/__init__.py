@@ -1,1 +1,1 @@
-"""A campaign as data: its file, and the plan that a seed makes of it. Must not carry it out."""
+"""Campaigns as data: the file format, and the plan that a seed produces. Must not run a campaign."""

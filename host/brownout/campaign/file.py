@@ -30,8 +30,8 @@ from .under_test import UnderTest, check_faults, read_under_test
 from .workload import PlannedOperation, WorkloadPlan, read_workload
 
 LONGEST_S = 86_400.0
-# Timings of a board's configuration that a campaign may set: least, most, and what each is. Their defaults are boards'
-# own, in config.py of the firmware.
+# The board timings that a campaign may set: (minimum, maximum, description). The defaults are in the firmware's
+# config.py.
 TIMINGS = {
     "tick_ms": (1, 1000, "interval between calls of `on_tick`"),
     "gossip_period_ms": (10, 60_000, "interval between gossip rounds"),
@@ -53,7 +53,7 @@ TIMINGS = {
     "metrics_period_ms": (10, 600_000, "interval between `metrics` events"),
     "seed": (0, LARGEST_SEED, "seeds the boards' random numbers, and so random timeouts; defaults to the run's seed"),
 }
-BOUNDS = {  # of what a board holds, likewise
+BOUNDS = {  # limits on what a board stores, in the same format
     "log_entries": (2, 64, "decisions that the log keeps for boards that are behind"),
     "store_keys": (8, 64, "maximum number of keys in a store"),
     "sessions": (9, 32, "number of clients whose last reply is remembered"),
@@ -61,13 +61,13 @@ BOUNDS = {  # of what a board holds, likewise
     "journal_blocks": (6, 32, "size of the journal in flash blocks"),
 }
 MOST_VOTERS = 16
-MOST_NODES = 60  # of Maelstrom, which do not run our firmware and so do not have its bound
-Selector = str | tuple[str, ...]  # one of the words, random:K, or names
+MOST_NODES = 60  # Maelstrom nodes do not run Brownout's firmware, so its limit does not apply
+Selector = str | tuple[str, ...]  # a selector word, random:K, or board names
 
 
 @dataclass(frozen=True)
 class FaultSpec:
-    """One [[fault]] of a campaign. `place` is where it stands, for messages."""
+    """One [[fault]] of a campaign. `place` is its location in the file, for error messages."""
 
     place: str
     kind: str
@@ -79,10 +79,10 @@ class FaultSpec:
     shape: str | None = None
     groups: tuple[tuple[str, ...], ...] | None = None
     parameters: Mapping[str, Any] = field(default_factory=dict)
-    instead: str | None = None  # the kind of fault that takes its place if the rig cannot do it, or `nothing`
+    instead: str | None = None  # the kind to substitute if the rig does not support this one, or `nothing`
 
     def among(self, left: Callable[[Sequence[str]], tuple[str, ...]]) -> FaultSpec | None:
-        """The fault as it meets the boards that are left; None where it meets none. left: of some names."""
+        """Restricts the fault to the boards that `left` keeps from a list of names. Returns None if too few remain."""
         select = left(self.select) if isinstance(self.select, tuple) else self.select
         groups = self.groups and tuple(group for group in map(left, self.groups) if group)
         ends = {end: left(self.parameters[end]) for end in ("from", "to") if self.parameters.get(end)}
@@ -93,7 +93,7 @@ class FaultSpec:
 
 @dataclass(frozen=True)
 class NemesisSpec:
-    """Faults drawn by the seed: one of `kinds` every so often, each for so long."""
+    """Random faults: one of `kinds` at intervals within `every_s`, each lasting a time within `for_s`."""
 
     kinds: tuple[str, ...]
     every_s: tuple[float, float]
@@ -102,13 +102,13 @@ class NemesisSpec:
 
 @dataclass(frozen=True)
 class ChecksSpec:
-    """Bounds for the checkers, counted from the last heal."""
+    """Limits for the checkers. Times are counted from when the last fault is healed."""
 
     progress_within_s: float = 10.0
     converge_within_s: float = 10.0
-    operations_at_least: int = 10  # a run that did fewer says nothing
-    ranges: Mapping[str, tuple[int, int]] = field(default_factory=dict)  # key of a register -> least and most
-    reroute_within_s: float = 3.0  # from the death of a broker to the first message by another route
+    operations_at_least: int = 10  # a run with fewer operations is inconclusive
+    ranges: Mapping[str, tuple[int, int]] = field(default_factory=dict)  # register key -> (minimum, maximum)
+    reroute_within_s: float = 3.0  # from a broker's failure to the first message over another route
 
 
 @dataclass(frozen=True)
@@ -120,30 +120,30 @@ class Campaign:
     voters: int
     learners: int = 0
     serial_only: int = 0
-    timing: Mapping[str, int] = field(default_factory=dict)  # also [bounds]: numbers of the boards' configuration
+    timing: Mapping[str, int] = field(default_factory=dict)  # board configuration from [timing] and [bounds]
     protocols: tuple[str, ...] = ()
     options: Mapping[str, Mapping[str, int]] = field(default_factory=dict)  # by protocol
     workload: WorkloadPlan = field(default_factory=WorkloadPlan)
     faults: tuple[FaultSpec, ...] = ()
     nemesis: NemesisSpec | None = None
     checks: ChecksSpec = field(default_factory=ChecksSpec)
-    checker: str | None = None  # the file of a check of its own
-    sources: Mapping[str, str] = field(default_factory=dict)  # its own protocols and checker: file name -> text
+    checker: str | None = None  # the file name of the user's own check
+    sources: Mapping[str, str] = field(default_factory=dict)  # the user's protocols and check: file name -> text
     sites: Sites | None = None
-    expects: tuple[str, ...] = ()  # checks that are to find a violation; empty where the run is to be valid
-    under_test: UnderTest | None = None  # boards run somebody else's firmware, and no protocols of ours
-    program: Program | None = None  # what answers for each board in place of protocols
+    expects: tuple[str, ...] = ()  # checks that should find a violation; empty if the run should be valid
+    under_test: UnderTest | None = None  # set if the boards run third-party firmware instead of protocols
+    program: Program | None = None  # a program that each board runs instead of protocols
 
     @property
     def boards(self) -> int:
         return self.voters + self.learners
 
     def doing(self, operations: Iterable[PlannedOperation]) -> Campaign:
-        """The same with these operations of clients."""
+        """Returns a copy of the campaign with these client operations."""
         return replace(self, workload=replace(self.workload, operations=tuple(operations)))
 
     def came_true(self, document: Mapping[str, Any]) -> bool:
-        """True if a run's verdict.json is as the campaign wants it: `valid`, or with the violations that it expects."""
+        """Whether a run's verdict.json is as expected: `valid`, or with all violations listed in `expects`."""
         if not self.expects:
             return bool(document["verdict"] == "valid")
         found = {check["name"] for check in document["checks"] if check["verdict"] == "invalid"}
@@ -151,12 +151,12 @@ class Campaign:
 
     @property
     def kinds(self) -> tuple[str, ...]:
-        """Every kind of fault that may come up, sorted."""
+        """All kinds of faults that may occur, sorted."""
         return tuple(sorted({fault.kind for fault in self.faults} | set(self.nemesis.kinds if self.nemesis else ())))
 
 
 def load_campaign(name: str) -> Campaign:
-    """The campaign of that file, or of that name among those that are shipped."""
+    """Loads a campaign, given the name of a bundled one or the path of a file."""
     shipped = resources.campaigns() | resources.outages()
     if name in shipped:
         return read_campaign(shipped[name])
@@ -205,7 +205,7 @@ def parse_campaign(document: Table) -> Campaign:
 
 
 def _outage(document: Table) -> Campaign:
-    """A campaign for firmware that is not ours: faults, and what boards show from outside."""
+    """Parses an outage test: a campaign for third-party firmware, which is observed only from outside."""
     document.only("campaign", "under_test", "fault", "nemesis", "checks")
     document.table("checks", {}).only("file")
     head = document.table("campaign")
@@ -222,7 +222,7 @@ def _outage(document: Table) -> Campaign:
 
 
 def _common(document: Table, head: Table, example: str) -> dict[str, Any]:
-    """The fields that every campaign has, whatever its boards run. example: of a check that may be expected to fail."""
+    """Reads the fields that all campaigns have. example: the name of a check, for the error about `expects`."""
     duration_s = head.seconds("duration_s", 0.5, LONGEST_S)
     for table in document.tables("fault"):
         if "body" in table and "program" not in document:
@@ -244,7 +244,7 @@ def _common(document: Table, head: Table, example: str) -> dict[str, Any]:
 
 
 def _protocols(head: Table) -> tuple[tuple[str, ...], dict[str, str]]:
-    """The names of the protocols, and the texts of those that are files beside the campaign."""
+    """Returns the protocols' names, and the source of those that are files next to the campaign."""
     sources: dict[str, str] = {}
     names = []
     for name in head.texts("protocols", registry.DEFAULT):
@@ -271,12 +271,12 @@ def _protocols(head: Table) -> tuple[tuple[str, ...], dict[str, str]]:
 
 
 def _ships(table: Table, file: str) -> bool:
-    """Whether this is the file of a protocol that ships, as a campaign that `new protocol` made names it."""
+    """Whether this file is a bundled protocol. Campaigns written by `new protocol` name their protocol by file."""
     return file.endswith(".py") and Path(table.source).parent in resources.protocol_folders()
 
 
 def _own_file(table: Table, key: str, name: str) -> tuple[str, str]:
-    """(file name, text) of a file that lies beside the campaign's."""
+    """Returns the name and text of a Python file, given its path relative to the campaign."""
     path = Path(table.source).parent / name
     if path.suffix != ".py" or not path.stem.isidentifier():
         raise table.error(key, shown(name), "a file of Python, its name of letters, digits and _, such as my.py")
@@ -287,7 +287,7 @@ def _own_file(table: Table, key: str, name: str) -> tuple[str, str]:
 
 
 def _numbers(table: Table, rows: Mapping[str, tuple[int, int, str]]) -> dict[str, int]:
-    """Some numbers of the boards' configuration."""
+    """Reads the [timing] or [bounds] table."""
     table.only(*rows)
     numbers = {name: table.integer(name, least, most) for name, (least, most, _) in rows.items() if name in table}
     config = registry.lone_config(numbers)
@@ -297,7 +297,7 @@ def _numbers(table: Table, rows: Mapping[str, tuple[int, int, str]]) -> dict[str
 
 
 def _options(document: Table, names: tuple[str, ...]) -> dict[str, dict[str, int]]:
-    """The [protocol.NAME] tables, checked by the very code that checks them on a board."""
+    """Reads the [protocol.NAME] tables, and validates them with the same code that a board uses."""
     tables = document.table("protocol", {})
     tables.only(*names)
     options = {}
@@ -444,7 +444,7 @@ def _checks(table: Table) -> ChecksSpec:
 
 
 def _ranges(table: Table) -> dict[str, tuple[int, int]]:
-    """[checks.ranges]: what the value of a register may be; see analysis/anomalies.py."""
+    """Reads [checks.ranges], the allowed values of each register; see analysis/anomalies.py."""
     if len(table.values) > MAX_KEYS:
         raise UsageError(
             f"{table.source}: {table.place}: there are {len(table.values)}; allowed: up to {MAX_KEYS} keys"

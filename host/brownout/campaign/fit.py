@@ -1,10 +1,10 @@
-"""Makes a campaign fit the boards that there are: fewer, slower, or without what some of its faults need.
+"""Adapts a campaign to the available boards, which may be fewer, slower, or unable to do some of its faults.
 
-    fit(campaign, rig)  ->  (the campaign as that rig can do it, a sentence for each thing that was changed)
+    fit(campaign, rig)  ->  (the adapted campaign, a note for each change)
 
-A campaign that fits is given back as it is. Only boards at this machine make one smaller or slower: elsewhere a rig
-that lacks something is an error. A campaign names the substitute of a fault itself (`instead`). Must not draw anything:
-the planner does, by the seed.
+A campaign that already fits is returned unchanged. The number of boards is reduced only on a desk rig; elsewhere too
+few boards are an error. The campaign itself names the substitute for a fault (`instead`). Must not make random choices:
+the planner makes those, from the seed.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ from ..protocols.registry import lone_config
 from ..rig.file import Rig
 from .file import BOUNDS, LONGEST_S, TIMINGS, Campaign, FaultSpec
 
-LEAST = 3  # voters: with fewer, none can fail
+LEAST = 3  # voters; a smaller cluster tolerates no failure
 NOTHING = "nothing"
-MOST_REPEATED = 10_000  # faults: each waits in a thread of its own
+MOST_REPEATED = 10_000  # faults; each one waits in its own thread
 
 
 def fit(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[str, ...]]:
@@ -36,7 +36,7 @@ def fit(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[str, ...]]:
     if rig.place.fits_campaigns:
         campaign = _smaller(campaign, rig, notes)
     why, times = rig.pace
-    made_for_boards = campaign.timing or campaign.under_test  # its times are those of its own boards
+    made_for_boards = campaign.timing or campaign.under_test  # its times already suit its boards
     if times > 1 and not made_for_boards:
         campaign = slower(campaign, times)
         notes.append(f"{times:g} times as slow: {why}")
@@ -44,9 +44,9 @@ def fit(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[str, ...]]:
 
 
 def support_of(campaign: Campaign, rig: Rig) -> Mapping[str, Support]:
-    """What the rig can do to that campaign's boards.
+    """Returns which faults the rig supports for this campaign's boards.
 
-    Emulated chips with firmware that is not ours have no network, and of Maelstrom's nodes only the outside is known.
+    Emulated chips have no network when they run third-party firmware, and Maelstrom nodes are black boxes.
     """
     if campaign.program is not None and campaign.program.speaks == MAELSTROM:
         return {kind: support if kind in FAULTS else Support.ABSENT for kind, support in rig.support.items()}
@@ -92,18 +92,18 @@ def _smaller(campaign: Campaign, rig: Rig, notes: list[str]) -> Campaign:
 
 
 def _without(fault: FaultSpec, gone: set[str], voters: int, switched: bool) -> FaultSpec | None:
-    """The fault without the boards that are gone; None if nothing is left. switched: boards' power can be switched."""
+    """Removes the `gone` boards from a fault, or returns None to drop it. switched: the rig can switch power."""
     if fault.shape is not None and kinds.LEAST_VOTERS[fault.shape] > voters:
         return None
     among = fault.among(lambda names: tuple(name for name in names if name not in gone))
     if among is not None and kinds.KINDS[fault.kind].carried_out_by == kinds.TRAP and not switched:
-        # Nothing brings back the power that the board would let go of.
+        # Nothing could restore the power after the board had cut it.
         return replace(among, parameters={**among.parameters, "action": "halt"})
     return among
 
 
 def lasting(campaign: Campaign, for_s: float) -> Campaign:
-    """The campaign with another duration: a nemesis draws until then, and listed faults repeat or are left out."""
+    """Changes a campaign's duration. A nemesis fills the new duration; listed faults are repeated or dropped."""
     if not 0.5 <= for_s <= LONGEST_S:
         raise UsageError(f"--for: {for_s:g} s; allowed: from 0.5 s to {LONGEST_S / 3600:g} h")
     rounds = range(ceil(for_s / campaign.duration_s))
@@ -118,7 +118,7 @@ def lasting(campaign: Campaign, for_s: float) -> Campaign:
 
 
 def slower(campaign: Campaign, times: float) -> Campaign:
-    """The same campaign with all times multiplied by `times`, and the clients' load divided by its square."""
+    """Multiplies all times of a campaign by `times`, and divides the clients' load by its square."""
     usual = lone_config({})
     timing = {
         name: round(campaign.timing.get(name, getattr(usual, name)) * times)
@@ -145,7 +145,7 @@ def slower(campaign: Campaign, times: float) -> Campaign:
 
 
 def _slower(times: float, part: Any) -> Any:
-    """A part of a campaign with its own times, which are the fields that end in _s, multiplied."""
+    """Multiplies the times of one part of a campaign, which are the fields that end in _s."""
 
     def scaled(value: Any) -> Any:
         return tuple(map(scaled, value)) if isinstance(value, tuple) else round(value * times, 3)

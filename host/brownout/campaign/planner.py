@@ -34,7 +34,7 @@ from .under_test import UnderTest
 PROPOSER = "proposer"
 AS_IN_CAMPAIGN = ("protocols", "options", "checker", "sources", "sites", "under_test", "program")  # copied to the plan
 NEMESIS = "nemesis"  # the table that draws random faults; error messages name it as their place
-LEAST_DRIFT_MS = 50  # a smaller clock drift cannot be told from delays of telemetry
+LEAST_DRIFT_MS = 50  # a smaller drift is indistinguishable from telemetry delays
 
 
 @dataclass(frozen=True)
@@ -56,7 +56,7 @@ class Plan:
     checker: str | None = None  # the file name of the user's own check
     sources: Mapping[str, str] = field(default_factory=dict)  # the user's protocols and check: file name -> text
     sites: Sites | None = None
-    under_test: UnderTest | None = None  # the firmware of the boards, if it is not ours
+    under_test: UnderTest | None = None  # set if the boards run third-party firmware
     program: Program | None = None  # a program that each board runs instead of protocols
 
     @property
@@ -79,7 +79,7 @@ class Plan:
 
 
 def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
-    """Plan the campaign on that rig. UsageError names what the rig lacks, or what is wrong in the campaign."""
+    """Plans the campaign on this rig. Raises UsageError if the rig lacks something or the campaign is wrong."""
     check_support(campaign, rig)
     load_own(campaign.checker, campaign.sources, campaign.program)
     if campaign.sites is not None and not rig.place.made:
@@ -132,7 +132,7 @@ def load_own(checker: str | None, sources: Mapping[str, str], program: Program |
 
 
 def check_support(campaign: Campaign, rig: Rig) -> None:
-    """Refuse a campaign with a kind of fault that is absent from the rig, or with firmware that it cannot run."""
+    """Refuses a campaign if the rig does not support one of its faults, or cannot run its firmware."""
     if campaign.under_test is not None and rig.place.imports_firmware:
         raise UsageError(
             f"{rig.source}: simulated boards run Brownout's own firmware alone; for campaign {campaign.name!r} --rig"
@@ -166,7 +166,7 @@ def check_support(campaign: Campaign, rig: Rig) -> None:
 
 
 def names_that_fit(rig: Rig) -> list[str]:
-    """The shipped campaigns that can run on this rig, with fewer boards if need be, and should end `valid`."""
+    """Returns the bundled campaigns that run on this rig, with fewer boards if need be, and should end `valid`."""
     fitting = []
     for name in resources.campaigns():
         campaign, _notes = fit(load_campaign(name), rig)

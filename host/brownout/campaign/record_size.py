@@ -1,6 +1,6 @@
-"""Refuses campaigns whose checks would need too much memory: they hold every event of a run.
+"""Refuses campaigns whose checks would need too much memory. Checks keep every event of a run in memory.
 
-Must not know how anything is judged. Measured on five boards with 476 events a second: 500 bytes an event, and 150 MB.
+Must not know how checks work. Measured on five boards at 476 events per second: 500 bytes per event, and 150 MB.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ from .planner import Plan
 
 BYTES_AN_EVENT = 500
 MOST_BYTES = 4 << 30
-EVENTS_A_VOTE = 4  # of each board: it votes twice, decides and applies
-EVENTS_A_SECOND = 2  # of each board, whatever clients do: digests and metrics
+EVENTS_A_VOTE = 4  # per board: it votes twice, decides and applies
+EVENTS_A_SECOND = 2  # per board, regardless of load: digests and metrics
 
 
 def expected_events(plan: Plan) -> int:
-    """About how many events the boards of this plan will tell."""
+    """Estimates how many events the boards will report."""
     load, boards = plan.workload, len(plan.boards)
     loaded_s = min(plan.duration_s, load.get("full_s") or plan.duration_s)
     operations = len(load.get("operations", ())) or load["operations_per_s"] * loaded_s
@@ -26,7 +26,7 @@ def expected_events(plan: Plan) -> int:
 
 
 def refuse_unjudgeable(plan: Plan) -> None:
-    """UsageError, before a run of hours, if its verdict would take too much memory."""
+    """Raises UsageError, before hours are spent on the run, if checking it would take too much memory."""
     events = expected_events(plan)
     if events * BYTES_AN_EVENT <= MOST_BYTES:
         return

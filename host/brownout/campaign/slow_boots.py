@@ -1,7 +1,7 @@
-"""Makes room in a plan for boards that take long to start, as ESP32s do: some ten seconds until they reach the broker.
+"""Adds pauses to a plan for boards that boot slowly. An ESP32 needs about ten seconds to reach the broker.
 
-A fault that meets a board which is still starting cannot be proven: a split cuts nothing that the board would have
-sent. Must not measure: the testbed does, when it first gives the boards power.
+A fault that hits a board while it is booting cannot be proven: a split, for example, has no traffic to block. Must not
+measure boot times: the testbed does that when it first powers the boards on.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from ..faults.kinds import POWER_FAULTS
 from ..faults.planned import PlannedFault
 from .planner import Plan
 
-QUICK_S = 3.0  # boards that start within this time get the plan as it is
+QUICK_S = 3.0  # if boards boot within this time, the plan is unchanged
 
 
 def with_time_to_boot(plan: Plan, boot_s: float) -> Plan:
-    """The plan with a pause after each power fault, so that no fault begins until `boot_s` after its end.
+    """Inserts a pause after each power fault, so that no fault begins within `boot_s` of its end.
 
-    Faults keep their order, and those that overlap still do: what lasts over a pause lasts that much longer.
+    Faults keep their order and their overlaps: a fault that spans a pause is extended by it.
     """
     if boot_s <= QUICK_S:
         return plan

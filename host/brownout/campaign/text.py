@@ -1,6 +1,6 @@
-"""Writes a campaign as TOML, which file.py reads back to the same campaign.
+"""Writes a campaign as TOML that file.py reads back unchanged.
 
-Must not hold rules of its own about what a campaign may say.
+Must not have its own rules about what a campaign may contain.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from .workload import PlannedOperation, WorkloadPlan
 
 
 def campaign_text(campaign: Campaign, comment: str = "") -> str:
-    """Returns the campaign as the text of a TOML file. comment: stands above it."""
+    """Returns the campaign as the text of a TOML file, with `comment` at the top."""
     is_ours = campaign.under_test is None
     head = {
         "name": campaign.name,
@@ -49,7 +49,7 @@ def _boards(campaign: Campaign) -> dict[str, Any]:
 
 
 def _what_runs(campaign: Campaign) -> list[str]:
-    """The tables of boards with our firmware, or with a program."""
+    """Returns the tables for boards that run Brownout's firmware or a program."""
     parts = []
     for name, allowed in (("timing", TIMINGS), ("bounds", BOUNDS)):
         numbers = {key: value for key, value in campaign.timing.items() if key in allowed}
@@ -75,7 +75,7 @@ def _under_test(under_test: UnderTest) -> str:
 
 
 def _with_signs(rows: Mapping[str, Any]) -> dict[str, Any]:
-    """The keys that are set, with signs as a file has them."""
+    """Returns the keys that are set, with `works` and `alone` in the form used in a file."""
     written = {key: dict([value]) if key in ("works", "alone") else value for key, value in rows.items() if value}
     if rows["works"] and rows["works"][0] == LINE and not rows["alone"]:
         return {"works": written["works"], "alone": False, **written}
@@ -83,7 +83,7 @@ def _with_signs(rows: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _own(campaign: Campaign, name: str) -> str:
-    """Returns the protocol's name, or the file of one that is not the firmware's."""
+    """Returns the protocol's name, or its file name if the user supplied it."""
     return f"{name}.py" if f"{name}.py" in campaign.sources else name
 
 
@@ -98,7 +98,7 @@ def _operation(entry: PlannedOperation) -> dict[str, Any]:
 
 
 def _fault(fault: FaultSpec) -> dict[str, Any]:
-    """The keys of a [[fault]], only those that its kind takes."""
+    """Returns the keys of a [[fault]] table, limited to those that its kind accepts."""
     rows: dict[str, Any] = {"kind": fault.kind, "at_s": fault.at_s}
     if KINDS[fault.kind].lasts:
         rows["for_s"] = fault.for_s

@@ -1,13 +1,13 @@
-"""What a campaign says of firmware that is not ours: how it shows from outside that it works, and what it promises.
+"""The [under_test] table: how third-party firmware shows that it works, and what it promises to keep.
 
     [under_test]
     works = { line = "^sent " }                      # or topic, port or http; `{board}` stands for a board's name
-    every_s = 2                                      # a board that works says so at least as often
-    promised = 'saved (?P<key>\\S+) (?P<value>.*)'    # a console line; what it names has to outlive a power cut
-    found = 'have (?P<key>\\S+) (?P<value>.*)'        # what the board still knows after its start
-    forgot = 'no settings'                           # a line of a start that finds nothing
+    every_s = 2                                      # a working board shows this sign at least this often
+    promised = 'saved (?P<key>\\S+) (?P<value>.*)'    # a console line; the value must survive a power cut
+    found = 'have (?P<key>\\S+) (?P<value>.*)'        # a value that the board still has after booting
+    forgot = 'no settings'                           # printed by a boot that finds nothing stored
 
-Must not look at boards: outage/ does.
+Must not observe boards; outage/ does that.
 """
 
 from __future__ import annotations
@@ -32,35 +32,36 @@ from ..rig.signs import TOPIC as TOPIC
 PROMISED = r"^promised (?P<key>\S+) (?P<value>.*)"
 FOUND = r"^found (?P<key>\S+) (?P<value>.*)"
 SAVING = r"^saving (?P<key>\S+) (?P<value>.*)"
-# What acts on a board from outside, whatever runs on it.
+# Faults that act on a board from outside, and so work with any firmware.
 FAULTS = (
     *("cut", "cycle", "power_flap", "blackout", "reset", "cut_mid_write", "sag"),
     *("isolate", "loss", "delay", "bandwidth", "link_flap", "roaming"),
     *("broker_kill", "broker_stall", "unplug"),
 )
-LARGEST_FILE = 4096  # characters of a text in [under_test.files]
+LARGEST_FILE = 4096  # characters per file in [under_test.files]
 
 
 @dataclass(frozen=True)
 class Ask:
-    """What the host says to each board now and then, by its cable or by MQTT. `{count}` is another number each time."""
+    """Text that the host sends to each board periodically, by serial or MQTT. `{count}` is a new number each time."""
 
     every_s: float
     text: str
-    topic: str = ""  # empty: by the cable, as a line
+    topic: str = ""  # if empty, the text is sent as a line over the serial cable
 
 
 @dataclass(frozen=True)
 class UnderTest:
-    """See the head of this file.
+    """The [under_test] table. The module's docstring explains the main keys.
 
-    alone: the sign by which a board shows that it works without a network; None where nothing tells.
-    back_within_s: how long after an outage a board may take until it works. attempts_per_s: how often at most it may
-    try to connect in any second. saving: a line that announces a write, before it. program: a folder of MicroPython
-    files, or an image, for boards that are made for a run; files: what each of them gets beside it, with its own name
-    and its broker's address filled in.
-    certificate, key: PEM files with which the run's broker speaks TLS to boards; without them it speaks none.
-    writes_within_s: how long `cut_mid_write` waits for a write. boards: name -> what is particular to that board.
+    alone: the sign that a board works without a network; None if there is no such sign.
+    back_within_s: how long a board may take to work again after an outage.
+    attempts_per_s: the maximum number of connection attempts in any second.
+    saving: a line that announces a write before it happens.
+    program: a folder of MicroPython files, or an image, for boards that are created for a run.
+    files: extra files for each such board, with its name and its broker's address filled in.
+    certificate, key: PEM files for TLS between the run's broker and the boards; without them there is no TLS.
+    writes_within_s: how long `cut_mid_write` waits for a write. boards: name -> that board's own settings.
     """
 
     works: Sign
@@ -93,11 +94,11 @@ class UnderTest:
         return self.boards.get(board, Own())
 
     def topic(self, board: str, text: str) -> str:
-        """The topic with that board's name in it."""
+        """Fills the board's name into a topic."""
         return text.replace("{board}", self.own(board).topic_name or board)
 
     def signs(self, board: str) -> dict[str, Sign]:
-        """One board's `works` and, if it has one, its `alone`."""
+        """Returns a board's `works` sign and, if it has one, its `alone` sign."""
         said = self.own(board) if self.own(board).works else self
         signs = {name: sign for name, sign in (("works", said.works), ("alone", said.alone)) if sign}
         return {
@@ -105,11 +106,11 @@ class UnderTest:
         }
 
     def needs_network(self, board: str) -> bool:
-        """Whether the board can show that it works only while it has a network."""
+        """Whether the board's `works` sign needs a network."""
         return self.signs(board)["works"][0] in BY_NETWORK
 
     def on(self, boards: Sequence[str], specs: Sequence[BoardSpec], source: str) -> UnderTest:
-        """The same for these boards, with what the rig file says of them. source: the campaign's file."""
+        """Merges in the rig file's settings for these boards. source: the campaign's file, for error messages."""
         known = {spec.name: spec.own for spec in specs} or dict.fromkeys(boards, Own())
         if unknown := [name for name in self.boards if name not in known]:
             raise UsageError(f"{source}: under_test.boards: unknown board {unknown[0]!r}; allowed: {', '.join(known)}")
@@ -156,7 +157,7 @@ def read_under_test(table: Table) -> UnderTest:
 
 
 def check_faults(table: Table, kinds: Sequence[str]) -> None:
-    """UsageError for a fault that needs boards with our firmware."""
+    """Raises UsageError for a fault that needs Brownout's own firmware."""
     for kind in kinds:
         if kind not in FAULTS:
             outside = ", ".join(name for name in KINDS if name in FAULTS)
@@ -169,7 +170,7 @@ def _own(table: Table) -> Own:
 
 
 def _path(table: Table, name: str, allowed: str) -> str:
-    """Where that lies, beside the campaign's file unless it says otherwise; empty where nothing is named."""
+    """Reads a path, relative to the campaign's file, and makes it absolute. Returns "" if the key is not set."""
     text: str = table.text(name, "", most=1024)
     path = Path(table.source).parent / Path(text).expanduser()
     if text and not path.exists():

@@ -15,8 +15,8 @@ from ..protocols.registry import DEFAULT as DEFAULT_PROTOCOLS
 from ..protocols.registry import default_mix
 
 MOST_OPERATIONS = 100_000
-MOST_LATER_S = 86_400  # that a request comes again
-# The keys of an [[operation]]: what each is.
+MOST_LATER_S = 86_400  # the longest delay before a request is repeated
+# The keys of an [[operation]], with their descriptions.
 OPERATION_KEYS = {
     "at_s": "start time in seconds; the operation waits if the client's previous one has not finished",
     "client": "1 to 31, by default 1; each client runs one operation at a time",
@@ -32,11 +32,12 @@ OPERATION_KEYS = {
 
 @dataclass(frozen=True)
 class PlannedOperation:
-    """One [[operation]] of a campaign: begun at its time, or when the client's one before has ended.
+    """One [[operation]] of a campaign. It starts at `at_s`, or when the client's previous operation has ended.
 
-    value: None for a generated, unique one. null: a put without a value, which removes the key. expected: None for what
-    this client last saw of the key. boards: asked first, in this order; the seed draws the order of the others. again:
-    board -> so many seconds after the operation began it gets the same request, whatever has become of it.
+    value: None for a generated, unique value. null: a put without a value, which deletes the key.
+    expected: None for the value that this client last saw for the key.
+    boards: tried first, in this order; the seed decides the order of the others.
+    again: board -> seconds after the start at which it gets the same request, whatever the outcome so far.
     """
 
     at_s: float
@@ -52,14 +53,15 @@ class PlannedOperation:
 
 @dataclass(frozen=True)
 class WorkloadPlan:
-    """The [workload] table of a campaign. deletes: the share of rumours that delete.
+    """The [workload] table of a campaign.
 
-    operations: if there are any, clients do only these. odd: the share of operations that are done as few clients would
-    do them; see course/oddities.py. full_s: how long the load is as given here; then a trickle shows whether boards
-    still work. 0: all the time. ebb: the share of each second in which clients mostly take away. model: what
-    boards keep for clients, one of workloads/; None: whatever their protocols serve. consistency: by which of
-    the model's levels answers are judged; None: the model's default. availability: the least share of all operations
-    that have to succeed, during faults too.
+    deletes: the fraction of rumours that are deletes. operations: if there are any, clients do only these.
+    odd: the fraction of operations that are done in unusual ways; see course/oddities.py.
+    full_s: how long the full load lasts (0: the whole run). After that, a trickle shows whether boards still work.
+    ebb: the fraction of each second in which clients mostly remove data.
+    model: the data type that clients use, from workloads/; None for whatever the protocols serve.
+    consistency: the model's consistency level that answers are checked against; None for its default.
+    availability: the minimum fraction of all operations that must succeed, including those during faults.
     """
 
     clients: int = 3

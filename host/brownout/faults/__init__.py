@@ -1,1 +1,1 @@
-"""Faults: what kinds there are, one planned fault, and what carries each out."""
+"""Faults as data: the kinds that exist, planned faults, network partitions and voltage curves."""

@@ -1,7 +1,7 @@
-"""The one vocabulary of faults: every kind, what it may be told, and what it needs.
+"""The table of all kinds of faults, with their parameters and requirements.
 
-Rig files say for each kind here whether a rig can do it; campaign files use the kinds; the planner and the
-documentation read the same rows. Data only: nothing here plans or carries out a fault.
+Rig files state which of these kinds a rig supports, campaign files use them, and the planner and the documentation read
+the same rows. This module is data only: nothing here plans or applies a fault.
 """
 
 from __future__ import annotations
@@ -17,31 +17,32 @@ SELECTOR_WORDS = (
     *("one", "minority", "majority", "all", "proposer"),
     *("voters", "learners", "serial", "malicious", "beyond"),
 )
-AT_SITE = "site:"  # begins a selector: SITE's own boards
+AT_SITE = "site:"  # prefix of the selector `site:NAME`, which selects that site's boards
 SELECTORS = (
     ", ".join(SELECTOR_WORDS)
     + ', random:K (K boards drawn by the seed), site:NAME, or a list of board names such as ["b1"]'
 )
-LEAST_VOTERS = {"halves": 1, "majority-minority": 3, "ring": 4, "bridge": 3}  # of the shapes of splits
+LEAST_VOTERS = {"halves": 1, "majority-minority": 3, "ring": 4, "bridge": 3}  # minimum for each shape of split
 SHAPES = tuple(LEAST_VOTERS)
-# With their numbers in the command to boards.
+# Each name maps to its number in the trap command that is sent to a board.
 TRAP_POINTS = {"after persist": schema.AFTER_PERSIST, "after send": schema.AFTER_SEND}
 TRAP_ACTIONS = {"halt": schema.HALT, "power off": schema.POWER_OFF}
 ROT_MOMENTS = ("off", "running")
 HAND_OVER = "hand over"  # value of `first`: what a board does before it loses power
 WEAR_WAYS = ("fails", "sticks")
-SAGS_V = (2.2, 2.45, 2.5, 2.55, 2.6, 2.65)  # of an ESP32: one resets it, at the others its flash fails
-ROTTEN_BITS = (1, 1, 4, 16, 64)  # many hit what any log notices; a single one is found only if each record is checked
+SAGS_V = (2.2, 2.45, 2.5, 2.55, 2.6, 2.65)  # for an ESP32: the first resets it, the others make its flash fail
+ROTTEN_BITS = (1, 1, 4, 16, 64)  # any log detects many flips, but a single one only if it checks every record
 HOST = "host"  # in `from` and `to`: the controller with its clients
 
 
 @dataclass(frozen=True)
 class Parameter:
-    """One key that a kind of fault takes beside the common ones.
+    """A key that one kind of fault accepts in addition to the common keys.
 
-    type: integer | number | choice | kinds | pattern (of a program's message) | ends (board names or "host") | site |
-    sites (two that are joined). low and high bound numbers. drawn: what a seed draws from; moves: a search does so too,
-    in place of what a campaign says.
+    type: integer | number | choice | kinds | pattern (for a program's message) | ends (board names or "host") | site |
+        sites (two that are connected).
+    low, high: the limits of a number. drawn: the values from which a random fault picks.
+    moves: whether a search also picks from `drawn`, overriding the campaign's value.
     """
 
     name: str
@@ -60,23 +61,23 @@ class Parameter:
 POWER, SUPPLY, LINKS, BROKER, SITES, CABLE = "power", "supply", "links", "broker", "sites", "cable"
 TRAP, MALICIOUS, CONDITION, UPGRADE, RESTORE = "trap", "malice", "condition", "upgrade", "restore"
 # How a kind affects its boards' power.
-OFF = "off"  # off as soon as it is applied, which its proof shows
-ANEW = "anew"  # they restart at some moment of the fault
-SPRUNG = "sprung"  # armed when applied; they are dark from its proof on
+OFF = "off"  # they are powered off as soon as the fault is applied, and its proof confirms that
+ANEW = "anew"  # they restart at some point during the fault
+SPRUNG = "sprung"  # applying the fault only arms it; they are off from the moment it is proven
 # How it affects their journals.
 LOST, AT_RISK = "lost", "at_risk"
-AT_A_FEW = ("one", "one", "minority", "proposer")  # what a seed aims it at
-# Whom it separates from everybody else.
+AT_A_FEW = ("one", "one", "minority", "proposer")  # the selectors from which a random fault picks
+# What it cuts off from the rest of the cluster.
 BOARDS, GROUPS = "boards", "groups"
 
 
 @dataclass(frozen=True)
 class FaultKind:
-    """All facts about one kind of fault. `kinds_that` selects kinds by them.
+    """Everything that is known about one kind of fault. `kinds_that` selects kinds by these fields.
 
-    select: default selector, None where the kind meets no boards of its own.
-    for_s: default duration, None where it must be given, 0 where it is over at once.
-    Checkers excuse boards by what it does to a rig: a field that is forgotten makes a wrong verdict.
+    select: the default selector; None if the kind does not select boards.
+    for_s: the default duration; None if the campaign must give one, 0 if the fault is instantaneous.
+    Checkers use these fields to decide which boards to excuse, so a forgotten field causes wrong verdicts.
     """
 
     name: str
@@ -86,16 +87,16 @@ class FaultKind:
     select: str | None = None
     for_s: float | None = None
     parameters: tuple[Parameter, ...] = ()
-    darkens: str = ""  # OFF | ANEW | SPRUNG; empty: its boards live on
-    journal: str = ""  # LOST | AT_RISK; empty: it stays as it is
-    stops_broker: bool = False  # or the way to another site's: boards that it does not name may notice
-    separates: str = ""  # BOARDS: each of them from all others | GROUPS: from one another | empty: no full separation
+    darkens: str = ""  # OFF | ANEW | SPRUNG; empty if its boards keep running
+    journal: str = ""  # LOST | AT_RISK; empty if the journal is unaffected
+    stops_broker: bool = False  # or the route to another site's broker, so unselected boards may notice too
+    separates: str = ""  # BOARDS: isolates each board | GROUPS: partitions them | empty: no full separation
     cuts_pairs: bool = False  # no message may pass between the pairs that its proof counts
-    withholds: bool = False  # single messages do not come, or not in time
-    fail_over: bool = False  # if it meets the proposer, the time until others take over is measured
-    drawable: bool = False  # a seed may draw it: it needs nothing that only a person can choose
-    aims: tuple[str, ...] = ()  # selectors that a seed draws from, where there are more than two voters
-    only_chips: bool = False  # needs wires at a chip's pins, so boards that are computers cannot have it
+    withholds: bool = False  # individual messages are lost or late
+    fail_over: bool = False  # if it hits the proposer, the time until another board takes over is measured
+    drawable: bool = False  # may be drawn at random, because it needs nothing that only a person can choose
+    aims: tuple[str, ...] = ()  # the selectors from which a random fault picks, if there are more than two voters
+    only_chips: bool = False  # needs wires to a chip's pins, so it is unavailable on boards that are computers
 
     @property
     def lasts(self) -> bool:
@@ -112,7 +113,7 @@ _MATCH = (
 )
 
 _SPLIT = (Parameter("to", "ends"),)
-_FIRST = (Parameter("first", "choice", choices=(HAND_OVER,)),)  # a planned restart; without: a crash
+_FIRST = (Parameter("first", "choice", choices=(HAND_OVER,)),)  # a planned restart, not a crash
 
 
 # fmt: off
@@ -268,24 +269,24 @@ _ROWS = (
 KINDS: dict[str, FaultKind] = {row.name: row for row in _ROWS}
 
 
-SYNONYMS = {"partition": "split"}  # other words for kinds, in campaigns and on the command line
+SYNONYMS = {"partition": "split"}  # aliases, accepted in campaigns and on the command line
 
 
 def usual(name: str) -> str:
-    """Replaces a synonym by the name of its kind."""
+    """Returns the canonical name of a kind, given that name or a synonym."""
     return SYNONYMS.get(name, name)
 
 
 def kinds_that(do: Callable[[FaultKind], object]) -> tuple[str, ...]:
-    """The names of the kinds that do so, in the order of the table."""
+    """Returns the names of the kinds that satisfy the predicate, in table order."""
     return tuple(row.name for row in _ROWS if do(row))
 
 
-ROAMING = "roaming"  # of all boards on one access point; see radio.py
+ROAMING = "roaming"  # affects all boards on one access point; see course/faults/radio.py
 POWER_FAULTS = frozenset(kinds_that(lambda kind: kind.carried_out_by == POWER))
 BROKER_FAULTS = frozenset(kinds_that(lambda kind: kind.carried_out_by == BROKER))
-LINK_KINDS = kinds_that(lambda kind: kind.carried_out_by == LINKS)  # by rules about links and messages: contracts.Link
-SITE_KINDS = kinds_that(lambda kind: kind.carried_out_by == SITES)  # of sites' brokers and what leads to them
+LINK_KINDS = kinds_that(lambda kind: kind.carried_out_by == LINKS)  # applied as link rules: see contracts.Link
+SITE_KINDS = kinds_that(lambda kind: kind.carried_out_by == SITES)  # affect sites' brokers and the routes to them
 MALICE = kinds_that(lambda kind: kind.carried_out_by == MALICIOUS)  # in the order of adversary.py's behaviours
 PAIR_CUTS = frozenset(kinds_that(lambda kind: kind.cuts_pairs))
 JOURNAL_LOSSES = frozenset(kinds_that(lambda kind: kind.journal == LOST))
@@ -293,8 +294,8 @@ SUPPLY_KINDS = kinds_that(lambda kind: kind.carried_out_by == SUPPLY)
 CABLE_KINDS = kinds_that(lambda kind: kind.carried_out_by == CABLE)
 CLOCK_KINDS = kinds_that(lambda kind: kind.group == "clock")
 ONLY_CHIPS = kinds_that(lambda kind: kind.only_chips)
-DESK_KINDS = (  # kinds without switched power or wires: by links, broker or the board itself
+DESK_KINDS = (  # these need no switched power or wiring, only links, the broker or the board itself
     "reset",
     *kinds_that(lambda kind: kind.carried_out_by in (LINKS, BROKER, MALICIOUS, TRAP)),
 )
-NEMESIS_KINDS = kinds_that(lambda kind: kind.drawable)  # a seeded nemesis may draw these
+NEMESIS_KINDS = kinds_that(lambda kind: kind.drawable)  # the kinds that a [nemesis] may draw

@@ -1,4 +1,4 @@
-"""One fault of a plan, and the rules of links that carry it out. Pure: plain data."""
+"""One fault of a plan, and the link rules that implement it. Pure data."""
 
 from __future__ import annotations
 
@@ -11,14 +11,15 @@ from ..on_gateway.links.rule import LinkRule
 from . import partitions
 from .kinds import ROAMING
 
-AMOUNTS = {"loss": "percent", "delay": "ms", "bandwidth": "bytes_per_s"}  # kind -> parameter that says how much
+AMOUNTS = {"loss": "percent", "delay": "ms", "bandwidth": "bytes_per_s"}  # kind -> the parameter with its amount
 
 
 @dataclass(frozen=True)
 class PlannedFault:
-    """One fault of a plan. boards: those selected; empty, with `select` set, if only the run can tell.
+    """One fault of a plan.
 
-    parameters: by kind, see kinds.py; those of link faults also hold `cuts`, a list of [sources, targets].
+    boards: the selected boards; empty, with `select` set, if they are known only at run time.
+    parameters: depend on the kind (see kinds.py). A split also has `cuts`, a list of [sources, targets].
     """
 
     id: str
@@ -35,7 +36,7 @@ class PlannedFault:
 
 
 def _as_plain(value: Any) -> Any:
-    """Plain JSON data with sorted keys, so that equal plans are equal bytes."""
+    """Converts to plain JSON data with sorted keys, so that equal plans serialise to equal bytes."""
     if isinstance(value, Mapping):
         return {str(key): _as_plain(value[key]) for key in sorted(value)}
     if isinstance(value, list | tuple):
@@ -44,9 +45,9 @@ def _as_plain(value: Any) -> Any:
 
 
 def link_rules(fault: PlannedFault, boards: Sequence[str], names: Sequence[str]) -> list[LinkRule]:
-    """The rules that carry out a fault of a link or of messages.
+    """Returns the rules that implement a link fault or a message fault.
 
-    boards: what its selector came to at run time. names: every board of the run.
+    boards: the boards that its selector chose at run time. names: all boards of the run.
     """
     action, amount, cuts = _action(fault, boards, names)
     return [

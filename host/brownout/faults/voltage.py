@@ -1,4 +1,4 @@
-"""How the voltage of a supply sinks and comes back, as a line through corners. Pure: plain numbers.
+"""Describes how a supply voltage sags and recovers, as a piecewise linear curve. Pure.
 
     corners(for_s=0.5, {"to_v": 2.5, "down_s": 0.1, "up_s": 0.1})
 
@@ -6,7 +6,7 @@
            `.            .'
     2.5 V    `----------'
 
-Must not know who sets a voltage.
+"own" is the board's normal voltage. Must not know what sets the voltage.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ from typing import Any
 
 @dataclass(frozen=True)
 class Corner:
-    """volts: None for the voltage that boards have without a fault."""
+    """A point of the curve. `volts` is None for the board's normal voltage."""
 
     at_s: float
     volts: float | None
 
     def of(self, own_v: float) -> float:
-        """Its voltage for a board that has so much without a fault; a sag gives none more."""
+        """Returns the voltage here for a board that normally has `own_v`. A sag never raises the voltage."""
         return own_v if self.volts is None else min(self.volts, own_v)
 
 
 def corners(for_s: float, parameters: Mapping[str, Any]) -> list[Corner]:
-    """One sag by the parameters of the fault `sag`, from its beginning on."""
+    """Returns the curve of one sag, starting at time 0, from the parameters of a `sag` fault."""
     to_v, down_s, up_s = (float(parameters[name]) for name in ("to_v", "down_s", "up_s"))
     found = [Corner(0.0, None), Corner(down_s, to_v)]
     if "dip_v" in parameters:
@@ -42,13 +42,13 @@ def corners(for_s: float, parameters: Mapping[str, Any]) -> list[Corner]:
 
 
 def length_s(for_s: float, parameters: Mapping[str, Any]) -> float:
-    """How long all of its sags take."""
+    """Returns how long the fault takes, including all repetitions of the sag."""
     one_s = corners(for_s, parameters)[-1].at_s
     return max(one_s, float(parameters["period_s"])) * (int(parameters["times"]) - 1) + one_s
 
 
 def lowest(course: list[Corner]) -> int:
-    """The place of the first corner where the voltage is lowest."""
+    """Returns the index of the first corner with the lowest voltage."""
     volts = [corner.volts for corner in course if corner.volts is not None]
     return next(place for place, corner in enumerate(course) if corner.volts == min(volts))
 
