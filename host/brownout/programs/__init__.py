@@ -1,5 +1,5 @@
-"""Programs as replicas: an executable in any language that answers each input with its effects, as JSON lines.
+"""Programs as replicas: executables in any language that answer each input with effects, as JSON lines.
 
-`command.py` is the [program] table of a campaign, `lines.py` what is said, `children.py` keeps the processes, and
-`protocol.py` is what a simulated board loads, so that all that knows boards works with programs.
+`command.py` reads a campaign's [program] table, `lines.py` defines the line format, and `children.py` manages the
+processes. `protocol.py` wraps a program as a protocol for simulated boards, so all tools for boards work with programs.
 """

@@ -1,6 +1,6 @@
-"""Begins registers for boards, in one of several languages, and a campaign for any program.
+"""Generates starter code for a register node in one of several languages, and a campaign for any program.
 
-Must not start anything.
+Must not start any process.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from ..protocols.skeleton import make_folder, new_registers
 from ..write_toml import table
 
 CAMPAIGN, OF_MAELSTROM = "campaign.txt", "maelstrom.txt"
-# What a node of Maelstrom may have to stand, in Maelstrom's words -> the kind of fault, and the least and most of a
-# run's time that one lasts.
+# Faults for Maelstrom nodes: Maelstrom's name -> (kind of fault, shortest and longest duration as a fraction of the
+# run).
 FAULTS = {"partition": ("split", 0.1, 0.2), "kill": ("cut", 0.05, 0.1)}
 VOTERS = 3
 MOST_CLIENTS = 31
-TIMEOUT_HOPS = 20  # latencies that a client waits longer
-# Language -> how its file ends, what builds it, and the command that runs it; {} stands for the name. MicroPython needs
-# none, since boards run the file itself.
+TIMEOUT_HOPS = 20  # a client's timeout is extended by this many message latencies
+# Language -> (file extension, build command, run command); {} stands for the name. MicroPython needs no commands,
+# because boards run the file directly.
 LANGUAGES: dict[str, tuple[str, str, list[str]]] = {
     "micropython": ("py", "", []),
     "python": ("py", "", ["python3", "{}.py"]),
@@ -36,16 +36,16 @@ LANGUAGES: dict[str, tuple[str, str, list[str]]] = {
 
 
 def campaign_for(name: str, run: Sequence[str], model: str, *, folder: Path | None = None, voters: int = VOTERS) -> str:
-    """The text of a campaign that cuts the power and the links of boards with that program.
+    """Returns the text of a campaign that cuts the power and links of boards running this program.
 
-    folder: where its paths are; beside the campaign if left out.
+    folder: the base of the program's relative paths; by default the campaign's folder.
     """
     return _filled(CAMPAIGN, name, _program(run, folder), model=model, voters=voters)
 
 
 @dataclass(frozen=True)
 class NodeTest:
-    """How a node of Maelstrom is tested. faults: of FAULTS. clients: 0 for two a node, and at least ten."""
+    """Settings for testing a Maelstrom node. faults: keys of FAULTS. clients: 0 means two per node, at least ten."""
 
     voters: int = 5
     faults: Sequence[str] = ("partition",)
@@ -59,7 +59,7 @@ class NodeTest:
 
 
 def maelstrom_campaign(name: str, run: Sequence[str], model: str, folder: Path, test: NodeTest) -> str:
-    """The same for a node of Maelstrom."""
+    """Like `campaign_for`, for a Maelstrom node."""
     nemesis, duration_s = "", test.duration_s
     if test.faults:
         kinds, least, most = zip(*(FAULTS[fault] for fault in test.faults), strict=True)
@@ -67,7 +67,7 @@ def maelstrom_campaign(name: str, run: Sequence[str], model: str, folder: Path, 
         every_s = [round(0.1 * duration_s, 2), round(0.2 * duration_s, 2)]
         nemesis = "\n" + table("[nemesis]", {"kinds": kinds, "every_s": every_s, "for_s": for_s})
     more = f'consistency = "{test.consistency}"\n' if test.consistency else ""
-    if model == "broadcast":  # Maelstrom's mix, or messages for each operation could not be compared
+    if model == "broadcast":  # use Maelstrom's mix, so that messages per operation are comparable
         more += "mix = { add = 1, read = 1 }\n"
     values = asdict(test) | {
         "clients": test.clients or min(max(10, 2 * test.voters), MOST_CLIENTS),
@@ -81,14 +81,14 @@ def _program(run: Sequence[str], folder: Path | None) -> str:
 
 
 def _filled(file: str, name: str, replicas: str, **values: object) -> str:
-    """A campaign's text from its template. replicas: what boards run."""
+    """Fills in a campaign template. replicas: the TOML that defines what the boards run."""
     template = Template(resources.nodes()[file].read_text(encoding="utf-8"))
     words = re.sub(r"[^a-z0-9_-]+", "-", name.lower()).strip("-")[:32] or "program"
     return template.substitute(values, name=words, replicas=replicas)
 
 
 def new_program(name: str, language: str, folder: Path) -> tuple[Path, Path, str]:
-    """Write a node called `name` and its campaign into a new folder; both files, and what builds the node there."""
+    """Writes a node called `name` and its campaign into a new folder. Returns both paths and the build command."""
     ending, build, run = LANGUAGES[language]
     campaign = folder / f"{name}.toml"
     if not run:

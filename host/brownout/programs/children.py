@@ -1,7 +1,7 @@
-"""Keeps the processes of programs, one for each board, from life to life: to start one takes longer than most runs.
+"""Manages one program process per board, and reuses it across boots: starting one takes longer than most runs.
 
-A life begins with the line "boot"; nothing else tells a program that its board lost power. Processes end with the one
-that started them, however that ends. Must not know what lines mean.
+A `boot` line is the only indication to a program that its board lost power. The processes exit with their parent,
+however it ends. Must not know what the lines mean.
 """
 
 from __future__ import annotations
@@ -26,27 +26,27 @@ from .command import Program
 from .last_words import SEARCHED_BYTES, last_words, told
 from .lines import DONE, HANGS, MOST_ANSWER_BYTES, Effect, ProgramError, effects_in
 
-Listener = Callable[[bytes, bool], None]  # is told each line, and whether the program wrote it
-START_WITHIN_S = 30.0  # of real time, for the first answer
-ANSWER_WITHIN_S = 10.0  # for each other
-LOOK_S = 0.5  # between looks for programs that hang
-MOST_ERROR_BYTES = 1 << 20  # kept of its standard error
+Listener = Callable[[bytes, bool], None]  # called with each line, and whether the program wrote it
+START_WITHIN_S = 30.0  # real time allowed for the first answer
+ANSWER_WITHIN_S = 10.0  # for each later answer
+LOOK_S = 0.5  # the interval between checks for hung programs
+MOST_ERROR_BYTES = 1 << 20  # of a program's standard error to keep
 _END = b"\n" + DONE + b"\n"
 
-# By the number that boards' configuration has: a program, and when its files were written.
+# Program number, as in the boards' configuration -> (the program, the modification times of its files).
 _programs: dict[int, tuple[Program, tuple[int, ...]]] = {}
-_silent: dict[Program, str] = {}  # those that never answered, and what was said of them: other boards need not wait
-_kept = threading.local()  # runs of several threads share no process
+_silent: dict[Program, str] = {}  # programs that never answered -> the error, so other boards can fail at once
+_kept = threading.local()  # runs in different threads do not share processes
 _all: set[Child] = set()
 
 
 class Child:
-    """One process. answer_within_s: what it has for each input but the first, which has start_within_s."""
+    """One process. It has start_within_s to answer its first input, and answer_within_s for each later one."""
 
     def __init__(
         self, program: Program, answer_within_s: float = ANSWER_WITHIN_S, start_within_s: float = START_WITHIN_S
     ) -> None:
-        self._errors = tempfile.TemporaryFile()  # noqa: SIM115  # a pipe that nobody reads would block the program
+        self._errors = tempfile.TemporaryFile()  # noqa: SIM115  # an unread pipe would block the program
         environment = {**os.environ, "PYTHONHASHSEED": "0", "PYTHONUNBUFFERED": ""}
         command = [program.executable or program.run[0], *program.run[1:]]
         self.name = " ".join(program.run)
@@ -63,7 +63,7 @@ class Child:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=self._errors,
-                process_group=0,  # Ctrl-C is for brownout, which ends its programs itself
+                process_group=0,  # Ctrl-C should reach only brownout, which stops its programs itself
             )
 
         try:
@@ -74,14 +74,14 @@ class Child:
         self._in, self._out = self._process.stdin.fileno(), self._process.stdout.fileno()
         self._within_s, self._later_within_s = start_within_s, answer_within_s
         self._has_answered = False
-        self.until_s = inf  # when its answer is overdue
+        self.until_s = inf  # the deadline for its answer
         self.hangs = False
         self.listener: Listener | None = None
         _all.add(self)
         _watcher()
 
     def ask(self, line: bytes) -> list[Effect]:
-        """The effects of one input. ProgramError, and the process has ended, where it does not answer as it should."""
+        """Sends one input and returns its effects. If the process misbehaves, stops it and raises ProgramError."""
         answer, asked = b"", line
         self.until_s = monotonic() + self._within_s
         try:
@@ -112,7 +112,7 @@ class Child:
             raise self.refuse(f"ended with exit code {self._process.wait()}", answer) from None
         except ValueError as error:
             raise self.refuse(str(error), answer) from None
-        except BaseException:  # an interrupt: what it still writes would be taken for its next answer
+        except BaseException:  # an interrupt: any remaining output would be mistaken for the next answer
             self.end()
             raise
         finally:
@@ -122,7 +122,7 @@ class Child:
                     self.listener(one, True)
 
     def refuse(self, why: str, answer: bytes = b"", *, hangs: bool = False) -> ProgramError:
-        """What to raise where the program does not do as it should. Ends the process."""
+        """Stops a misbehaving process, and returns the error to raise."""
         self.end()
         size = self._errors.seek(0, os.SEEK_END)
         self._errors.seek(max(0, size - SEARCHED_BYTES))
@@ -131,7 +131,7 @@ class Child:
         return ProgramError(f"`{self.name}` {why}{last}", told(errors or answer.decode(errors="replace")), hangs=hangs)
 
     def forget_errors(self) -> None:
-        """Keep its standard error from filling the disk."""
+        """Truncates the captured standard error when it grows large, so that it cannot fill the disk."""
         if os.fstat(self._errors.fileno()).st_size > MOST_ERROR_BYTES:
             self._errors.truncate(0)
 
@@ -140,7 +140,7 @@ class Child:
         return self not in _all
 
     def kill(self) -> None:
-        """End it while another thread waits for its answer."""
+        """Kills a hung process while another thread waits for its answer."""
         self.hangs = True
         self._process.kill()
 
@@ -155,20 +155,20 @@ class Child:
 
 
 def _plain(answer: bytes) -> bytes:
-    """An answer so far, without what some runtimes add: a byte-order mark, CR before LF, blank lines at its end."""
+    """Strips what some runtimes add to an answer: a byte-order mark, CR before LF, and trailing blank lines."""
     if not answer.endswith(b"\n"):
         return answer
     return answer.removeprefix(codecs.BOM_UTF8).replace(b"\r\n", b"\n").rstrip(b"\n") + b"\n"
 
 
 def know(program: Program) -> None:
-    """Let boards whose configuration has the program's number find it."""
+    """Registers the program, so that boards can find it by the number in their configuration."""
     _silent.pop(program, None)
     _programs[program.number] = program, tuple(Path(file).stat().st_mtime_ns for file in program.files)
 
 
 class Answers(Protocol):
-    """What a board asks of its program; Child answers at once, others when they can."""
+    """A board's interface to its program. Child answers synchronously; other implementations may answer later."""
 
     @property
     def ended(self) -> bool: ...
@@ -183,18 +183,18 @@ class Answers(Protocol):
 
 
 def keep(number: int, board: int, child: Answers) -> None:
-    """Have the board's next life run in this process."""
+    """Makes the board use this process from its next boot on."""
     _children()[number, board] = child, _programs[number][1]
 
 
 def _children() -> dict[tuple[int, int], tuple[Answers, tuple[int, ...]]]:
-    """(program, board) -> its process, and when the program's files had been written that it runs."""
+    """Returns this thread's processes: (program, board) -> (process, modification times of the files it runs)."""
     kept: dict[tuple[int, int], tuple[Answers, tuple[int, ...]]] = _kept.__dict__.setdefault("children", {})
     return kept
 
 
 def child_for(number: int, board: int, listener: Listener | None = None) -> Answers:
-    """The process that this board's program runs in, for a new life of it. listener: of the lines of that life."""
+    """Returns the process for a board that is booting, and starts one if needed. listener: gets this boot's lines."""
     program, written = _programs[number]
     kept = _children()
     child, of = kept.get((number, board), (None, ()))
@@ -217,13 +217,13 @@ def end_all() -> None:
 
 @cache
 def _starter() -> ThreadPoolExecutor:
-    """A thread that lives as long as this process: Linux ends a child with the thread that started it."""
+    """Returns a thread that lives as long as this process, since Linux kills a child when its starting thread ends."""
     return ThreadPoolExecutor(1, "programs")
 
 
 @cache
 def _watcher() -> threading.Thread:
-    """Ends programs that hang. To wait for each answer with a time-out would cost another call of the system."""
+    """Starts a thread that kills hung programs. A timeout on each read would cost an extra system call."""
 
     def watch() -> None:
         while True:
@@ -239,6 +239,6 @@ def _watcher() -> threading.Thread:
 
 @cache
 def ends_with_its_parent() -> tuple[str, ...]:
-    """What a command begins with so that its process is killed when this one ends, by SIGKILL too."""
+    """Returns a command prefix that kills the child when this process ends, even by SIGKILL."""
     setpriv = shutil.which("setpriv")
     return (setpriv, "--pdeathsig", "KILL", "--") if setpriv else ()

@@ -1,15 +1,15 @@
-"""The [program] table of a campaign: which program its boards run, and how it is spoken to.
+"""The [program] table of a campaign: which program the boards run, and how to talk to it.
 
     [program]
-    run = ["node", "counter.js"]      # paths are as from the campaign's folder; {board} is the board's number
-    same = true                       # boards end with equal digests; if left out, where they give any
-    operations = ["grant", "renew"]   # what clients may ask for, beside the operations of a model
-    store_bytes = 1_000_000           # how much it may store
-    speaks = "lines"                  # or "maelstrom", and then also:
+    run = ["node", "counter.js"]      # paths are relative to the campaign's folder; {board} is the board's number
+    same = true                       # boards must end with equal digests; by default only if they report any
+    operations = ["grant", "renew"]   # client operations in addition to those of a model
+    store_bytes = 1_000_000           # how much the program may store
+    speaks = "lines"                  # or "maelstrom", which also allows:
     latency_ms = 100                  # of each message between nodes, and between a node and a service
-    topology = "tree4"                # the neighbours that the workload `broadcast` suggests
+    topology = "tree4"                # the neighbours that the `broadcast` workload suggests
 
-Must not start anything.
+Must not start any process.
 """
 
 from __future__ import annotations
@@ -28,15 +28,15 @@ from ..protocols import registry
 from .lines import MOST_STORE_BYTES, STORE_BYTES, is_name
 from .maelstrom import TOPOLOGIES
 
-LONGEST_FIRST_LINE = 256  # that Linux reads to find a script's interpreter
+LONGEST_FIRST_LINE = 256  # the number of bytes that Linux reads to find a script's interpreter
 MOST_LATENCY_MS = 10_000
 LINES, MAELSTROM = "lines", "maelstrom"
-SPEAKS = {LINES: ("sim", "virtual"), MAELSTROM: ("virtual",)}  # -> the rigs that can run it
+SPEAKS = {LINES: ("sim", "virtual"), MAELSTROM: ("virtual",)}  # line protocol -> the rigs that can run it
 
 
 @dataclass(frozen=True)
 class Program:
-    """run: the command's words. folder: where it is started, an absolute path."""
+    """run: the command and its arguments. folder: the working directory, as an absolute path."""
 
     run: tuple[str, ...]
     folder: str
@@ -49,21 +49,21 @@ class Program:
 
     @cached_property
     def number(self) -> int:
-        """Names it in boards' configuration, which holds whole numbers alone."""
+        """Identifies the program in the boards' configuration, which can hold only integers."""
         return crc32("\0".join((self.speaks, self.folder, *self.run)).encode()) >> 1
 
     def of_board(self, board: int) -> Program:
-        """The command of one board, such as a relay to the serial port of its own."""
+        """Fills in {board} for one board, for example so that a relay opens that board's serial port."""
         return replace(self, run=tuple(word.replace("{board}", str(board)) for word in self.run))
 
     @property
     def executable(self) -> str | None:
-        """The path of the first word: a file beside the campaign, or one that a shell would find."""
+        """The executable's path: a file next to the campaign, or one on the PATH."""
         return shutil.which(Path(self.folder, self.run[0])) or shutil.which(self.run[0])
 
     @property
     def obstacle(self) -> str | None:
-        """Why it cannot be started; None if it can, as far as files tell."""
+        """Why the program cannot be started, or None if its files show no problem."""
         name, path = shown(self.run[0]), self.executable
         if path is None:
             is_there = _is_file(Path(self.folder, self.run[0]))
@@ -78,7 +78,7 @@ class Program:
 
     @property
     def words(self) -> list[str]:
-        """The command as it can be given from any folder: words that name a file beside the campaign are paths."""
+        """The command in a form that works from any directory: files next to the campaign become absolute paths."""
         paths = [(word, Path(self.folder, word)) for word in self.run[1:]]
         return [self.executable or self.run[0], *(str(path) if _is_file(path) else word for word, path in paths)]
 
@@ -92,7 +92,7 @@ class Program:
 
 
 def read_program(table: Table) -> Program:
-    """The table [program] of a campaign. UsageError where there is no such program."""
+    """Reads a campaign's [program] table. Raises UsageError if the program cannot be started."""
     table.only("run", "folder", "speaks", "latency_ms", "topology", "same", "operations", "store_bytes")
     beside = Path(table.source).absolute().parent
     folder = beside / Path(table.text("folder", ".", most=1024)).expanduser()
@@ -144,16 +144,16 @@ def _operations(table: Table) -> tuple[str, ...]:
 
 
 def _first_line(path: Path) -> str:
-    """That of a script names its interpreter, such as #!/bin/sh."""
+    """Returns a file's first line, which in a script names the interpreter, such as #!/bin/sh."""
     try:
         with path.open("rb") as file:
             return os.fsdecode(file.readline(LONGEST_FIRST_LINE))
-    except OSError:  # it may be executed, and not read
+    except OSError:  # the file may be executable but not readable
         return ""
 
 
 def _is_file(path: Path) -> bool:
-    """False for a word that is too long for a name, too: a script may be one."""
+    """Like Path.is_file, but returns False for an argument too long to be a file name, such as an inline script."""
     try:
         return path.is_file()
     except OSError:

@@ -1,4 +1,4 @@
-"""Finds the line that says why a program ended, in what it wrote to its standard error."""
+"""Finds the line in a program's standard error that explains why it exited."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ REASON = re.compile(r"panic: |fatal error: |thread .* panicked at |Exception in 
 
 
 def last_words(errors: str) -> str:
-    """The last message that is not part of a stack trace, as one line; empty if the program wrote nothing."""
+    """Returns the last message outside a stack trace, as one line; empty if the program wrote nothing."""
     untraced = TRACE.sub("", errors.replace("\r\n", "\n")).strip() or errors.strip()
     lines = untraced.rpartition("\n\n")[2].splitlines()
     first = next((place for place in reversed(range(len(lines))) if REASON.match(lines[place])), len(lines) - 1)
@@ -27,7 +27,7 @@ def last_words(errors: str) -> str:
 
 
 def told(errors: str) -> str:
-    """The part to keep as evidence: the end, or the beginning of the trace if that is too long."""
+    """Returns the part to keep as evidence: the end of the output, or the start of a trace that is too long."""
     errors = errors.strip()
     reason = errors.rfind(last_words(errors)[:20])
     begin = max(0, len(errors) - TOLD_CHARACTERS)

@@ -1,11 +1,11 @@
-"""What a program and its board say to each other, as JSON lines: one line in; a line for each effect, then "done".
+"""The JSON lines between a board and its program: one line in, then one line out per effect, then "done".
 
     in   {"now_ms": 1250, "input": "request", "client": 1003, "request": 7, "operation": "put", "key": "k1", ..}
     out  {"store": {"k1": "c1003-7"}}
          {"reply": "ok", "client": 1003, "request": 7}
          "done"
 
-docs/programs.md has all of them. Pure: must not know how a program is started or reached.
+docs/programs.md lists all of them. Pure: must not know how a program is started or reached.
 """
 
 from __future__ import annotations
@@ -16,21 +16,21 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-MOST_ANSWER_BYTES = 4 << 20  # of all effects of one input
+MOST_ANSWER_BYTES = 4 << 20  # for all effects of one input together
 DONE = b'"done"'
 HANGS = f"did not write {DONE.decode()}"
-STORE_BYTES = 40_000  # of all values with their names, unless a campaign asks for more; a board's journal holds 53 KB
+STORE_BYTES = 40_000  # the default limit for all values and their names; a board's journal holds 53 KB
 MOST_STORE_BYTES = 4_000_000
 LONGEST_NAME = 64  # of a stored value
 MOST_SENT_BYTES = 25_600
 MOST_TOLD_BYTES = 400
-PIECE_BYTES = 64  # of an answer that one reply holds
+PIECE_BYTES = 64  # how much of an answer fits in one reply
 MOST_PIECES = 1023
 
 
 @dataclass(frozen=True)
 class Row:
-    """One input or effect. more: its further keys; None: any. example, told: for who writes a program."""
+    """One kind of input or effect. more: its other keys, or None for any. example, told: its documentation."""
 
     more: tuple[str, ...] | None
     example: str
@@ -88,24 +88,24 @@ EFFECTS = {
     ),
     "digest": Row((), '{"digest":"any text"}', "Summarises the board's state, to check that all boards converge."),
 }
-TOLD = "program_told"  # the event that carries what a program tells
-MOST_SHOWN = 120  # characters of a wrong line
+TOLD = "program_told"  # the event that carries a program's `tell` effect
+MOST_SHOWN = 120  # characters of an invalid line to show
 _NAME = re.compile(r"[a-z][a-z0-9_]{0,31}")
 
-# How most effects begin. Their values go on as they stand here, which saves a tenth of a search.
+# Matches the start of most effects. Their values are passed on without re-encoding, which saves a tenth of search time.
 _HEAD = re.compile(r'\{"(?:send":"([\w-]+)","body|store":\{"([^"\\]+))":')
-_value_at = json.JSONDecoder().raw_decode  # (text, place) -> (the value that begins there, where it ends)
+_value_at = json.JSONDecoder().raw_decode  # (text, index) -> (the value that starts there, its end index)
 _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 
 Effect = dict[str, Any]
 
 
 class Json(str):
-    """A value as the JSON of it."""
+    """A value that is already encoded as JSON."""
 
 
 class ProgramError(Exception):
-    """A program does not do as it should. told: its last lines, where there are any. hangs: it may do so again."""
+    """A program misbehaved. told: its last lines of output, if any. hangs: it hung, and may hang again."""
 
     def __init__(self, message: str, told: str = "", *, hangs: bool = False) -> None:
         super().__init__(message)
@@ -114,12 +114,12 @@ class ProgramError(Exception):
 
 
 def text_of(value: Any) -> str:
-    """A value as JSON, without spaces."""
+    """Encodes a value as JSON without spaces."""
     return value if type(value) is Json else _encode(value)
 
 
 def boot(board: str, boards: Iterable[str], life: int, seed: int, stored: Mapping[str, str] | None) -> str:
-    """The first line of a life. stored: name -> the value's JSON; None where the board has lost it."""
+    """Returns the fields of a `boot` input. stored: name -> value as JSON; None if the board lost its storage."""
     kept = "null"
     if stored is not None:
         kept = "{" + ",".join(f"{text_of(name)}:{value}" for name, value in sorted(stored.items())) + "}"
@@ -128,12 +128,12 @@ def boot(board: str, boards: Iterable[str], life: int, seed: int, stored: Mappin
 
 
 def message(now_ms: int, source: str, body: bytes) -> bytes:
-    """The whole line, since most inputs are messages. body: its JSON."""
+    """Returns a complete `message` line in one step, since most inputs are messages. body: already JSON."""
     return b'{"now_ms":%d,"input":"message","from":"%b","body":%b}\n' % (now_ms, source.encode(), body)
 
 
 def request(client: int, number: int, operation: str, key: str, value: str | None, expected: str | None) -> str:
-    """What a client asks. expected: only where the operation has one."""
+    """Returns the fields of a `request` input. `value` and `expected` are omitted if they are None."""
     asked = {"input": "request", "client": client, "request": number, "operation": operation, "key": key}
     asked |= {name: told for name, told in (("value", value), ("expected", expected)) if told is not None}
     return text_of(asked)[1:-1]
@@ -143,20 +143,20 @@ WAKE = '"input":"wake"'
 
 
 def line(now_ms: int, said: str) -> bytes:
-    """The line for what one of the functions above said."""
+    """Builds a complete line from WAKE, or from the fields that `boot` or `request` returned."""
     return f'{{"now_ms":{now_ms},{said}}}\n'.encode()
 
 
 def effects_in(answer: bytes) -> list[Effect]:
-    """The effects in all lines of an answer but its last, which is "done". ValueError names the one that is none."""
+    """Parses the lines of an answer, without the final "done". Raises ValueError for a line that is not an effect."""
     return [_effect(one) for one in answer.decode(errors="replace").split("\n") if one and not one.isspace()]
 
 
 def _compact(one: str) -> str:
-    """The line without the spaces that Python's json and others put after commas and colons, if that is certain.
+    """Removes the spaces that Python's json and other encoders put after commas and colons, if that is safe.
 
-    Its values can then go on as they stand, and need not be encoded again. Lines with a space or an escape in a string
-    are left as they are.
+    The line's values can then be passed on without re-encoding. Lines with a space or an escape inside a string are
+    left unchanged.
     """
     if " " not in one or "\\" in one or " " in "".join(one.split('"')[1::2]):
         return one
@@ -172,7 +172,7 @@ def _effect(given: str) -> Effect:
         try:
             end = _value_at(one, begin)[1]
         except ValueError:
-            end = 0  # no JSON: _read says so
+            end = 0  # invalid JSON, which _read reports
         to, name = head.groups()
         left = one[end:]
         if to and left == "}":
@@ -212,12 +212,12 @@ def _check(effect: Any) -> None:
 
 
 def is_name(text: object) -> bool:
-    """Whether an event may be called so."""
+    """Whether this is a valid name for an event."""
     return type(text) is str and _NAME.fullmatch(text) is not None
 
 
 def event_of(name: str, fields: bytes) -> tuple[str, dict[str, Any]]:
-    """(name, fields) as checks see an event that a program told, from the values of a TOLD."""
+    """Converts the values of a TOLD event into the (name, fields) that checks see."""
     told = json.loads(fields)
     if not is_name(name) or type(told) is not dict:
         raise ValueError(f"{TOLD} of {name!r} without fields")
@@ -225,7 +225,7 @@ def event_of(name: str, fields: bytes) -> tuple[str, dict[str, Any]]:
 
 
 def shown(effect: Any) -> str:
-    """An effect as messages have it."""
+    """Formats an effect for an error message."""
     return _cut(text_of(effect))
 
 
@@ -234,10 +234,10 @@ def _cut(text: str) -> str:
 
 
 def pieces_of(text: str | None, answer: int) -> list[tuple[str | None, int]]:
-    """(piece, height) of each reply that carries a part of an answer; clients join them.
+    """Splits an answer into replies, each a (piece, height), which the client joins.
 
-    The height, which programs do not have, says which piece of which answer it is. answer: a number that no other
-    answer of the run to the same request has.
+    Programs have no heights, so that field encodes which piece of which answer this is. answer: a number that is unique
+    among the run's answers to this request.
     """
     length = PIECE_BYTES if text is None or text.isascii() else PIECE_BYTES // 4  # characters of up to four bytes
     if text is None or len(text) <= length:
@@ -249,13 +249,13 @@ def pieces_of(text: str | None, answer: int) -> list[tuple[str | None, int]]:
 
 
 class Joined:
-    """The pieces that have come of answers that are not yet whole."""
+    """Reassembles answers from their pieces."""
 
     def __init__(self) -> None:
         self._parts: dict[tuple[int, int, str | None, int], dict[int, str]] = {}
 
     def add(self, client: int, request: int, board: str | None, piece: str, height: int) -> str | None:
-        """The whole answer, once its last piece has come."""
+        """Adds a piece. Returns the whole answer once all pieces have arrived, otherwise None."""
         answer, count, place = height >> 20, height >> 10 & 1023, height & 1023
         key = client, request, board, answer
         parts = self._parts.setdefault(key, {})

@@ -1,9 +1,9 @@
-"""Maelstrom's protocol: what clients of a run ask, in the words of its nodes, and what the nodes' answers mean.
+"""Maelstrom's protocol: translates client operations into requests for its nodes, and interprets their replies.
 
     {"src": "c1003", "dest": "n2", "body": {"type": "write", "msg_id": 7, "key": 1, "value": 12}}
     {"src": "n2", "dest": "c1003", "body": {"type": "write_ok", "in_reply_to": 7}}
 
-Keys and values are numbers there, as Maelstrom's own clients have them, since nodes in typed languages take nothing
+Keys and values are sent as numbers, as Maelstrom's own clients do, because nodes in typed languages accept nothing
 else. Pure: must not know how a node is started or reached.
 """
 
@@ -19,15 +19,15 @@ from typing import Any
 from .lines import ProgramError, text_of
 
 Body = dict[str, Any]
-MISSING = 20  # the error code of a key that is not there
-DEFINITE = frozenset((1, 10, 11, 12, 14, MISSING, 21, 22, 30))  # error codes: it has not happened, and never will
-# What can be done to a node from outside.
+MISSING = 20  # the error code for a key that does not exist
+DEFINITE = frozenset((1, 10, 11, 12, 14, MISSING, 21, 22, 30))  # error codes: the operation will never take effect
+# Faults that can be applied to a node from outside.
 FAULTS = (
     *("cut", "cycle", "power_flap", "blackout", "reset", "wipe"),
     *("isolate", "split", "one_way", "loss", "delay", "bandwidth", "link_flap", "broker_kill", "broker_stall"),
     *("drop", "hold", "duplicate"),
 )
-REFUSED, UNSURE = "refused", "unsure"  # statuses beside "ok"
+REFUSED, UNSURE = "refused", "unsure"  # statuses other than "ok"
 
 
 @dataclass(frozen=True)
@@ -42,7 +42,7 @@ class Message:
 
 
 def read(line: bytes) -> Message:
-    """A line that a node has written. ProgramError where it is no message."""
+    """Parses a line that a node wrote. Raises ProgramError if it is not a message."""
     try:
         told = json.loads(line)
         source, target, body = told["src"], told["dest"], told["body"]
@@ -55,12 +55,12 @@ def read(line: bytes) -> Message:
 
 
 def shown(value: Any) -> str:
-    """The beginning of a value, as messages have it."""
+    """Formats the start of a value for an error message."""
     return json.dumps(value)[:120]
 
 
 class Numbers:
-    """Texts and the numbers that stand for them, in the order in which they first came."""
+    """Maps strings to numbers and back, numbering them in order of first use."""
 
     def __init__(self) -> None:
         self._numbers: dict[str, int] = {}
@@ -75,14 +75,14 @@ class Numbers:
         return self._numbers[text]
 
     def text(self, value: Any) -> str | None:
-        """What a node's value stands for. One that no client has sent stands for itself, and is wrong by that."""
+        """Returns the string for a node's value. A value that no client sent is returned as JSON, so it is wrong."""
         if value is None:
             return None
         known = type(value) is int and 0 <= value < len(self._texts)
         return self._texts[value] if known else text_of(value)
 
 
-# What a field of a request holds, by the operation's key, value and expectation.
+# How each type of request field is computed from the operation's key, value and expected value.
 FIELDS: Mapping[str, Callable[[Clients, str, str | None, str | None], Any]] = {
     "key": lambda clients, key, _value, _expected: clients.keys.of(key),
     "value": lambda clients, _key, value, _expected: clients.values.of(value),
@@ -96,8 +96,9 @@ FIELDS: Mapping[str, Callable[[Clients, str, str | None, str | None], Any]] = {
 
 @dataclass(frozen=True)
 class Form:
-    """One operation of a workload. fields: of the request, each with one of FIELDS. answer: the reply's field with a
-    result, and what that says.
+    """The message format of one operation. fields: request field -> its type, a key of FIELDS.
+
+    answer: the reply field that holds the result. result: converts that field to text.
     """
 
     type: str
@@ -107,7 +108,7 @@ class Form:
 
 
 def _table(_clients: Clients, value: Any) -> str | None:
-    """Go writes null for an empty table."""
+    """Treats null as an empty map, because that is how Go encodes one."""
     return text_of({} if value is None else value)
 
 
@@ -139,7 +140,7 @@ FORMS: Mapping[str, Mapping[str, Form]] = {
 
 @dataclass
 class Clients:
-    """The clients of one run. workload: by Maelstrom's name."""
+    """The clients of one run. workload: Maelstrom's name for it."""
 
     workload: str
     keys: Numbers = field(default_factory=Numbers)
@@ -156,7 +157,7 @@ class Clients:
         return Message(f"c{client}", node, body)
 
     def answer(self, message: Message) -> tuple[int, int, str, str | None] | None:
-        """(client, request, status, result); None for an answer to nothing. ProgramError where it has another form."""
+        """Returns (client, request, status, result), or None for an unsolicited reply. ProgramError if malformed."""
         client, request = int(message.target[1:]), message.body.get("in_reply_to")
         if type(request) is not int or (client, request) not in self._asked:
             return None
@@ -169,7 +170,7 @@ class Clients:
             raise ProgramError(f"answered `{form.type}` with {shown(message.body)}; {wanted} is wanted")
         result = form.result(self, message.body[form.answer]) if form.answer else None
         if result is not None:
-            result = result.encode(errors="backslashreplace").decode()  # half a character is JSON, and no text
+            result = result.encode(errors="backslashreplace").decode()  # JSON allows lone surrogates; UTF-8 does not
         return client, request, "ok", result
 
     @staticmethod
@@ -181,7 +182,7 @@ class Clients:
 
 
 def grid(nodes: Sequence[str]) -> dict[str, list[str]]:
-    """The neighbours of each node in a grid that is as square as it goes."""
+    """Returns each node's neighbours in a grid that is as square as possible."""
     side = ceil(sqrt(len(nodes)))
     places = {divmod(index, side): node for index, node in enumerate(nodes)}
     return {
@@ -195,14 +196,14 @@ def grid(nodes: Sequence[str]) -> dict[str, list[str]]:
 
 
 def tree(branches: int, nodes: Sequence[str]) -> dict[str, list[str]]:
-    """The parent and the children of each node, where the first is the root. With one branch that is a line."""
+    """Returns each node's parent and children, with the first node as the root. One branch gives a line."""
     return {
         node: [*([nodes[(at - 1) // branches]] if at else []), *nodes[at * branches + 1 : (at + 1) * branches + 1]]
         for at, node in enumerate(nodes)
     }
 
 
-# The neighbours that the workload `broadcast` suggests to nodes, by Maelstrom's names.
+# The topologies that the `broadcast` workload suggests to nodes, under Maelstrom's names.
 TOPOLOGIES: Mapping[str, Callable[[Sequence[str]], dict[str, list[str]]]] = {
     "grid": grid,
     "line": partial(tree, 1),

@@ -1,7 +1,7 @@
-"""The services that Maelstrom's nodes may ask, and that outlive every node: `lin-kv`, `seq-kv`, `lww-kv`, `lin-tso`.
+"""The services that Maelstrom nodes can call, which outlive every node: `lin-kv`, `seq-kv`, `lww-kv`, `lin-tso`.
 
-They keep what Maelstrom's own promise, and no more: `seq-kv` lets nodes see the past, `lww-kv` forgets writes. Pure,
-and their luck comes from a seed.
+They give the same guarantees as Maelstrom's own, and no more: `seq-kv` returns stale values, and `lww-kv` loses writes.
+Pure; their random choices come from a seed.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from typing import Any
 from .maelstrom import MISSING, Body
 
 MISMATCH, NOT_SUPPORTED = 22, 10  # error codes
-PAST_STATES = 32  # of seq-kv, which a node may still see
-COPIES = 5  # of lww-kv
+PAST_STATES = 32  # how many states of seq-kv a node may still see
+COPIES = 5  # replicas of lww-kv
 
-Service = Callable[[str, Body], Body]  # (who asks, the request) -> the answer
+Service = Callable[[str, Body], Body]  # (calling node, request) -> reply
 
 
 def services(seed: int) -> dict[str, Service]:
@@ -30,8 +30,8 @@ def _error(code: int, text: str) -> Body:
 
 
 def answer(store: dict[str, Any], request: Body) -> tuple[Body, tuple[str, Any] | None]:
-    """The answer of a key-value store that holds this, and the (key, value) that the request writes."""
-    kind, key = request.get("type"), repr(request.get("key"))  # lists and tables are keys, too
+    """Returns the reply of a key-value store with this content, and the (key, value) that the request writes."""
+    kind, key = request.get("type"), repr(request.get("key"))  # lists and maps can be keys too
     if kind == "write":
         return {"type": "write_ok"}, (key, request.get("value"))
     if kind not in ("read", "cas"):
@@ -46,7 +46,7 @@ def answer(store: dict[str, Any], request: Body) -> tuple[Body, tuple[str, Any] 
 
 
 class Linear:
-    """One copy, always the newest."""
+    """A linearizable store: a single copy that is always up to date."""
 
     def __init__(self) -> None:
         self._store: dict[str, Any] = {}
@@ -59,9 +59,10 @@ class Linear:
 
 
 class Sequential:
-    """A request that changes nothing in a past state may happen there, though never before what its node has seen.
+    """A sequentially consistent store: a request may run against a past state that it leaves unchanged.
 
-    That holds for a write as well: one of a value that the key once had may leave no trace.
+    That state is never older than the last one its node saw. So writing a value that the key once had may have no
+    effect.
     """
 
     def __init__(self, random: Random) -> None:
@@ -75,7 +76,7 @@ class Sequential:
         at = self._random.randint(max(oldest, self._seen.get(who, 0)), self._newest)
         past = self._states[at - oldest]
         told, written = answer(past, request)
-        if written is not None and written not in past.items():  # a change goes to the end of the order
+        if written is not None and written not in past.items():  # a change is applied to the newest state
             told, written = answer(self._states[-1], request)
             self._states.append(self._states[-1] | dict([written] if written else []))
             at = self._newest = self._newest + 1
@@ -84,7 +85,7 @@ class Sequential:
 
 
 class LastWriteWins:
-    """Several copies that learn from each other now and then; where they differ, the later write stays."""
+    """Several replicas that merge at random. In a conflict, the later write wins."""
 
     def __init__(self, random: Random) -> None:
         self._random = random
@@ -106,7 +107,7 @@ class LastWriteWins:
 
 
 class Timestamps:
-    """Ascending numbers, each once."""
+    """Hands out unique, increasing numbers."""
 
     def __init__(self) -> None:
         self._next = 0

@@ -1,6 +1,6 @@
-"""The protocol of boards whose replica is a program: hands it each input, and carries its effects out in their order.
+"""The protocol for boards whose replica is a program: passes it each input, and applies its effects in order.
 
-Simulated boards alone load it, so its rows are no part of the firmware. Must not know what a program does.
+Only simulated boards load it, so its schema rows are not part of the firmware. Must not know what a program does.
 """
 
 from __future__ import annotations
@@ -22,30 +22,30 @@ from .command import Program
 from .lines import Effect, pieces_of
 
 PROGRAM = "program"
-SAID = 180  # in MESSAGES and EVENTS; what clients ask has numbers from there on
+SAID = 180  # the number of its message and its event; its operations are numbered from 180 too
 MESSAGES = ((SAID, "program_said", "number:u piece:u pieces:u body:b"),)
 EVENTS = ((SAID, lines.TOLD, "name:k fields:b"),)
-# Beside put, get and cas: what workloads' models have more.
+# The operations of workload models, other than put, get and cas.
 WORDS = (
     *("add", "read", "append", "next", "echo", "txn"),
     *("send", "poll", "commit_offsets", "list_committed_offsets", "acquire", "release"),
 )
 FIRST_OPERATION = 180
-FIRST_OWN = 1 << 16  # of the operations that a campaign names in [program]
+FIRST_OWN = 1 << 16  # the first number for the operations that a campaign lists in [program]
 OPERATIONS = tuple(
     (number, f"program_{word}", {"means": word, "weight": 0}) for number, word in enumerate(WORDS, FIRST_OPERATION)
 )
-ABOUT = {"same": True}  # if they give digests, and [program] does not say otherwise
-# Which program; whether each tick is told; how much it may store.
+ABOUT = {"same": True}  # applies if the boards report digests, unless [program] overrides it
+# The program's number; whether to report an event on every tick; how much the program may store.
 OPTIONS = f"number:0:0:2147483647 shows_clock:0:0:1 store_bytes:{lines.STORE_BYTES}:1:{lines.MOST_STORE_BYTES}"
-PIECE_BYTES = 400  # of a body that one message holds
-MOST_UNDER_WAY = 16  # bodies of which some pieces are still to come
-TAKEN = {row[1] for row in schema.EVENTS}  # names of events that checks know
+PIECE_BYTES = 400  # how much of a body fits in one message
+MOST_UNDER_WAY = 16  # partly received bodies to keep
+TAKEN = {row[1] for row in schema.EVENTS}  # event names that checks already use
 STATUSES = {name: number for number, name in schema.STATUSES}
 
 
 class ProgramReplica:
-    """One life of a program on one board."""
+    """A program on one board, from one boot to the next."""
 
     kinds = (SAID,)
     operations: tuple[int, ...] = (schema.PUT, schema.GET, schema.CAS, *(row[0] for row in OPERATIONS))
@@ -55,16 +55,16 @@ class ProgramReplica:
         options = node.config.options_of(PROGRAM, OPTIONS)
         self._shows_clock = options["shows_clock"]
         child = child_for(options["number"], node.board, getattr(node, "listener", None))
-        self._ask, self._refuse = child.ask, child.refuse  # functions: no record of the board's state looks into them
+        self._ask, self._refuse = child.ask, child.refuse  # state recording skips functions, but not objects
         values = storing.values_in(stored)
         self._stored = storing.Stored(values, options["store_bytes"])
         self._wake_at_ms = -1
-        self._said = self._answers = 0  # so far
-        self._parts: dict[tuple[int, int, int], list[bytes | None]] = {}  # (source, its life, number) -> pieces
+        self._said = self._answers = 0  # bodies and answers sent so far
+        self._parts: dict[tuple[int, int, int], list[bytes | None]] = {}  # (source, its boot, number) -> pieces
         self._digest = ""
         names = [name for _board, name, _weight in node.config.roster]
         seed = node.random(PROGRAM).below(1 << 30)
-        kept = None  # it has lost what it promised, and may not take part as if it had promised nothing
+        kept = None  # null tells the program that it lost its storage, so it must not act as if it had never promised
         if stored.condition == schema.JOURNAL_VALID:
             kept = {name: value for name, (_, value) in values.items()}
         self._give(lines.boot(node.config.name, names, node.boot, seed, kept))
@@ -80,7 +80,7 @@ class ProgramReplica:
         self._take(lines.message(node.now_ms, node.config.names[source], body))
 
     def _join(self, source: int, number: int, piece: int, pieces: int, body: bytes) -> bytes | None:
-        """The whole body, once its last piece has come."""
+        """Adds a piece. Returns the whole body once all pieces have arrived, otherwise None."""
         key = source, self.node.heard_boot, number
         if key not in self._parts and len(self._parts) >= MOST_UNDER_WAY:
             del self._parts[min(self._parts)]
@@ -115,7 +115,7 @@ class ProgramReplica:
             self.do(effect)
 
     def do(self, effect: Effect) -> None:
-        """What the program wants done. ProgramError where nobody can."""
+        """Applies one effect. Raises ProgramError if it is invalid."""
         try:
             self._carry_out(effect)
         except (KeyError, TypeError, ValueError, AttributeError, MessageError) as error:
@@ -175,13 +175,13 @@ PROTOCOL = ProgramReplica
 
 
 def _word(operation: int) -> str:
-    """What a program calls it."""
+    """Returns the name by which a program knows this operation."""
     name = registry.OPERATIONS[operation]
     return registry.row_of(name).means or name
 
 
 def load_program(program: Program | None) -> None:
-    """Let boards of this process load the protocol `program`, and run this one by it."""
+    """Registers this program and the `program` protocol, so that boards in this process can run it."""
     if program is not None:
         know(program)
         registry.take_host(PROGRAM, _with_own(program.operations) if program.operations else sys.modules[__name__])
@@ -189,7 +189,7 @@ def load_program(program: Program | None) -> None:
 
 @cache
 def _with_own(names: tuple[str, ...]) -> ModuleType:
-    """This protocol with operations of a program's own. Clients ask for `put`, `get` and `cas` only if a model does."""
+    """Returns this protocol with a program's own operations. Clients use put, get and cas only if a model does."""
     told = [(f"program_{word}", {"means": word, "weight": 0}) for word in LOG_OPERATIONS]
     told += [(name, {"means": name if name in WORDS else ""}) for name in names]
     rows = (
@@ -206,13 +206,13 @@ def _with_own(names: tuple[str, ...]) -> ModuleType:
 
 
 def store_bytes_of(config: Any) -> int:
-    """How much the program of a board with this configuration may store; 0 where the board runs none."""
+    """Returns how much the program on a board with this configuration may store; 0 if it runs no program."""
     return config.options_of(PROGRAM, OPTIONS)["store_bytes"] if PROGRAM in config.protocols else 0
 
 
 def program_options(program: Program, *, shows_clock: bool) -> dict[str, dict[str, int]]:
-    """The options of protocols in the configuration of its boards.
+    """Returns the protocol options for the configuration of the program's boards.
 
-    shows_clock: programs may tell nothing for long, and a fault of a clock is proven by the times of what boards tell.
+    shows_clock: report an event on every tick. Clock faults are proven from event times, and programs may be silent.
     """
     return {PROGRAM: {"number": program.number, "shows_clock": int(shows_clock), "store_bytes": program.store_bytes}}

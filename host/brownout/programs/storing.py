@@ -1,8 +1,8 @@
-"""Values that a program stores, as records of its board's journal; and stores that follow something that has left.
+"""Maps a program's stored values to journal records, and keeps stores in order with the messages it sends.
 
-A board's step makes all its records durable before anything leaves. A program may do it the other way round, which is
-the bug that a power cut shows, so each of its stores stands among the messages of a step, addressed to STORE; whoever
-carries the step out appends it to the journal when its turn comes.
+A board's step makes all records durable before it sends anything. A program may send first and store later, which is
+the bug that a power cut exposes. So each store is queued among the step's messages, addressed to STORE, and the code
+that runs the step appends it to the journal in its turn.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from typing import Any
 
 from .lines import LONGEST_NAME, STORE_BYTES
 
-STORE = 0x3FFFFFFF  # no board and no client has that number
+STORE = 0x3FFFFFFF  # no board or client has this number
 FIRST_KEY = 0x40000
-KEYS_A_VALUE = 64  # in a row; a longer value has as many again in each further bank
-BANK = 1 << 22  # keys
-LAST_KEY = 1 << 28  # that a journal takes
-MOST_VALUES = 60_000  # whose keys fit into a bank
-_PIECE_BYTES = 1000  # that a record of the journal holds
-PAGE_BYTES = 200  # of values in a page, about
+KEYS_A_VALUE = 64  # consecutive keys per value; a longer value gets as many again in each further bank
+BANK = 1 << 22  # keys per bank
+LAST_KEY = 1 << 28  # the journal's limit for keys
+MOST_VALUES = 60_000  # the keys of this many values fit in one bank
+_PIECE_BYTES = 1000  # per journal record
+PAGE_BYTES = 200  # the approximate payload of a flash page
 _RECORD = struct.Struct("<Ii")
 FORGOTTEN = -1
 
@@ -29,7 +29,7 @@ Records = list[tuple[int, bytes | None]]
 
 
 def packed(records: Records) -> bytes:
-    """Records as one message to STORE."""
+    """Packs records into one message to STORE."""
     return b"".join(
         _RECORD.pack(key, FORGOTTEN) if value is None else _RECORD.pack(key, len(value)) + value
         for key, value in records
@@ -48,21 +48,21 @@ def unpacked(data: bytes) -> Records:
 
 
 def pages_of(messages: Iterable[tuple[int, bytes]]) -> int:
-    """How many pages of the journal the stores among a step's messages take, as a recorded node counts them."""
+    """Returns how many journal pages the stores among a step's messages take, as a recorded node counts them."""
     return sum(len(data) // PAGE_BYTES + 1 for to, data in messages if to == STORE)
 
 
 def journal_bytes(store_bytes: int) -> int:
-    """The flash that a store of that size needs; 0 where that of a board suffices.
+    """Returns the flash size that a store of this size needs, or 0 if a board's usual flash is enough.
 
-    A journal fills two fifths of its flash at most, keeps what is replaced until the new value is whole, and adds 8
-    bytes to each record.
+    A journal fills at most two fifths of its flash, keeps an old value until the new one is complete, and adds 8 bytes
+    to each record.
     """
     return 0 if store_bytes <= STORE_BYTES else 5 * (store_bytes + 8 * min(MOST_VALUES, store_bytes // 4))
 
 
 def values_in(journal: Any) -> dict[str, tuple[int, str]]:
-    """name -> (which keys are its own, the value's JSON): what is durable. journal: has `keys` and `get`."""
+    """Returns the stored values, as name -> (slot, value as JSON). journal: any object with `keys` and `get`."""
     pieces: dict[int, list[bytes]] = {}
     for key in journal.keys(FIRST_KEY, LAST_KEY):
         pieces.setdefault((key % BANK - FIRST_KEY) // KEYS_A_VALUE, []).append(journal.get(key))
@@ -74,9 +74,9 @@ def values_in(journal: Any) -> dict[str, tuple[int, str]]:
 
 
 class Stored:
-    """Where in the journal the values of a program lie: each has some keys for its own, and is cut into pieces.
+    """Tracks where a program's values are in the journal. Each value has a slot of keys, one key per piece.
 
-    values: as `values_in` finds them at a boot. most_bytes: of all values with their names.
+    values: the result of `values_in` at boot. most_bytes: the limit for all values and their names.
     """
 
     def __init__(self, values: Mapping[str, tuple[int, str]], most_bytes: int = STORE_BYTES) -> None:
@@ -84,10 +84,10 @@ class Stored:
         self._places = {name: (place, len(f"{name}\0{value}".encode())) for name, (place, value) in values.items()}
         self._bytes = sum(size for _, size in self._places.values())
         taken = {place for place, _ in values.values()}
-        self._free = sorted(set(range(max(taken, default=0))) - taken)  # a heap of the unused places between the others
+        self._free = sorted(set(range(max(taken, default=0))) - taken)  # a heap of the unused slots between used ones
 
     def records(self, values: Mapping[str, str | None]) -> Records:
-        """What makes these the values of their names; None forgets one. ValueError where they are too large."""
+        """Returns the records that store these values; None deletes one. Raises ValueError if they are too large."""
         return [record for name, value in values.items() for record in self._records_of(name, value)]
 
     def _records_of(self, name: str, value: str | None) -> Iterator[tuple[int, bytes | None]]:

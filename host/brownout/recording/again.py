@@ -1,9 +1,9 @@
-"""Makes the command that repeats a run with the same boards, firmware and faults.
+"""Builds the command that repeats a run with the same boards, firmware and faults.
 
     of_run(folder)  ->  "brownout run split-brain --rig sim --seed 1 --firmware /home/me/broken"
 
-A run notes it in its manifest when it begins, with absolute paths, since reports are read from anywhere. Must not run
-anything.
+A run records this command in its manifest when it starts. Paths are absolute, because reports can be read from any
+directory. Must not run anything.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ from . import firmware
 def words_of(
     campaign: str, rig: str, seed: int, *, drawn: bool = False, tags: str | None = None, image: Path | None = None
 ) -> list[str]:
-    """The words after `brownout`, but for --firmware. drawn: what the seed stands for in `explore`."""
-    where = [] if drawn and rig == "sim" else ["--rig", rig]  # searches use that rig anyway
+    """Returns the arguments after `brownout`, except --firmware. drawn: the run is one seed of `explore`."""
+    where = [] if drawn and rig == "sim" else ["--rig", rig]  # `explore` uses that rig by default
     words = ["explore" if drawn else "run", campaign, *where, "--seed", str(seed)]
     words += ["--where", tags] if tags is not None else []
     return words + (["--image", str(image)] if image is not None else [])
@@ -40,10 +40,10 @@ def words_of(
 def noted(
     campaign: Campaign, rig: Rig, seed: int, folder: Path, had: Path | None, *, drawn: bool, trusted: bool
 ) -> dict[str, Any]:
-    """Makes the manifest's keys for a run that begins in `folder`; without the command if no file has the rig.
+    """Returns the manifest's keys for a run that starts in `folder`. They omit the command if the rig has no file.
 
-    A campaign that differs from its file is written there. had: the firmware, if Python imports another one. trusted:
-    `--trust-switches`.
+    If the campaign differs from its file, it is written to `folder`. had: the boards' firmware, if it is not the one
+    that this process imports. trusted: whether `--trust-switches` was given.
     """
     had = had or firmware.named()
     told = {} if had is None else {"firmware": str(had.resolve())}
@@ -62,7 +62,7 @@ def noted(
 
 
 def _named(source: str, shipped: Collection[Path]) -> str | None:
-    """The name by which a command finds this file from any folder; None if there is no such file."""
+    """Returns a name by which a command finds this file from any directory, or None if there is no such file."""
     path = Path(source)
     if path.parent in shipped:
         return path.stem
@@ -70,20 +70,20 @@ def _named(source: str, shipped: Collection[Path]) -> str | None:
 
 
 def of_run(run: Path, *, here: bool = False) -> str | None:
-    """The command for a shell; None if none can repeat the run. here: with paths as they are from this folder."""
+    """Returns the shell command that repeats the run, or None. here: use paths relative to the current directory."""
     manifest = read_document(run, MANIFEST)
     words = manifest.get("again") or _unnoted(run, manifest)
     return typed(words, _firmware_of(run, manifest), here=here) if words else None
 
 
 def of_campaign(file: Path, run: Path) -> str:
-    """The command that runs the campaign in `file` on simulated boards, with the firmware of `run`."""
+    """Returns the command that runs the campaign in `file` on simulated boards, with the firmware of `run`."""
     firmware_of_run = _firmware_of(run, read_document(run, MANIFEST))
     return typed(["run", str(file), "--rig", "sim"], firmware_of_run, here=True)
 
 
 def of_test(file: Path, run: Path) -> str | None:
-    """The command with which an exported test fails; None if it fails with the installed firmware."""
+    """Returns the command that makes an exported test fail, or None if it fails with the installed firmware."""
     had = _firmware_of(run, read_document(run, MANIFEST))
     return None if had is None else shlex.join(map(_from_here, ["pytest", str(file), "--firmware", str(had)]))
 
@@ -94,7 +94,7 @@ def _firmware_of(run: Path, manifest: Mapping[str, Any]) -> Path | None:
 
 
 def _unnoted(run: Path, manifest: Mapping[str, Any]) -> list[str]:
-    """Guesses the command of a run that did not record it: only if it gives the same plan today."""
+    """Guesses the command of a run that did not record one. The guess counts only if it gives the same plan today."""
     try:
         campaign, rig = load_campaign(manifest["campaign"]), load_rig(manifest["rig"])
         planned = plan(fit(campaign, rig)[0], rig, manifest["seed"]).to_document()
@@ -107,13 +107,13 @@ def _unnoted(run: Path, manifest: Mapping[str, Any]) -> list[str]:
 
 
 def typed(words: Sequence[str], folder: Path | None, *, here: bool = False) -> str:
-    """`brownout WORDS` for a shell. folder: what --firmware names."""
+    """Quotes `brownout WORDS` for a shell. folder: the value of --firmware, if any."""
     words = ["brownout", *words, *([] if folder is None else ["--firmware", str(folder)])]
     return shlex.join(map(_from_here, words) if here else words)
 
 
 def _from_here(word: str) -> str:
-    """Shortens a path to one relative to this folder, unless that could be a shipped name."""
+    """Makes a path relative to the current directory, unless it could then be mistaken for a bundled name."""
     near = os.path.relpath(word) if Path(word).is_absolute() else word
     is_plain = not near.startswith((".", "-")) and (Path(near).suffix or Path(near).is_dir())
     return near if is_plain else word

@@ -1,7 +1,7 @@
-"""Finds the messages of a recorded run that the entries of boards' recordings name.
+"""Looks up the messages that the entries of a board's recording refer to.
 
-An entry names a message by its CRC-32, or by how far its number is from that of the last message that the board heard
-from the same source. Must not run a board.
+An entry identifies a message by its CRC-32, or by its sequence number relative to the last message that the board
+received from the same source. Must not run a board.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ HEADER = 5  # version, cluster, source, boot, sequence
 
 
 class Missing(Exception):
-    """The content of a message is not there (yet)."""
+    """A message's content is not known, or not yet."""
 
     def __init__(self, entry: Entry) -> None:
         super().__init__(entry)
@@ -25,9 +25,9 @@ class Missing(Exception):
 
 
 class Message(NamedTuple):
-    """One message. place: how many were known before it. sequence: of its header; 0 where it has none.
+    """One message. place: how many messages were known before it. sequence: from its header, or 0 without one.
 
-    life: the messages of the same boot of the same source, by sequence; a number may be given twice.
+    life: all messages from the same boot of the same source, by sequence number. A number may occur twice.
     """
 
     place: int
@@ -37,7 +37,7 @@ class Message(NamedTuple):
 
 
 def numbered(data: bytes) -> tuple[int, int]:
-    """(boot, sequence) of a message's header, read without looking at the rest; (-1, 0) where it has none."""
+    """Reads (boot, sequence) from a message's header without decoding the rest. Returns (-1, 0) without a header."""
     at = 1
     values: list[int] = []
     try:
@@ -57,7 +57,7 @@ def numbered(data: bytes) -> tuple[int, int]:
 
 
 class Contents:
-    """All messages of a run. Those that a replayed board sends are added, as the tap may have missed them."""
+    """All messages of a run. Messages that replayed boards send are added, because the tap may have missed them."""
 
     def __init__(self) -> None:
         self._known: dict[tuple[int, int], Message] = {}
@@ -76,9 +76,9 @@ class Contents:
         return self._known.get((source, crc))
 
     def following(self, source: int, heard: Mapping[int, Message], on: int) -> Message | None:
-        """The message that is `on` numbers after the last one heard from that source.
+        """Returns the message whose sequence number is `on` higher than that of the last one received from `source`.
 
-        A board that lost its count of boots uses numbers twice. Then the first one after the last heard is meant.
+        A board that lost its boot count reuses numbers. Then the first match after the last received message is chosen.
         """
         last = heard.get(source)
         found = None if last is None else last.life.get(last.sequence + on)
@@ -88,14 +88,14 @@ class Contents:
 
 
 class Hearing:
-    """Finds the messages that one board heard in one boot, step by step."""
+    """Looks up the messages that one board received in one boot, step by step."""
 
     def __init__(self, contents: Contents) -> None:
         self._contents = contents
         self._last: dict[int, Message] = {}  # by source
 
     def of(self, entries: Sequence[Entry]) -> list[bytes]:
-        """Returns the content of each entry of the next step. Missing, and no change, if one is unknown."""
+        """Returns the content of each entry of the next step. If one is unknown, raises Missing and changes nothing."""
         found = []
         last = self._last if len(entries) == 1 else dict(self._last)
         for entry in entries:

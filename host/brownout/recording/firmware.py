@@ -1,8 +1,8 @@
-"""Chooses the firmware that this Python imports: the installed one, that of a folder, or that of a run.
+"""Selects the firmware that this process imports: the installed one, one in a folder, or one recorded in a run.
 
-Protocols are imported once, so another firmware needs another Python: `in_place` says whether this one will do, and
-`run_with` starts another one. `named` and `of_run` return what --firmware has to say for the same firmware again.
-Must load nothing of the firmware itself, and must not touch the installed one.
+Protocols are imported only once, so different firmware needs a new interpreter. `in_place` checks whether this one will
+do, and `run_with` starts another. `named` and `of_run` return the --firmware value that selects the same firmware
+again. Must not import the firmware itself, and must not modify the installed one.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from .. import resources
 from ..errors import UsageError
 from ..history import parts
 
-FOLDER = "flight"  # of a run's folder
-ARCHIVE = "firmware.zip"  # in it: the brownout_node that the boards ran, as source
-BOARDS = "boards.json"  # and in it: the hash of that source, and the configurations of the boards
+FOLDER = "flight"  # inside a run's folder
+ARCHIVE = "firmware.zip"  # in FOLDER: the source of the brownout_node that the boards ran
+BOARDS = "boards.json"  # in FOLDER: the hash of that source, and the boards' configurations
 PACKAGE = "brownout_node"
-STARTED = "BROWNOUT_FIRMWARE_OF"  # names the run, or the folder, to the process that was started for its firmware
-# The new Python takes the firmware before it loads anything that would import another one.
+STARTED = "BROWNOUT_FIRMWARE_OF"  # environment variable: the run or folder whose firmware a new process should use
+# The new interpreter selects the firmware before importing anything that would load the installed one.
 PROGRAM = """
 from brownout.recording.firmware import chosen
 with chosen():
@@ -38,13 +38,13 @@ raise SystemExit(code)
 
 
 def source_files(package: Path) -> dict[str, bytes]:
-    """The Python files of a brownout_node, path inside it -> content."""
+    """Returns the Python files of a brownout_node package, as relative path -> content."""
     files = resources.firmware_files(package)
     return {name.removeprefix(f"{PACKAGE}/"): path.read_bytes() for name, path in files.items()}
 
 
 def source_hash(files: Mapping[str, bytes]) -> str:
-    """One hash over what a replay runs of them: the core and the journal."""
+    """Hashes the files that a replay runs: the core and the journal."""
     digest = hashlib.sha256()
     for name in sorted(files):
         if name.startswith(("core/", "storage/")):
@@ -53,7 +53,7 @@ def source_hash(files: Mapping[str, bytes]) -> str:
 
 
 def is_recorded(folder: Path) -> bool:
-    """True for a run's folder that has the firmware of its boards."""
+    """Whether this is a run's folder that contains its boards' firmware."""
     return (folder / FOLDER / ARCHIVE).exists()
 
 
@@ -66,7 +66,7 @@ def _check(folder: Path) -> None:
 
 
 def in_place(folder: Path) -> bool:
-    """True if this Python imports that firmware. UsageError if the folder has no brownout_node and is no run."""
+    """Whether this process imports that firmware. Raises UsageError if the folder is neither firmware nor a run."""
     if os.environ.get(STARTED) == str(folder.resolve()):
         return True
     _check(folder)
@@ -82,12 +82,12 @@ def _source_of(run: Path) -> str:
 
 
 def installed() -> bool:
-    """True if this process has the installed firmware, not one that it was started for."""
+    """Whether this process uses the installed firmware, that is, no other one has been selected."""
     return STARTED not in os.environ
 
 
 def named() -> Path | None:
-    """The value of --firmware with which another command imports the same as this Python; None: it needs none."""
+    """Returns the --firmware value that gives another command this process's firmware, or None if it needs none."""
     if not installed():
         return Path(os.environ[STARTED])
     folder = resources.firmware_package().resolve().parent
@@ -96,7 +96,7 @@ def named() -> Path | None:
 
 
 def broken_at(error: BaseException) -> str | None:
-    """FILE:LINE if the firmware that was chosen raised this error; None if something else did."""
+    """Returns FILE:LINE if the error was raised in the selected firmware, otherwise None."""
     folder = named()
     if folder is None:
         return None
@@ -108,15 +108,15 @@ def broken_at(error: BaseException) -> str | None:
 
 
 def of_run(run: Path, had: Path | None) -> Path | None:
-    """The value of --firmware with which boards run what those of that run did; None: they need none.
+    """Returns the --firmware value that selects the code this run's boards ran, or None if none is needed.
 
-    had: its value then. If something else is there by now, the run itself is returned.
+    had: the value that the run used. If that code has changed since, the run's own folder is returned.
     """
     return had if not is_recorded(run) or _source_in(had) == _source_of(run) else run.absolute()
 
 
 def _source_in(folder: Path | None) -> str | None:
-    """The hash of what --firmware names; None where nobody here knows."""
+    """Returns the source hash for a --firmware value, or None if this process cannot determine it."""
     if folder is not None and is_recorded(folder):
         return _source_of(folder)
     if folder is not None:
@@ -125,9 +125,9 @@ def _source_in(folder: Path | None) -> str | None:
 
 
 def run_with(folder: Path, arguments: Sequence[str] | None) -> int:
-    """Carry `brownout ARGUMENTS` out with the firmware of a run, or of a folder; its exit code.
+    """Runs `brownout ARGUMENTS` with the firmware of a run or a folder, and returns its exit code.
 
-    arguments: None for those of this process, which then becomes the new one, so that signals reach who does the work.
+    If `arguments` is None, this process is replaced (exec) with the same arguments, so that signals reach the new one.
     """
     _check(folder)
     command = [sys.executable, "-P", "-c", PROGRAM, *(sys.argv[1:] if arguments is None else arguments)]
@@ -141,9 +141,9 @@ def run_with(folder: Path, arguments: Sequence[str] | None) -> int:
 
 @contextmanager
 def chosen(folder: Path | None = None) -> Iterator[None]:
-    """Let this Python, and those that it starts, import that firmware; None: the one that it was started for.
+    """Makes this process and its children import that firmware; None means the one this process was started for.
 
-    UsageError where there is none, or Python has imported another one before.
+    Raises UsageError if the folder has no firmware, or if different firmware has already been imported.
     """
     folder = Path(os.environ[STARTED]) if folder is None else folder.resolve()
     _check(folder)

@@ -1,9 +1,9 @@
-"""How a record of the tap begins. By itself, for a process that writes records and needs nothing else."""
+"""The header of a tap record. It is a separate module so that the listener process need not import anything else."""
 
 from __future__ import annotations
 
 import struct
 
-MESSAGE, PIECE = 1, 2  # types of record
-HOST = 0  # in place of a board's number
-HEAD = struct.Struct("<BQHH")  # type, nanoseconds, board, size of what follows
+MESSAGE, PIECE = 1, 2  # record types
+HOST = 0  # the board number that stands for the host
+HEAD = struct.Struct("<BQHH")  # type, nanoseconds, board, payload size

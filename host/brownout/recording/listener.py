@@ -1,8 +1,8 @@
-"""Records what boards and clients send each other through brokers, in a process of its own.
+"""Records the messages that boards and clients exchange through brokers, in a separate process.
 
-These messages are many, and the host only keeps them: taken in the host's process, they would hold up events. The
-process packs them as records of the tap and hands them on in batches by its standard output. It ends when its standard
-input does, and so with its host, however that ends. Must not load more than it needs, for each run starts one.
+There are many such messages and the host only stores them, so receiving them in the host's process would delay events.
+The process packs them into tap records and writes batches to its standard output. It exits when its standard input
+closes, so it never outlives the host. Must import as little as possible, because every run starts one.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from ..wire import broker_keys
 from ..wire.mqtt import LEISURE_MS, connected
 from .layout import HEAD, HOST, MESSAGE
 
-SIZE_BYTES = 4  # of each batch, before it
+SIZE_BYTES = 4  # the length prefix of each batch
 ENDS_WITHIN_S = 10.0
 
 
 class Listener:
-    """keep: takes whole records. numbers: of the boards, by name. began_ns: when the run did, on the machine's clock.
+    """Starts the listener process. Raises RigError if no broker answers.
 
-    RigError where no broker answers.
+    keep: called with whole records. numbers: board name -> number. began_ns: the run's start, on the monotonic clock.
     """
 
     def __init__(
@@ -53,7 +53,7 @@ class Listener:
         }
         self._keep = keep
         self._began_ns = began_ns
-        self.ended_ns: int | None = None  # of the run, where the process ended before it was told to
+        self.ended_ns: int | None = None  # the run's time at which the process exited, if it did so unexpectedly
         command = [sys.executable, "-m", __name__]
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
         assert self._process.stdin is not None and self._process.stdout is not None
@@ -81,7 +81,7 @@ class Listener:
             self.ended_ns = time.monotonic_ns() - self._began_ns
 
     def close(self) -> None:
-        """On return, all that it has heard is kept."""
+        """Stops the process, and waits until everything it received has been passed to `keep`."""
         with contextlib.suppress(BrokenPipeError):
             self._input.close()
         if self._thread.is_alive():
@@ -95,10 +95,10 @@ class Listener:
 
 
 def listen(told: Mapping[str, Any]) -> None:
-    """What the process does."""
+    """The main function of the listener process."""
     bed, numbers, began_ns, longest = told["bed"], told["numbers"], told["began_ns"], told["longest"]
     waiting = bytearray()
-    lock = threading.Lock()  # held while a batch leaves, so that a host which is behind is not given ever more
+    lock = threading.Lock()  # held while a batch is written, so that batches do not grow while the host lags
 
     def take(topic: str, data: bytes) -> None:
         levels = topic[len(bed) + 1 :].split("/")

@@ -1,4 +1,4 @@
-"""A run's folder -> what each board was given in each of its boots, and the contents of the messages.
+"""Reads a run's recording: the inputs of each board in each boot, and the contents of the messages.
 
 Must not run a board.
 """
@@ -29,7 +29,7 @@ FLIGHT = "flight"
 
 @dataclass
 class BootRecord:
-    """One boot as it was recorded. offset_ns: nanoseconds of the run at this boot's time 0; None: not known."""
+    """One recorded boot. offset_ns: the run's time at this boot's time 0, or None if unknown."""
 
     number: int
     stream: bytes = b""
@@ -37,8 +37,8 @@ class BootRecord:
     steps: list[list[Entry]] = field(default_factory=list)
     events: dict[int, BoardEvent] = field(default_factory=dict)
     offset_ns: int | None = None
-    hole: int | None = None  # bytes of the recording that arrived before a piece was missing
-    last_ms: int = 0  # of the last event or entry that arrived
+    hole: int | None = None  # the byte offset of the first gap in the recording
+    last_ms: int = 0  # the board's time at the last event or entry that arrived
 
     @property
     def inputs(self) -> int:
@@ -62,7 +62,7 @@ class BoardRecord:
 
 @dataclass
 class Recording:
-    """All of a run. source: the hash of the code that the boards ran."""
+    """The recording of a whole run. source: the hash of the code that the boards ran."""
 
     folder: Path
     history: History
@@ -70,11 +70,11 @@ class Recording:
     contents: Contents
     source: str
     by_events: bool
-    torn: str | None = None  # why not all of it was read, of a run that came to its end
+    torn: str | None = None  # why the recording of a finished run could be read only in part
 
 
 def read(folder: Path) -> Recording:
-    """UsageError where the folder is not one of a run that was recorded."""
+    """Raises UsageError if the folder is not a recorded run."""
     document = tap.read_boards(folder)
     history = load(folder, recordings=True)
     parts.check(folder, history.manifest, (parts.FLIGHT_BOARDS,))
@@ -104,7 +104,7 @@ def read(folder: Path) -> Recording:
             pieces[name, boot][at] = data
             if boot not in order[name]:
                 order[name].append(boot)
-    if not torn:  # half of it is better than none, and that of another run is not
+    if not torn:  # a truncated tap is still useful, but one from a different run is not
         parts.check(folder, history.manifest, (parts.FLIGHT_TAP,))
     events = _events(history, pieces, order)
     for name, board in boards.items():
@@ -121,7 +121,7 @@ def read(folder: Path) -> Recording:
 def _events(
     history: History, pieces: Mapping[tuple[str, int], dict[int, bytes]], order: Mapping[str, list[int]]
 ) -> dict[tuple[str, int], dict[int, BoardEvent]]:
-    """The events of each boot by number; their FLIGHT pieces go to `pieces`. order: boots as they came."""
+    """Groups events by boot and sequence number. Adds FLIGHT pieces to `pieces`, and new boots to `order`."""
     events: dict[tuple[str, int], dict[int, BoardEvent]] = defaultdict(dict)
     for event in history.events:
         if event.board not in order:
@@ -135,7 +135,7 @@ def _events(
 
 
 def width_in(document: Mapping[str, Any]) -> int:
-    """The factor with which that board's recorder packs (distance, source) into one number; 0 in earlier releases."""
+    """Returns the factor with which a board's recorder packs (distance, source) into one number; 0 in old releases."""
     width_of = getattr(recorder, "width_of", None)
     return int(width_of(Config(dict(document)))) if width_of is not None and "roster" in document else 0
 
@@ -160,5 +160,5 @@ def _boot(number: int, pieces: Mapping[int, bytes], events: dict[int, BoardEvent
 
 
 def genesis(document: Mapping[str, Any]) -> dict[int, bytes]:
-    """The journal as the flasher leaves it."""
+    """Returns the journal's contents right after flashing."""
     return {schema.JOURNAL_GENESIS: codec.pack("uu", (document["cluster"], document["board"]))}

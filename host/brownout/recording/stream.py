@@ -1,4 +1,4 @@
-"""The recording of one boot as bytes -> what the board was given, step by step. See core/recorder.py for the bytes.
+"""Parses the recording of one boot into the board's inputs, step by step. See core/recorder.py for the format.
 
 Must not run anything.
 """
@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from brownout_node.core import recorder
 
-# Firmware of earlier releases has no such entries; its recordings are replayed with it all the same.
+# Older firmware has no NEXT entries, and its recordings are replayed with that same firmware.
 NEXT = getattr(recorder, "NEXT", None)
 TICK, HEARD, REFUSED, EMITTED, STATE, OUTPUT, STORED = "THREDOS"
 INPUTS = frozenset((TICK, HEARD, REFUSED, EMITTED))
@@ -19,9 +19,9 @@ _LONGEST = 31
 
 
 class Entry(NamedTuple):
-    """kind: one of the letters above. end: where in the stream it ends. crc: of a message, a state or the outputs.
+    """kind: one of the letters above. end: its end offset in the stream. crc: of a message, a state or the outputs.
 
-    on: how far a message's number is from that of the last one of its source; 0: it is named by its crc.
+    on: a message's sequence number relative to the last one from its source; 0 if `crc` identifies it instead.
     """
 
     kind: str
@@ -35,7 +35,7 @@ class Entry(NamedTuple):
 
 @dataclass(frozen=True)
 class Stored:
-    """The state that a board started from. recent: key -> value, for those recorded with their values."""
+    """The stored state that a board booted with. recent: key -> value, for the keys whose values were recorded."""
 
     condition: int
     entropy: int
@@ -75,7 +75,7 @@ class _Bytes:
 
 
 def parse(data: bytes, width: int) -> list[list[Entry]]:
-    """The entries of each step; one whose end is missing is left out. width: see recording.width_in."""
+    """Returns the entries of each step, without a truncated last entry. width: see recording.width_in."""
     steps: list[list[Entry]] = []
     reader = _Bytes(data)
     now_ms = 0
@@ -107,7 +107,7 @@ def _entry(reader: _Bytes, now_ms: int, width: int) -> tuple[Entry | None, bool,
     if kind == NEXT:
         on, source = divmod(reader.number(), width) if width else (0, 0)
         if not source:
-            raise IndexError  # no recorder writes that: what follows cannot be read
+            raise IndexError  # no recorder writes this, so the rest cannot be parsed
         return Entry(HEARD, now_ms, reader.at, source, on=on + 1), first, now_ms
     other = reader.byte()
     source = crc = 0
@@ -127,12 +127,12 @@ def _entry(reader: _Bytes, now_ms: int, width: int) -> tuple[Entry | None, bool,
         recorder.STORED: STORED,
     }.get(other)
     if letter is None:
-        raise IndexError  # no entry begins so: what follows cannot be read
+        raise IndexError  # unknown entry type, so the rest cannot be parsed
     return Entry(letter, now_ms, reader.at, source, crc, content), first, now_ms
 
 
 def parse_stored(data: bytes) -> Stored:
-    """The content of a STORED entry."""
+    """Parses the content of a STORED entry."""
     reader = _Bytes(data)
     condition, entropy, crc = reader.number(), reader.number(), reader.crc()
     keys = []

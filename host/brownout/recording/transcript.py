@@ -1,10 +1,10 @@
-"""Keeps the lines that programs read and wrote, as they pass, in `transcript.gz` of the run's folder.
+"""Logs the lines that programs read and write to `transcript.gz` in the run's folder.
 
     1250000000 b2 < {"now_ms":93,"input":"wake"}        nanoseconds of the run, board, read (<) or written (>), the line
     1250000000 b2 > {"wake_ms":150}
 
-A replay could make them again only for programs that are deterministic, and only until the program is rebuilt. Must not
-know what lines mean.
+A replay could reproduce these lines only for a deterministic program, and only until it is rebuilt. Must not know what
+the lines mean.
 """
 
 from __future__ import annotations
@@ -22,20 +22,20 @@ from ..programs.children import Listener
 from ..programs.lines import DONE
 
 TRANSCRIPT = "transcript.gz"
-READ, WROTE, NOTE = "<", ">", "-"  # ways; a note is the host's
+READ, WROTE, NOTE = "<", ">", "-"  # values of `way`; a note comes from the host
 MOST_BYTES = 512 << 20  # before compression
-LONGEST = 1 << 16  # bytes of a line
+LONGEST = 1 << 16  # bytes per line
 
 
 class Line(NamedTuple):
     at_ns: int
-    board: str  # empty in a note for all
+    board: str  # empty in a note that concerns all boards
     way: str
     text: str
 
 
 class Transcript:
-    """Writes one. If the disk refuses it, it ends there and the run goes on."""
+    """Writes a transcript. If a write fails, the transcript ends there and the run continues."""
 
     def __init__(self, folder: Path, clock: Callable[[], int], most_bytes: int = MOST_BYTES) -> None:
         self._clock = clock
@@ -65,7 +65,7 @@ class Transcript:
 
 
 def read(folder: Path) -> Iterator[Line]:
-    """The lines in their order. A file that is damaged, or whose host was killed, ends with a note."""
+    """Yields the lines in order, followed by a note if the file is damaged or its host was killed."""
     at_ns = 0
     try:
         with gzip.open(folder / TRANSCRIPT, "rb") as file:

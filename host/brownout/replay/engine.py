@@ -1,9 +1,9 @@
-"""Feeds boards their recorded inputs again, with the firmware's own node and step, and compares the results.
+"""Feeds boards their recorded inputs, using the firmware's own node and step, and compares the results.
 
-A replayed board records itself as the real one did, so both streams must be equal, byte by byte: inputs, and between
-them checksums of state and outputs. The first difference tells the step, the protocol and the last step that agreed.
-Boards run side by side, so that a message that the tap missed can come from its sender. Must not know what a protocol
-promises.
+A replayed board records itself as the original did, so the two streams must match byte for byte. They contain the
+inputs, interleaved with checksums of state and outputs. The first difference identifies the step, the protocol and the
+last matching step. Boards run side by side, so that a sender can supply a message that the tap missed. Must not know
+what a protocol guarantees.
 """
 
 from __future__ import annotations
@@ -29,20 +29,20 @@ from ..recording.recording import FLIGHT, BoardRecord, BootRecord, Recording, ge
 from ..recording.stream import EMITTED, HEARD, OUTPUT, REFUSED, STATE, STORED, TICK, Entry, Stored
 from ..wire.events import HEADER_FIELDS, decode_arrays, decode_events
 
-SILENT_MS = 600  # a boot that ended sooner may not have sent any of its recording
-MOST_DIFFERENT_KEYS = 6  # that are named
-KEPT = frozenset((FLIGHT, "boot", "trapped"))  # events that a replay does not make
+SILENT_MS = 600  # a shorter boot may not have sent any of its recording
+MOST_DIFFERENT_KEYS = 6  # listed in a message
+KEPT = frozenset((FLIGHT, "boot", "trapped"))  # events that a replay does not reproduce
 MESSAGES = frozenset((HEARD, REFUSED))
-SEQUENCE, NOW_MS, KIND = 1, 2, 4  # places in an event's array
-LOCAL = ("?",)  # stands for what the shell reported
+SEQUENCE, NOW_MS, KIND = 1, 2, 4  # indexes into an event's array
+LOCAL = ("?",)  # placeholder for the fields of an event that the shell reported
 ABOUT = ("", "", bytes(8), "")
 
 
 @dataclass(frozen=True)
 class Difference:
-    """The first step of a board that differs from its recording. since: the last step known to be the same.
+    """The first step at which a board's replay differs from its recording. since: the last step known to match.
 
-    recorded, replayed: checksums or contents on both sides. state: the replayed board's, by protocol.
+    recorded, replayed: each side's checksum or content. state: the replayed board's state, by protocol.
     """
 
     board: str
@@ -55,12 +55,12 @@ class Difference:
     replayed: str
     after: str
     state: dict[str, Any] = field(default_factory=dict)
-    found: str | None = None  # what would explain it
+    found: str | None = None  # a possible explanation; see explain.py
 
 
 @dataclass
 class BootResult:
-    """How far one boot was replayed. why: the reason if it ended before its recording, or could not begin."""
+    """How far one boot was replayed. why: the reason, if the replay stopped early or could not start."""
 
     board: str
     boot: int
@@ -74,7 +74,7 @@ class BootResult:
 
 
 class ReplayedNode(RecordedNode):
-    """Keeps its recording in `stream`. by_events: whether each piece uses up an event number, as on a real board."""
+    """Records into `stream`. by_events: whether each piece uses up an event number, as on a real board."""
 
     def __init__(self, by_events: bool, snapshot: bytes, config: Config, stored: MemoryJournal, entropy: int) -> None:
         self._by_events = by_events
@@ -98,7 +98,7 @@ class ReplayedNode(RecordedNode):
 
 
 class MemoryJournal:
-    """A journal in a dictionary, for replays, searches and tests. Protocols never see where a value lies in flash."""
+    """A journal in a dictionary, for replays, searches and tests. Protocols never see the flash layout."""
 
     def __init__(self, content: dict[int, bytes], condition: int) -> None:
         self.content = dict(content)
@@ -126,11 +126,11 @@ def stored_crc(content: dict[int, bytes]) -> int:
 
 
 def ignore(_source: int, _kind: int, _fields: Any) -> None:
-    """The shell's own messages change nothing in the core."""
+    """Discards a message that the shell would handle, since it does not affect the core."""
 
 
 class BoardReplay:
-    """One board. `advance` runs one step; `node` and `boot` are the current ones, `step` counts over all boots."""
+    """Replays one board. `advance` runs one step; `node` and `boot` are the current ones; `step` spans all boots."""
 
     def __init__(self, record: BoardRecord, contents: Contents, by_events: bool) -> None:
         self.record = record
@@ -140,7 +140,7 @@ class BoardReplay:
         self.step = 0
         self.node: ReplayedNode | None = None
         self.boot: BootRecord | None = None
-        self.entries: list[Entry] = []  # of the step that was carried out last
+        self.entries: list[Entry] = []  # of the most recent step
         self.sent: list[tuple[int, bytes]] = []
         self.on_boot: Callable[[BoardReplay], None] | None = None
         self.before_inputs: Callable[[BoardReplay], None] | None = None
@@ -152,15 +152,15 @@ class BoardReplay:
         self._compared = 0
         self._at = 0
         self._agreed = 0
-        self.made: dict[int, list[bytes]] = {}  # boot -> events, all
-        self._made: list[bytes] = []  # of this boot
-        self._made_before = 0  # events before the last step
+        self.made: dict[int, list[bytes]] = {}  # boot -> all events that the replay produced
+        self._made: list[bytes] = []  # the events of the current boot
+        self._made_before = 0  # the number of events before the most recent step
 
-    # From boot to boot.
+    # Boots.
 
     @property
     def events(self) -> list[bytes]:
-        """What the last step reported."""
+        """The events that the most recent step reported."""
         return self._made[self._made_before :]
 
     @property
@@ -179,7 +179,7 @@ class BoardReplay:
         return True
 
     def give_up(self, why: str) -> None:
-        """Leave the rest of this boot."""
+        """Skips the rest of this boot."""
         self.result.why = why
         self._end_boot()
 
@@ -201,7 +201,7 @@ class BoardReplay:
             if boot.last_ms > SILENT_MS:
                 result.why = result.why or "nothing of its recording arrived"
             return
-        # Values that the board reported, and the others as the boot before left them.
+        # Use the recorded values, and take the others from the previous boot's journal.
         stored = boot.stored
         content = {key: stored.recent.get(key, self._content.get(key, b"")) for key in stored.keys}
         if stored_crc(content) != stored.crc:
@@ -218,7 +218,7 @@ class BoardReplay:
             self.on_boot(self)
 
     def _lie(self, stored: Stored, content: dict[int, bytes]) -> None:
-        """Notes that the journal at boot is not what the boot before had made durable."""
+        """Records that the journal at boot differs from what the previous boot had stored."""
         lost = [key for key in stored.keys if key not in stored.recent and key not in self._content]
         keys = ", ".join(f"{key:#x}" for key in lost[:MOST_DIFFERENT_KEYS])
         self.result.why = (
@@ -301,7 +301,7 @@ class BoardReplay:
             )
 
     def _looked_at(self, node: ReplayedNode, boot: BootRecord, entry: Entry) -> tuple[str, int]:
-        """(name of the part whose state was recorded, step of its last record before that, or of the boot)."""
+        """Returns the part whose state this entry records, and the step of its previous record (or of the boot)."""
         names = [target_name(target) for target in node.targets()]
         first = self.step - self._at + 1
         looks = [
@@ -345,7 +345,7 @@ class BoardReplay:
 
 
 def _alike(told: BoardEvent, item: list[Any]) -> bool:
-    """A quick test that an event is as recorded, without decoding it by the schema. Nearly all pass."""
+    """Quickly checks that an event matches the recorded one, without decoding it by the schema. Nearly all do."""
     values = [value.hex() if type(value) is bytes else value for value in item[HEADER_FIELDS:]]
     return told.now_ms == item[NOW_MS] and told.kind == EVENTS[item[KIND]][1] and list(told.fields.values()) == values
 
@@ -367,7 +367,7 @@ def target_name(target: Any) -> str:
 
 
 def state_of(node: RecordedNode) -> dict[str, Any]:
-    """Part -> path -> value, of the plain fields of all protocols and of the clock."""
+    """Returns the plain fields of all protocols and the clock, as part -> path -> value."""
     targets = node.targets()
     return {target_name(target): _fields(target, "", [node, node.config, node._stored, *targets]) for target in targets}
 
@@ -387,7 +387,7 @@ def _fields(part: Any, path: str, seen: list[Any]) -> dict[str, Any]:
 
 
 def frozen(value: Any) -> Any:
-    """A copy of what may change in place."""
+    """Returns a deep copy of mutable containers, and any other value as it is."""
     if isinstance(value, dict):
         return {key: frozen(item) for key, item in value.items()}
     if isinstance(value, list):
@@ -398,7 +398,7 @@ def frozen(value: Any) -> Any:
 
 
 class Replay:
-    """All boards of a recording."""
+    """Replays all boards of a recording."""
 
     def __init__(self, recording: Recording) -> None:
         self.recording = recording
@@ -413,7 +413,7 @@ class Replay:
         return self.boards[name]
 
     def run(self, progress: Callable[[int], None] = lambda _steps: None) -> list[BootResult]:
-        gc.freeze()  # one pass of the garbage collector over all of a recording took a tenth of its replay
+        gc.freeze()  # a single garbage collection over a whole recording took a tenth of the replay time
         try:
             return self._run(progress)
         finally:
@@ -435,7 +435,7 @@ class Replay:
         return self.results()
 
     def follow(self, board: BoardReplay) -> bool:
-        """Runs a board until a message's content is missing; True if it came to its end."""
+        """Runs a board until it needs an unknown message. Returns True if it reached the end of its recording."""
         try:
             while board.advance():
                 pass
@@ -445,7 +445,7 @@ class Replay:
 
     @staticmethod
     def skip(waiting: list[BoardReplay]) -> None:
-        """Ends boots that wait for messages whose contents are nowhere, so that the others go on."""
+        """Abandons boots that wait for a message that nothing can supply, so that the replay can continue."""
         for board in waiting:
             try:
                 board.advance()

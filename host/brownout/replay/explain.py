@@ -1,8 +1,8 @@
-"""Finds a single flipped bit that explains why a board's state differed from its replay's.
+"""Looks for a single flipped bit that explains why a board's state differed from its replay.
 
-A board reports only a CRC-32 of its state. So each bit of the replayed state is flipped in turn, until the CRC-32 is
-the board's: that tells the field, and the value that the board held. A bit that had changed more by then is not found.
-Must not leave the state changed.
+A board reports only a CRC-32 of its state, so each bit of the replayed state is flipped in turn until the CRC-32
+matches. That reveals the field and the value that the board held. A flip that had already caused further changes is not
+found. Must leave the state unchanged.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from ..recording.stream import STATE, Entry
 from .engine import BoardReplay, BootResult, Replay, target_name
 
 LONGEST_S = 20.0
-BITS = 63  # of an integer
-MOST_TARGETS = 3  # differing states that are tried
+BITS = 63  # tried per integer
+MOST_TARGETS = 3  # the number of differing states to try
 
 Leaf = tuple[str, Any, Callable[[Any], None]]
 
 
 class _Over(Exception):
-    """Enough is known, or enough was tried."""
+    """Stops the replay once an explanation is found or the search gives up."""
 
 
 def explain(recording: Recording, results: Sequence[BootResult]) -> None:
@@ -50,7 +50,7 @@ def _at_ns(recording: Recording, result: BootResult) -> int:
 
 
 class Explainer:
-    """Replays the board again, and searches wherever the checksum of a state differs."""
+    """Replays the board again, and searches for a flipped bit whenever a state's checksum differs."""
 
     def __init__(self, recording: Recording, result: BootResult) -> None:
         self._result = result
@@ -100,7 +100,7 @@ class Explainer:
 
 
 def _leaves(path: str, value: Any, put: Callable[[Any], None], seen: list[Any]) -> Iterator[Leaf]:
-    """(path, value, function that replaces it) of every plain value inside this one."""
+    """Yields (path, value, setter) for every plain value inside this one."""
     if isinstance(value, (int, bytes, bytearray)):
         yield path, value, put
     elif isinstance(value, (tuple, list)):
@@ -120,7 +120,7 @@ def _in_row(row: Any, index: int, put: Callable[[Any], None]) -> Callable[[Any],
 
 
 def _flipped(value: Any) -> Iterator[Any]:
-    """The value with each of its bits flipped in turn."""
+    """Yields the value with each of its bits flipped in turn."""
     if isinstance(value, bool):
         yield not value
     elif isinstance(value, int):

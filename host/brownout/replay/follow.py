@@ -1,6 +1,6 @@
-"""Steps through one board of a recording: to a time, to where an expression changes, and back.
+"""Steps through one board's recording: to a given time, until an expression changes, or backwards.
 
-Must not print; the command line does.
+Must not print; the command line does that.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ WORDS = {"len": len, "any": any, "all": all, "min": min, "max": max, "sum": sum,
 
 
 class Follower:
-    """board: the replayed board as it stands after `step` steps."""
+    """A position in one board's replay. board: the replayed board after `step` steps."""
 
     def __init__(self, recording: Recording, name: str) -> None:
         self._recording = recording
@@ -41,14 +41,14 @@ class Follower:
 
     @property
     def at_s(self) -> float | None:
-        """Seconds of the campaign at this step; None before the first step, or if no event of this boot arrived."""
+        """The campaign time of this step; None before the first step, or if no event from this boot arrived."""
         boot, entries = self.board.boot, self.board.entries
         if boot is None or not entries:
             return None
         return self._moments.at_s(self._name, boot.number, entries[-1].now_ms)
 
     def forward(self) -> bool:
-        """One step; False at the end of the recording. Other boards run where only they know a message's content."""
+        """Runs one step; returns False at the end. Runs other boards if needed to get a message's content."""
         while True:
             try:
                 return self.board.advance()
@@ -61,14 +61,14 @@ class Follower:
                     self._replay.skip([self.board])
 
     def back(self) -> bool:
-        """One step back: everything runs again from the first boot. False where there is none."""
+        """Goes back one step by replaying from the first boot. Returns False if there is no earlier step."""
         if self.step <= 1:
             return False
         self.go_to(self.step - 1)
         return True
 
     def go_to(self, step: int) -> bool:
-        """To right after a step; False where the recording ends before it."""
+        """Goes to just after this step. Returns False if the recording ends before it."""
         if step < self.step:
             self._start()
         while self.step < step:
@@ -77,9 +77,9 @@ class Follower:
         return True
 
     def until(self, at_s: float) -> bool:
-        """To the last step by that time of the campaign, in whole milliseconds; False where the recording ends before.
+        """Goes to the last step at or before this campaign time, in whole milliseconds.
 
-        UsageError where the board's first step comes later.
+        Returns False if the recording ends earlier. Raises UsageError if the board's first step is later.
         """
         if self._is_beyond(at_s):
             self._start()
@@ -97,7 +97,7 @@ class Follower:
         return self.at_s is not None and round(self.at_s, 3) > at_s
 
     def until_change(self, expression: str) -> bool:
-        """To the first step at which the expression becomes true, or another value, within one boot."""
+        """Runs until the expression becomes true, or changes its value within one boot."""
         code = compiled(expression)
         before, known = None, 0
         while self.forward():
@@ -110,10 +110,10 @@ class Follower:
             before, known = frozen(value), boot
         return False
 
-    # Looking.
+    # Inspecting the board.
 
     def names(self) -> dict[str, Any]:
-        """What an expression may speak of: the protocols and the clock, the node, and what the last step did."""
+        """Returns the names that expressions can use: the protocols, the clock, the node and the last step's output."""
         board = self.board
         assert board.node is not None
         events = decode_events(b"".join(board.events))
@@ -142,17 +142,17 @@ class Follower:
         return {} if self.board.node is None else state_of(self.board.node)
 
     def debug(self, step: int) -> bool:
-        """Python's debugger in the protocol that takes the inputs of that step. False: there is no such step."""
+        """Starts pdb in the protocol that handles this step's inputs. Returns False if there is no such step."""
         if not self.go_to(step - 1):
             return False
         self.board.before_inputs = _debugged
-        with suppress(bdb.BdbQuit):  # whoever leaves the debugger has seen enough
+        with suppress(bdb.BdbQuit):  # quitting the debugger is not an error
             return self.forward()
         return True
 
 
 def _debugged(board: BoardReplay) -> None:
-    """Let every handler of the node run in a debugger that stops at its first line."""
+    """Wraps every handler of the node in a debugger that stops at its first line."""
     debugger = pdb.Pdb()
     node: Any = board.node
     handlers: dict[int, Callable[..., None]] = node._handlers
@@ -164,7 +164,7 @@ def _debugged(board: BoardReplay) -> None:
 
 
 def compiled(expression: str) -> Any:
-    """UsageError where it is no expression."""
+    """Compiles the expression of --break. Raises UsageError for a syntax error."""
     try:
         return compile(expression, "--break", "eval")
     except SyntaxError as error:

@@ -1,4 +1,4 @@
-"""Sums up a replay as a document, and judges the events of the replayed boards.
+"""Summarises a replay as a document, and runs the checks on the replayed boards' events.
 
 Must not replay anything itself.
 """
@@ -17,7 +17,7 @@ from .engine import KEPT, LOCAL, BootResult, Replay
 
 
 def document(recording: Recording, replay: Replay, results: Sequence[BootResult]) -> dict[str, Any]:
-    """What `brownout replay --json` prints."""
+    """Returns the document that `brownout replay --json` prints."""
     differences = sorted(
         (result.difference for result in results if result.difference is not None), key=lambda found: found.step
     )
@@ -39,7 +39,7 @@ def document(recording: Recording, replay: Replay, results: Sequence[BootResult]
 
 
 def violated(recording: Recording, replay: Replay) -> list[str]:
-    """The checks that the run violates when its boards' events are those of the replay."""
+    """Returns the checks that fail when the boards' events are replaced by the replayed ones."""
     history = recording.history
     made = _made(replay)
     events = [_replayed(event, made) for event in history.events]
@@ -48,7 +48,7 @@ def violated(recording: Recording, replay: Replay) -> list[str]:
 
 
 def _made(replay: Replay) -> dict[tuple[str, int, int], tuple[str, dict[str, Any]]]:
-    """(board, boot, number) -> kind and fields, of what the replayed protocols reported."""
+    """Returns the events of the replayed protocols, as (board, boot, sequence) -> (kind, fields)."""
     made = {}
     for name, board in replay.boards.items():
         for boot, events in board.made.items():
@@ -66,7 +66,7 @@ def _replayed(event: BoardEvent, made: dict[tuple[str, int, int], tuple[str, dic
 
 
 def plain(value: Any) -> Any:
-    """As JSON can hold it: bytes in hexadecimal, keys as text."""
+    """Converts a value for JSON: bytes become hexadecimal, and keys become strings."""
     if isinstance(value, dict):
         return {str(key.hex() if isinstance(key, bytes) else key): plain(item) for key, item in value.items()}
     if isinstance(value, (list, tuple, set)):
