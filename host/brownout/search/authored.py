@@ -1,7 +1,7 @@
-"""What a search draws for a campaign with protocols of somebody's own: their options, and how long they need.
+"""Draws the options of user-written protocols for a search, and estimates how much time they need.
 
-What the campaign sets itself stays as it is, since a protocol may promise nothing with other times. Pure, with its own
-source of chance. Must not know any protocol.
+Values that the campaign sets are kept, since a protocol may guarantee nothing with other timings. Pure, with its own
+random generator. Must not know any particular protocol.
 """
 
 from __future__ import annotations
@@ -17,26 +17,26 @@ from ..campaign.file import Campaign
 from ..protocols.registry import PROTOCOLS, configuration, lone_config
 from ..replay.engine import MemoryJournal
 
-TIMES = (0.2, 0.5, 1.0, 1.0, 2.0)  # of all of a protocol's times: together, since one is often a part of another
-NUMBERS = (0.5, 1.0, 1.0, 1.0, 2.0)  # of each other option
-USUAL_MS = 400  # the longest time that shipped protocols wait for somebody; runs are as long as suits them
+TIMES = (0.2, 0.5, 1.0, 1.0, 2.0)  # one factor for all of a protocol's times, since they often depend on each other
+NUMBERS = (0.5, 1.0, 1.0, 1.0, 2.0)  # factors for each other option
+USUAL_MS = 400  # the longest timeout in the bundled protocols, which the length of runs is tuned for
 
 Options = Mapping[str, Mapping[str, int]]
 
 
 def authored(campaign: Campaign) -> tuple[str, ...]:
-    """The protocols that somebody brought."""
+    """Returns the names of the campaign's user-written protocols."""
     return tuple(name for name in campaign.protocols if PROTOCOLS[name].source is not None)
 
 
 def rows(name: str) -> list[tuple[str, int, int, int]]:
-    """(option, default, least, most) of each option that has a default."""
+    """Returns (option, default, minimum, maximum) for each option that has a default."""
     parts = [row.split(":") for row in PROTOCOLS[name].options.split()]
     return [(part[0], int(part[1]), int(part[2]), int(part[3])) for part in parts if part[1]]
 
 
 def slower(campaign: Campaign, options: Options) -> float:
-    """How many times longer than usual something takes with these options, by their longest time; at least 1."""
+    """Returns how many times slower than usual these options are, judged by their longest time; at least 1."""
     values = [
         {option: default for option, default, *_ in rows(name)} | dict(options.get(name, {}))
         for name in authored(campaign)
@@ -45,7 +45,7 @@ def slower(campaign: Campaign, options: Options) -> float:
 
 
 def options(campaign: Campaign, random: Random, *, hasty: bool) -> Options:
-    """The campaign's options, and near their defaults those that it does not set. hasty: with the shortest times."""
+    """Keeps the campaign's options, and draws the others near their defaults. hasty: use the shortest times."""
     factor = TIMES[0] if hasty else random.choice(TIMES)
     drawn = {name: dict(campaign.options.get(name, {})) for name in campaign.protocols}
     times = {
@@ -75,7 +75,7 @@ def _numbers(name: str, given: Mapping[str, int], random: Random) -> dict[str, i
 
 
 def _start(campaign: Campaign, drawn: Options) -> bool:
-    """Whether a board starts with these: a protocol may refuse some together."""
+    """Whether a board starts with these options. A protocol may reject some combinations."""
     config = lone_config({**campaign.timing, **configuration(campaign.protocols, drawn)})
     try:
         Node(config, MemoryJournal({}, schema.JOURNAL_VALID), ("", "", bytes(8), ""))
@@ -85,6 +85,6 @@ def _start(campaign: Campaign, drawn: Options) -> bool:
 
 
 def kept(campaign: Campaign, drawn: Campaign) -> Campaign:
-    """What was drawn, with the bounds and timings that the campaign gives."""
+    """Returns the drawn campaign with the original campaign's check limits and timings restored."""
     checks = replace(campaign.checks, operations_at_least=drawn.checks.operations_at_least)
     return replace(drawn, checks=checks, timing={**drawn.timing, **campaign.timing})

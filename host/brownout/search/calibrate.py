@@ -1,8 +1,8 @@
 """Compares a run on boards with its simulation, and fits the simulator's delays to it.
 
-The run's plan, with every fault and operation that its seed drew, is simulated again with other times for a network hop
-and for a board's work on a message. Distributions are compared by their two-sample Kolmogorov-Smirnov distance: 0 for
-equal samples, 1 for samples that do not overlap. Must not write anything, and must not fit what no sample shows.
+The run's plan, with the same faults and operations, is simulated repeatedly with different times for a network hop and
+for a board's work on a message. Distributions are compared by their two-sample Kolmogorov-Smirnov distance: 0 for equal
+samples, 1 for samples that do not overlap. Must not write files, and must not fit anything without samples.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ from ..rig.file import Rig
 from ..write_toml import table
 
 CONVERGENCE = "gossip until all boards"
-LEAST_SAMPLES = 10  # of a distribution that is fitted to
-FACTORS = (2.0, 1.4, 1.15)  # by which a time is tried longer and shorter, pass by pass
+LEAST_SAMPLES = 10  # needed to fit a distribution
+FACTORS = (2.0, 1.4, 1.15)  # the step size of each pass: a time is multiplied and divided by it
 MOST_TRIES = 60
 SHORTEST_MS, LONGEST_MS = 0.001, 1000.0
-SHORTEST_TOLD_MS = 0.1  # shorter times count as this in logarithms
+SHORTEST_TOLD_MS = 0.1  # shorter times are rounded up to this before taking logarithms
 PERCENTS = range(5, 100, 5)
 
 Samples = Mapping[str, Sequence[float]]  # name -> sorted milliseconds
@@ -60,11 +60,11 @@ class Times:
 
     @property
     def hop_ms(self) -> float:
-        """A hop's mean."""
+        """The mean time of a hop."""
         return self.low_ms + (self.spread_ms if self.latency == "exponential" else self.spread_ms / 2)
 
     def as_latency(self, latency: str) -> Times:
-        """The same mean of a hop, from another distribution."""
+        """Switches to another latency distribution with the same mean."""
         if latency == self.latency:
             return self
         if latency == "uniform":
@@ -84,7 +84,7 @@ class Times:
 
     def applied(self, spec: SimSpec) -> SimSpec:
         high_ms = self.spread_ms if self.latency == "exponential" else self.low_ms + self.spread_ms
-        latency_ms = (self.low_ms, round(max(self.low_ms, high_ms), 3))  # a rig file has the lower one first
+        latency_ms = (self.low_ms, round(max(self.low_ms, high_ms), 3))  # a rig file lists the lower value first
         return replace(spec, latency=self.latency, latency_ms=latency_ms, work_ms=self.work_ms)
 
 
@@ -93,7 +93,7 @@ class Comparison:
     """One distribution on boards and in the simulator, before and after the fit."""
 
     name: str
-    fitted_to: bool  # else it has too few samples, and is only shown
+    fitted_to: bool  # False if it has too few samples, and is only displayed
     samples: int
     median_ms: float
     samples_before: int
@@ -106,7 +106,7 @@ class Comparison:
 
 @dataclass(frozen=True)
 class Calibrated:
-    """before, after: the [sim] tables. tries: simulated runs."""
+    """before, after: the [sim] tables. tries: the number of simulations."""
 
     before: SimSpec
     after: SimSpec
@@ -115,7 +115,7 @@ class Calibrated:
 
 
 def kolmogorov_smirnov(one: Iterable[float], other: Iterable[float]) -> float:
-    """The two-sample distance; 1 where one sample is empty and the other is not."""
+    """Returns the two-sample distance; 1 if exactly one sample is empty."""
     first, second = sorted(one), sorted(other)
     if not first or not second:
         return float(bool(first) != bool(second))
@@ -126,7 +126,7 @@ def kolmogorov_smirnov(one: Iterable[float], other: Iterable[float]) -> float:
 
 
 def read_run(folder: Path) -> tuple[History, Plan]:
-    """UsageError where this is no finished run on boards, or one in which no operation was done."""
+    """Raises UsageError if the run was simulated, is unfinished, or completed no operation."""
     history = load(folder)
     if history.manifest.get("rung") == "sim":
         raise UsageError(f"{folder}: this run was simulated; calibrate takes a run on virtual or real boards")
@@ -138,7 +138,7 @@ def read_run(folder: Path) -> tuple[History, Plan]:
 
 
 def samples(history: History) -> Samples:
-    """Sorted milliseconds of everything that calibration compares."""
+    """Returns all the durations that calibration compares, in milliseconds and sorted."""
     decisions = decision_times(history)
     found: dict[str, list[float]] = {
         "log operations": [],
@@ -160,7 +160,7 @@ def _place(operation: str) -> str:
 
 
 def calibrate(history: History, plan: Plan, rig: Rig, progress: Progress | None = None) -> Calibrated:
-    """Fit a simulated rig's times to a run. UsageError where the rig is none, or the run has too few samples."""
+    """Fits a simulated rig's times to a run. Raises UsageError for another kind of rig, or too few samples."""
     before = spec_of(rig, "only simulated boards can be fitted")
     measured = samples(history)
     names = [name for name, values in measured.items() if len(values) >= LEAST_SAMPLES]
@@ -187,10 +187,10 @@ def calibrate(history: History, plan: Plan, rig: Rig, progress: Progress | None 
 
 
 def _fit(before: SimSpec, ratio: float, distance: Callable[[Times], float], enough: Callable[[], bool]) -> SimSpec:
-    """Changes one time after the other, in smaller and smaller steps, from the best of several starts.
+    """Adjusts one time after another in ever smaller steps, from the best of several starting points.
 
-    The starts: the rig's own times; all scaled by the ratio of medians; and a board's work alone, scaled by its
-    square. Work and hops have much the same effect, so a search may end between the two.
+    The starting points are the rig's own times, all times scaled by the ratio of medians, and only the work time scaled
+    by its square. Work and hops have much the same effect, so the fit may not separate them.
     """
     start = Times.of(before)
     if distance(start) == 0:
@@ -211,7 +211,7 @@ def _fit(before: SimSpec, ratio: float, distance: Callable[[Times], float], enou
 
 
 def _ratio(measured: Samples, simulated: Samples, names: Sequence[str]) -> float:
-    """How many times longer things took on boards. Leaves out gossip, which mostly waits for its period."""
+    """Returns how many times longer things took on boards. Ignores gossip, which mostly waits for its period."""
     told = [name for name in names if name != CONVERGENCE and name in simulated]
     logs = [_log_ratio(median(measured[name]), median(simulated[name])) for name in told]
     return math.exp(sum(logs) / len(logs)) if logs else 1.0
@@ -222,7 +222,7 @@ def _log_ratio(ms: float, other_ms: float) -> float:
 
 
 def _apart(one: Sequence[float], other: Sequence[float]) -> float:
-    """What the fit minimises: the KS distance, plus how far percentiles are apart, since samples may not overlap."""
+    """The objective of the fit: the KS distance plus the gap between percentiles, since samples may not overlap."""
     if not other:
         return 2.0
     factors = [abs(_log_ratio(percentile(one, percent), percentile(other, percent))) for percent in PERCENTS]
@@ -246,7 +246,7 @@ def _compare(name: str, fitted_to: bool, values: Sequence[float], before: Sample
 
 
 def rig_text(rig: Rig, spec: SimSpec, comment: str) -> str:
-    """A rig file with that [sim]."""
+    """Returns the text of a rig file with this [sim] table."""
     sim = {name: getattr(spec, name) for name in SimSpec.__dataclass_fields__ if name != "model"}
     head = {"name": "calibrated", "rung": rig.rung, "bed": rig.bed, "description": comment[:400]}
     support = {kind: str(rig.support[kind]) for kind in KINDS if kind in rig.support}

@@ -1,19 +1,19 @@
-"""Describes what a simulated run met as a set of integers: the same for the same run on every machine.
+"""Describes the coverage of a simulated run as a set of integers, identical for the same run on every machine.
 
     states(history)  ->  frozenset({81723.., 5503.., ..})
 
-A state names no times or heights, so that other runs can meet it again. There are five kinds:
+A state contains no times or heights, so that other runs can reach it too. There are five kinds:
 
-- decisions: pairs of consecutive steps of a board in one decision, and whether its vote or round changed; and the steps
-  that boards ended with;
-- boards: when one reports on itself (it boots, is admitted, copies a state, ..), what each other one last reported, and
-  which of the two is behind;
-- data: three consecutive events of a key on a board;
-- fields of events: their small numbers, and None;
-- clients: how operations ended. So bounds show, such as `busy` and `full`.
+- decisions: pairs of consecutive steps of a board in one decision, and whether its vote or round changed; also the
+  steps at which the boards ended;
+- boards: when a board reports on itself (it boots, is admitted, copies a state, ..), what each other board last
+  reported, and which of the two is behind;
+- data: three consecutive events for a key on a board;
+- event fields: small numbers and None;
+- clients: how operations ended, which reveals limits such as `busy` and `full`.
 
-All of it comes from events and the protocols' rows of votes, so custom protocols have states too, and looking does not
-change a run. Must not judge.
+States are derived from events and the protocols' vote rows, so custom protocols have states too, and measuring does not
+affect a run. Must not judge a run.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ from ..history.types import BoardEvent, History
 from ..protocols.registry import steps_of
 from ..protocols.votes import DECISION, HEIGHT, TELLER, Step
 
-STATE_BYTES = 6  # so that JSON, whose numbers end at 2**53, can hold a state
-SMALL = 8  # numbers from here on are alike
-FAR = 2  # heights behind another are alike from here on
+STATE_BYTES = 6  # so that a state fits in a JSON number, which is exact only up to 2**53
+SMALL = 8  # numbers from this one up are treated alike
+FAR = 2  # height differences from this one up are treated alike
 MANY_VALUES = 3
-DATA = frozenset(("key", "client", "request"))  # an event with such a field is of a client's datum, not of the board
+DATA = frozenset(("key", "client", "request"))  # an event with such a field is about client data, not the board
 NOTES = frozenset(("file", "digest", "flight", "metrics", "described", "lost_events", "left_out", "newer", "rejected"))
-RELATIONS = NOTHING, FIRST, SAME, OTHER = range(4)  # of a vote's value to the one that the board voted for before
+RELATIONS = NOTHING, FIRST, SAME, OTHER = range(4)  # how a vote's value relates to the board's previous vote
 NO_STEP = -1, 0
 
 State = tuple[Any, ...]
@@ -56,14 +56,14 @@ def states(history: History) -> frozenset[int]:
 
 @lru_cache(1 << 16)
 def _number(state: State) -> int:
-    """Hashes a state's text, since Python's own hash of a text differs from process to process."""
+    """Hashes a state's text. Python's built-in string hash would differ between processes."""
     return int.from_bytes(blake2b(repr(state).encode(), digest_size=STATE_BYTES).digest(), "big")
 
 
 def _decisions(events: Sequence[BoardEvent], steps: Mapping[str, Step]) -> Iterator[State]:
-    """States of decisions, finished or not."""
+    """Yields the states of all decisions, finished or not."""
     kinds = {kind: (at, *_columns(step)) for at, (kind, step) in enumerate(sorted(steps.items()))}
-    # subject -> board -> (its last step, the round of that)
+    # subject -> board -> (its last step, that step's round)
     last: dict[Any, dict[str, tuple[int, int]]] = defaultdict(dict)
     voted: dict[Any, Any] = {}
     values: dict[Any, set[Any]] = defaultdict(set)
@@ -97,7 +97,7 @@ def _decisions(events: Sequence[BoardEvent], steps: Mapping[str, Step]) -> Itera
 
 
 def _small(value: Any) -> int:
-    """Maps a value to less than SMALL. Custom protocols may name parts of a step by texts."""
+    """Maps a value to a number below SMALL. Custom protocols may name the parts of a step with strings."""
     return min(value, SMALL - 1) if type(value) is int else _number((value,)) % SMALL
 
 
@@ -109,7 +109,7 @@ def _columns(step: Step) -> tuple[str | tuple[str, ...], str | None, str, str]:
 
 
 def _boards(by_kind: ByKind, steps: Mapping[str, Step]) -> Iterator[State]:
-    """States of boards: at each report of one on itself, its last one, each other board's last, and who is behind."""
+    """Yields board states: each report paired with every board's previous report, and which board is behind."""
     heights = [kind for kind, step in steps.items() if step.name == DECISION and step.subject == HEIGHT]
     told = [
         kind for kind in by_kind if kind not in steps and kind not in NOTES and DATA.isdisjoint(by_kind[kind][0].fields)
@@ -161,4 +161,5 @@ def _fields(by_kind: ByKind) -> Iterator[State]:
                 if value is None:
                     yield ("field", kind, name, None)
                 elif isinstance(value, int) and value < SMALL:
-                    yield ("field", kind, name, int(value))  # True and 1 are equal to a cache, but not as text
+                    # The cache treats True and 1 as equal, but their text differs.
+                    yield ("field", kind, name, int(value))

@@ -1,6 +1,6 @@
-"""Delta debugging: finds a minimal part of a list that still fails (Zeller and Hildebrandt, TSE 2002).
+"""Delta debugging: finds a minimal subset of a list that still fails (Zeller and Hildebrandt, TSE 2002).
 
-Pure. Must not know what the parts are.
+Pure. Must not know what the elements are.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ Part = TypeVar("Part")
 def minimise(
     parts: Sequence[Part], fails: Callable[[list[Part]], bool], over: Callable[[], bool] = lambda: False
 ) -> list[Part]:
-    """A part of `parts` that fails, and of which no single element can be left out. `parts` as a whole must fail.
+    """Returns a failing subset of `parts` from which no single element can be removed. The whole list must fail.
 
-    over: whether to stop with the smallest so far, since trying each of thousands would take minutes.
+    over: returns True to stop early with the smallest subset so far; trying thousands of elements takes minutes.
     """
     kept = list(parts)
     if kept and fails([]):

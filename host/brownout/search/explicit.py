@@ -1,6 +1,6 @@
-"""Turns a run into a campaign that lists its operations, boards and messages, so that a seed draws only latencies.
+"""Turns a run into a campaign that lists its operations, boards and messages, so the seed decides only latencies.
 
-Must not simulate anything, and must not change what it was given.
+Must not simulate anything, and must not modify its input.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ from ..programs.command import MAELSTROM
 from ..protocols.operations import ClientOperation, unique
 from ..workloads import row_of
 
-WINDOW_S = 0.03  # around a message that only its time can name
+WINDOW_S = 0.03  # the margin around a message that can be identified only by its time
 LONGEST_NAME = 32
 MOST_CLIENTS = 31
 
 
 @dataclass(frozen=True)
 class Recorded:
-    """A run as its folder has it. document: plan.json."""
+    """A run as read from its folder. document: its plan.json."""
 
     document: dict[str, Any]
     weather: Weather
@@ -41,8 +41,8 @@ class Recorded:
 
 
 def read_run(folder: Path) -> Recorded:
-    """UsageError where this is no run that violated something."""
-    read_document(folder, "manifest.json")  # which says whether this is a run at all
+    """Raises UsageError unless the folder is a run that violated a check and can be simulated."""
+    read_document(folder, "manifest.json")  # raises if this is not a run at all
     if not (folder / VERDICT).exists():
         raise UsageError(f"{folder}: has no {VERDICT}; `brownout check {folder}` writes it")
     verdict = read_verdict(folder)
@@ -61,12 +61,12 @@ def read_run(folder: Path) -> Recorded:
 
 
 def explicit(run: Recorded, the_plan: Plan, *, afterwards: bool = False, apart: bool = False) -> Campaign:
-    """The run as a campaign that leaves nothing to a seed but latencies.
+    """Converts the run into a campaign that leaves only latencies to the seed.
 
-    Boards with a protocol of somebody's own keep their random numbers: time-outs may hang on them.
+    Boards with a user's protocol or program keep their random numbers, because timeouts may depend on them.
 
-    afterwards: adds the operations after the last heal, which makes the campaign longer. apart: spreads operations over
-    all clients, so that one without an answer does not hold up the next.
+    afterwards: also list the operations after the last fault was healed, which makes the campaign longer.
+    apart: spread the operations over all clients, so that an unanswered one does not delay the next.
     """
     began_ns = int(run.history.manifest["began_ns"])
     until_s = math.inf if afterwards else the_plan.duration_s
@@ -99,7 +99,7 @@ def explicit(run: Recorded, the_plan: Plan, *, afterwards: bool = False, apart: 
 def _operations(
     done: Sequence[Operation], began_ns: int, until_s: float, apart: bool, model: str | None
 ) -> tuple[PlannedOperation, ...]:
-    """The operations until then. Each process (apart: each operation) is a client, numbered up to MOST_CLIENTS."""
+    """Lists the operations until `until_s`. Each process (if apart: each operation) gets a client, round robin."""
     numbers: dict[int, int] = {}
     listed = []
     for index, operation in enumerate(done):
@@ -124,7 +124,7 @@ def _operations(
 
 
 def _is_of_note(operation: Operation, row: ClientOperation) -> bool:
-    """Whether the value has to be listed: it is an edge case that the planner would not make up again."""
+    """Whether the value must be listed, because it is an edge case that would not be generated again."""
     if row.value is unique and operation.value is not None:
         return operation.value[1:] != f"{operation.client}-{operation.request}"
     return operation.value in row.edges or bool(row.form)
@@ -150,7 +150,7 @@ def _fault(fault: PlannedFault, history: History) -> FaultSpec:
 
 
 def message_faults(struck: Sequence[Struck], began_ns: int, duration_s: float) -> list[FaultSpec]:
-    """Turns what the weather did to single messages into faults of these messages."""
+    """Converts the random losses, delays and duplicates of the run's weather into faults on those messages."""
     faults = []
     for entry in struck:
         at_s = entry.at_s - began_ns / 1e9

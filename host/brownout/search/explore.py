@@ -1,10 +1,10 @@
-"""Simulates many seeds of a campaign, on all cores or a Dask cluster, and collects what fails.
+"""Simulates many seeds of a campaign, on all cores or a Dask cluster, and collects the failures.
 
     explore(campaign, range(1, 1001))  ->  Found
 
-A worker draws a run (swarm.py), simulates and judges it, and returns a summary without the history. The same campaign
-and seed give the same run anywhere, so that a violation is replayed from its seed alone. Must not print, and must not
-write anything.
+A worker draws a run (swarm.py), simulates and checks it, and returns a summary without the history. The same campaign
+and seed give the same run anywhere, so a violation can be reproduced from its seed alone. Must not print or write
+files.
 """
 
 from __future__ import annotations
@@ -42,19 +42,18 @@ from .novelty import Novelty
 from .swarm import Drawn, draw
 
 TASK_SEEDS = 1  # seeds per task: sending a task is cheap, and small ones let a search stop soon
-AHEAD = 3  # tasks under way for each of the other workers
+AHEAD = 3  # tasks in flight for each of the other workers
 DASK_WITHIN_S = 10  # for a scheduler to answer
 LOOK_S = 0.5
 
 
 @dataclass(frozen=True)
 class Tried:
-    """One seed of a swarm. violated, unknown: names of checks. detail: the first violated check's finding.
+    """The result of one seed. violated, unknown: names of checks. detail: the first violated check's finding.
 
-    verdict: "error" where brownout itself failed, which says nothing of the boards; detail names the exception.
-
-    unproven: whether a fault had no effect. A swarm throws faults blindly, and simulated switches always work, so the
-    check `faults` alone does not make a seed unknown.
+    verdict: "error" if Brownout itself failed, which says nothing about the boards; `detail` then has the exception.
+    unproven: whether a fault had no effect. A swarm injects faults blindly, and simulated switches always work, so the
+        `faults` check alone does not make a seed unknown.
     """
 
     seed: int
@@ -62,10 +61,10 @@ class Tried:
     violated: tuple[str, ...] = ()
     unknown: tuple[str, ...] = ()
     detail: str = ""
-    seconds: float = 0.0  # of this process's processor time
+    seconds: float = 0.0  # CPU time
     calls: int = 0
     unproven: bool = False
-    acted: tuple[str, ...] = ()  # kinds of faults that were proven; of malice, those by which a board tampered
+    acted: tuple[str, ...] = ()  # kinds of faults that were proven; malice counts only if a board tampered
     met: frozenset[int] = field(default=frozenset(), repr=False)  # states (coverage.py)
 
     @property
@@ -83,18 +82,18 @@ class Found:
     unknown: list[Tried] = field(default_factory=list)
     errors: list[Tried] = field(default_factory=list)
     checks_unknown: Counter[str] = field(default_factory=Counter)
-    unproven: int = 0  # seeds with a fault that met nothing
-    acted: Counter[str] = field(default_factory=Counter)  # seeds in which a fault of that kind did something
+    unproven: int = 0  # seeds with a fault that had no effect
+    acted: Counter[str] = field(default_factory=Counter)  # kind -> the seeds in which such a fault had an effect
     seconds: float = 0.0
     processor_seconds: float = 0.0
     calls: int = 0
     ended: str = "all seeds"
-    unrepeatable: int | None = None  # a seed that gave two different runs of a program
+    unrepeatable: int | None = None  # a seed with which a program gave two different runs
     novelty: Novelty = field(default_factory=Novelty)
 
     @property
     def verdict(self) -> str:
-        """Like that of a run: "valid" if any seed could be judged."""
+        """The overall verdict: "valid" if no seed violated a check and at least one was conclusive."""
         judged = self.tried - len(self.unknown) - len(self.errors)
         return "invalid" if self.violations else "valid" if judged else "unknown"
 
@@ -104,7 +103,7 @@ class Found:
         self.calls += tried.calls
         self.unproven += tried.unproven
         self.acted.update(tried.acted)
-        if tried.met:  # else the run itself failed
+        if tried.met:  # empty if the run itself failed
             self.novelty.add(tried.met, self.seconds)
             tried = replace(tried, met=frozenset())
         if tried.violates:
@@ -117,7 +116,7 @@ class Found:
 
 
 def drawn_for(rig: Rig, campaign: Campaign, seed: int) -> Drawn:
-    """Draws this seed's run, at the pace of that rig's boards."""
+    """Draws this seed's run, slowed down to the pace of the rig's boards."""
     drawn = draw(campaign, seed)
     _why, times = rig.pace
     if times == 1:
@@ -129,14 +128,14 @@ def drawn_for(rig: Rig, campaign: Campaign, seed: int) -> Drawn:
 
 
 def planned(campaign: Campaign, rig: Rig, seed: int) -> tuple[Plan, Weather]:
-    """The plan and the weather that this seed stands for. UsageError where the campaign cannot be drawn from."""
+    """Returns the plan and the weather for this seed. Raises UsageError if no run can be drawn from the campaign."""
     drawn = drawn_for(rig, campaign, seed)
     return plan(drawn.campaign, rig, seed), drawn.weather
 
 
 @seldom_collected()  # collect garbage only once, after the run's history was freed
 def try_seed(campaign: Campaign, rig: Rig, seed: int) -> Tried:
-    """Simulates one seed and judges it. An error of brownout itself becomes a verdict, so that other seeds go on."""
+    """Simulates and checks one seed. An error in Brownout itself becomes a verdict, so that other seeds continue."""
     began = time.process_time()
     the_plan, weather = planned(campaign, rig, seed)
     try:
@@ -178,7 +177,7 @@ def _acted(simulated: Simulated) -> tuple[str, ...]:
 
 
 def try_seeds(campaign: Campaign, rig: Rig, seeds: Sequence[int], stop_at_first: bool) -> list[Tried]:
-    """Tries the seeds of one task, in a worker, which has not read the campaign."""
+    """Tries the seeds of one task. Runs in a worker, which has not read the campaign."""
     load_own(campaign.checker, campaign.sources, campaign.program)
     found = []
     for seed in seeds:
@@ -198,7 +197,7 @@ class Workers(Protocol):
 
 @dataclass(frozen=True)
 class Order:
-    """What every task of a swarm shares. until: of time.monotonic, None without a limit."""
+    """What all tasks of a swarm share. until: the deadline in time.monotonic(), or None."""
 
     campaign: Campaign
     rig: Rig
@@ -218,17 +217,18 @@ def explore(
     dask: str | None = None,
     twice: bool = False,
 ) -> Found:
-    """Try seeds until they or the time are over, or (stop_at_first) one violates. UsageError before anything starts.
+    """Tries seeds until they or the time run out, or (stop_at_first) one fails. Raises UsageError before starting.
 
-    jobs: processes, all cores if None; 1 is this very process. On KeyboardInterrupt what was found so far is returned,
-    with `ended` saying so. twice: of a program, run one seed twice more, to see whether seeds can be replayed.
+    jobs: the number of processes; None for all cores, 1 for this process only.
+    twice: for a program, run one seed two more times to check that seeds are reproducible.
+    On KeyboardInterrupt, returns the results so far with `ended` set to "interrupted".
     """
     spec = spec_of(rig, "only simulated boards can be explored", chips=True)
     if isinstance(spec, ChipSpec):
         from ..labs.emulated.image import read_image
 
         read_image(spec.image)  # refuses a bad image before anything starts
-        jobs = jobs or 1  # chips of one run work on all cores already
+        jobs = jobs or 1  # the chips of a single run already use all cores
     check_support(campaign, rig)
     found = Found(campaign.name)
     judged: list[int] = []  # the first seeds that ran to their end
@@ -245,7 +245,7 @@ def explore(
                 if stop_at_first and (found.violations or found.errors):
                     found.ended = "first violation" if found.violations else "error"
                     break
-        hangs = any(HANGS in tried.detail for tried in found.violations)  # each run of it waits for many seconds
+        hangs = any(HANGS in tried.detail for tried in found.violations)  # each rerun would wait many seconds
         if twice and campaign.program is not None and judged and not hangs:
             seed = found.violations[0].seed if found.violations else judged[0]
             found.unrepeatable = None if _repeats(campaign, rig, seed) else seed
@@ -259,14 +259,14 @@ def explore(
 
 
 def _repeats(campaign: Campaign, rig: Rig, seed: int) -> bool:
-    """Whether two runs of that seed are the same in every message and event."""
+    """Whether two runs of this seed are identical in every message and event."""
     the_plan, weather = planned(campaign, rig, seed)
     first, second = (simulate(the_plan, rig, weather=weather).trace_hash for _ in range(2))
     return first == second
 
 
 def _tasks(seeds: Iterable[int], order: Order) -> Iterator[list[int]]:
-    """The seeds in small portions, until the time is over."""
+    """Yields the seeds in small batches, until the time runs out."""
     left = iter(seeds)
     while portion := list(itertools.islice(left, TASK_SEEDS)):
         if order.until is not None and time.monotonic() >= order.until:
@@ -291,11 +291,11 @@ class ThisProcess:
                 yield [try_seed(self._order.campaign, self._order.rig, seed)]
 
     def close(self) -> None:
-        """Nothing is left."""
+        """There is nothing to cancel."""
 
 
 class Processes:
-    """This one and its children: fresh interpreters, which import the firmware by the same path as this one."""
+    """Uses this process and its children, which are fresh interpreters that import the same firmware."""
 
     def __init__(self, order: Order, count: int) -> None:
         self._order = order
@@ -322,7 +322,7 @@ class Processes:
 
 
 def _ignore_interrupts() -> None:
-    """Ctrl-C goes to every process of the terminal; the one that collects decides what it means."""
+    """Ctrl-C reaches every process on the terminal, but only the parent should handle it."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
 
 

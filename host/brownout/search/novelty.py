@@ -1,8 +1,8 @@
-"""Estimates how many new states a search would still meet, and whether going on is worth it.
+"""Estimates how many new states a search would still find, and whether it is worth continuing.
 
-Seeds are samples, and their states (coverage.py) are species. How many states only one seed met tells how many nobody
-has met yet (Good, Biometrika 40, 1953; for searches of programs: Boehme, STADS, TOSEM 27, 2018). Must not know what a
-state is.
+Seeds are treated as samples, and their states (coverage.py) as species. The number of states that only one seed reached
+predicts the number not yet reached (Good, Biometrika 40, 1953; for software testing: Boehme, STADS, TOSEM 27, 2018).
+Must not know what a state is.
 """
 
 from __future__ import annotations
@@ -12,20 +12,20 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-MOST_POINTS = 64  # of the curve, beside the last; then every other one is dropped
-LEAST_SEEDS = 20  # for an estimate
-WORTH = 1.0  # new states that as many seeds again must promise for going on to be worth it
+MOST_POINTS = 64  # on the curve, besides the last; beyond that, every second point is dropped
+LEAST_SEEDS = 20  # needed for an estimate
+WORTH = 1.0  # continuing is worthwhile if as many seeds again are expected to find this many new states
 
 
 @dataclass
 class Novelty:
-    """What all seeds met together. seconds: of the search."""
+    """The combined coverage of all seeds so far. Seconds are counted from the start of the search."""
 
     seeds: int = 0
     last_new_seconds: float = 0.0
-    last_new_seeds: int = 0  # how many had been tried by then
+    last_new_seeds: int = 0  # the number of seeds tried when the last new state was found
     _points: list[tuple[int, int]] = field(default_factory=list)  # of the curve
-    _met_by: Counter[int] = field(default_factory=Counter)  # state -> seeds
+    _met_by: Counter[int] = field(default_factory=Counter)  # state -> the number of seeds that reached it
     _apart: int = 1  # seeds between two points of the curve
 
     def add(self, met: Iterable[int], seconds: float) -> int:
@@ -54,9 +54,9 @@ class Novelty:
         return [*between, (self.seeds, self.states)] if self.seeds else []
 
     def expected(self) -> float:
-        """How many new states as many seeds again would show.
+        """Estimates how many new states the same number of seeds again would find.
 
-        Chao's estimate of the states that nobody has met, and how soon they would come (Colwell et al., Journal of
+        Uses Chao's estimate of the unseen states, and the rate at which they would appear (Colwell et al., Journal of
         Plant Ecology 5, 2012).
         """
         often = Counter(self._met_by.values())
@@ -68,11 +68,11 @@ class Novelty:
 
     @property
     def worth_it(self) -> bool | None:
-        """Whether to go on; None before LEAST_SEEDS."""
+        """Whether to continue; None with fewer than LEAST_SEEDS seeds."""
         return None if self.seeds < LEAST_SEEDS else self.expected() >= WORTH
 
     def told(self) -> str:
-        """The advice, as a sentence."""
+        """Returns the advice for the user."""
         if self.worth_it is None:
             return f"Too early to say whether going on is worth it: that takes {LEAST_SEEDS} seeds."
         if not self.worth_it:

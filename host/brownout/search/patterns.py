@@ -1,6 +1,6 @@
-"""Patterns of faults that themes bring: which boards are away, restarted or unheard, and when.
+"""Fault patterns for the themes of rarities.py: which boards are cut off, restarted or delayed, and when.
 
-Times are seconds of the run; a pattern goes on until `faulty_s`. Pure, with the caller's source of chance.
+Times are seconds into the run, and a pattern lasts until `faulty_s`. Pure; uses the caller's random generator.
 """
 
 from __future__ import annotations
@@ -14,15 +14,15 @@ from ..campaign.file import FaultSpec
 from ..faults.kinds import TRAP_POINTS
 
 ABSENCES_S = (0.3, 0.8)
-SHORT_ABSENCES_S = (0.2, 0.3)  # so that there are many, each of which ends with a copy
-BOOT_S = 0.45  # of a simulated board
-CUT_S = 0.05  # without power
-MOST_OPERATIONS = 8  # of a board's flash before power fails in the middle of one, and the bytes of that one
+SHORT_ABSENCES_S = (0.2, 0.3)  # short, so that there are many, each ending with a state copy
+BOOT_S = 0.45  # the boot time of a simulated board
+CUT_S = 0.05  # the length of a power cut
+MOST_OPERATIONS = 8  # for `cut_mid_write`: the highest `operation` and, below, the highest `byte`
 MOST_BYTES = 160
-MOST_EFFECTS = 30  # that a board stores or sends before it loses power between two of them
+MOST_EFFECTS = 30  # for `trap`: how many stores or sends may precede the power cut
 WRITES_SHARE = 0.6
 
-Sort = Mapping[str, Any]  # the parameters by which a fault chooses messages
+Sort = Mapping[str, Any]  # the parameters with which a fault matches messages
 
 
 def _fault(kind: str, at_s: float, for_s: float, *boards: str, **parameters: Any) -> FaultSpec:
@@ -30,7 +30,7 @@ def _fault(kind: str, at_s: float, for_s: float, *boards: str, **parameters: Any
 
 
 def _until(faulty_s: float, faults: Sequence[FaultSpec]) -> list[FaultSpec]:
-    """Those that begin by then, each of which ends by then."""
+    """Drops the faults that begin too late, and shortens the others to end by `faulty_s`."""
     begun = [fault for fault in faults if fault.at_s + CUT_S <= faulty_s]
     return [replace(fault, for_s=round(min(fault.for_s, faulty_s - fault.at_s), 3)) for fault in begun]
 
@@ -38,9 +38,9 @@ def _until(faulty_s: float, faults: Sequence[FaultSpec]) -> list[FaultSpec]:
 def absences(
     names: Sequence[str], faulty_s: float, random: Random, *, in_turns: bool = False, copied: bool = False
 ) -> list[FaultSpec]:
-    """Takes boards away again and again: always the same one, or in turns, so that none knows all that happened.
+    """Repeatedly takes a board away: always the same one, or (in_turns) any, so that no board sees everything.
 
-    copied: that one copies the others' state into both banks of its journal, and then restarts from each in turns.
+    copied: the board copies the others' state into both banks of its journal, then restarts from each in turn.
     """
     board, at_s = random.choice(names), 0.2
     faults: list[FaultSpec] = []
@@ -58,7 +58,7 @@ def absences(
 
 
 def sides(names: Sequence[str], faulty_s: float, random: Random) -> list[FaultSpec]:
-    """Parts a few boards from the others, for long enough that both sides go on, again and again."""
+    """Repeatedly splits a few boards from the others, for long enough that both sides keep working."""
     at_s, faults = 0.3, []
     while at_s < faulty_s - 0.5:
         for_s = min(random.uniform(0.5, 1.5), faulty_s - at_s)
@@ -73,14 +73,14 @@ def _split(names: Sequence[str], at_s: float, for_s: float, few: Sequence[str]) 
 
 
 def late_stores(names: Sequence[str], faulty_s: float, random: Random) -> list[FaultSpec]:
-    """Lets the larger side go on alone until one of it loses power, and then the others with that one.
+    """Lets the majority run alone until one of its boards loses power, then joins that board to the minority.
 
-    What the larger side has answered is then known to that board alone, and only if it had stored it.
+    In the new majority only that board knows what the old one acknowledged, and only if it had stored it.
     """
     few, at_s = random.sample(names, (len(names) - 1) // 2), 0.2
     faults: list[FaultSpec] = []
     while at_s < faulty_s - 0.3:
-        # Short, since those who ask on the smaller side wait, and soon all do; later ones begin with a board's start.
+        # Short, since clients on the minority side block, and soon all do. Later splits allow for a board's boot.
         for_s = round(random.uniform(0.35, 0.55) + (BOOT_S if faults else 0.0), 3)
         many = [name for name in names if name not in few]
         between = random.choice(many)
@@ -88,11 +88,11 @@ def late_stores(names: Sequence[str], faulty_s: float, random: Random) -> list[F
         faults.append(_fault("cut", at_s + for_s - 0.2, CUT_S, between))
         few = [name for name in many if name != between]
         at_s += for_s + 0.02
-    return faults[:-1]  # after the last cut the others go on
+    return faults[:-1]  # drop the last cut, which no split follows
 
 
 def restarts(names: Sequence[str], faulty_s: float, random: Random) -> list[FaultSpec]:
-    """Restarts one board after the other, so that each soon reads what it has written."""
+    """Restarts one board after another, so that each soon reads back what it has written."""
     at_s, faults = 0.8, []
     while at_s < faulty_s - 0.1:
         faults.append(_fault("cut", at_s, CUT_S, random.choice(names)))
@@ -101,7 +101,7 @@ def restarts(names: Sequence[str], faulty_s: float, random: Random) -> list[Faul
 
 
 def merges(names: Sequence[str], faulty_s: float, random: Random) -> list[FaultSpec]:
-    """Lets stores fill up on both sides of a split, and restarts a board soon after they have met again."""
+    """Lets stores fill up on both sides of a split, and restarts a board soon after the sides rejoin."""
     at_s, faults = 0.2, []
     while at_s < faulty_s - 0.5:
         for_s = random.uniform(0.4, 0.9)
@@ -113,9 +113,9 @@ def merges(names: Sequence[str], faulty_s: float, random: Random) -> list[FaultS
 
 
 def torn_steps(names: Sequence[str], faulty_s: float, random: Random) -> list[FaultSpec]:
-    """Takes a board's power in the middle of a write, or between storing and sending, and then once more.
+    """Cuts a board's power during a write, or between storing and sending, and then cuts it again.
 
-    What the first cut left is found by the next start alone, or by the one after, with newer writes behind it.
+    Damage from the first cut may show at the next boot, or only at the one after, once newer writes follow it.
     """
     board, at_s = random.choice(names), 0.3
     faults: list[FaultSpec] = []
@@ -133,7 +133,7 @@ def torn_steps(names: Sequence[str], faulty_s: float, random: Random) -> list[Fa
 
 
 def late_messages(names: Sequence[str], faulty_s: float, random: Random, sorts: Sequence[Sort]) -> list[FaultSpec]:
-    """Keeps messages of one sort back until a board that they come from or go to has restarted."""
+    """Holds back messages of one sort until their sender or receiver has restarted."""
     at_s, faults = 0.2, []
     while at_s < faulty_s - BOOT_S:
         board, end, sort = random.choice(names), random.choice(("from", "to")), random.choice(sorts)

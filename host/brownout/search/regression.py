@@ -1,8 +1,8 @@
-"""For exported tests: finds out whether a campaign still violates a check, with the firmware that Python imports now.
+"""For exported tests: checks whether a campaign still violates a check with the currently imported firmware.
 
     violations(Path("shrunk.toml"), "voting", seeds=[3, 4, 5, 6, 7])  ->  [(seed, what was found), ..]
 
-Must not search; each seed is one simulation, on the same boards as when the campaign was shrunk.
+Must not search: each seed is one simulation, on the same boards as when the campaign was shrunk.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from .shrink import SEEDS, rig_of_try
 
 
 def seeds_of(seed: int) -> list[int]:
-    """The seeds to try a campaign with that was shrunk from a run with this seed."""
+    """Returns the seeds for testing a campaign that was shrunk from a run with this seed."""
     return [seed + number for number in range(SEEDS)]
 
 
 def violations(campaign: Path, check: str, seeds: Sequence[int]) -> list[tuple[int, str]]:
-    """Every seed with which the campaign violates the check, and what the check found."""
+    """Returns each seed with which the campaign violates the check, and what the check found."""
     loaded, rig = load_campaign(str(campaign)), load_rig("sim")
     found = []
     for at, seed in enumerate(seeds):

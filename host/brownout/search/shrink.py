@@ -1,9 +1,9 @@
 """Finds the smallest campaign that still fails the same check.
 
-Delta debugging over faults, messages, operations, boards and times. The run is made explicit first: operations as a
-list, boards by name, and instead of weather a drop, hold or duplicate of each message that it met. A smaller campaign
-counts only if it fails with several seeds and on slower boards than the simulator's, so that the failure comes from its
-events and not from chance. Must not write anything.
+Uses delta debugging over faults, messages, operations, boards and times. The run is first made explicit: operations are
+listed, boards are named, and random weather becomes a drop, hold or duplicate for each affected message. A smaller
+campaign is tried with several seeds and on slower boards too, so that the failure is due to its events and not to
+chance. Must not write files.
 """
 
 from __future__ import annotations
@@ -26,25 +26,25 @@ from .ddmin import minimise
 from .explicit import Recorded, explicit, message_faults
 from .smaller import asked_again, earlier, fewer_faults, shorter, simpler, unhurried, until, without
 
-SEEDS = 5  # a campaign is tried with
-ENOUGH = 0.8  # the share of them that has to violate, if the run's own campaign does as well
+SEEDS = 5  # tries per campaign, each with its own seed
+ENOUGH = 0.8  # the fraction of tries that must fail, provided that the original campaign fails as often
 SLOWER: tuple[dict[str, float], ...] = (
     {},
     {"latency": 3.0},
     {"boot_ms": 2.0, "work_ms": 2.0},
-)  # the rigs that seeds take turns on: factors
-UNHURRIED = (8.0, 4.0, 2.0)  # to slow the result down by at last, for boards that are slower than the simulator's
+)  # slowdown factors for the rigs that the tries rotate through
+UNHURRIED = (8.0, 4.0, 2.0)  # factors to try for slowing down the result, for boards slower than the simulator's
 UNHURRIED_AT_MOST_S = 5.0
-FEW_FAULTS = 3  # are read at a glance; a campaign with more is also tried with one less and other times
-NEAREST_CHECKS = ("crashes", "promises", "voting")  # what one board did wrong, before what came of it
+FEW_FAULTS = 3  # this many are easy to read; with more, `fewer_faults` is tried too
+NEAREST_CHECKS = ("crashes", "promises", "voting")  # preferred: they show one board's mistake, not its consequences
 SHORT_CHECKS = ChecksSpec(1.0, 1.0, 0)
-AS_RECORDED = ((False, False), (True, False), (True, True))  # afterwards, apart; the first that violates is shrunk
+AS_RECORDED = ((False, False), (True, False), (True, True))  # (afterwards, apart) for `explicit`, tried in order
 FINISHED_CHECKS = ("liveness", "gossip", "membership", "durability", "linearizability")  # judged at the end of a run
 
 
 @dataclass(frozen=True)
 class Shrunk:
-    """campaign: the smallest found. check: what it violates. rate: of the tries at the end. tries: simulations."""
+    """campaign: the smallest found. check: the one it violates. rate: its failure rate. tries: simulations run."""
 
     campaign: Campaign
     check: str
@@ -66,9 +66,9 @@ class TimeOver(Exception):
 
 @dataclass
 class Oracle:
-    """Tells whether a campaign still violates the check. Caches its answers.
+    """Decides whether a campaign still violates the check, and caches the answers.
 
-    smallest: the last campaign that did; each one to try is smaller. keep: called with each new smallest.
+    smallest: the last campaign that did; candidates only get smaller. keep: called with each new smallest.
     """
 
     rig: Rig
@@ -81,15 +81,15 @@ class Oracle:
     tried: Callable[[int], None] = lambda _count: None
     smallest: Campaign | None = None
     _known: dict[int, bool] = field(default_factory=dict)
-    _counts: dict[int, int] = field(default_factory=dict)  # violating tries, once all were made
-    _rates: dict[int, float] = field(default_factory=dict)  # share of violating tries so far
+    _counts: dict[int, int] = field(default_factory=dict)  # the number of failing tries, once all have run
+    _rates: dict[int, float] = field(default_factory=dict)  # the fraction of failing tries so far
 
     @property
     def over(self) -> bool:
         return self.until is not None and time.monotonic() > self.until
 
     def violates(self, campaign: Campaign) -> bool:
-        """Whether at least `need` tries violate. False after the time limit, so that the smallest so far stays."""
+        """Whether at least `need` tries fail. Returns False after the time limit, so the smallest so far is kept."""
         if self.over:
             return False
         name = _name(campaign)
@@ -108,7 +108,7 @@ class Oracle:
             self.keep(campaign)
 
     def count(self, campaign: Campaign, *, stop: bool = False) -> int:
-        """The number of violating tries, within the time limit. stop: end once `need` is reached or out of reach."""
+        """Counts the failing tries within the time limit. stop: return once `need` is reached or out of reach."""
         name = _name(campaign)
         if name in self._counts:
             return self._counts[name]
@@ -127,7 +127,7 @@ class Oracle:
         return done
 
     def verdicts(self, campaign: Campaign) -> Iterator[bool]:
-        """Whether each of the tries violates, one simulation for each. Ends at the time limit."""
+        """Runs one simulation per try, and yields whether it violates the check. Stops at the time limit."""
         for at, seed in enumerate(self.seeds):
             if self.over:
                 return
@@ -147,7 +147,7 @@ class Oracle:
             raise TimeOver
 
     def ask_more(self, campaign: Campaign) -> None:
-        """Raises `need` to what this campaign reaches, up to ENOUGH, so that smaller ones fail as reliably."""
+        """Raises `need` to this campaign's count, up to ENOUGH, so that smaller campaigns must fail as reliably."""
         if self.over:
             return
         need = max(self.need, min(self.count(campaign), round(ENOUGH * len(self.seeds))))
@@ -166,12 +166,12 @@ class Oracle:
 
 
 def _name(campaign: Campaign) -> int:
-    """A campaign's key in caches. The whole text of one with thousands of operations would fill the memory."""
+    """Returns a campaign's cache key. Full texts, with thousands of operations each, would use too much memory."""
     return hash(repr(campaign))
 
 
 def rig_of_try(rig: Rig, number: int) -> Rig:
-    """The boards of a try: the simulator's own, or slower ones."""
+    """Returns the rig for this try: the simulator's own boards, or slower ones."""
     return _slower(rig, SLOWER[number % len(SLOWER)])
 
 
@@ -201,10 +201,10 @@ def shrink(
     tried: Callable[[int], None] = lambda _count: None,
     keep: Callable[[Campaign, str], None] = lambda _campaign, _check: None,
 ) -> Shrunk:
-    """UsageError where the run cannot be made to violate the check again in the simulator.
+    """Shrinks the run. Raises UsageError if the violation cannot be reproduced in the simulator.
 
-    keep: told of each smaller campaign that violates the check, so that what was found outlives an interrupt.
-    tried: told how many simulations there were, at each.
+    keep: called with each smaller failing campaign, so that results survive an interrupt.
+    tried: called at each simulation with the number of simulations so far.
     """
     spec_of(rig, "runs are shrunk on simulated boards")
     began = time.monotonic()
@@ -225,7 +225,7 @@ def shrink(
 
 
 def _chosen(run: Recorded, check: str | None) -> str:
-    """The check to violate: the one asked for, else the one nearest to the cause."""
+    """Returns the check to shrink for: the requested one, or else the one closest to the cause."""
     if check is not None:
         if check not in run.violated:
             raise UsageError(f"--check: the run did not violate {check!r}; allowed: {', '.join(run.violated)}")
@@ -236,14 +236,14 @@ def _chosen(run: Recorded, check: str | None) -> str:
 def _start(
     run: Recorded, the_plan: Plan, rig: Rig, oracle: Oracle, progress: Callable[[str, dict[str, int]], None]
 ) -> Campaign:
-    """An explicit campaign that violates the check, without weather.
+    """Returns an explicit campaign without weather that violates the check.
 
-    Where the plain campaign is not enough, operations after the last heal are added, since some runs violate only then.
-    If that is not enough, they are spread over many clients, so that a missing answer holds up few of them.
+    If the plain campaign does not fail, the operations after the last heal are added, since some runs fail only then.
+    If that is not enough, they are spread over many clients, so that a missing answer delays few of them.
     """
     simulated = _again(run, the_plan, rig, oracle)
     if simulated is not None and oracle.check in violated(simulated):
-        run = replace(run, history=simulated.history)  # which also knows who was asked in vain, or once more
+        run = replace(run, history=simulated.history)  # this history also has the unanswered and repeated requests
     campaigns = [explicit(run, the_plan, afterwards=late, apart=many) for late, many in AS_RECORDED]
     found = _surest(campaigns, oracle, lambda size: progress("calm weather", size))
     if found is None and simulated is not None and not run.weather.calm and not oracle.over:
@@ -262,7 +262,7 @@ def _start(
 
 
 def _again(run: Recorded, the_plan: Plan, rig: Rig, oracle: Oracle) -> Simulated | None:
-    """The whole run once more; None where it cannot be simulated."""
+    """Simulates the whole run again. Returns None if that is not possible."""
     try:
         return simulate(replace(the_plan, rig=rig.name, rung=rig.rung), rig, weather=run.weather, progress=oracle.look)
     except TimeOver:
@@ -281,7 +281,7 @@ def _out_of_time(oracle: Oracle) -> UsageError:
 def _surest(
     campaigns: Sequence[Campaign], oracle: Oracle, progress: Callable[[dict[str, int]], None]
 ) -> Campaign | None:
-    """The first that violates in ENOUGH of the tries, else the one that does most often; None where none ever does."""
+    """Returns the first campaign that fails in ENOUGH tries, else the one that fails most; None if none fails."""
     counts = []
     for campaign in campaigns:
         if oracle.over:
@@ -310,7 +310,7 @@ class Shrinker:
             for what, step in (
                 ("bounds", self._checks),
                 ("time", self._duration),
-                # Operations first: without its faults a run may still violate, by chance and by many operations.
+                # Operations come first: without its faults, a run with many operations may still fail by chance.
                 ("operations", self._operations),
                 ("requests that come again", self._repeats),
                 ("faults", self._faults),
@@ -347,7 +347,7 @@ class Shrinker:
         self._take(replace(campaign, faults=tuple(kept)))
 
     def _each_fault(self, others: Callable[[FaultSpec], Sequence[FaultSpec]]) -> None:
-        """Tries other faults in the place of each, the simplest first."""
+        """Tries to replace each fault with one of its alternatives, the simplest first."""
         for at in range(len(self.campaign.faults)):
             for simple in others(self.campaign.faults[at]):
                 faults = list(self.campaign.faults)
@@ -356,7 +356,7 @@ class Shrinker:
                     break
 
     def _operations(self) -> None:
-        """Keeps at least one: a campaign that lists none draws a load of its own."""
+        """Removes operations, but keeps at least one: a campaign that lists none generates a random load."""
         campaign = self.campaign
 
         def fails(part: list[PlannedOperation]) -> bool:
@@ -366,7 +366,7 @@ class Shrinker:
         self._take(campaign.doing(kept))
 
     def _repeats(self) -> None:
-        """Leaves out that a request is sent once more."""
+        """Removes the repetitions of requests."""
         for at, entry in enumerate(self.campaign.workload.operations):
             if entry.again:
                 operations = list(self.campaign.workload.operations)
@@ -374,12 +374,12 @@ class Shrinker:
                 self._take(self.campaign.doing(operations))
 
     def _checks(self) -> None:
-        """Shortens the bounds of checks, and so runs, unless the violated check has such a bound."""
+        """Shortens the checks' time limits, and thus the runs, unless the violated check depends on them."""
         if self.oracle.check not in FINISHED_CHECKS:
             self._take(replace(self.campaign, checks=SHORT_CHECKS))
 
     def _duration(self) -> None:
-        """Cut the end off, then the time before the first event."""
+        """Trims the end of the campaign, then the time before its first event."""
         for share in (0.3, 0.5, 0.7, 0.85):
             if self._take(until(self.campaign, share * self.campaign.duration_s)):
                 break

@@ -1,6 +1,6 @@
-"""Makes a campaign smaller in one respect: less time, an earlier beginning, a board less, a simpler fault; or slower.
+"""Simplifies a campaign in one respect (shorter, an earlier start, one board fewer, a simpler fault), or slows it.
 
-Pure. Must not judge whether the smaller one still does what the larger did.
+Pure. Must not judge whether the result still behaves like the original.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from ..faults.kinds import JOURNAL_LOSSES, KINDS, POWER_FAULTS
 
 LEAST_DURATION_S = 0.5
 LEAST_VOTERS = 3
-SPREAD = 1.2  # times a run's length: when requests come again
-# For a fault less, which takes other times.
-PATIENCE = 150  # campaigns without a gain before it gives up
-AGAIN = 0.6  # the share that begins at the best one so far, once there is one
-FAR_S, NEAR_S = 0.2, 0.05  # an event moves by at most
-SHORTEST_S = 0.05  # before the end of a run an event still has an effect
+SPREAD = 1.2  # `asked_again` repeats requests until this multiple of the run's length
+# For `fewer_faults`, which removes a fault and moves the other events.
+PATIENCE = 150  # candidates without an improvement before it gives up
+AGAIN = 0.6  # the fraction of candidates derived from the best so far, once there is one
+FAR_S, NEAR_S = 0.2, 0.05  # the largest shift of an event, in a long and a short move
+SHORTEST_S = 0.05  # an event must be this long before the end of a run to have an effect
 
 
 def simpler(fault: FaultSpec) -> list[FaultSpec]:
@@ -78,9 +78,9 @@ def unhurried(campaign: Campaign, factor: float) -> Campaign:
 
 
 def asked_again(campaign: Campaign) -> Campaign:
-    """No fault, but each request comes once more after all others, the first one last.
+    """Removes all faults, and instead repeats the requests after the original run, in reverse order.
 
-    So a write that boards carry out again hides those that came after it.
+    If boards execute a repeated write again, it overwrites the later writes.
     """
     end_s = campaign.duration_s
     operations = [
@@ -93,17 +93,17 @@ def asked_again(campaign: Campaign) -> Campaign:
 
 
 def retimed(campaign: Campaign, duration_s: float, moved: Callable[[float], float]) -> Campaign:
-    """Moves events, which last as long as before. moved: the time of an event -> its new one."""
+    """Moves events without changing their durations. moved: maps an event's time to its new time."""
     faults = tuple(replace(fault, at_s=moved(fault.at_s)) for fault in campaign.faults)
     operations = [replace(entry, at_s=moved(entry.at_s)) for entry in campaign.workload.operations]
     return replace(campaign.doing(operations), duration_s=duration_s, faults=faults)
 
 
 def without(campaign: Campaign, number: int) -> Campaign | None:
-    """Removes the board of that number, and renumbers those after it. None where too few would be left."""
+    """Removes the board with this number and renumbers those after it. Returns None if too few would be left."""
     voter = number <= campaign.voters
     if voter and campaign.voters <= LEAST_VOTERS:
-        return None  # fewer cannot lose one and go on: what they violate says little of a cluster
+        return None  # a smaller cluster tolerates no failure, so its violations mean little
     gone = f"b{number}"
     names = {f"b{other}": f"b{other - (other > number)}" for other in range(1, campaign.boards + 1) if other != number}
 
@@ -113,7 +113,7 @@ def without(campaign: Campaign, number: int) -> Campaign | None:
     faults = [moved for fault in campaign.faults if (moved := fault.among(left)) is not None]
     wiped = {board for fault in faults if fault.kind in JOURNAL_LOSSES for board in fault.select or ()}
     if 2 * len(wiped) >= campaign.voters - voter and wiped:
-        return None  # a majority without its journal breaks what no replica can hold: not the failure that is sought
+        return None  # no protocol survives a majority losing its journal, so that would be a different failure
     operations = [
         replace(
             entry,
@@ -133,14 +133,14 @@ def without(campaign: Campaign, number: int) -> Campaign | None:
 
 
 def fewer_faults(campaign: Campaign, verdicts: Callable[[Campaign], Iterable[bool]], need: int) -> Campaign:
-    """The campaign with one fault less and other times, if that fails in `need` tries; else the campaign itself.
+    """Looks for a version with one fault fewer and other times that fails in `need` tries; else returns `campaign`.
 
-    A fault often matters only because it delays an election or a retry: without it everything after comes too early. So
-    random times are tried, and from each that fails more often than those before the next ones are drawn. Example: a
-    write is lost when power fails 3 ms after it; without the split before, the write takes 40 ms less, and the cut
-    misses it.
+    A fault often matters only because it delays an election or a retry: without it, everything after happens too early.
+    So random times are tried, and a candidate that fails more often than earlier ones becomes the base for the next.
+    Example: a write is lost if power fails 3 ms after it. Without the preceding split, the write finishes 40 ms sooner
+    and the cut misses it.
 
-    verdicts: whether a campaign fails, for one try after the other.
+    verdicts: yields, for each try, whether a campaign fails.
     """
     random = Random(repr(campaign))
     best, most, since = campaign, 0, 0
@@ -153,14 +153,14 @@ def fewer_faults(campaign: Campaign, verdicts: Callable[[Campaign], Iterable[boo
         for fails in verdicts(candidate):
             failed += fails
             if not failed:
-                break  # most never fail, and each try costs a simulation
+                break  # most candidates never fail, and each try costs a simulation
         if failed > most:
             best, most, since = candidate, failed, 0
     return best if most >= need else campaign
 
 
 def _shaken(campaign: Campaign, random: Random) -> Campaign:
-    """The same events at other times; half of them stay where they are."""
+    """Randomly shifts about half of the events, and varies the durations of faults."""
     end_s = campaign.duration_s
 
     def moved(at_s: float) -> float:

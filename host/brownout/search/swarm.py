@@ -1,8 +1,8 @@
-"""Draws one run of a swarm from a campaign and a seed: fewer boards, some faults, other load, timings and weather.
+"""Draws one swarm run from a campaign and a seed: fewer boards, some faults, and varied load, timings and weather.
 
-Swarm testing: every seed leaves most of what is possible out, since what a run does all the time hides what it would
-have met without (Groce et al., Swarm Testing, ISSTA 2012). Pure: campaign and seed in, a campaign and weather out. What
-is drawn stays within the campaign's limits: its boards, its kinds of faults, its load. Must not simulate anything.
+In swarm testing each seed omits most features, because a feature that is always on can hide bugs (Groce et al., Swarm
+Testing, ISSTA 2012). Weather is the network's random loss, delay and duplication. A drawn run stays within the
+campaign's boards, kinds of faults and load. Pure; must not simulate anything.
 """
 
 from __future__ import annotations
@@ -22,23 +22,23 @@ from ..protocols.registry import lone_config, protocols_that
 from ..rig.file import PlannedBoard
 from . import authored, rarities
 
-# How long faults last. Two short runs find more than one of twice the length; themes that fill nothing need even less.
+# How long the faults go on. Two short runs find more than one twice as long; themes that fill nothing need even less.
 SHORTEST_S, LONGEST_S = 1.6, 3.6
 SHORTEST_NOT_FILLING_S, LONGEST_NOT_FILLING_S = 1.3, 2.7
-PROGRESS_WITHIN_S = 5.0  # in virtual time; nobody's machine is slow here
-# Where answers wait for luck. After eight quick blocks `work` makes the next ones four times as hard to find, and
-# boards that are away find none: an answer, which waits for eight more, then takes 20 s on average.
+PROGRESS_WITHIN_S = 5.0  # in simulated time, so a slow machine does not matter
+# For protocols whose answers depend on luck. After eight quick blocks, `work` makes the next ones four times as hard to
+# find, and absent boards find none. An answer, which waits for eight more blocks, then takes 20 s on average.
 LUCK_WITHIN_S = 60.0
 CONVERGE_WITHIN_S = 8.0
 REROUTE_WITHIN_S = 2.0
-ANSWER_WITHIN_S = 2.0  # long enough for a second board to be asked; clients that wait press on nothing
-MOST_LEARNERS = 8  # a crowd of learners costs time and adds no new course of events
-CORE_SHARE = 0.4  # of the runs with a little of everything: how many end with a minority still away
+ANSWER_WITHIN_S = 2.0  # long enough to try a second board, but short, since a waiting client adds no load
+MOST_LEARNERS = 8  # more learners cost time and add no new behaviour
+CORE_SHARE = 0.4  # the fraction of MIXED runs that end with a minority still away
 LEAST_VOTERS = 3
-LEAST_WITH_MALICE = 4  # of which one weighs less than a third; among fewer nobody may be malicious
+LEAST_WITH_MALICE = 4  # voters; with fewer, each has at least a third of the weight, so none may be malicious
 FOR_MALICE = ("malicious", "beyond")
-CORE_MARGIN_S = 1.0  # for boards that were healed last to boot
-FACTORS = (0.5, 0.75, 1.0, 1.0, 1.5, 2.0)  # of a timing's usual value
+CORE_MARGIN_S = 1.0  # time for the boards that were healed last to boot
+FACTORS = (0.5, 0.75, 1.0, 1.0, 1.5, 2.0)  # applied to a timing's usual value
 TIMINGS_TOGETHER = (
     ("propose_timeout_ms", "vote_timeout_ms", "timeout_step_ms"),
     ("resend_ms",),
@@ -55,11 +55,11 @@ class Drawn:
 
     campaign: Campaign
     weather: Weather
-    faulty_s: float = 0.0  # when all faults are over, except a minority that stays away
+    faulty_s: float = 0.0  # the time at which all faults are over, except for a minority that stays away
 
 
 def draw(campaign: Campaign, seed: int) -> Drawn:
-    """The run that this seed stands for; the same for the same campaign and seed."""
+    """Returns the run for this seed. The same campaign and seed always give the same run."""
     load_own(campaign.checker, campaign.sources, campaign.program)  # another process may have read the campaign
     random = Random(f"rarities {campaign.name}:{seed}")
     theme = rarities.choose(campaign, seed, random)
@@ -75,7 +75,7 @@ def draw(campaign: Campaign, seed: int) -> Drawn:
 
 
 def _alone(drawn: Drawn, random: Random) -> Drawn:
-    """No fault but malice, and a weather that loses nothing."""
+    """Removes all faults except malice, and all message loss."""
     small = drawn.campaign
     malice = tuple(fault for fault in small.faults if fault.kind in kinds.MALICE)
     small = replace(small, duration_s=min(small.duration_s, drawn.faulty_s), faults=malice)
@@ -111,7 +111,7 @@ def _with_rarities(drawn: Drawn, campaign: Campaign, theme: str, random: Random)
 
 class _Drawing:
     def __init__(self, campaign: Campaign, random: Random, theme: rarities.Theme, times: float) -> None:
-        """times: how many times longer than usual runs have to be."""
+        """times: the factor by which runs must be longer than usual."""
         self.campaign = campaign
         self.random = random
         self.is_mixed = theme.name == rarities.MIXED
@@ -123,15 +123,15 @@ class _Drawing:
         self.learners = random.randint(0, min(MOST_LEARNERS, campaign.learners))
         if theme.few:
             self.voters, self.learners = least, 0
-        if campaign.workload.operations:  # which name the boards that they ask
+        if campaign.workload.operations:  # listed operations name their boards, so keep all boards
             self.voters, self.learners = campaign.voters, campaign.learners
         self.names = [f"b{number}" for number in range(1, self.voters + self.learners + 1)]
-        # Boards that send several times as much as others cost more than longer runs of them find.
+        # For protocols that send several times as much as others, longer runs cost more than they find.
         fills = theme.name in rarities.FILLING and not protocols_that(lambda row: row.loud, campaign.protocols)
         bounds_s = (SHORTEST_S, LONGEST_S) if fills else (SHORTEST_NOT_FILLING_S, LONGEST_NOT_FILLING_S)
         shortest_s, longest_s = (min(times * bound_s, campaign.duration_s) for bound_s in bounds_s)
         self.faulty_s = round(random.uniform(shortest_s, longest_s), 3)
-        if campaign.sites is not None:  # boards need that time to change their route
+        if campaign.sites is not None:  # boards need this time to switch routes
             self.faulty_s = min(campaign.duration_s, round(self.faulty_s + REROUTE_WITHIN_S, 3))
 
     def draw(self) -> Drawn:
@@ -161,7 +161,7 @@ class _Drawing:
         return Drawn(drawn, self._weather(), self.faulty_s)
 
     def _scripted(self) -> list[FaultSpec]:
-        """Some of the campaign's own faults, at other times, for other times, against other boards."""
+        """Picks some of the campaign's own faults, and varies their times, durations and boards."""
         random = self.random
         share = random.choice((0.25, 0.5, 0.5, 0.75, 1.0))
         chosen = [fault for fault in self.campaign.faults if random.random() < share]
@@ -169,7 +169,7 @@ class _Drawing:
         return self._cut_once_more(self._wipes_bounded(moved))
 
     def _cut_once_more(self, faults: list[FaultSpec]) -> list[FaultSpec]:
-        """Cuts the power of some boards that lost their journal, once they may have been admitted again."""
+        """Cuts the power of some wiped boards again, after they may have been readmitted."""
         random, cut = self.random, []
         for place, fault in enumerate(faults):
             at_s = fault.at_s + fault.for_s + random.uniform(0.8, 1.5)
@@ -210,7 +210,7 @@ class _Drawing:
         parameters |= {one.name: random.choice(one.drawn) for one in moving}
         select: Selector | None = fault.select
         if select in FOR_MALICE and self.voters < LEAST_WITH_MALICE:
-            return None  # nobody may be, and one alone of so few splits nothing
+            return None  # no board may be malicious, and a single one cannot divide so few anyway
         if isinstance(select, tuple):
             select = tuple(random.sample(self.names, min(len(select), len(self.names))))
         elif select is not None and not self._fits(select):
@@ -243,12 +243,12 @@ class _Drawing:
         return select != "serial" and not (select == "minority" and self.voters < 3)
 
     def _present(self, names: Sequence[str], allowed: Sequence[str]) -> tuple[str, ...]:
-        """Those names that are allowed, or any board if none is."""
+        """Returns the names that are allowed, or a random board if none is."""
         left = [name for name in names if name in allowed]
         return tuple(left) or (self.random.choice(self.names),)
 
     def _shape(self, fault: FaultSpec) -> tuple[str | None, tuple[tuple[str, ...], ...] | None]:
-        """The split's own shape where there are voters enough for it, else two sides."""
+        """Keeps the split's shape if there are enough voters for it; otherwise splits the boards in two."""
         if fault.shape is not None:
             return (fault.shape if self.voters >= 4 or fault.shape == "halves" else "halves"), None
         names = list(self.names)
@@ -257,7 +257,7 @@ class _Drawing:
         return None, (tuple(names[:middle]), tuple(names[middle:]))
 
     def _seeded(self) -> list[FaultSpec]:
-        """What a nemesis with some of the campaign's kinds does in the time under faults."""
+        """Draws random faults, as a nemesis would, from some of the campaign's kinds."""
         random = self.random
         allowed = [kind for kind in self.campaign.kinds if kind in kinds.NEMESIS_KINDS]
         if len(self.names) < 2:
@@ -275,10 +275,10 @@ class _Drawing:
         return planner.draw(NemesisSpec(chosen, (0.5 * every_s, 1.5 * every_s), (0.3 * for_s, 1.5 * for_s)))
 
     def _core(self) -> FaultSpec | None:
-        """A fault that keeps a minority away after all others are healed. The majority has to go on without it."""
+        """Returns a fault that keeps a minority away after all others are healed. The majority must continue alone."""
         ways = [("cut", kinds.POWER_FAULTS), ("isolate", kinds.LINK_KINDS)]
         if self.by_luck:
-            # A side that mines alone for so long is beyond what confirmations promise; who is off mines nothing.
+            # Confirmations do not protect against a side that mines alone this long; a board that is off cannot mine.
             ways = ways[:1]
         possible = [kind for kind, like in ways if set(like) & set(self.campaign.kinds)]
         if self.voters < 3 or not possible:
@@ -297,11 +297,11 @@ class _Drawing:
         return timing
 
     def _checks(self, timing: dict[str, int]) -> ChecksSpec:
-        """The campaign's bounds, or shorter ones that suit short runs with these timings."""
+        """Returns the campaign's check limits, or shorter ones that suit short runs with these timings."""
         most, drawn = self.campaign.checks, lone_config(timing)
-        # A lock may cost a turn of all proposers, so progress takes longer with longer time-outs.
+        # A lock can delay a decision until every proposer has had a turn, so longer timeouts slow progress.
         slower = max(1.0, float(drawn.propose_timeout_ms / lone_config({}).propose_timeout_ms))
-        # At least two rounds of sync, for boards that ask each other or report seldom.
+        # Allow at least two sync rounds, for boards that sync or report rarely.
         converge_s = max(CONVERGE_WITHIN_S, (2 * drawn.sync_period_ms + drawn.digest_period_ms) / 1e3)
         return ChecksSpec(
             LUCK_WITHIN_S if self.by_luck else min(PROGRESS_WITHIN_S * slower, most.progress_within_s),
@@ -328,7 +328,7 @@ class _Drawing:
         )
 
     def _weather(self) -> Weather:
-        """Ends with the faulty phase, since progress within a bound is promised only where messages arrive.
+        """Draws weather that ends with the faults, since bounded progress is guaranteed only while messages arrive.
 
         (Partial synchrony: Dwork, Lynch, Stockmeyer, "Consensus in the presence of partial synchrony", JACM 35, 1988.)
         """

@@ -1,4 +1,4 @@
-"""Values of the firmware's objects as tuples that can be compared and kept, and back again.
+"""Converts the values in the firmware's objects to hashable tuples, and back.
 
 Must not know what a value means.
 """
@@ -19,7 +19,7 @@ class List(tuple[Any, ...]):
 
 
 def frozen(value: Any) -> Any:
-    """A value that can be compared and kept. MicroPython's dictionaries have no order, so none is relied on."""
+    """Returns a hashable copy of a value. Dictionaries are sorted, since MicroPython's have no order."""
     kind = type(value)
     if kind in ATOMS:
         return value

@@ -1,10 +1,10 @@
-"""Searches every course of events of a tiny cluster, up to a bound: a depth, or a number of lost messages.
+"""Searches every execution of a tiny cluster, up to a bound: a depth, or a number of lost messages.
 
     search(Scope(depth=8))  ->  Searched
 
-The states that cost less are visited first, so a violation comes by one of its shortest courses. steps.py says what may
-come next. The protocol is the firmware's own (board.py); only what boards say and decide is judged. Must not draw
-anything: the same scope and firmware always give the same count.
+Cheaper states are visited first, so a violation is found by a shortest path. steps.py defines the possible steps. The
+protocol is the firmware's own (board.py), and only what boards send and decide is checked. Must not use randomness: the
+same scope and firmware always give the same count.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from .steps import AnyTime, InTicks, Step
 from .words import Scope, log_wrong
 
 MOST_STATES = 4_000_000  # a distinct state takes about 600 bytes
-_LOOK_EVERY = 256  # states between two looks at the clock
+_LOOK_EVERY = 256  # states between two checks of the clock
 
-Ended = tuple[str, str, tuple[str, ...]]  # how a search ended, what is broken, and the course that leads there
+Ended = tuple[str, str, tuple[str, ...]]  # how a search ended, the violation, and the steps that lead to it
 
 
 @dataclass(frozen=True)
 class Broken:
-    """A promise that a course of events breaks. steps: the shortest such course, in words."""
+    """A violated property. steps: a description of the shortest execution that violates it."""
 
     promise: str
     detail: str
@@ -35,10 +35,10 @@ class Broken:
 
 @dataclass(frozen=True)
 class Searched:
-    """levels: new distinct states at each depth that was completed, from 0 on. runs: inputs that firmware was given.
+    """The result of a search. runs: the number of inputs that the firmware ran.
 
-    A search by losses has levels of losses instead. rounds: the last round that a board began, locked_rounds: the last
-    one that it began with a lock.
+    levels: the number of new states at each completed depth, from 0. A search by losses has a level per loss instead.
+    rounds, locked_rounds: the highest round that a board began, and the highest that it began with a lock.
     ended: violation, exhausted (there are no further states at any depth), depth, time, states (too many), interrupted.
     """
 
@@ -57,12 +57,12 @@ class Searched:
 
     @property
     def completed(self) -> int:
-        """The depth down to which every state was seen and judged."""
+        """The depth up to which every state was visited and checked."""
         return len(self.levels) - 1
 
 
 class Search:
-    """The states met so far, each with its level, the state that it was reached from, and the step from there."""
+    """The states reached so far, each with its level, its parent state, and the step from that parent."""
 
     def __init__(self, scope: Scope) -> None:
         self.cluster = (AnyTime if scope.losses is None else InTicks)(scope)
@@ -71,7 +71,7 @@ class Search:
         self.transitions = 0
 
     def broken_by(self, state: Any, step: Step) -> str:
-        """What a step breaks, as `promise: who and how`; empty if nothing."""
+        """Returns the step's violation as `promise: board: detail`, or an empty string."""
         cluster, index = self.cluster, step.place
         if step.outcome.wrong:
             promise, _, detail = step.outcome.wrong.partition(": ")
@@ -83,7 +83,7 @@ class Search:
         return log_wrong(logs, index, cluster.asked(step.after))
 
     def path(self, state: Any, last: Step | None = None) -> tuple[str, ...]:
-        """The course to a state, and one step further, in words. What boards do in the same tick is one line."""
+        """Describes the path to a state, plus the step `last`. Everything that happens in one tick shares a line."""
         steps = [] if last is None else [last]
         while True:
             _level, state, step = self.parents[state]
@@ -99,20 +99,20 @@ class Search:
         return tuple(["; ".join(line) for line in lines if line])
 
     def run(self, until: Callable[[], bool], most_states: int, tell: Callable[[int, int], None]) -> Ended:
-        """Searches level by level. until: is time over?"""
+        """Searches level by level. until: returns True once the time has run out."""
         cluster, parents = self.cluster, self.parents
         least = cluster.least
         waiting: list[list[Any]] = [[] for _ in range(cluster.most + 1)]
         waiting[0].append(cluster.start)
-        broken: dict[int, tuple[str, Any, Step]] = {}  # level -> what is broken there, and by which step
+        broken: dict[int, tuple[str, Any, Step]] = {}  # level -> (a violation there, the state and the step)
         for level in range(cluster.most + 1 - least):
             if level in broken:
                 wrong, state, step = broken[level]
                 return "violation", wrong, self.path(state, step)
             visited = 0
-            for state in waiting[level]:  # which grows meanwhile, where a step may cost nothing
+            for state in waiting[level]:  # the list grows during the loop if a step costs nothing
                 if parents[state][0] < level:
-                    continue  # it was reached at less cost since
+                    continue  # it has since been reached at a lower cost
                 if visited % _LOOK_EVERY == 0:
                     tell(level + least, len(parents))
                     if until():
@@ -150,7 +150,7 @@ def search(
     most_states: int = MOST_STATES,
     progress: Callable[[int, int], None] = lambda _level, _states: None,
 ) -> Searched:
-    """See the module. progress(level, states) is called now and then; KeyboardInterrupt ends the search, no more."""
+    """Runs the search, and calls progress(level, states) now and then. KeyboardInterrupt returns the result so far."""
     began = time.monotonic()
 
     def until() -> bool:

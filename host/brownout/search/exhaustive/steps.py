@@ -1,9 +1,9 @@
-"""The two ways to choose what comes next in an exhaustive search: each is a cluster with a state and its next steps.
+"""The two timing models of an exhaustive search. Each is a cluster that lists the possible steps from a state.
 
-    AnyTime(scope)   a message can arrive at any later time, any number of times, or never; time-outs come at any time
-    InTicks(scope)   time passes for all boards alike, and a message arrives a tick later, or is lost
+    AnyTime(scope)   a message can arrive at any later time, any number of times, or never; timeouts fire at any time
+    InTicks(scope)   all boards share one clock, and a message arrives one tick later or is lost
 
-Must not search: search.py goes from state to state.
+Must not search; search.py does that.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from brownout_node.core import schema
 from .board import COMMAND, NEVER_MS, TICK, TICK_MS, TIME_OUT, Board, Outcome
 from .words import Messages, Scope
 
-# A message takes one tick. A board that is a tick late still hears of a round in time, and rounds become longer, so
-# that a cluster to which nothing happens any more comes to a decision.
+# A message takes one tick. A board that is one tick late still hears of a round in time, and rounds get longer, so that
+# the cluster reaches a decision once the faults stop.
 IN_TICKS = {
     "tick_ms": TICK_MS,
     "propose_timeout_ms": 3 * TICK_MS,
@@ -28,13 +28,13 @@ IN_TICKS = {
     "fetch_period_ms": NEVER_MS,
     "digest_period_ms": NEVER_MS,
 }
-MOST_CALM = 400  # ticks without a fault, within which a client has its answer
+MOST_CALM = 400  # a client must get its answer within this many ticks without a fault
 
 
 class Step(NamedTuple):
-    """What one board does next. cost: of the search's bound. what: in words, with {} for the message `told`.
+    """One step of one board. cost: counts towards the search's bound. what: a description, with {} for message `told`.
 
-    outcome: of the board at that place. cut: the effect after which power goes, 0 if it stays, and how many there were.
+    place: the board's index. cut: (the effect after which power fails, or 0 for none; the number of effects).
     """
 
     cost: int
@@ -47,7 +47,7 @@ class Step(NamedTuple):
 
 
 class Cluster:
-    """Boards side by side. most: that a course may cost. least: that a step costs."""
+    """A group of boards. most: the maximum cost of an execution. least: the minimum cost of a step."""
 
     most: int
     least = 0
@@ -61,7 +61,7 @@ class Cluster:
         self.hearers = cache(lambda number: self.messages.all[number].hearers(scope.boards))
 
     def words(self, step: Step) -> str:
-        """`b1 -> b2 prevote h1 r0 35a8..; b2 sends precommit h1 r0 35a8..`; empty where nothing is to be told."""
+        """Describes a step, as in `b1 -> b2 prevote h1 r0 35a8..; b2 sends precommit h1 r0 35a8..`. May be empty."""
         name = f"b{step.place + 1}"
         parts = [step.what.format(self.messages.all[step.told].way(step.place + 1) if step.told >= 0 else name)]
         if said := ", ".join(dict.fromkeys(str(self.messages.all[number]) for number in step.outcome.sent)):
@@ -76,7 +76,7 @@ def _with(values: tuple[Any, ...], index: int, value: Any) -> tuple[Any, ...]:
 
 
 class Places(NamedTuple):
-    """said: by each board until now. asked: the clients' commands that have arrived, as bits."""
+    """A state of AnyTime. said: each board's messages so far. asked: a bit mask of the commands that have arrived."""
 
     cores: tuple[int, ...]
     said: tuple[frozenset[int], ...]
@@ -86,7 +86,7 @@ class Places(NamedTuple):
 
 
 class AnyTime(Cluster):
-    """A step is: a message or a command arrives; a board's next time-out comes; or power fails, and comes back."""
+    """In each step a message or command arrives, a board's next timeout fires, or a board is power-cycled."""
 
     least = 1
 
@@ -125,7 +125,7 @@ class AnyTime(Cluster):
         for effects, outcome in enumerate(outcomes):
             more = said if said.issuperset(outcome.sent) else said.union(outcome.sent)
             if more is said and outcome.local == state.cores[index] and not outcome.wrong and told >= 0:
-                continue  # nothing came of the message
+                continue  # the message had no effect
             cores, crashes = _with(state.cores, index, outcome.local), state.crashes + (effects > 0)
             after = Places(cores, _with(state.said, index, more), crashes, state.timeouts, state.asked)
             yield Step(1, after, index, outcome, what, told, (effects, len(outcomes)))
@@ -135,15 +135,15 @@ class AnyTime(Cluster):
         return {(item.client, 1) for number, item in enumerate(self.commands) if state.asked >> number & 1}
 
     def waits(self, _state: Places) -> str:
-        """Without time nobody waits."""
+        """Never reports a waiting client, since this model has no time."""
         return ""
 
 
 class Turn(NamedTuple):
-    """Boards take turns within a tick, since what they do in it does not meet.
+    """A state of InTicks. Boards take turns within a tick, since their actions in one tick are independent.
 
-    heard: what arrives at the board whose turn it is, and at those after it. late: what others have overtaken. said: by
-    the boards before it, and by itself.
+    heard: the messages arriving at the current board and at each one after it. late: messages that were overtaken.
+    said: the messages sent by each earlier board and by the current one.
     """
 
     cores: tuple[int, ...]
@@ -152,21 +152,22 @@ class Turn(NamedTuple):
     said: tuple[tuple[int, ...], ...] = ((),)
     crashes: int = 0
     timeouts: int = 0
-    begins: bool = False  # a tick, for all boards
+    begins: bool = False  # whether a new tick begins for all boards
 
 
 class InTicks(Cluster):
-    """A step is a message at one board, which may be lost or overtaken at a cost, or the end of its tick."""
+    """In each step a board receives a message (or, at a cost, it is lost or overtaken), or ends its tick."""
 
     def __init__(self, scope: Scope) -> None:
         crashes = scope.crashes > 0
         super().__init__(scope, timings=IN_TICKS, crashes=crashes, forgets=True, most_rounds=scope.rounds)
         assert scope.losses is not None
         self.most = scope.losses
-        self.any_order = scope.rounds is not None  # then nobody catches up: who is asked for it depends on numbers
+        # Then no board catches up, since which peer it asks depends on numbers.
+        self.any_order = scope.rounds is not None
         self._lost = tuple([f"{line} " for line in scope.lost])
         self._arrives = cache(self._is_heard)
-        self._answered: set[Turn] = set()  # states from which every client gets its answer if nothing else happens
+        self._answered: set[Turn] = set()  # states from which every client gets an answer if no more faults occur
         cores, said = [], []
         for board in self.boards:
             core = board.start
@@ -198,7 +199,7 @@ class InTicks(Cluster):
         return Turn(state.cores, tuple(heard), (), ((),), state.crashes, state.timeouts, True)
 
     def steps(self, state: Turn) -> Iterator[Step]:
-        """The calm one first, in which nothing is lost or cut and all comes in order."""
+        """Yields the possible steps. The first is the calm one, in which nothing is lost, cut or reordered."""
         state = state._replace(begins=False) if state.begins else state
         index = len(state.said) - 1
         board, core, (left, *others) = self.boards[index], state.cores[index], state.heard
@@ -245,7 +246,7 @@ class InTicks(Cluster):
             yield Step(0, after, index, outcome, what, -1, (effects, len(outcomes)))
 
     def _over(self, state: Turn) -> Turn:
-        """The turn of the next board; after the last one's the next tick begins."""
+        """Passes the turn to the next board, or begins the next tick after the last board."""
         if len(state.said) == self.scope.boards:
             return self._next_tick(state)
         return state._replace(heard=state.heard[1:], late=(), said=(*state.said, ()))
@@ -255,9 +256,9 @@ class InTicks(Cluster):
         return {(command.client, 1) for command in self.commands}
 
     def waits(self, state: Turn) -> str:
-        """Finds a client that waits for ever though nothing goes wrong. Without a majority nobody has to answer."""
+        """Detects a client that waits forever although no more faults occur. Without a majority, no answer is due."""
         if self.scope.lost or self.any_order or not state.begins:
-            return ""  # something goes wrong for ever, the end is not looked at, or a tick is not over
+            return ""  # losses never stop, the search ends after a few rounds, or a tick is in progress
         met: dict[Turn, None] = {}
         while state not in self._answered:
             on = [(board, core) for board, core in zip(self.boards, state.cores, strict=True) if core >= 0]

@@ -1,6 +1,6 @@
-"""The commands and messages of an exhaustive search, by number and in words.
+"""The commands and messages of an exhaustive search: their numbers and their descriptions.
 
-Must not know how a board comes to say them.
+Must not know why a board sends them.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ KIND_NAMES = {row[0]: row[1] for row in schema.MESSAGES}
 
 
 class Command(NamedTuple):
-    """A client's put, which it hands to the board of that number."""
+    """A client's put, sent to the board with this number."""
 
     client: int
     board: int
@@ -30,11 +30,11 @@ class Command(NamedTuple):
 
 @dataclass(frozen=True)
 class Scope:
-    """commands: puts of as many clients, one to each board in turn. crashes, timeouts: of all boards. depth: steps.
+    """The bounds of a search. commands: one put per client, to each board in turn. crashes, timeouts: in total.
 
-    The others are for a search by losses, which has no depth. losses: of messages. lost: messages that never arrive and
-    do not count, such as `b1 -> b2 prevote h1 r0`, to begin from a known course. rounds: looks only at so many rounds
-    of the first height.
+    depth: the number of steps. The remaining fields are for a search by losses, which has no depth limit:
+    losses: how many messages may be lost. rounds: search only this many rounds of the first height.
+    lost: messages that are always lost at no cost, such as `b1 -> b2 prevote h1 r0`, to start from a known execution.
     """
 
     boards: int = 3
@@ -54,7 +54,7 @@ class Scope:
 
 
 class Message(NamedTuple):
-    """One message, whichever boot sent it and how often. data: its bytes, as they first left."""
+    """One message, regardless of which boot sent it and how often. data: its bytes when it was first sent."""
 
     source: int
     to: int
@@ -63,7 +63,7 @@ class Message(NamedTuple):
     data: bytes
 
     def __str__(self) -> str:
-        """What it says, in words: `precommit h1 r0 1f3a..`."""
+        """Describes the message, as in `precommit h1 r0 1f3a..`."""
         words = [KIND_NAMES[self.kind]]
         if self.kind in VOTES:
             height, number = self.fields[:2]
@@ -79,23 +79,23 @@ class Message(NamedTuple):
         return " ".join(words)
 
     def hearers(self, boards: int) -> tuple[int, ...]:
-        """The boards that it goes to; none where it is for a client."""
+        """Returns the boards that it is addressed to; none if it is for a client."""
         if self.to == schema.VOTERS:
             return tuple([board for board in range(1, boards + 1) if board != self.source])
         return (self.to,) if 0 < self.to <= boards else ()
 
     def way(self, target: int) -> str:
-        """In words, with the board that says it and one that hears it."""
+        """Describes the message with its sender and one receiver."""
         return f"b{self.source} -> b{target} {self}"
 
     @property
     def place(self) -> tuple[Any, ...]:
-        """(kind, height, round) of a proposal or vote, for which a board may say one thing only."""
+        """(kind, height, round) of a proposal or vote. A board may send only one value for each."""
         return (self.kind, *self.fields[:2])
 
     @property
     def value_id(self) -> bytes | None:
-        """What a proposal or vote is for."""
+        """The id of the value that is proposed or voted for."""
         if self.kind == schema.PROPOSAL:
             return hashlib.sha256(self.fields[3]).digest()[:8]
         return bytes(self.fields[2]) if self.fields[2] is not None else None
@@ -106,7 +106,7 @@ def name_of(value_id: bytes | None) -> str:
 
 
 class Messages:
-    """All different messages of a search, by number."""
+    """All distinct messages of a search, by number."""
 
     def __init__(self) -> None:
         self.all: list[Message] = []
@@ -122,7 +122,7 @@ class Messages:
         return self._numbers[key]
 
     def number_of_fields(self, source: int, to: int, kind: int, fields: tuple[Any, ...]) -> int:
-        """The same for a message that is not encoded yet."""
+        """Like `number_of`, for a message that is not yet encoded."""
         key = (source, to, kind, _hashable(fields))
         number = self._numbers.get(key)
         if number is None:
@@ -136,7 +136,7 @@ def _hashable(fields: Any) -> Any:
 
 
 class Prevoted(NamedTuple):
-    """A prevote as the board reports it. valid_round: of the proposal that it is for."""
+    """A prevote as the board reports it. valid_round: that of the proposal it votes for."""
 
     height: int
     round: int
@@ -144,7 +144,7 @@ class Prevoted(NamedTuple):
     valid_round: int
 
     def forgets(self, precommit: tuple[Any, ...]) -> bool:
-        """Whether it is for another value than the board precommitted before, without a later quorum for that.
+        """Whether this prevote is for a different value than an earlier precommit, without a later quorum to allow it.
 
         precommit: its height, round and value.
         """
@@ -160,7 +160,7 @@ def commands_of(value: bytes) -> list[tuple[int, int]]:
 
 
 def log_wrong(logs: Sequence[dict[int, bytes]], index: int, asked: set[tuple[int, int]]) -> str:
-    """What is wrong with what the board of that index decided, among all. asked: (client, request) of every command."""
+    """Checks validity and agreement for the board at `index`. asked: (client, request) of every command."""
     log = logs[index]
     for height, value in log.items():
         for command in commands_of(value):
@@ -175,6 +175,6 @@ def log_wrong(logs: Sequence[dict[int, bytes]], index: int, asked: set[tuple[int
 
 
 def _clients(value: bytes) -> str:
-    """A decided value in words."""
+    """Describes a decided value."""
     clients = ", ".join(str(client) for client, _request in commands_of(value))
     return f"what clients {clients} asked for" if clients else "an empty batch"

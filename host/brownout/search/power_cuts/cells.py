@@ -1,7 +1,7 @@
-"""What a flash operation can leave behind when power fails inside it: a list of states, the same each time.
+"""Lists, deterministically, the states that a flash operation can leave behind if power fails during it.
 
-A record of twelve bytes is broken at few of a page's 256 bytes, so each byte that changes has its cut. Beside them come
-states with torn cells, from the model that every rung has. Must not know what is stored.
+A twelve-byte record occupies few of a page's 256 bytes, so there is one cut for each byte that changes. There are also
+states with torn cells, from the flash model that all rungs share. Must not know what is stored.
 """
 
 from __future__ import annotations
@@ -11,13 +11,13 @@ from functools import lru_cache
 
 from brownout_chip.torn import ERASE_PARTS, torn
 
-MOST_BYTES = 32  # of a page that changes in more places, so many spread over it
-ERASED_PARTS = (128, 160, 192, 224, 255, 255)  # from many stragglers to a single one
+MOST_BYTES = 32  # if more bytes of a page change, this many cuts are spread over them
+ERASED_PARTS = (128, 160, 192, 224, 255, 255)  # from many unerased bits down to a single one
 
 
 @dataclass(frozen=True)
 class State:
-    """told: how far the operation came, in words. byte: how many bytes had changed."""
+    """told: a description of how far the operation got. byte: how many bytes had changed."""
 
     cells: bytes
     told: str
@@ -26,9 +26,9 @@ class State:
 
 @dataclass(frozen=True)
 class Written:
-    """One flash operation of a recorded start, the first or the second.
+    """One recorded flash operation, from the program's first or second start.
 
-    heard: how much the host had heard of promises when it began.
+    heard: the number of reports (Told) that the host had received when the operation began.
     """
 
     number: int
@@ -41,7 +41,7 @@ class Written:
     start: int = 1
 
     def states(self) -> tuple[State, ...]:
-        """What its cells can be after a cut, without those that are as before; the last one is all of it."""
+        """Returns the states that a cut can leave, except the unchanged one. The last is the finished operation."""
         return _states(self.erases, self.before, self.after)
 
     @property
@@ -55,7 +55,7 @@ def _states(erases: bool, before: bytes, after: bytes) -> tuple[State, ...]:
     changes = [at for at, (old, new) in enumerate(zip(before, after, strict=True)) if old != new]
     states = _erased(before) if erases else _programmed(before, after, changes)
     states.append(State(after, "when it was over", len(changes)))
-    by_cells = {state.cells: state for state in reversed(states)}  # the first that is told of each
+    by_cells = {state.cells: state for state in reversed(states)}  # of equal states, keep the first
     return tuple(state for state in states if state.cells != before and by_cells[state.cells] is state)
 
 

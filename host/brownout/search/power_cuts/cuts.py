@@ -1,7 +1,7 @@
-"""Cuts a program's power inside each flash operation of two starts; with depth 2 again inside what it writes then.
+"""Cuts power during each flash operation of a program's first two starts; at depth 2, also in the start after a cut.
 
-A cut has a name, so that it can be repeated alone: 14.5 is the fifth state that flash operation 14 can leave, and
-`14.5,3.2` goes on with a cut in the third operation of the next start. Must not know what a program says.
+Each cut has a name, so that it can be repeated on its own: 14.5 is the fifth state that flash operation 14 can leave,
+and `14.5,3.2` adds a cut in the third operation of the next start. Must not interpret the program's output.
 """
 
 from __future__ import annotations
@@ -24,16 +24,16 @@ from .uncut import Uncut, Watcher, after, record
 
 SECTOR_BYTES = 4096
 LAST_LINES = 5
-LIMIT_NS = 2_000_000_000  # beyond three times what a start without a cut takes
+LIMIT_NS = 2_000_000_000  # a start after a cut may take three times as long as a normal one, plus this
 
-Path = tuple[tuple[int, int], ...]  # of each cut: the operation, and which of its states
+Path = tuple[tuple[int, int], ...]  # for each cut: (operation, state)
 
 
 @dataclass(frozen=True)
 class Broken:
-    """A cut that leaves something broken. byte: how many of the operation's had changed. heard: its last promise.
+    """A cut that breaks something. operation: 0 if it was broken without any cut.
 
-    operation 0: it was broken without any cut.
+    byte: how many of the operation's bytes had changed. heard: the last value that the program reported.
     """
 
     operation: int
@@ -41,14 +41,14 @@ class Broken:
     at_s: float
     what: str
     detail: str
-    told: str  # the operation in words
+    told: str  # a description of the operation
     cut: str = ""
     heard: str = ""
 
 
 @dataclass
 class Searched:
-    """operations, promises: of the first start."""
+    """The result of a search. `operations` and `promises` are counted in the first start."""
 
     operations: int = 0
     cuts: int = 0
@@ -56,22 +56,22 @@ class Searched:
     broken: list[Broken] = field(default_factory=list)
     seconds: float = 0.0
     ended: str = "all"  # all | time | interrupted
-    unsure: list[str] = field(default_factory=list)  # reasons why the search saw less than everything
-    text: str = ""  # what the program said after the one cut that was asked for
+    unsure: list[str] = field(default_factory=list)  # the reasons why the search is incomplete
+    text: str = ""  # the program's output after the cut, if a single cut was requested
     second_operations: int = 0
     said: list[str] = field(default_factory=list)  # the program's last lines without a cut
 
     @property
     def verdict(self) -> str:
-        """Like that of a run: "valid" if everything was looked at."""
+        """The verdict, as for a run: "valid" if nothing broke and the search was complete."""
         return "invalid" if self.broken else "unknown" if self.unsure else "valid"
 
 
 @dataclass(frozen=True, eq=False)
 class Source:
-    """One start whose writes are cut. cells: the part of the flash that cuts change, when it began; it lies at `first`.
+    """One start whose writes are cut. path, told: the earlier cuts, and their description.
 
-    path, told: of the cuts before it.
+    cells: the part of the flash that cuts change, as it was at this start. first: its address.
     """
 
     cells: bytes
@@ -84,11 +84,11 @@ class Source:
     told: str = ""
 
     def after(self, count: int) -> bytes:
-        """The cells when so many of its operations were over."""
+        """Returns the cells after the first `count` operations."""
         return after(self.cells, self.written[:count], self.first)
 
     def beside(self, place: int) -> tuple[int, int]:
-        """How many operations there were before and after the write around this one. An erase ends none."""
+        """Returns the operation counts before and after the write that includes this one. An erase ends no write."""
         ends = [0, *(count for count, one in enumerate(self.written, 1) if not one.erases)]
         return max(end for end in ends if end <= place), min([end for end in ends if end > place], default=ends[-1])
 
@@ -96,8 +96,8 @@ class Source:
 @dataclass(frozen=True)
 class Cut:
     source: Source
-    place: int  # of the operation, in what its start wrote
-    number: int  # of the state
+    place: int  # the operation's index in source.written
+    number: int  # the state's number, from 1
     state: State
     cells: bytes
     memory: Memory
@@ -140,7 +140,7 @@ class _Search:
         self.total = sum(len(operation.states()) for operation in both)
 
     def _cuts(self, source: Source) -> Iterator[Cut]:
-        """Each cut inside what that start wrote, once for each state of the flash."""
+        """Yields the cuts in this start's writes, skipping flash states that were already tried."""
         flash = bytearray(source.cells)
         for place, operation in enumerate(source.written):
             at = operation.address - self._first
@@ -155,7 +155,7 @@ class _Search:
                 flash[at : at + len(state.cells)] = state.cells
                 left = bytes(flash)
                 key = (hash(left), known)
-                if len(here) < self._seen.get(key, self._depth + 1):  # with fewer cuts before it, more can follow
+                if len(here) < self._seen.get(key, self._depth + 1):  # if reached with fewer cuts, more can follow
                     self._seen[key] = len(here)
                     yield Cut(source, place, number, state, left, needed)
             flash[at : at + len(operation.after)] = operation.after
@@ -164,7 +164,7 @@ class _Search:
         return self.trials.run(cut.cells, cut.memory, goes_on=len(cut.path) < self._depth, start=cut.source.start + 1)
 
     def judge(self, cut: Cut, result: Result) -> Result:
-        """The result once more, if what it found is what starts find without a cut: then nobody had promised it."""
+        """Reruns the cut if its unexpected value is also found without a cut: it is then valid, just never promised."""
         while result.odd is not None and self._is_sound(cut, *result.odd):
             cut = replace(cut, memory=replace(cut.memory, coming=cut.memory.coming | {result.odd}))
             result = self.run(cut)
@@ -183,7 +183,7 @@ class _Search:
         return False
 
     def follow(self, cut: Cut, result: Result) -> None:
-        """Cut power again, inside what the program wrote after that cut."""
+        """Queues further cuts in what the program wrote after this cut."""
         if result.life is not None:
             written, told = result.written, f"{cut.told}; then "
             self.total += sum(len(operation.states()) for operation in written)
@@ -213,7 +213,7 @@ def search(
     progress: Callable[[int, int], None] = lambda done, total: None,
     watcher: Watcher = lambda done, total: None,
 ) -> Searched:
-    """only: that cut alone, with what the program says after it. watcher: hears how starts without a cut go on."""
+    """only: make just this cut, and keep the program's output. watcher: gets the progress of the uncut starts."""
     began_s = time.monotonic()
 
     def watch(done: int, total: int) -> None:
@@ -235,7 +235,7 @@ def search(
         work = _Search(uncut, len(only) if only else depth, only)
         can_break = _search(work, found, began_s, time_limit_s, progress)
         if only is None and len({broken.detail for broken in found.broken if broken.what == GARBAGE}) == 1:
-            found.broken = [broken for broken in found.broken if broken.what != GARBAGE]  # a default, always the same
+            found.broken = [broken for broken in found.broken if broken.what != GARBAGE]  # always equal, so a default
         if only is not None and not found.cuts:
             raise UsageError(
                 f"there is no such cut: the program writes {found.operations + found.second_operations} times"
@@ -249,7 +249,7 @@ def search(
 def _search(
     work: _Search, found: Searched, began_s: float, time_limit_s: float | None, progress: Callable[[int, int], None]
 ) -> bool:
-    """Make these cuts. False: none of them came after a promise."""
+    """Makes the cuts. Returns whether any of them came after a promise."""
     cores = os.cpu_count() or 1
     waiting: deque[tuple[Cut, Future[Result]]] = deque()
     lacks: set[str] = set()
@@ -295,12 +295,12 @@ def _search(
 
 
 def parse_cut(text: str) -> Path:
-    """14.5 or 14.5,3.2; ValueError for anything else."""
+    """Parses a cut's name, such as 14.5 or 14.5,3.2. Raises ValueError for anything else."""
     return tuple((int(first), int(second)) for first, second in (part.split(".") for part in text.split(",")))
 
 
 def first_of_each(broken: Sequence[Broken]) -> list[tuple[Broken, int]]:
-    """The first cut of each kind of damage, and how many there are."""
+    """Returns the first cut for each kind of damage, and how many cuts caused that kind."""
     kinds: dict[tuple[str, bool], list[Broken]] = {}
     for one in broken:
         kinds.setdefault((one.what, "erase" in one.told.rpartition("then ")[2]), []).append(one)

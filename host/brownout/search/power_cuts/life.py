@@ -1,6 +1,6 @@
-"""One start of an emulated chip: what its program says and writes, and whether that is what it had promised.
+"""One start of an emulated chip: what its program prints and writes, and whether it kept its promises.
 
-Must not know why the flash is as it is; cuts.py cuts the power.
+Must not know how the flash got into its state; cuts.py cuts the power.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ from .program import STARTS, Program, read
 PROMPT = ">>> "
 TRACEBACK = "Traceback (most recent call last):"
 BANNER = ("MicroPython v", 'Type "help()"')
-# In a promise that comes before its write.
+# A promise that contains such a word is printed before its write.
 ANNOUNCES = re.compile(r"\b(sav|writ|stor|updat|committ|persist)ing\b", re.IGNORECASE)
 UNDEFINED = b"\xde"  # the upper byte of the instruction UDF, which compilers emit for a trap
 STEP_NS = 50_000_000
-SETTLES_NS = 100_000_000  # a program without promises may fail so long after its first line
-CORRECTS_NS = 30_000_000  # so soon the right value follows a default
-SILENT_NS = 500_000_000  # so long a program that never says anything is watched after a cut
-LATE_NS = 5_000_000  # so long a line may take to the host
-ASKED_NS = 500_000_000  # so long somebody waits for what a last line or press brings
+SETTLES_NS = 100_000_000  # how long after its first line a program without promises is watched for failures
+CORRECTS_NS = 30_000_000  # how soon the right value must follow a default
+SILENT_NS = 500_000_000  # how long a program that never prints is watched after a cut
+LATE_NS = 5_000_000  # how long a line may take to reach the host
+ASKED_NS = 500_000_000  # how long to wait for a reaction to the last input
 REPAIRS_NS = 60_000_000_000
-PAUSE_NS = 150_000_000  # from one flash operation to the next: then these are two writes. An erase takes 45 ms
+PAUSE_NS = 150_000_000  # flash operations further apart than this are separate writes; an erase takes 45 ms
 
 LOST = "its files are gone"
 DEAD = "it does not start"
@@ -40,11 +40,11 @@ FAILED = "the program ends with an error"
 FORGOTTEN = "a promise is forgotten"
 GARBAGE = "it finds what nobody stored"
 
-Trouble = tuple[str, str]  # what is broken, and how it shows
+Trouble = tuple[str, str]  # the kind of damage, and its details
 
 
 class Console:
-    """Lines that came by the cable or a serial port; what comes by several of them counts once."""
+    """The lines received over USB or a serial port. A line that arrives on several of them counts once."""
 
     def __init__(self) -> None:
         self.lines: list[str] = []
@@ -65,7 +65,7 @@ class Console:
         return self._readers[0].rest.endswith(PROMPT)
 
     def last(self, count: int) -> list[str]:
-        """So many of its last lines, without those that MicroPython's prompt begins with."""
+        """Returns the last `count` lines, ignoring MicroPython's banner and prompt."""
         return [line for line in self.lines if not line.startswith((PROMPT.strip(), *BANNER))][-count:]
 
     @property
@@ -74,7 +74,7 @@ class Console:
 
 
 class ChipStart:
-    """chip: it has power already. writes: keep what it writes too. start: which one it is since the first."""
+    """chip: already powered on. writes: also record flash operations. start: this start's number, from 1."""
 
     def __init__(self, chip: Any, program: Program, *, writes: bool, start: int = 1) -> None:
         self.chip = chip
@@ -82,22 +82,22 @@ class ChipStart:
         self.console = Console()
         self.hand = Hand(chip, program, start)
         self.told: list[Told] = []
-        self.pieces: list[tuple[int, bytes]] = []  # all that it said, as it came
+        self.pieces: list[tuple[int, bytes]] = []  # all output as (port, bytes), in order of arrival
         self.spoke_ns = 0
-        self.odd: Pair | None = None  # what it found and was not to find
+        self.odd: Pair | None = None  # the key and value that it found unexpectedly
         self._busy_ns = 0
-        self._ports: set[int] = set()  # by which it has spoken
+        self._ports: set[int] = set()  # the ports on which it has printed
         self._writes = writes
         self._written: list[Written] = []
         self._read = 0
-        self._saving: list[Told] = []  # was announced, and may not be written yet
+        self._saving: list[Told] = []  # writes that were announced and may not be finished
 
     @property
     def promises(self) -> int:
         return sum(one.kind == PROMISED for one in self.told)
 
     def go_on(self, until_ns: int) -> list[Told]:
-        """Let time pass until then, or until something happens. What was told meanwhile."""
+        """Runs the chip until `until_ns` or until something happens. Returns the program's new reports."""
         chip = self.chip
         said = chip.run(until_ns, stop_at_operation=self._writes, stop_at_serial=True)
         pieces = [(0, said)] if said else []
@@ -141,7 +141,7 @@ class ChipStart:
             self.told.append(one)
 
     def _end_write(self, key: str | None = None) -> None:
-        """What was announced before the last flash operation is written, so it is promised. None: that of each key."""
+        """Turns writes announced before the last flash operation into promises. key: only this one; None for all."""
         since_ns = self._written[-1].at_ns + LATE_NS if self._written else 0
         for one in [one for one in self._saving if one.at_ns <= since_ns and key in (None, one.key)]:
             self.told.append(one._replace(kind=PROMISED))
@@ -149,12 +149,12 @@ class ChipStart:
 
     @property
     def is_calm(self) -> bool:
-        """Whether it is not in the midst of a write."""
+        """Whether the program is not in the middle of a write."""
         wrote_ns = self._written[-1].at_ns if self._written else 0
         return self.ended()[0] or (not self.chip.is_writing and self.chip.now_ns > wrote_ns + PAUSE_NS)
 
     def end(self) -> None:
-        """It has done all that it is to do in this start. What it announced and did not write is no promise."""
+        """Finishes this start. A write that was announced but never made is not a promise."""
         if self.is_calm:
             self._end_write()
             self._saving.clear()
@@ -174,21 +174,21 @@ class ChipStart:
 
     @property
     def written(self) -> list[Written]:
-        """Its flash operations that are over."""
+        """The flash operations that have finished."""
         return [operation for operation in self._written if operation.after]
 
     def memory_at(self, heard: int, before: Memory, keys: frozenset[str]) -> Memory:
-        """What a later start has to find, if power fails once so much was heard."""
+        """Returns what a later start must find if power fails after the first `heard` reports."""
         return memory_after(self.told, heard, before, keys)
 
     @property
     def was_asked(self) -> bool:
-        """Whether all was typed and pressed, and the program has done what there was to do."""
+        """Whether all input has been given, and the program has finished reacting to it."""
         asked = bool(self.program.asks or self.program.presses)
         return asked and self.hand.is_done and self.chip.now_ns > self._busy_ns + ASKED_NS
 
     def judge(self, memory: Memory, within_ns: int) -> Trouble | None:
-        """Let it run until it has found all that it has to, or something else is wrong."""
+        """Runs the program until it has found every required value or something goes wrong. Returns the problem."""
         chip, needed = self.chip, memory.needed
         missing, wrong, wrong_ns = set(needed), dict[str, str](), 0
         while True:
@@ -203,7 +203,8 @@ class ChipStart:
                     missing.discard(key)
                     wrong.pop(key, None)
                 else:
-                    wrong[key], wrong_ns = value, wrong_ns or chip.now_ns  # a default, perhaps, before the right one
+                    # May be a default; the right value can follow.
+                    wrong[key], wrong_ns = value, wrong_ns or chip.now_ns
             over, trouble = self.ended()
             if trouble is not None:
                 return trouble
@@ -220,7 +221,7 @@ class ChipStart:
                 return None if self.console.lines or self.program.is_silent else (DEAD, "it says nothing")
 
     def _is_late(self, within_ns: int) -> bool:
-        """Whether it has had its time. Who has said nothing yet and sleeps gets more: some repair with pauses."""
+        """Whether its time is up. Sleep before the first line does not count, since some programs pause in repairs."""
         now_ns, slept_ns = self.chip.now_ns, 0 if self.console.lines else self.chip.slept_ns
         return bool(now_ns > REPAIRS_NS or now_ns - slept_ns > within_ns)
 
@@ -235,14 +236,14 @@ class ChipStart:
         return f"{', '.join(named(key) for key in sorted(missing))} is not found any more{starts}"
 
     def _settled(self) -> bool:
-        """Whether it has gone on well for a while; MicroPython's own first lines do not count."""
+        """Whether the program has run for a while without trouble. MicroPython's own first lines do not count."""
         if self.program.is_silent:
             return bool(self.chip.now_ns > SILENT_NS)
         begun = not self.program.is_micropython or STARTS in self.console.lines
         return begun and bool(self.spoke_ns) and self.chip.now_ns - self.spoke_ns > SETTLES_NS
 
     def ended(self) -> tuple[bool, Trouble | None]:
-        """Whether the program is over, and what was wrong about its end."""
+        """Returns whether the program has ended, and the problem if it ended badly."""
         from brownout_chip.chip import NEVER_NS, Halted
 
         chip, lines = self.chip, self.console.lines
@@ -265,7 +266,7 @@ class ChipStart:
 
 
 def _fault(chip: Any) -> str:
-    """The processor's fault in words. An undefined instruction accesses no address, so none is named for it."""
+    """Describes the processor's fault. An undefined instruction accesses no address, so none is given for it."""
     place, address = chip.fault
     code = chip.read_flash(place - FLASH_AT, 2) if 0 <= place - FLASH_AT < FLASH_BYTES else b""
     if code == b"\xff\xff":
@@ -276,7 +277,7 @@ def _fault(chip: Any) -> str:
 
 
 def crash_in(lines: list[str]) -> str:
-    """What a program said from its crash on; "" if it said nothing of one."""
+    """Returns the program's output from its first crash message on, or "" if there is none."""
     reader = reading.Console()
     found = [one for number, line in enumerate(lines) for one in reader.take(line, number)] + reader.end()
     crashes = [one.line for one in found if isinstance(one, reading.Crash)]

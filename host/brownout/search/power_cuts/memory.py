@@ -1,6 +1,6 @@
-"""What a program has told of the values that it keeps, and what a later start may find of them.
+"""Tracks what a program has reported about its stored values, and which values a later start may find.
 
-After a cut a start may find what was promised last, or what the write under way was to leave. Must not run a chip.
+After a cut, a start may find the last promised value or the one that was being written. Must not run a chip.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ Pair = tuple[str, str]  # a key and its value
 
 
 class Told(NamedTuple):
-    """One thing that a program has told. kind: promised, found, or saving: that is promised once its write is over."""
+    """One report from a program. kind: promised, found, or saving, which becomes a promise once its write ends."""
 
     kind: str
     key: str
@@ -29,17 +29,17 @@ class Told(NamedTuple):
 
 @dataclass(frozen=True)
 class Memory:
-    """What a start has to find: the last value of each key that was promised or found, or one that was being written.
+    """What a start must find: each key's last promised or found value, or one that was being written.
 
-    coming: what the write under way is to leave. earlier, later: all that was told before it, and all that follows.
+    coming: the values being written. earlier, later: all values reported before and after this point.
     """
 
     needed: Mapping[str, str] = field(default_factory=dict)
     coming: frozenset[Pair] = frozenset()
     earlier: frozenset[Pair] = frozenset()
     later: frozenset[Pair] = frozenset()
-    has_promise: bool = False  # False: so far a cut can break none
-    last: str = ""  # what was heard last of it
+    has_promise: bool = False  # if False, a cut cannot break any promise yet
+    last: str = ""  # the last report, as text
 
     def allows(self, key: str, value: str) -> bool:
         if self.needed.get(key) == value or (key, value) in self.coming:
@@ -47,12 +47,12 @@ class Memory:
         return key not in self.needed and all(key != other for other, _ in self.coming)
 
     def may_be_sound(self, key: str, value: str) -> bool:
-        """Whether a value that nobody promised can be right: one that is new, or comes later. Old ones are lost."""
+        """Whether a value that was not promised can be right: a new or later one can, but an old one means data loss."""
         return (key, value) not in self.earlier or (key, value) in self.later
 
 
 def memory_after(told: Sequence[Told], heard: int, before: Memory, keys: frozenset[str]) -> Memory:
-    """What a later start has to find, if power fails once so much was heard. keys: those that count."""
+    """Returns what a later start must find if power fails after the first `heard` reports. Only `keys` count."""
     past, future = told[:heard], told[heard:]
     needed, under_way, earlier = dict(before.needed), dict[str, str](), set(before.earlier)
     for one in past:
@@ -62,7 +62,7 @@ def memory_after(told: Sequence[Told], heard: int, before: Memory, keys: frozens
             needed[one.key] = one.value
             under_way.pop(one.key, None)
             earlier.add(one.pair)
-    coming = {one.key: one.value for one in reversed(future) if one.key in keys and one.kind != FOUND}  # the next ones
+    coming = {one.key: one.value for one in reversed(future) if one.key in keys and one.kind != FOUND}  # next values
     promised = [one for one in past if one.key in keys and one.kind == PROMISED]
     return Memory(
         needed,
@@ -75,7 +75,7 @@ def memory_after(told: Sequence[Told], heard: int, before: Memory, keys: frozens
 
 
 def last_found(told: Iterable[Told], key: str) -> str | None:
-    """What a start found of that key, before it promised another value."""
+    """Returns the value that a start found for this key, before it promised a new one."""
     found = None
     for one in told:
         if one.key == key and one.kind != FOUND:

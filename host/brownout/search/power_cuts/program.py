@@ -1,4 +1,4 @@
-"""What is under test: the flash that a program starts from, and how it says what it promises and what it finds."""
+"""The program under test: its initial flash, and the lines with which it reports promised and found values."""
 
 from __future__ import annotations
 
@@ -25,11 +25,12 @@ def _lines(word: str) -> re.Pattern[str]:
 
 @dataclass(frozen=True)
 class Program:
-    """flash: all of it, before the first start. has_to_end: a run that goes on for ever was not seen whole.
+    """flash: the whole flash before the first start. has_to_end: if it keeps running, the search is incomplete.
 
-    saving: lines that announce a write; they promise what it leaves. asks: what is typed. presses: GPIOs with buttons.
-    setup: what is typed once, at the beginning of the first start. enter: the bytes that end a typed line.
-    is_silent: it says nothing where no power was cut either. counting: keys that each start counts before it says them.
+    saving: matches lines that announce a write, whose value counts as promised once it is written.
+    asks: lines to type. presses: GPIOs with buttons. enter: the bytes that end a typed line.
+    setup: lines to type once, at the beginning of the first start. is_silent: it prints nothing even without a cut.
+    counting: keys that each start increments before it reports them, such as a boot counter.
     """
 
     flash: bytes
@@ -46,14 +47,14 @@ class Program:
     enter: bytes = b"\r\n"
 
     def counted(self, told: Told) -> Told:
-        """What the flash held, where a start says its own number."""
+        """Corrects a found boot counter to the value that the flash held, which is one less."""
         if told.kind != FOUND or told.key not in self.counting or not told.value.isdecimal():
             return told
         return told._replace(value=str(int(told.value) - 1))
 
 
 def read(pattern: re.Pattern[str], line: str) -> tuple[str, str] | None:
-    """(key, value) of a line. A pattern with one group has the value alone; one without has only that it matched."""
+    """Returns (key, value) from a matching line. With one group the key is empty; with none, the value is too."""
     match = pattern.search(line)
     if match is None:
         return None
@@ -62,7 +63,7 @@ def read(pattern: re.Pattern[str], line: str) -> tuple[str, str] | None:
 
 
 def micropython(image: ChipImage, files: Mapping[str, bytes]) -> Program:
-    """app.py among these files, on that MicroPython."""
+    """Returns a program that runs app.py, one of these files, on this MicroPython image."""
     if APP not in files:
         raise UsageError(f"power cuts need a program, as {APP}")
     volume = littlefs_image({**files, "main.py": MAIN}, FILES_BYTES // BLOCK_BYTES)
@@ -70,5 +71,5 @@ def micropython(image: ChipImage, files: Mapping[str, bytes]) -> Program:
 
 
 def any_image(path: Path) -> Program:
-    """Any program for an RP2040: a UF2, an ELF file, or the flash's first bytes."""
+    """Loads any RP2040 program: a UF2 file, an ELF file, or a raw flash image."""
     return Program(flash_of(path))

@@ -1,7 +1,7 @@
-"""Starts chips with what a cut has left in their flash: many times, so from as late a moment as possible.
+"""Starts chips from the flash that a cut left behind. There are many such starts, so each begins from a snapshot.
 
-Until a program reads what a cut can have changed, all its starts are the same. So that moment is looked for once, and
-kept as a snapshot. Must not decide which cuts there are.
+All starts are identical until the program first reads flash that a cut can change. That moment is found once, and the
+snapshot is taken just before it. Must not decide which cuts to make.
 """
 
 from __future__ import annotations
@@ -17,19 +17,19 @@ from .program import Program
 
 STARTS_WITHIN_NS = 3_000_000_000
 FINDS_WITHIN_NS = 10_000_000_000
-MARGIN_NS = 3_000  # a chip stops so much later than it is told, at most
+MARGIN_NS = 3_000  # the most by which a chip overshoots the time at which it should stop
 
 
 @dataclass(frozen=True)
 class HeadStart:
-    """A starting chip, just before it reads what a cut can change, and what it has said by then."""
+    """A booting chip just before it reads flash that a cut can change, and its output so far."""
 
     snapshot: bytes
     pieces: list[tuple[int, bytes]]
 
 
 def head_start(program: Program, first: int, last: int) -> HeadStart | None:
-    """first, last: where cuts change the flash. None where the program reads that at once, or in a way not watched."""
+    """first, last: the flash range that cuts change. Returns None if the program reads it at once, or undetectably."""
 
     program = replace(program, asks=(), presses=(), setup=())
 
@@ -50,7 +50,7 @@ def head_start(program: Program, first: int, last: int) -> HeadStart | None:
         return None
     until_ns = min(touched_ns) - MARGIN_NS
     life = started(program.flash, until_ns)
-    # Finds reads that were not watched: if these bytes differ, the chip must still be in the same state.
+    # Detect reads that the watch missed: with different bytes in this range, the chip must reach the same state.
     garbled = bytearray(program.flash)
     garbled[first:last] = bytes(byte ^ 0x5A for byte in garbled[first:last])
     snapshot, other = life.chip.snapshot(), started(bytes(garbled), until_ns).chip.snapshot()
@@ -59,7 +59,7 @@ def head_start(program: Program, first: int, last: int) -> HeadStart | None:
 
 @dataclass(frozen=True)
 class Result:
-    """odd: what it found, and should not have. written, life: of a start that went well, whose writes are to be cut."""
+    """odd: an unexpected value that was found. life, written: a successful start whose writes are to be cut next."""
 
     trouble: Trouble | None
     odd: Pair | None
@@ -73,7 +73,7 @@ class Result:
 
 
 class Trials:
-    """One chip for each thread. first, last: the part of the flash that cuts change; the rest stays."""
+    """Keeps one chip per thread. first, last: the flash range that cuts change; the rest stays the same."""
 
     def __init__(self, program: Program, first: int, last: int) -> None:
         self._program = program
@@ -83,7 +83,7 @@ class Trials:
         self.within_ns = FINDS_WITHIN_NS
 
     def run(self, cells: bytes, memory: Memory, *, goes_on: bool = False, start: int = 2) -> Result:
-        """Start with these cells. goes_on: up to its next promise, to see what it writes until then."""
+        """Starts the chip with these cells. goes_on: run on to the next promise, and record the writes until then."""
         if not hasattr(self._own, "chip"):
             self._own.chip = new_chip()
             self._own.chip.write_flash(0, self._program.flash)
@@ -102,7 +102,7 @@ class Trials:
         if goes_on and trouble is None:
             while not life.promises and chip.now_ns < took_ns + STARTS_WITHIN_NS and not life.ended()[0]:
                 life.go_on(chip.now_ns + STEP_NS)
-        for operation in chip.operations():  # the next trial begins with the same flash around these cells
+        for operation in chip.operations():  # restore the flash outside these cells for the next trial
             if operation.address < self._first or operation.address >= self._last:
                 end = operation.address + operation.length
                 chip.write_flash(operation.address, self._program.flash[operation.address : end])

@@ -1,6 +1,6 @@
-"""Starts without any power cut, to compare others with: two in a row, whose writes are cut, and one after a promise.
+"""Baseline starts without a power cut: two in a row, whose writes are cut later, and one just after a promise.
 
-What they do not find was lost without any cut, or nobody tells it. Must not cut power.
+A value that these starts do not find was lost without any cut, or is never reported. Must not cut power.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ from .trials import new_chip
 
 ERASE_NS, PROGRAM_NS = 45_000_000, 400_000  # see docs/chips.md
 
-# What becomes of a promise without any cut. COUNTED: the start says the next number, since it counts itself.
+# What happens to a promise without any cut. COUNTED: the start reports the next number, as a boot counter does.
 KEPT, COUNTED, LOST, UNTOLD, OTHER = "kept", "counted", "lost", "untold", "other"
 
-Watcher = Callable[[int, int], None]  # how many milliseconds of the chip's time are over, and of how many
+Watcher = Callable[[int, int], None]  # called with the chip's elapsed and total milliseconds
 
 
 @dataclass
 class Uncut:
-    """What two starts without a cut said and wrote. between: the flash when the second began, and `told` by then.
+    """The output and writes of two starts without a cut. between, told: the flash and the reports before the second.
 
-    program: with what is known of it by now. keys: whose values a start has to find. lost: what went wrong without any
-    cut. unsure: why not everything was seen.
+    program: updated with what these starts revealed. keys: those whose values a start must find.
+    lost: what went wrong without any cut. unsure: the reasons why the search is incomplete.
     """
 
     program: Program
@@ -43,19 +43,19 @@ class Uncut:
 
     @property
     def written(self) -> list[Written]:
-        """What the second start wrote, counted on from the first one's."""
+        """The second start's flash operations, numbered on from the first start's."""
         count = len(self.first.written)
         return [replace(one, number=one.number + count, start=2) for one in self.second.written]
 
     @property
     def took_ns(self) -> int:
-        """How long the second start took to say what it found, or anything."""
+        """How long the second start took to report its found values, or else to print anything."""
         found = {one.key: one.at_ns for one in reversed(self.second.told) if one.kind == FOUND and one.key in self.keys}
         return max(found.values(), default=self.second.spoke_ns)
 
 
 def record(program: Program, lasts_s: float, watcher: Watcher = lambda done, total: None) -> Uncut:
-    """Start the program twice. UsageError if it does not run at all."""
+    """Starts the program twice. Raises UsageError if it does not run at all."""
     until_ns = int(lasts_s * 1e9)
     first = start(program, program.flash, 1, until_ns, watcher)
     over, trouble = first.ended()
@@ -102,7 +102,7 @@ def _how_to_save(life: ChipStart) -> str:
 def start(
     program: Program, flash: bytes, number: int, until_ns: int, watcher: Watcher = lambda done, total: None
 ) -> ChipStart:
-    """Run the program from that flash up to its end, or that time. number: which start it is."""
+    """Runs the program from this flash until it ends or until `until_ns`. number: which start this is."""
     chip = new_chip()
     chip.write_flash(0, flash)
     chip.power_on(seed=number)
@@ -115,7 +115,7 @@ def start(
 
 
 def after(flash: bytes, written: Sequence[Written], first: int = 0) -> bytes:
-    """The flash once that was written. first: the address of its first byte, if it is only a part."""
+    """Returns the flash after these operations. first: the address of its first byte, if it is only a part."""
     cells = bytearray(flash)
     for operation in written:
         at = operation.address - first
@@ -124,9 +124,9 @@ def after(flash: bytes, written: Sequence[Written], first: int = 0) -> bytes:
 
 
 def _whole(life: ChipStart) -> tuple[list[Written], list[Told]]:
-    """What it had written and told before a write that it did not end: power would be cut there.
+    """Returns the operations and reports before an unfinished last write, since stopping in it would be a power cut.
 
-    Programs that write all the time pause between writes, and not inside them.
+    Programs that write constantly pause between writes, not inside them.
     """
     written = life.written
     pauses_ns = [later.at_ns - one.at_ns - (ERASE_NS if one.erases else PROGRAM_NS) for one, later in pairwise(written)]
@@ -137,7 +137,7 @@ def _whole(life: ChipStart) -> tuple[list[Written], list[Told]]:
 
 
 def _compare(seen: Uncut, until_ns: int) -> None:
-    """Which promises does the next start find?"""
+    """Checks which promised values the second start finds, and records the result in `seen`."""
     fates: dict[str, list[str]] = {KEPT: [], COUNTED: [], LOST: [], UNTOLD: [], OTHER: []}
     for key in dict.fromkeys(one.key for one in seen.told if one.kind == PROMISED):
         told = [one for one in seen.told if one.key == key and one.kind != SAVING]
@@ -160,13 +160,13 @@ def _compare(seen: Uncut, until_ns: int) -> None:
 
 
 def _fate(seen: Uncut, told: list[Told], found: str | None, until_ns: int) -> str:
-    """What became of a value that the second start does not find as it was promised. told: all that was said of it."""
+    """Classifies a value that the second start does not find as promised. told: all reports for its key."""
     due, promise = told[-1], next(one for one in told if one.kind == PROMISED)
     early = last_found(_start_after(seen, promise, until_ns).told, due.key)
     default = last_found(told, due.key)
     written = seen.first.written
     has_newer = bool(written) and written[-1].heard > seen.first.told.index(due)  # it may have saved without a promise
-    if early == promise.value:  # so a start does say what was promised
+    if early == promise.value:  # so starts do report promised values
         if found is None or found == default or (not has_newer and any(one.value == found for one in told)):
             return LOST
         return KEPT if has_newer and all(one.value != found for one in told) else OTHER
@@ -182,7 +182,7 @@ def _is_next(found: str | None, due: str) -> bool:
 
 
 def _start_after(seen: Uncut, promise: Told, until_ns: int) -> ChipStart:
-    """A start with what the flash held when that was promised."""
+    """Runs a start from the flash as it was when this promise was made."""
     heard = seen.first.told.index(promise)
     written = [one for one in seen.first.written if one.heard <= heard]
     return start(seen.program, after(seen.program.flash, written), 2, until_ns)

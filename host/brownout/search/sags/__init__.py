@@ -1,1 +1,1 @@
-"""Finds the voltages at which boards forget, and those at which they go off, under a supply that can sink."""
+"""Uses an adjustable supply to find the voltages at which boards lose data, and those at which they shut down."""

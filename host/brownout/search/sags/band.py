@@ -1,12 +1,13 @@
-"""Which voltage to try next on a board, and what is known of it by then. Pure: no board, and no clock.
+"""Chooses the next voltage to try on a board, and tracks the results. Pure: no board and no clock.
 
     band = Band("b2", most=200)
     band.begin(own_v=3.3)
     while (trial := band.next()) is not None:
-        band.note(...)                         what the board made of it
+        band.note(...)                         the trial's outcome
 
-First where the board goes off, by bisection; then, in the same way, where it begins to forget; then many trials there.
-A power cut may cost something at any voltage, so one loss tells nothing: where losses become frequent the band begins.
+Bisects for the voltage at which the board shuts down, then for the one at which it starts to lose data, and then runs
+many trials around that. A power cut can lose data at any voltage, so a single loss means nothing: the dangerous band
+begins where losses become frequent.
 """
 
 from __future__ import annotations
@@ -16,18 +17,18 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from math import log
 
-OFF_STEP_V = 0.01  # as exactly as this it is known where the board goes off,
-EDGE_STEP_V = 0.04  # and where it begins to forget
-NEAR = 0.15  # of all voltages at which the board goes on
-BAD, GOOD = 2, 3  # so many trials with a loss, or without one, tell what a voltage is
-BY_CUTS = 0.05  # of the trials lose something by the power cut alone
-LEAST_GAIN = 3.0  # by which a band has to explain what was seen better than none; of logarithms of likelihoods
-GOLDEN = 0.618034  # spreads any number of trials evenly
+OFF_STEP_V = 0.01  # the precision of the voltage at which the board shuts down
+EDGE_STEP_V = 0.04  # the precision of the voltage at which it starts to lose data
+NEAR = 0.15  # "near the band's edge", as a fraction of the range in which the board runs
+BAD, GOOD = 2, 3  # this many trials with a loss classify a voltage as bad; this many without, as good
+BY_CUTS = 0.05  # the assumed fraction of trials that lose data through the power cut alone
+LEAST_GAIN = 3.0  # the log-likelihood by which a band must explain the results better than no band
+GOLDEN = 0.618034  # the golden ratio spreads any number of trials evenly
 
 
 @dataclass(frozen=True)
 class Trial:
-    """The supply sinks to so many volts. cuts: then power goes, before it comes back."""
+    """The supply drops to `volts`. cuts: the power is then cut before the voltage recovers."""
 
     volts: float
     cuts: bool
@@ -35,7 +36,11 @@ class Trial:
 
 @dataclass(frozen=True)
 class Outcome:
-    """went_off: by its voltage alone. forgot: keys. is_dead: it did not work again. reasons: of starts, as it told."""
+    """The result of a trial.
+
+    went_off: the low voltage alone shut the board down. forgot: the keys that it lost.
+    is_dead: it did not work again. reasons: the reset reasons that it reported.
+    """
 
     trial: Trial
     went_off: bool = False
@@ -56,28 +61,28 @@ class Row:
     to_v: float
     trials: int
     forgot: dict[str, int]
-    first_v: float | None  # the highest at which it forgot or died
+    first_v: float | None  # the highest voltage at which it lost data or died
     dead: int
 
 
 @dataclass
 class Band:
-    """most: trials with a power cut, in all."""
+    """The search on one board. most: the total number of trials with a power cut."""
 
     board: str
     most: int
     own_v: float = 0.0
     outcomes: list[Outcome] = field(default_factory=list)
-    takes_s: float = 0.0  # until its supply was low, at most
-    ended: str = ""  # why no more is tried, if not because all was
-    off_v: float = 0.0  # the highest voltage at which it is known to go off
-    on_v: float = 0.0  # the lowest at which it goes on
-    _bad_v: float = 0.0  # the highest at which it forgets, as far as is known
+    takes_s: float = 0.0  # the longest time that the supply took to reach the low voltage
+    ended: str = ""  # why the search stopped early, if it did
+    off_v: float = 0.0  # the highest voltage at which the board is known to shut down
+    on_v: float = 0.0  # the lowest at which it keeps running
+    _bad_v: float = 0.0  # the highest at which it is known to lose data
     _good_v: float = 0.0  # the lowest that counts as harmless
-    _tried: list[bool] = field(default_factory=list)  # at the voltage between: whether something was lost
+    _tried: list[bool] = field(default_factory=list)  # at the midpoint of those two: whether each trial lost data
 
     def begin(self, own_v: float) -> None:
-        """own_v: of its supply without a fault."""
+        """own_v: the supply's normal voltage."""
         self.own_v = self.on_v = self._good_v = own_v
 
     @property
@@ -95,7 +100,7 @@ class Band:
         rows = self.rows()
         edge_v = max(bad_v, rows[-1].from_v) if len(rows) > 1 else bad_v
         near_v = NEAR * (self.own_v - self.on_v)
-        low_v, high_v = (  # in turns: above the band, in it, around its upper end
+        low_v, high_v = (  # in rotation: above the band, inside it, around its upper edge
             (edge_v, self.own_v),
             (self.on_v, edge_v),
             (max(self.on_v, edge_v - near_v), min(self.own_v, edge_v + near_v)),
@@ -118,7 +123,7 @@ class Band:
 
     @property
     def worst_v(self) -> float | None:
-        """The voltage near which most of the trials were bad."""
+        """The voltage near which the largest fraction of trials was bad."""
         bad = [outcome.trial.volts for outcome in self.outcomes if outcome.is_bad and outcome.trial.cuts]
         if not bad:
             return None
@@ -130,7 +135,7 @@ class Band:
         return max(bad, key=share)
 
     def rows(self) -> list[Row]:
-        """From the highest voltage down: where it loses little or nothing, and where it loses more."""
+        """Returns the voltage ranges, highest first: where the board loses little or nothing, and where it loses more."""
         cut = sorted((one for one in self.outcomes if one.trial.cuts), key=lambda one: -one.trial.volts)
         place = _split([one.is_bad for one in cut])
         if place is None:
@@ -143,7 +148,7 @@ class Band:
 
 
 def _split(bad: Sequence[bool]) -> int | None:
-    """From which place on losses are more than power cuts alone cost; None if they never are. By maximum likelihood."""
+    """Returns the index from which losses exceed those of power cuts alone, by maximum likelihood; None if never."""
     count, total = len(bad), sum(bad)
     best, found, before = total * log(BY_CUTS) + (count - total) * log(1 - BY_CUTS) + LEAST_GAIN, None, 0
     for place, is_bad in enumerate(bad):
@@ -156,7 +161,7 @@ def _split(bad: Sequence[bool]) -> int | None:
 
 
 def _likelihood(hits: int, count: int) -> float:
-    """The logarithm of the likelihood of so many hits, at the rate that fits them best."""
+    """Returns the log-likelihood of this many hits, at the rate that fits them best."""
     return sum(part * log(part / count) for part in (hits, count - hits) if part)
 
 

@@ -1,7 +1,7 @@
-"""A run that chooses its own faults: each board's supply sinks to the voltage that its band asks for next.
+"""A run that chooses its faults as it goes: it lowers each board's supply to the voltage that its Band requests.
 
-Carried out and recorded as any run's faults are; what boards forget is found as the check `remembers` finds it. Must
-not know which voltage comes next.
+The faults are applied and recorded as in any run, and lost data is detected as in the `remembers` check. Must not
+choose the voltages itself.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ from ...outage.course import Outage
 from .band import Band, Outcome, Trial
 
 DOWN_S, UP_S = 0.05, 0.05
-CUT_BEFORE_S, CUT_S = 0.05, 0.4  # power goes so long before the voltage would come back, for so long
+CUT_BEFORE_S, CUT_S = 0.05, 0.4  # how long before the voltage would recover the power is cut, and for how long
 LOOK_S = 0.05
-PROMISES_WITHIN_S = 3.0  # a board that promises more seldom has older promises to keep
+PROMISES_WITHIN_S = 3.0  # how long to wait for a new promise; after that, the board's older promises are tested
 ENDS_WITHIN_S = 60.0
 
 
 def faults_of(
     name: str, board: str, trial: Trial, low_s: float, at_s: float = 0.0, takes_s: float = DOWN_S
 ) -> list[PlannedFault]:
-    """What a trial is made of; a campaign with the same faults repeats it. takes_s: until the voltage is low."""
+    """Returns a trial's faults, with which a campaign can repeat it. takes_s: the time until the voltage is low."""
     sag = {"to_v": trial.volts, "down_s": DOWN_S, "up_s": UP_S, "times": 1, "period_s": 0.0}
     found = [PlannedFault(f"{name}v", "sag", at_s, low_s, (board,), parameters=sag)]
     if trial.cuts:
@@ -39,9 +39,9 @@ def faults_of(
 
 
 class Sagging(Outage):
-    """bands: of the boards that are tried. low_s: how long voltages stay low. until_s: the end, by this machine.
+    """bands: one per board under test. low_s: how long the voltage stays low. until_s: the time.monotonic() deadline.
 
-    The run ends with the first board that does not work any more: the next may have new ones.
+    The run ends as soon as a board stops working, since the next run may have fresh boards.
     """
 
     def __init__(self, bands: Sequence[Band], low_s: float, until_s: float, *session: Any) -> None:
@@ -86,7 +86,7 @@ class Sagging(Outage):
         self.progress("; ".join(parts), cuts, most)
 
     def _search(self, band: Band) -> None:
-        """Until the band is known, the board is dead, or the time or a budget is over."""
+        """Runs trials until the band is known, a board is dead, or the time or a budget runs out."""
         try:
             if not band.outcomes:
                 band.begin(round(self.testbed.supply.read([band.board])[band.board].volts, 2))
@@ -98,7 +98,7 @@ class Sagging(Outage):
                 if not self._over.is_set():
                     band.note(outcome)
                     self._is_dead = self._is_dead or outcome.is_dead
-        except RigError as error:  # such as a budget of power cuts that is spent
+        except RigError as error:  # for example, the budget of power cuts is used up
             band.ended = str(error)
 
     def _try(self, band: Band, trial: Trial) -> Outcome:
@@ -106,7 +106,7 @@ class Sagging(Outage):
         from_ns = testbed.now_ns()
         self._wait(lambda: self._has_promised(board, from_ns), PROMISES_WITHIN_S)
         lost, reasons = len(self._lost(board)), len(self._reasons[board])
-        noted: dict[FaultStage, FaultRecord] = {}  # of the sag
+        noted: dict[FaultStage, FaultRecord] = {}  # the sag's record for each stage
         name, began_ns = f"{board}.{len(band.outcomes) + 1}", testbed.now_ns()
         sag = faults_of(name, board, trial, self._low_s)[0]
 
@@ -115,7 +115,7 @@ class Sagging(Outage):
             if line.id != sag.id:
                 return
             noted[line.stage] = line
-            if line.stage is FaultStage.PROVEN:  # no sooner: some supplies take seconds to get there
+            if line.stage is FaultStage.PROVEN:  # schedule the cut only now: some supplies take seconds to get there
                 takes_s = (line.at_ns - began_ns) / 1e9
                 band.takes_s = max(band.takes_s, round(takes_s, 2))
                 for cut in faults_of(name, board, trial, self._low_s, takes_s=takes_s)[1:]:
@@ -159,6 +159,6 @@ class Sagging(Outage):
         return self._wait(lambda: board in working(), within_s) or self._over.is_set()
 
     def _lost(self, board: str) -> list[str]:
-        """The keys that a start of this board has not found any more, one for each time."""
+        """Returns the keys that this board failed to find after a boot, with one entry per loss."""
         events = sorted(self._told[board], key=lambda event: (event.received_ns, event.boot, event.sequence))
         return [look.last.fields["key"] for look in looks(events, habits([events]), 0) if look.lost]

@@ -1,7 +1,7 @@
-"""Finds the bands of voltage on any rig whose supplies can sink, with a program that says what it promises.
+"""Finds the voltage bands on any rig with adjustable supplies, using firmware that prints what it promises to keep.
 
-One run after the other, until each board has had its trials: a board whose file system is gone does not come back, and
-where boards are made for a run the next run has new ones. Each run is kept as any other.
+Starts one run after another until every board has had its trials. A board that has lost its file system does not come
+back, but on rigs that create their boards, the next run gets fresh ones. Each run is saved like any other.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ brownout run {file} --rig {rig}
 
 
 def boards_of(campaign: Campaign, rig: Rig, names: Sequence[str]) -> tuple[str, ...]:
-    """Those that are named, or all that the campaign would have."""
+    """Returns the named boards, or by default all that the campaign could use."""
     there = tuple(board.name for board in rig.for_campaigns) or tuple(f"b{n}" for n in range(1, campaign.voters + 1))
     if unknown := [name for name in names if name not in there]:
         raise UsageError(f"--boards: unknown board {unknown[0]!r}; allowed: {', '.join(there)}")
@@ -49,10 +49,10 @@ def find(
     limit_s: float | None,
     progress: Progress,
 ) -> list[Band]:
-    """run: runner.run, which knows where runs are kept. trials: with a power cut, of each board."""
+    """run: runner.run, set up with the folder for runs. trials: the number of trials with a power cut, per board."""
     if campaign.under_test is None:
         raise UsageError(f"{campaign.source}: --sag needs a campaign with [under_test], which says what boards promise")
-    plan(repeated(campaign, rig, boards[0], 1.0, low_s), rig, 1)  # refuses a rig that cannot do it
+    plan(repeated(campaign, rig, boards[0], 1.0, low_s), rig, 1)  # raises if the rig does not support these faults
     quiet = replace(campaign, name="sags", faults=(), nemesis=None, expects=(), voters=_count(rig, boards))
     until_s = float("inf") if limit_s is None else time.monotonic() + limit_s
     bands = [Band(board, trials) for board in boards]
@@ -70,7 +70,7 @@ def find(
 
 
 def repeated(campaign: Campaign, rig: Rig, board: str, volts: float, low_s: float, takes_s: float = DOWN_S) -> Campaign:
-    """A campaign that does to one board, some times, what a trial at that voltage does. takes_s: until it is low."""
+    """Returns a campaign that repeats a trial at this voltage on one board. takes_s: time until the voltage is low."""
     faults: list[FaultSpec] = []
     at_s = BEFORE_S
     for _ in range(REPEATS):
@@ -91,13 +91,13 @@ def repeated(campaign: Campaign, rig: Rig, board: str, volts: float, low_s: floa
 
 
 def _count(rig: Rig, boards: Sequence[str]) -> int:
-    """A run takes the first boards of a rig: so many that these are among them."""
+    """Returns how many boards a run needs to include these, given that it takes the rig's first boards."""
     names = [board.name for board in rig.for_campaigns] or [f"b{number}" for number in range(1, rig.capacity + 1)]
     return 1 + max(names.index(board) for board in boards)
 
 
 def write_worst(campaign: Campaign, rig: Rig, rig_name: str, band: Band, low_s: float, folder: Path) -> Path | None:
-    """The campaign that repeats a board's worst trial; None where it lost nothing."""
+    """Writes the campaign that repeats a board's worst trial, and returns its path; None if the board lost nothing."""
     if band.worst_v is None:
         return None
     path = folder / f"sag-{band.board}.toml"
