@@ -30,8 +30,7 @@ from .under_test import UnderTest, check_faults, read_under_test
 from .workload import PlannedOperation, WorkloadPlan, read_workload
 
 LONGEST_S = 86_400.0
-# The board timings that a campaign may set: (minimum, maximum, description). The defaults are in the firmware's
-# config.py.
+# Board timings that a campaign may set: (minimum, maximum, description). Defaults are in the firmware's config.py.
 TIMINGS = {
     "tick_ms": (1, 1000, "interval between calls of `on_tick`"),
     "gossip_period_ms": (10, 60_000, "interval between gossip rounds"),

@@ -17,8 +17,7 @@ from ..protocols.skeleton import make_folder, new_registers
 from ..write_toml import table
 
 CAMPAIGN, OF_MAELSTROM = "campaign.txt", "maelstrom.txt"
-# Faults for Maelstrom nodes: Maelstrom's name -> (kind of fault, shortest and longest duration as a fraction of the
-# run).
+# Maelstrom's name for a fault -> (kind of fault, shortest and longest duration as a fraction of the run).
 FAULTS = {"partition": ("split", 0.1, 0.2), "kill": ("cut", 0.05, 0.1)}
 VOTERS = 3
 MOST_CLIENTS = 31

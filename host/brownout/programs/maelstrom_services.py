@@ -61,8 +61,7 @@ class Linear:
 class Sequential:
     """A sequentially consistent store: a request may run against a past state that it leaves unchanged.
 
-    That state is never older than the last one its node saw. So writing a value that the key once had may have no
-    effect.
+    That state is never older than the last one its node saw. So a write of a key's former value may have no effect.
     """
 
     def __init__(self, random: Random) -> None:

@@ -3,8 +3,7 @@
     explore(campaign, range(1, 1001))  ->  Found
 
 A worker draws a run (swarm.py), simulates and checks it, and returns a summary without the history. The same campaign
-and seed give the same run anywhere, so a violation can be reproduced from its seed alone. Must not print or write
-files.
+and seed give the same run anywhere, so a violation can be reproduced from its seed. Must not print or write files.
 """
 
 from __future__ import annotations

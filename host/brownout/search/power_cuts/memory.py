@@ -47,7 +47,7 @@ class Memory:
         return key not in self.needed and all(key != other for other, _ in self.coming)
 
     def may_be_sound(self, key: str, value: str) -> bool:
-        """Whether a value that was not promised can be right: a new or later one can, but an old one means data loss."""
+        """Whether a value that was not promised can be right: a new or later one can; an old one means data loss."""
         return (key, value) not in self.earlier or (key, value) in self.later
 
 

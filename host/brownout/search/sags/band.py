@@ -135,7 +135,7 @@ class Band:
         return max(bad, key=share)
 
     def rows(self) -> list[Row]:
-        """Returns the voltage ranges, highest first: where the board loses little or nothing, and where it loses more."""
+        """Returns the voltage ranges, highest first: one with few or no losses, and one with more."""
         cut = sorted((one for one in self.outcomes if one.trial.cuts), key=lambda one: -one.trial.volts)
         place = _split([one.is_bad for one in cut])
         if place is None:
