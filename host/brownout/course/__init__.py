@@ -1,1 +1,1 @@
-"""The course of one run: its clients, what is watched, the faults that are carried out, what is kept."""
+"""Carries out one run: drives its clients, watches the boards, applies the faults and records the results."""

@@ -1,13 +1,13 @@
-"""Clients of a run: operations of a mix through random boards, and rumours at random boards, all recorded.
+"""The clients of a run. They send a mix of operations, and gossip writes ("rumours"), to random boards and record them.
 
-Jepsen's semantics: a process has one operation at a time and ends with its first `info`; its slot goes on as a new
-process with a new client id. Client ids ascend and are never used twice. What each slot does next (operation, key,
-boards to ask) comes from the seed alone; when it does it depends on how the bed answers. Must not judge anything.
+The semantics are Jepsen's: a process has one operation at a time and ends with its first `info`; its slot continues as
+a new process with a new client id. Client ids increase and are never reused. The seed alone decides what a slot does
+next (operation, key, boards to ask); the timing depends on how the boards answer. Must not judge anything.
 
-Commands go at QoS 0: a broker that repeats one could make a board do what it has just refused, and then `fail` would
-lie. The retry of the same request through another board makes up for losses; boards apply it once.
+Commands are sent at QoS 0. If a broker duplicated one, a board could execute a request that it had just refused, and
+the recorded `fail` would be wrong. Retrying through another board covers losses; boards apply each request only once.
 
-One task: everything happens in `_run`, at a due time or when a reply has come.
+Everything happens in a single task, `_run`, when a timer is due or a reply arrives.
 """
 
 from __future__ import annotations
@@ -35,19 +35,19 @@ from ..workloads import closing_reads, number_of, row_of, served
 from . import oddities
 from .habits import Habits
 
-TRY_S = 1.5  # how long one board has before another is asked
+TRY_S = 1.5  # how long to wait for one board before asking another
 FINAL_READ_S = 10.0
 FINAL_PAUSE_S = 0.05
-IDLE_S = 0.5  # between looks where nothing is due
+IDLE_S = 0.5  # the polling interval when nothing is due
 GOSSIP_KEYS = 8
 STATUS_NAMES = dict(schema.STATUSES)
-# Answers of the only board that was asked: nothing happened. After an earlier try elsewhere they do not say so.
+# These replies prove that nothing happened, but only if the request was sent once: an earlier try may have worked.
 REFUSALS = ("busy", "expired", "full", "refused")
 Asked = tuple[str, str, str | None, str | None]  # operation, key, value, expected
 
 
 class Reply(NamedTuple):
-    """What ends an operation. board: whose answer it is, if it is one."""
+    """A reply or a timeout that ends an operation. board: the board that replied, if any."""
 
     client: int
     request: int
@@ -59,7 +59,7 @@ class Reply(NamedTuple):
 
 @dataclass
 class Slot:
-    """What goes on in one place: a line of processes, one after the other."""
+    """One concurrent client: a series of processes that run one after another."""
 
     random: random.Random
     process: int
@@ -68,27 +68,30 @@ class Slot:
     requests: int = 0
     seen: dict[str, str | None] = field(default_factory=dict)  # key -> last value that this client saw
     due_s: float = 0.0
-    script: deque[PlannedOperation] | None = None  # what is left of it, where a campaign lists operations
+    script: deque[PlannedOperation] | None = None  # the remaining operations, if the campaign lists them
 
 
 @dataclass
 class Pending:
-    """An operation that is going on."""
+    """An operation in progress."""
 
     slot: Slot
     operation: Operation
     message: bytes
     deadline_s: float
-    boards: list[str]  # still to be asked, in this order, round and round
+    boards: list[str]  # the boards to ask, in round-robin order
     sent: int = 0
     done: Callable[[], None] | None = None
-    at_once: int = 1  # boards that are asked by each try
+    at_once: int = 1  # how many boards each try asks
 
 
 class Workload:
-    """now_ns: time since the run began. boards: those that may be asked. numbers: board number -> name.
+    """Runs the clients of one run. Both callbacks are called in the workload's task.
 
-    In the workload's task are called on_invoke(operation), before it is sent, and on_complete(operation), as it ends.
+    now_ns: returns the time since the run began.
+    boards: the boards that clients may ask.
+    numbers: maps board number to name.
+    on_invoke, on_complete: called with each operation, before it is sent and when it ends.
     """
 
     def __init__(
@@ -110,7 +113,7 @@ class Workload:
     ) -> None:
         self.plan = plan
         self.bed = bed
-        self.operations: list[Operation] = []  # in order of invocation; the task's until `stop` has returned
+        self.operations: list[Operation] = []  # in order of invocation; owned by the task until `stop` returns
         self._cluster = cluster
         self._boards = sorted(boards)
         self._seed = seed
@@ -124,18 +127,18 @@ class Workload:
         self._clients = itertools.count(first_client)
         self._processes = itertools.count()
         self._sequence = itertools.count(1)
-        self._order = itertools.count()  # ties in the heap
-        self._due: list[tuple[float, int, Callable[[], None], Pending | None]] = []  # None: whatever goes on
-        self._inbox = self._clock.inbox()  # of (topic, payload), and of functions to call
+        self._order = itertools.count()  # breaks ties in the heap
+        self._due: list[tuple[float, int, Callable[[], None], Pending | None]] = []  # None: not tied to an operation
+        self._inbox = self._clock.inbox()  # holds (topic, payload) pairs and functions to call
         self._pending: dict[tuple[int, int], Pending] = {}
         self._idle_gossip: list[Slot] = []
-        self._old: deque[Pending] = deque(maxlen=oddities.MOST_KEPT)  # whose requests may be sent once more
+        self._old: deque[Pending] = deque(maxlen=oddities.MOST_KEPT)  # finished requests that may be replayed
         self._slots = [self._new_slot(f"client {number}") for number in self._numbers()]
         self._rumours = random.Random(f"{seed} rumours")
         self._habits = Habits(plan, seed)
         self._row = cache(lambda name: row_of(plan.model, name, self._protocols))
         self._number = cache(lambda name: number_of(name, self._protocols))
-        self._begun: Counter[str] = Counter()  # operation -> how often it was
+        self._begun: Counter[str] = Counter()  # operation -> how many times it was started
         self._gossip_slots = 0
         self._draining = False
         self._began_s = 0.0
@@ -144,10 +147,10 @@ class Workload:
         self._connection: Connection | None = None
         self._task: Task | None = None
 
-    # What a campaign calls.
+    # The interface for the session.
 
     def start(self, connect: Connect) -> None:
-        """Connect to the broker (RigError where there is none) and begin."""
+        """Connects to the broker and starts the load. Raises RigError if the broker is unreachable."""
         self._connection = connect([(f"{self.bed}/re/+", 1)], lambda topic, data: self._inbox.put((topic, data)))
         self._began_s = now_s = self._now_s()
         if self.plan.operations:
@@ -161,7 +164,7 @@ class Workload:
         self._task = self._clock.start(self._run, "workload")
 
     def stop(self) -> list[Operation]:
-        """Begin nothing new, let what goes on end, and return every operation."""
+        """Stops starting operations, waits for those in progress to end, and returns all operations."""
         if self._task is not None and self._task.is_alive():
             self._inbox.put(self._drain)
             self._drained.wait(self.plan.operation_timeout_s + 2 * self._try_s)
@@ -170,9 +173,9 @@ class Workload:
     def final_reads(
         self, boards: Sequence[str] | None = None, within_s: float = FINAL_READ_S, *, each: bool = False
     ) -> list[Operation]:
-        """After `stop`: one read of each key through whichever of `boards` answers; also part of `operations`.
+        """After `stop`, reads each key through whichever of `boards` answers. The reads are added to `operations`.
 
-        each: through every one of them.
+        each: read through every one of the boards instead.
         """
         results = self._clock.inbox()
         chosen = sorted(boards or self._boards)
@@ -187,7 +190,7 @@ class Workload:
         return [results.get(timeout=within_s + 2 * self._try_s) for _read in reads]
 
     def close(self) -> None:
-        """End the task and the connection; what still goes on is left as `info`."""
+        """Ends the task and closes the connection. Operations still in progress are left as `info`."""
         self._ended.set()
         if self._task is not None and self._task.is_alive():
             self._inbox.put(lambda: None)
@@ -196,7 +199,7 @@ class Workload:
             self._connection.close()
 
     def _closing_reads(self) -> list[tuple[str, str]]:
-        """(operation, key) of what is read at the end: the keys that clients use."""
+        """Returns (operation, key) for each final read, covering the keys that clients use."""
         plan = self.plan
         if not plan.operations:
             return closing_reads(plan.model, self._protocols, all_keys(plan.keys))
@@ -216,7 +219,7 @@ class Workload:
         while not self._ended.is_set():
             now_s = self._now_s()
             while self._due and (self._due[0][0] <= now_s or self._is_over(self._due[0][3])):
-                heapq.heappop(self._due)[2]()  # which does nothing about an operation that is over
+                heapq.heappop(self._due)[2]()  # the action does nothing if its operation has ended
             if self._draining and not self._pending:
                 self._drained.set()
             wait_s = self._due[0][0] - self._now_s() if self._due else IDLE_S
@@ -235,7 +238,7 @@ class Workload:
     def _drain(self) -> None:
         self._draining = True
 
-    # What comes next.
+    # Choosing the next operation.
 
     def _new_slot(self, name: str, gossip: bool = False) -> Slot:
         return Slot(random.Random(f"{self._seed} {name}"), next(self._processes), next(self._clients), gossip)
@@ -250,9 +253,10 @@ class Workload:
         slot.seen = {}
 
     def _next_operation(self, slot: Slot, expired: bool = False) -> None:
-        """Put the slot's next operation on the schedule; its pace is kept where the bed keeps up.
+        """Schedules the slot's next operation, at the planned rate as long as the boards keep up.
 
-        expired: its client is a new one now, which asks again at once in a trickle, or many look like a standstill.
+        expired: the slot's session has expired. During the trickle its new client then asks at once, because many
+            expired sessions would otherwise look like a stall.
         """
         pause_s = slot.random.expovariate(
             self._habits.rate(self.plan.operations_per_s, self._passed_s()) / max(1, self.plan.clients)
@@ -293,7 +297,7 @@ class Workload:
         return Turn(slot.random, slot.client, slot.requests + 1, keys, slot.seen, self._begun[name])
 
     def _send_oddly(self, way: str, slot: Slot, name: str, key: str, board: str) -> None:
-        """Send what is no operation of the run, since it must not change anything."""
+        """Sends a replayed or oversized request. It must change nothing, so it is not recorded as an operation."""
         if way == oddities.OLD and self._old:
             self._send_again(slot.random.choice(self._old), board)
         elif way == oddities.TOO_LONG and self._row(name).value is not None and self._connection is not None:
@@ -302,7 +306,7 @@ class Workload:
             self._connection.publish(f"{self.bed}/cmd/{board}", message, qos=0)
 
     def _send_again(self, pending: Pending, board: str) -> None:
-        """Send the same request once more, whatever has become of it."""
+        """Sends the same request again, whatever its outcome was."""
         if self._connection is not None and self._connection.publish(f"{self.bed}/cmd/{board}", pending.message, qos=0):
             pending.operation.repeated.append((self._now_ns(), board))
 
@@ -319,7 +323,7 @@ class Workload:
             self._next_scripted(slot)
 
     def _next_scripted(self, slot: Slot) -> None:
-        """due_s of such a slot is when the run began."""
+        """Schedules the next scripted operation. In a scripted slot, `due_s` stays at the start of the run."""
         if slot.script:
             entry = slot.script.popleft()
             self._at(max(slot.due_s + entry.at_s, self._now_s()), lambda: self._begin_scripted(slot, entry))
@@ -365,13 +369,13 @@ class Workload:
     def _begin_final_reads(
         self, reads: Sequence[tuple[str, str, str | None, list[str]]], within_s: float, results: Inbox
     ) -> None:
-        """reads: (operation, key, the value to begin with if the model names one, boards that may be asked)."""
+        """reads: (operation, key, the first value if the model names one, the boards that may be asked)."""
         until_s = self._now_s() + within_s
 
         def read_on(
             slot: Slot, name: str, key: str, boards: list[str], last: Operation | None, first: str | None = None
         ) -> None:
-            """Read a key, or what of it comes after the last answer, where one does not hold all."""
+            """Reads a key, or continues after the last reply if one reply cannot hold everything."""
             further, left_s = self._row(name).further, until_s - self._now_s()
             value = first or (None if further is None else further(last))
             if last is not None and (value is None or left_s <= 0):
@@ -401,7 +405,7 @@ class Workload:
         return pending
 
     def _try(self, pending: Pending) -> None:
-        """Ask a board, and again or another one if it does not answer in time, where boards do a request once."""
+        """Sends a request to a board. If it is safe to repeat, retries on that board or another after a timeout."""
         if not self._goes_on(pending):
             return
         assert self._connection is not None
@@ -435,21 +439,21 @@ class Workload:
             self._end(pending, outcome, Reply(pending.operation.client, pending.operation.request, status))
 
     def _take(self, topic: str, data: bytes) -> None:
-        """A reply; whatever is not the answer to something pending is a late or repeated one."""
+        """Handles a reply. One that matches no pending operation is late or a duplicate, and is ignored."""
         reply = self._unpack(data)
         pending = None if reply is None else self._pending.get(reply[:2])
         if reply is not None and pending is not None and topic.rpartition("/")[2] == str(reply.client):
             self._answer(pending, reply)
 
-    # What crosses the wire.
+    # The wire format.
 
     def _pack(self, client: int, request: int, name: str, key: str, value: str | None, expected: str | None) -> bytes:
-        """A request, as boards read it."""
+        """Encodes a request for the boards."""
         fields = (request, self._number(name), key, value, expected)
         return codec.encode_message(self._cluster, client, 0, next(self._sequence), schema.COMMAND, fields)
 
     def _unpack(self, data: bytes) -> Reply | None:
-        """What a board answers; None where it is no reply of this run."""
+        """Decodes a board's reply. Returns None if the data is not a reply from this run."""
         try:
             cluster, source, _boot, _sequence, kind, fields = codec.decode_message(data)
         except MessageError:
@@ -467,11 +471,11 @@ class Workload:
             self._remember(pending, reply)
             self._end(pending, Outcome.OK if status == "ok" else Outcome.FAIL, reply)
         elif status in ("busy", "refused", "stale") and pending.done is not None:
-            again_s = self._now_s() + FINAL_PAUSE_S  # a final read asks until it knows
+            again_s = self._now_s() + FINAL_PAUSE_S  # a final read retries until it gets a result
             self._at(again_s, lambda: self._try(pending), pending)
         elif (
-            status == "stale"  # of a read, which changes nothing
-            or (status == "full" and reply.height)  # decided in the log, where it is the one answer to the request
+            status == "stale"  # only reads get this, and they change nothing
+            or (status == "full" and reply.height)  # decided in the log, so it is the request's only outcome
             or (status in REFUSALS and pending.sent == 1)
         ):
             self._end(pending, Outcome.FAIL, reply)
@@ -490,7 +494,7 @@ class Workload:
         slot, operation = pending.slot, pending.operation
         row = self._row(operation.operation)
         if self.plan.odd and outcome is not Outcome.FAIL and row.again and row.elsewhere:
-            self._old.append(pending)  # one that was refused could be done now
+            self._old.append(pending)  # not after a failure: a refused request could succeed when replayed
         del self._pending[operation.client, operation.request]
         operation.outcome = outcome
         operation.status = reply.status

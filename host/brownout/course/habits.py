@@ -1,8 +1,8 @@
-"""What the clients of one run have in common: how much they ask, and when, and for what.
+"""The load pattern that all clients of a run share: how often they send requests, when, and which ones.
 
-With odd clients some runs have tides, in which most of them remove what others have put; beats, at which all act at
-the same moment, as timed jobs do; and keys that are seldom used. The seed says which; a plan may ask for an ebb. Once
-the time of full load is over a trickle shows whether things go on. Must not send anything.
+With odd clients, the seed may add tides (in each ebb, most clients remove what others have written), beats (all clients
+act at the same moment, like timed jobs) and rarely used keys. A plan may also ask for an ebb. After the period of full
+load, a trickle of requests shows whether the boards still make progress. Must not send anything.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from ..campaign.workload import WorkloadPlan
 
 TRICKLE_PER_S = 3.0
 TIDE_S = 1.0
-USUAL_EBB = 0.4  # of each tide
+USUAL_EBB = 0.4  # as a fraction of each tide
 BEAT_S = 0.25
 OFTEN = 0.85
-MORE = 10  # times as often as in the mix
+MORE = 10  # how many times more often a favoured operation is chosen than the mix says
 
 
 class Habits:
-    """passed_s: seconds since the load began."""
+    """The load pattern of one run. In all methods, `passed_s` is the time since the load began."""
 
     def __init__(self, plan: WorkloadPlan, seed: int) -> None:
         self._plan = plan
@@ -37,28 +37,29 @@ class Habits:
         return not self._plan.full_s or passed_s < self._plan.full_s
 
     def rate(self, per_s: float, passed_s: float) -> float:
-        """What is left of it by then."""
+        """Returns the request rate: `per_s` during full load, and at most a trickle afterwards."""
         return per_s if self.is_full(passed_s) else min(per_s, TRICKLE_PER_S)
 
     def due(self, due_s: float) -> float:
-        """When a client acts that would at that time."""
+        """Returns the due time, rounded up to the next beat if this run has beats."""
         return math.ceil(due_s / BEAT_S) * BEAT_S if self._together else due_s
 
     def ebbs(self, passed_s: float) -> bool:
-        """Whether it is ebb, so long after the load's begin."""
+        """Whether the load is in an ebb at this time."""
         return self.is_full(passed_s) and passed_s % TIDE_S > (1 - self._ebb) * TIDE_S
 
     def removes(self, random: Random, passed_s: float) -> bool:
-        """Whether a client puts nothing at all where it would put a value."""
+        """Whether a client writes null instead of a value."""
         return self.ebbs(passed_s) and random.random() < OFTEN
 
     def keys(self, random: Random, most: int) -> int:
-        """How many of them come into question: few for most operations, so that the others are written seldom."""
+        """Returns how many keys to choose from. In a skewed run it is usually few, so the others are rarely written."""
         return max(1, most // 4) if self._skewed and random.random() < OFTEN else most
 
     def operation(self, random: Random, passed_s: float) -> str:
-        """One of the mix: at ebb mostly one that takes away; of a trickle one that mends, or a read, which no state
-        refuses.
+        """Chooses an operation from the mix.
+
+        An ebb favours operations that remove something. The trickle favours repairs, and reads, which no state refuses.
         """
         ebb, full = self.ebbs(passed_s), self.is_full(passed_s)
         if (ebb, full) not in self._weights:

@@ -1,7 +1,7 @@
-"""What some clients do that most never do: values at their edges, several boards asked at once, old requests again.
+"""Unusual client behaviour: edge-case values, requests to several boards at once, and replays of old requests.
 
-A share of a workload's operations (`odd`) is done in one of these ways. An old request and one that is too long are no
-operations of the run: they must change nothing on any board. Must not send anything, and must not judge.
+A fraction of a workload's operations (`odd`) gets one of these treatments. Replayed and oversized requests do not count
+as operations of the run: they must change nothing on any board. Must not send or judge anything.
 """
 
 from __future__ import annotations
@@ -14,18 +14,18 @@ from ..protocols.operations import ClientOperation, Turn
 
 AT_EDGE, CROWD, ANEW, OLD, TOO_LONG = "at its edge", "a crowd", "anew", "old", "too long"
 WAYS = (AT_EDGE, AT_EDGE, CROWD, ANEW, ANEW, OLD, OLD, OLD, OLD, TOO_LONG)
-CROWD_OF = 3  # boards that are asked the same at once
+CROWD_OF = 3  # how many boards get the same request at once
 MOST_KEPT = 64
-LONGEST = codec._SIZES[ord("v")][1]  # bytes of a value
+LONGEST = codec._SIZES[ord("v")][1]  # the maximum size of a value, in bytes
 
 
 def draw(random: Random, share: float) -> str:
-    """The way in which an operation is odd; empty where it is none of that share."""
+    """Returns one of WAYS with probability `share`, and otherwise an empty string for a normal operation."""
     return random.choice(WAYS) if random.random() < share else ""
 
 
 def value(row: ClientOperation, turn: Turn, key: str) -> str | None:
-    """A value at an edge of what the operation takes."""
+    """Returns an edge-case value for this operation."""
     assert row.value is not None
     if row.edges:
         last = turn.seen.get(key) if row.amounts else None
@@ -34,7 +34,7 @@ def value(row: ClientOperation, turn: Turn, key: str) -> str | None:
 
 
 def too_long(cluster: int, client: int, sequence: int, operation: int, key: str) -> bytes:
-    """A request whose value has one byte more than a value may have; no codec of ours makes one."""
+    """Builds a request whose value is one byte too long. It is patched by hand, because the codec would refuse it."""
     longest = "x" * LONGEST
     message = codec.encode_message(cluster, client, 0, sequence, schema.COMMAND, (1, operation, key, longest, None))
     allowed, one_more = (b"\x78" + bytes([size]) + b"x" * size for size in (LONGEST, LONGEST + 1))

@@ -1,4 +1,4 @@
-"""Clients of programs, whose answers are as long as they have to be. Must not judge."""
+"""Clients for users' programs, whose replies can be of any length. Must not judge."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from .clients import Reply, Workload
 
 
 class LinesClients(Workload):
-    """Of programs on simulated boards, whose long answers come in pieces."""
+    """Clients for programs on simulated boards, whose long replies arrive in pieces."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
@@ -26,9 +26,9 @@ class LinesClients(Workload):
 
 
 class ProgramClients(Workload):
-    """Of programs that know no protocol of ours: requests and answers are JSON.
+    """Clients for programs that use none of Brownout's protocols. Requests and replies are JSON.
 
-    Such a program does what it is asked once more, so only what changes nothing is asked again.
+    Such a program executes a repeated request a second time, so only requests that change nothing are retried.
     """
 
     def _pack(self, client: int, request: int, name: str, key: str, value: str | None, expected: str | None) -> bytes:

@@ -1,8 +1,8 @@
-"""A board's voted state as the host holds it: the pages of core/catchup.py, fetched from a board and given to another.
+"""Saves a board's voted state on the host, as the pages of core/catchup.py, and restores it to a board.
 
-Talks to boards as a client does, by commands and answers through the broker, on any rung. A board that is asked serves
-what it would serve a board that is behind; one that is given a state decides by itself whether it takes it
-(protocols/recovery). Must not touch files, and must not decide whose state is worth keeping.
+Like a client, it sends commands and gets replies through the broker, so it works on any rung. A board serves the same
+pages as it would to a board that is behind, and decides for itself whether to accept a state (protocols/recovery). Must
+not touch files, and must not decide whose state is worth keeping.
 """
 
 from __future__ import annotations
@@ -23,23 +23,23 @@ from ..clock import Clock
 from ..protocols.registry import PROTOCOLS
 from ..wire.mqtt import Connect
 
-CLIENT = 999_998  # the controller's number for saving and restoring
-ASK_AGAIN_S = 0.25  # a page that does not come is asked for again
+CLIENT = 999_998  # the host's client id for saving and restoring
+ASK_AGAIN_S = 0.25  # how long to wait for a page before requesting it again
 MOST_PAGES = 1000
-FROZEN_S = 5.5  # a board keeps what it froze for somebody for 5 s after the last page (core/catchup.py)
-TELLS_WITHIN_S = 2.0  # how far it is
+FROZEN_S = 5.5  # a board keeps a snapshot for 5 s after serving its last page (core/catchup.py)
+TELLS_WITHIN_S = 2.0  # how long a board may take to report its height
 
 
 @dataclass(frozen=True)
 class SavedState:
-    """What a board had applied: every height below `height`. pages: as they went over the wire."""
+    """A board's state after applying every height below `height`. pages: in their wire format."""
 
     height: int
     pages: tuple[bytes, ...]
 
     @cached_property
     def content(self) -> tuple[int, list[tuple[Any, ...]], list[tuple[Any, ...]]]:
-        """(floor, registers, sessions). MessageError where the pages hold anything else."""
+        """(floor, registers, sessions). Raises MessageError if the pages are malformed."""
         floor, registers, sessions = 0, [], []
         for page in self.pages:
             floor, values, rows = codec.unpack(PAGE, page)
@@ -53,7 +53,7 @@ class SavedState:
 
     @property
     def digest(self) -> bytes:
-        """As the board makes it (core/register.py): the same if, and only if, height and state are the same."""
+        """The digest as a board computes it (core/register.py): equal exactly if height and state are equal."""
         floor, registers, sessions = self.content
         state = sha256(codec.pack("uu", (self.height, floor)))
         for row in registers:
@@ -64,18 +64,18 @@ class SavedState:
 
     @property
     def check(self) -> bytes:
-        """What a board compares the pages with before it takes them."""
+        """The checksum that a board verifies before it accepts the pages."""
         return sha256(b"".join(self.pages)).digest()[:8]
 
     @property
     def options(self) -> dict[str, int]:
-        """The options of `recovery` by which a cluster begins with this state."""
+        """The options of `recovery` that make a cluster start from this state."""
         return {"from_height": self.height, "from_check": recovery.check_number(self.check)}
 
 
 @dataclass(frozen=True)
 class Restoration:
-    """How far a board came. next_height: as it said last. reason: why it took nothing, or None."""
+    """The result of a restore. next_height: as the board last reported it. reason: why it failed, or None."""
 
     complete: bool
     next_height: int
@@ -83,7 +83,7 @@ class Restoration:
 
 
 class StateClient:
-    """The controller's talk with boards about their states. numbers: by name. Use as a context manager."""
+    """Fetches and restores boards' states. numbers: maps board name to number. Use it as a context manager."""
 
     def __init__(self, connect: Connect, bed: str, cluster: int, clock: Clock, numbers: Mapping[str, int]) -> None:
         self._connect = connect
@@ -93,7 +93,7 @@ class StateClient:
         self._numbers = numbers
         self._inbox = clock.inbox()
         self._sequence = 0
-        PROTOCOLS["recovery"]  # loads it: from then on the codec knows its messages
+        PROTOCOLS["recovery"]  # loads the protocol, which registers its messages with the codec
 
     def __enter__(self) -> Self:
         self._connection = self._connect([(f"{self._bed}/re/{CLIENT}", 0)], self._take)
@@ -107,14 +107,14 @@ class StateClient:
             self._inbox.put(payload)
 
     def fetch(self, name: str, within_s: float) -> SavedState | None:
-        """The state of a board; None where it does not serve it in time."""
+        """Fetches a board's state. Returns None on a timeout."""
         until_ns = self._clock.now_ns() + int(within_s * 1e9)
         height = 0
         pages: list[bytes] = []
         while answer := self._ask(name, schema.STATE_FETCH, (height, len(pages)), schema.STATE_PAGE, until_ns):
             found, page, count, data = answer
             if found != height or page != len(pages):
-                height, pages = found, []  # what the board had frozen is gone: from the first page of what it has now
+                height, pages = found, []  # the board's snapshot is gone: start again with its current one
                 if page:
                     continue
             pages.append(bytes(data))
@@ -123,9 +123,9 @@ class StateClient:
         return None
 
     def newest(self, name: str, within_s: float) -> SavedState | None:
-        """As `fetch`, but never what the board froze for somebody else before it decided more.
+        """Like `fetch`, but never returns an outdated snapshot that the board had taken for another requester.
 
-        None also where it does not say how far it is: whoever asks may be about to discard what came later.
+        Also returns None if the board does not report its height, since the caller may be about to discard newer data.
         """
         for pause_s in (0.0, FROZEN_S):
             self._clock.sleep(pause_s)
@@ -136,13 +136,13 @@ class StateClient:
         return None
 
     def _height(self, name: str) -> int | None:
-        """The next undecided height of a board; None where it says nothing, as one does that has decided nothing."""
+        """Returns a board's next undecided height, or None if it is silent, as it is before its first decision."""
         until_ns = self._clock.now_ns() + int(TELLS_WITHIN_S * 1e9)
         answer = self._ask(name, schema.FETCH, (1,), schema.ENTRIES, until_ns)
         return None if answer is None else int(answer[1])
 
     def give(self, name: str, state: SavedState, within_s: float) -> Restoration:
-        """Give a board that does not vote a state; complete where it has reached that height, by whatever way."""
+        """Sends a state to a non-voting board. The result is complete once the board reaches that height in any way."""
         until_ns = self._clock.now_ns() + int(within_s * 1e9)
         page, next_height = 0, 0
         while True:
@@ -151,16 +151,16 @@ class StateClient:
             if answer is None:
                 return Restoration(False, next_height, f"no answer within {within_s:.0f} s")
             next_height, page, refused, reason = answer
-            if next_height >= state.height:  # also one that refuses: the others voted on, and it learned from them
+            if next_height >= state.height:  # even if it refused: it may have caught up from the others
                 return Restoration(True, next_height)
             if refused:
                 return Restoration(False, next_height, reason)
             page = min(page, len(state.pages) - 1)
 
     def decides(self, name: str, within_s: float) -> int | None:
-        """A read through the log, which takes a majority: its height, or None where it was not answered in time."""
+        """Reads through the log, which needs a majority. Returns the read's height, or None on a timeout."""
         until_ns = self._clock.now_ns() + int(within_s * 1e9)
-        request = int(time.time() * 1000)  # above those of an earlier process: the state knows this client's last one
+        request = int(time.time() * 1000)  # must exceed earlier processes' requests, which the state remembers
         fields = (request, schema.GET, "recovery", None, None)
         while answer := self._ask(name, schema.COMMAND, fields, schema.REPLY, until_ns):
             if answer[1] == request and answer[2] == schema.OK:
@@ -168,7 +168,7 @@ class StateClient:
         return None
 
     def _ask(self, name: str, kind: int, fields: Sequence[Any], wanted: int, until_ns: int) -> tuple[Any, ...] | None:
-        """Send a message, again and again, until that board's next answer of that kind; None if none comes in time."""
+        """Resends a message until the board replies with the kind `wanted`. Returns the reply, or None on a timeout."""
         while self._clock.now_ns() < until_ns:
             self._sequence += 1
             message = codec.encode_message(self._cluster, CLIENT, 0, self._sequence, kind, fields)

@@ -39,7 +39,7 @@ TRICKLE_S = 0.5  # a shorter wait, for workloads that slow to a trickle after `f
 FAULTS_WITHIN_S = 60.0  # how long faults may outlast the campaign, for boards that come back slowly
 COLLECT_WITHIN_S = 6.0  # a board sends an unacknowledged event again after 3 s
 LOOK_S = 0.05  # the polling interval
-READ_AGAIN_S = 0.5  # between two rounds of final reads
+READ_AGAIN_S = 0.5  # the pause between two rounds of final reads
 
 
 @cache
@@ -113,7 +113,7 @@ class SessionTestbed(FaultTestbed, Protocol):
 class Session:
     """The state of one run while it lasts."""
 
-    injector: type[Injector] = Injector  # what carries out its faults
+    injector: type[Injector] = Injector  # the class that carries out the run's faults
 
     def __init__(
         self,
@@ -219,7 +219,7 @@ class Session:
             self.record.write_plan(paused.to_document())
 
     def _close(self, *, finished: bool, reason: str | None = None) -> None:
-        """Write the last manifest; the record is complete from then on."""
+        """Writes the final manifest, which completes the record."""
         if not finished:
             self.manifest["finished"] = False
             self.manifest["reason"] = reason
@@ -315,7 +315,7 @@ class Session:
         self.progress("waiting for progress", 1, 1)
 
     def _collect(self) -> None:
-        """Wait until all boards have caught up and converged, and no missing event can still arrive."""
+        """Waits until all boards have caught up and converged, and no missing event can still arrive."""
         testbed, watch = self.testbed, self.testbed.watch
         within_s = float(self.plan.checks["converge_within_s"])
         self.progress("collecting", 0, 3)

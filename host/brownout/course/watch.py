@@ -1,7 +1,7 @@
-"""What the bed is doing right now, as its telemetry shows it: last boots, the proposal in flight, heights.
+"""Tracks the boards' current state from their telemetry: latest boots, the proposal in flight, decided heights.
 
-The campaign asks it for moments ("proposal in flight") and for proofs (a new boot). It waits on events, never polls,
-and must not judge: checkers read the history afterwards.
+Faults use it to wait for triggers ("proposal in flight") and for proof (a new boot). It waits for events and never
+polls. Must not judge: the checkers read the history afterwards.
 """
 
 from __future__ import annotations
@@ -17,20 +17,20 @@ from ..protocols.registry import CHANGE, HOLDS, LEADS, NEWS, own_among, protocol
 from ..protocols.votes import DECISION, PROPOSAL
 
 PROPOSAL_IN_FLIGHT = "proposal in flight"
-# What anybody waits for, beside the news of protocols; most events of a run are none of these.
+# The kinds of event that callers wait for, besides the protocols' own (NEWS). Most events of a run are ignored.
 WATCHED = frozenset(
     ("boot", "connected", "file", "described", "degraded", "handed_over", "adversary", "member", "digest")
 )
-READY_WITHIN_S = 30.0  # power on until every board has said that it is connected
-DIGEST_PERIOD_MS = 1000  # unless the campaign says otherwise
-PROBE_PERIOD_MS = 500  # likewise, between two probes of membership
+READY_WITHIN_S = 30.0  # from power-on until every board has reported that it is connected
+DIGEST_PERIOD_MS = 1000  # the default; a campaign may override it
+PROBE_PERIOD_MS = 500  # the default interval between membership probes
 LATE_TICK_MS = 500
-WRITES_KEPT = 64  # of each board's own, the newest
+WRITES_KEPT = 64  # how many of each board's latest writes are remembered
 MOMENTS = (PROPOSAL_IN_FLIGHT,)
 
 
 class Watch:
-    """Fed with every event once, by `take`; thread-safe."""
+    """The boards' current state. `take` must get every event exactly once. Thread-safe."""
 
     def __init__(self, clock: Clock) -> None:
         self._changed = clock.condition()
@@ -38,14 +38,14 @@ class Watch:
         self._last: dict[tuple[str, str], BoardEvent] = {}  # (kind or news, board) -> the last such event
         self._files: dict[str, dict[str, str]] = {}
         self._proposal: BoardEvent | None = None
-        self._leader: str | None = None  # by a protocol that decides no heights
+        self._leader: str | None = None  # for protocols that decide no heights
         self._heights: dict[str, int] = {}
-        self._digests: dict[tuple[str, str], BoardEvent] = {}  # (protocol, board) -> the last of its life
-        self._changes: dict[tuple[str, str], BoardEvent] = {}  # the same, of changes
-        self._told_digests: dict[str, dict[str, str]] = {}  # own protocol -> board -> the last of its life
-        self._converging: set[str] = set()  # protocols of which anything was told
+        self._digests: dict[tuple[str, str], BoardEvent] = {}  # (protocol, board) -> last digest of this boot
+        self._changes: dict[tuple[str, str], BoardEvent] = {}  # (protocol, board) -> last change of this boot
+        self._told_digests: dict[str, dict[str, str]] = {}  # user's protocol -> board -> last digest of this boot
+        self._converging: set[str] = set()  # protocols that have reported a digest or a change
         self._writes: dict[str, deque[tuple[str, str | None]]] = {}  # board -> (key, value) of its own writes
-        # board -> how it sees the others: number -> (sequence of the event that told it, state)
+        # board -> its view of the others: board number -> (sequence of the reporting event, state)
         self._members: dict[str, dict[int, tuple[int, int]]] = {}
         self._newest: dict[str, BoardEvent] = {}  # board -> its newest event
         self.decided_height = 0
@@ -97,7 +97,7 @@ class Watch:
                 writes.append((fields["key"], fields["value"]))
 
     def _note_member(self, event: BoardEvent) -> None:
-        """Keep it, unless what came late was told earlier, or in an earlier boot."""
+        """Records a membership event, unless it arrived late: after a newer one, or from an earlier boot."""
         boot = self._boots.get(event.board)
         if boot is not None and boot.boot != event.boot:
             return
@@ -107,26 +107,26 @@ class Watch:
             members[event.fields["board"]] = event.sequence, event.fields["state"]
 
     def _note(self, told: dict[tuple[str, str], BoardEvent], protocol: str, event: BoardEvent) -> None:
-        """Keep it, unless what came by another channel was told later."""
+        """Records an event, unless a newer one has already arrived over another channel."""
         last = told.get((protocol, event.board))
         if last is None or last.boot != event.boot or last.sequence < event.sequence:
             told[protocol, event.board] = event
         self._converging.add(protocol)
 
     def digests(self) -> dict[str, dict[str, str]]:
-        """Somebody's own protocol -> board -> the digest that it told last."""
+        """For users' own protocols: protocol -> board -> the last digest that it reported."""
         with self._changed:
             return {protocol: dict(held) for protocol, held in self._told_digests.items()}
 
     def wait(self, condition: Callable[[], bool], within_s: float) -> bool:
-        """Wait until `condition`, evaluated after each batch of events, holds."""
+        """Waits until `condition` holds, checking it after each batch of events."""
         with self._changed:
             return self._changed.wait_for(condition, within_s)
 
     def _event(
         self, last: Callable[[], BoardEvent | None], suits: Callable[[BoardEvent], bool], within_s: float
     ) -> BoardEvent | None:
-        """The last event of some kind, once there is one that suits; None where none came in time."""
+        """Waits until `last` returns an event that satisfies `suits`, and returns it, or None on a timeout."""
 
         def found() -> BoardEvent | None:
             event = last()
@@ -137,7 +137,7 @@ class Watch:
             return found()
 
     def _in_this_boot(self, kind: str, board: str) -> BoardEvent | None:
-        """The last event of that kind, or of such news, if the board has not started anew since."""
+        """Returns the board's last event of this kind (or category in NEWS), unless it has restarted since."""
         event, boot = self._last.get((kind, board)), self._boots.get(board)
         return event if event is not None and boot is not None and event.boot == boot.boot else None
 
@@ -149,34 +149,34 @@ class Watch:
             return {board: self._boots[board].boot for board in boards if board in self._boots}
 
     def wait_for_boot(self, board: str, after: int | None, within_s: float) -> BoardEvent | None:
-        """The board's newest boot event, once it is another boot than `after`."""
+        """Waits for a boot other than `after`, and returns its boot event."""
         return self._event(lambda: self._boots.get(board), lambda boot: boot.boot != after, within_s)
 
     def ahead_ms(self, board: str, after_ns: int, within_s: float) -> tuple[int, float] | None:
-        """(boot, how far its clock is ahead of ours), by the board's newest event that arrived after `after_ns`.
+        """Returns (boot, how far the board's clock is ahead of the host's), from its newest event after `after_ns`.
 
-        What an event took on its way counts as behind.
+        The event's time in transit makes the board's clock appear that much behind.
         """
         event = self._event(lambda: self._newest.get(board), lambda newest: newest.received_ns > after_ns, within_s)
         return None if event is None else (event.boot, event.now_ms - event.received_ns / 1e6)
 
     def degraded(self, board: str, after_ns: int) -> str | None:
-        """Why the board has said, after that time, that it takes no part."""
+        """Returns the reason if the board reported after `after_ns` that it has stopped taking part."""
         event = self._last.get(("degraded", board))
         return event.fields["reason"] if event is not None and event.received_ns > after_ns else None
 
     def wait_for_behaviour(self, board: str, behaviour: int, within_s: float) -> bool:
-        """Whether the board has told, in its current boot, that it behaves so now."""
+        """Waits for the board to confirm this behaviour in its current boot. Returns False on a timeout."""
         told = partial(self._in_this_boot, "adversary", board)
         return self._event(told, lambda event: event.fields["behaviour"] == behaviour, within_s) is not None
 
     def wait_for_hand_over(self, board: str, after_ns: int, within_s: float) -> BoardEvent | None:
-        """What the board said, after that time, of the turns that it has handed over."""
+        """Waits for an event after `after_ns` in which the board reports the turns that it has handed over."""
         told = partial(self._last.get, ("handed_over", board))
         return self._event(told, lambda event: event.received_ns >= after_ns, within_s)
 
     def wait_for_connections(self, boards: Iterable[str], within_s: float) -> list[str]:
-        """The boards whose current boot has not reported a connection in time."""
+        """Waits for the boards to report a connection in their current boot. Returns those that did not."""
 
         def missing() -> list[str]:
             return [board for board in boards if self._in_this_boot("connected", board) is None]
@@ -185,7 +185,7 @@ class Watch:
         return missing()
 
     def wait_for_description(self, board: str, request: int, within_s: float) -> dict[str, str] | None:
-        """The firmware files that the board named in answer to DESCRIBE `request`, with their hashes."""
+        """Waits for the board's answer to DESCRIBE `request`, and returns its firmware files with their hashes."""
         told = partial(self._last.get, ("described", board))
         if self._event(told, lambda event: event.fields["request"] == request, within_s) is None:
             return None
@@ -193,11 +193,11 @@ class Watch:
             return dict(self._files.get(board, {}))
 
     def proposer(self) -> str | None:
-        """Who proposed last, or leads."""
+        """Returns the board that proposed last, or else the leader."""
         return self._proposal.board if self._proposal else self._leader
 
     def wait_for_moment(self, moment: str, within_s: float) -> BoardEvent | None:
-        """The event that makes `moment` true; None when it did not come in time."""
+        """Waits for the event that makes `moment` true. Returns None on a timeout."""
         if moment != PROPOSAL_IN_FLIGHT:
             raise UsageError(f"when = {moment!r} is not a moment that can be waited for; allowed: {', '.join(MOMENTS)}")
         return self._event(
@@ -205,7 +205,7 @@ class Watch:
         )
 
     def wait_for_height(self, boards: Iterable[str], height: int, within_s: float) -> list[str]:
-        """The boards that have not decided `height` in time."""
+        """Waits for the boards to decide `height`. Returns those that did not."""
         self.wait(lambda: all(self._heights.get(board, 0) >= height for board in boards), within_s)
         return [board for board in boards if self._heights.get(board, 0) < height]
 
@@ -217,10 +217,11 @@ class Watch:
         period_ms: int = DIGEST_PERIOD_MS,
         writes: Iterable[Operation] = (),
     ) -> bool:
-        """Whether the last digests of these boards became one, for each protocol that converges by itself.
+        """Waits until these boards report equal digests for each protocol that converges by itself.
 
-        A digest that is older than the board's last change is none. period_ms: how often boards tell digests that are
-        new. writes: acknowledged ones of the gossip store, of which the boards have to have told before.
+        A digest that is older than the board's last change does not count.
+        period_ms: how often boards report a digest that has changed.
+        writes: acknowledged writes to the gossip store, which the boards must have reported first.
         """
         names, wanted = tuple(boards), tuple(writes)
 
@@ -233,15 +234,15 @@ class Watch:
         return self.wait(converged, within_s)
 
     def _has_told(self, write: Operation) -> bool:
-        """Whether the board has told of that write; power that went since may have taken the event along."""
+        """Whether the board has reported this write, or has restarted since, which may have lost the event."""
         boot = self._boots.get(write.board)
         rebooted = boot is not None and boot.received_ns > (write.finished_ns or 0)
         return rebooted or (write.key, write.value) in self._writes.get(write.board, ())
 
     def _digest(self, protocol: str, board: str, period_ms: int) -> str | None:
-        """What the board holds now, as far as it has told; None where it has not told yet.
+        """Returns the digest of the board's current state, or None if it has not reported one yet.
 
-        A change need not make another digest, and then the board tells none: one that went on for so long stands by it.
+        A change may leave the digest the same, and then none is reported. So the old one counts again a period later.
         """
         digest, change = self._digests.get((protocol, board)), self._changes.get((protocol, board))
         if digest is None:
@@ -253,10 +254,10 @@ class Watch:
         return str(digest.fields["digest"]) if settled else None
 
     def wait_for_holdings(self, boards: Iterable[str], within_s: float) -> bool:
-        """Whether these boards have told, in their current boots, what accounts they hold."""
+        """Waits until these boards have reported, in their current boots, which accounts they hold."""
         return self.wait(lambda: all(self._in_this_boot(HOLDS, board) for board in boards), within_s)
 
     def wait_for_all_alive(self, boards: Iterable[str], within_s: float) -> bool:
-        """Whether these boards came to see every other one alive (state 0)."""
+        """Waits until each of these boards sees all others as alive (state 0)."""
         seen = self._members
         return self.wait(lambda: not any(state for one in boards for _, state in seen.get(one, {}).values()), within_s)

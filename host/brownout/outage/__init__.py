@@ -1,4 +1,4 @@
-"""Campaigns for firmware that is not ours: it is changed in no line, and judged by what it shows from outside."""
+"""Outage tests for users' own firmware, which runs unmodified and is judged only by its observable behaviour."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from ..rig.file import Rig
 
 
 def check(plan: Plan, rig: Rig, *, trusted: bool) -> None:
-    """UsageError or RigError where a plan with [under_test] cannot be carried out on that rig."""
+    """Raises UsageError or RigError if this rig cannot carry out a plan with [under_test]."""
     assert plan.under_test is not None
     if isinstance(rig.place, ChipSpec):
         from .chips import firmware_of
@@ -36,7 +36,7 @@ def check(plan: Plan, rig: Rig, *, trusted: bool) -> None:
 
 
 def open_boards(plan: Plan, rig: Rig, directory: Path, progress: Progress) -> Any:
-    """The boards of a plan with [under_test], as they are. directory: the run's folder."""
+    """Returns the testbed for a plan with [under_test]. directory: the run's folder."""
     if isinstance(rig.place, ChipSpec):
         from .chips import ChipsAsTheyAre
 

@@ -1,6 +1,6 @@
-"""Makes a campaign for the firmware that is on some boards, of what was heard of them and what their owner answers.
+"""Builds a campaign for the firmware on a user's boards, from the boards' output and the user's answers.
 
-Must not know how a question is put: the command does.
+Must not depend on how questions are asked; the command handles that.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from .listening import Client, Heard, Timed
 from .offers import Offer
 
 MOST_SHOWN = 9
-SLACK = 3.0  # times as long as usual a board may take between two signs
-MOST_STRETCHED = 8.0  # times as long as the shipped campaign, for boards that show seldom that they work
+SLACK = 3.0  # the time between two signs may be this many times the usual period
+MOST_STRETCHED = 8.0  # how far the shipped campaign may be stretched for boards that rarely show signs of work
 NONE = "none"
-# (operation, byte) of more cuts inside writes. From byte 128 on an erase has begun to change cells.
+# (operation, byte) of the extra cuts inside writes. From byte 128 on, an erase has begun to change cells.
 WRITE_CUTS = ((1, 130), (2, 3), (2, 200), (3, 140), (4, 40), (5, 160), (7, 131), (10, 20), (15, 250), (22, 135))
 HEAD = """\
 Power and network go and come back, while the boards run their firmware unchanged.
@@ -39,7 +39,7 @@ Ask = Callable[[str, Mapping[str, str], str], str]
 
 @dataclass(frozen=True)
 class Given:
-    """Expressions from the command line. With `works` no question is asked about lines."""
+    """Regular expressions from the command line. If `works` is given, no questions are asked about lines."""
 
     works: str | None = None
     promised: str | None = None
@@ -53,7 +53,7 @@ class Given:
 
 @dataclass(frozen=True)
 class Reach:
-    """What faults can do to the boards. connected, resettable: names of boards."""
+    """What faults can do to the boards. connected, resettable: the boards that use the network, or can be reset."""
 
     boards: Sequence[str]
     connected: Collection[str]
@@ -62,7 +62,7 @@ class Reach:
 
 
 def interview(heard: Heard, given: Given, ask: Ask) -> tuple[UnderTest, list[str]]:
-    """What the campaign says of the firmware, and the boards that showed no sign of work."""
+    """Returns the campaign's [under_test] settings, and the boards that showed no sign of work."""
     clients = _clients(heard, ask if given.works is None else lambda _question, _choices, default: default)
     every = offers.offers(heard.lines, clients)
     chosen = _signs(every, list(heard.lines), given, ask)
@@ -86,7 +86,7 @@ def interview(heard: Heard, given: Given, ask: Ask) -> tuple[UnderTest, list[str
 
 
 def _clients(heard: Heard, ask: Ask) -> dict[str, Client]:
-    """Board -> its MQTT client. The owner is asked about clients that no console names."""
+    """Maps each board to its MQTT client. Asks the user about clients that no console names."""
     found: dict[str, Client] = {}
     unnamed = []
     for client in heard.clients.values():
@@ -112,7 +112,7 @@ def _last_words(lines: Timed) -> str:
 
 
 def _known_by(client: Client | None) -> dict[str, Any]:
-    """How a run tells this client from others: by an identifier that was seen to stay, else by its address too."""
+    """Returns how a run recognises this client: by its id if that survived a reconnect, otherwise also by address."""
     if client is None:
         return {}
     client_id = client.ids[0] if len({*client.ids}) == 1 else ""
@@ -126,7 +126,7 @@ def _one_of(ask: Ask, question: str, choices: Mapping[str, str], default: str) -
 
 
 def _choose(ask: Ask, question: str, every: list[Offer], shown: Sequence[Offer], default: Offer | None) -> Offer | str:
-    """The offer that is chosen, or the text that is typed instead. An offer has the same number in every question."""
+    """Returns the chosen offer, or the text typed instead. An offer has the same number in every question."""
     numbered = {str(every.index(one) + 1): one for one in shown[:MOST_SHOWN]}
     choices = {number: _label(one) for number, one in numbered.items()}
     while (answer := ask(question, choices, NONE if default is None else str(every.index(default) + 1))).isdigit():
@@ -143,7 +143,7 @@ def _label(offer: Offer) -> str:
 
 
 def _signs(every: list[Offer], boards: Sequence[str], given: Given, ask: Ask) -> dict[str, Offer]:
-    """Board -> how it shows that it works. Asks until each board that repeats anything has a sign."""
+    """Maps each board to its sign of work. Keeps asking until every board that repeats anything has a sign."""
     if given.works is not None:
         return dict.fromkeys(boards, _typed(given.works, every))
     chosen: dict[str, Offer] = {}
@@ -170,7 +170,7 @@ def _typed(expression: str, every: Sequence[Offer]) -> Offer:
 
 
 def _alone(board: str, works: Offer, every: Sequence[Offer], clients: Collection[str]) -> Sign | None:
-    """A line of that board which seems to need no network. A board that never connected has no network to lose."""
+    """Returns a line of this board that seems to need no network. A board that never connected has none to lose."""
     if board not in clients:
         return None if clients else works.sign
     lines = [one for one in (works, *every) if one.sign[0] == LINE and board in one.every_s and not one.is_failure]
@@ -178,7 +178,7 @@ def _alone(board: str, works: Offer, every: Sequence[Offer], clients: Collection
 
 
 def _with_storage(under_test: UnderTest, every: list[Offer], given: Given, ask: Ask) -> UnderTest:
-    """Adds the lines that say what was stored, and what a start found."""
+    """Adds the lines in which the firmware reports what it has stored, and what it found at startup."""
     typed = {"promised": given.promised or under_test.promised, "found": given.found or under_test.found}
     valued = [one for one in every if one.pairs and not one.is_failure]
     if given != Given() or not valued:
@@ -208,7 +208,7 @@ def _with_storage(under_test: UnderTest, every: list[Offer], given: Given, ask: 
 
 
 def _value(line: Offer | str, ask: Ask, key: str) -> re.Match[str] | str:
-    """The pair of a line that is stored, or an expression that was typed. key: its name, if that is known."""
+    """Returns the line's pair that holds the stored value, or a typed expression. key: the value's name, if known."""
     if isinstance(line, str):
         return offers.checked(line, "key", "value")
     if same := [pair for pair in line.pairs if pair["key"] == key]:
@@ -223,7 +223,7 @@ def _value(line: Offer | str, ask: Ask, key: str) -> re.Match[str] | str:
 
 
 def campaign_for(under_test: UnderTest, reach: Reach, *, night: bool = False) -> Campaign:
-    """The shipped campaign `outage`, or `endurance` for a night, with the faults that these boards can have."""
+    """Returns the shipped campaign `outage` (`endurance` for a night), limited to faults that these boards support."""
     shipped = load_campaign("endurance" if night else "outage")
     assert shipped.under_test is not None
     campaign = replace(shipped, voters=len(reach.boards), under_test=under_test)
@@ -263,13 +263,13 @@ def _is_of_network(kind: str) -> bool:
 def _can_be_drawn(kind: str, reach: Reach) -> bool:
     if reach.support[kind] is Support.ABSENT:
         return False
-    if KINDS[kind].carried_out_by == LINKS:  # it may meet any board
+    if KINDS[kind].carried_out_by == LINKS:  # the fault may hit any board
         return {*reach.connected} >= {*reach.boards}
     return bool(reach.connected) or not _is_of_network(kind)
 
 
 def _aimed(fault: FaultSpec, reach: Reach) -> list[FaultSpec]:
-    """A fault of the shipped campaign, at a board that it can reach; none if it takes a network that nobody has."""
+    """Aims a shipped fault at a board that it can affect. Drops network faults if no board uses the network."""
     is_of_network = _is_of_network(fault.kind)
     if is_of_network and not reach.connected:
         return []

@@ -1,7 +1,7 @@
-"""Emulated chips with any image for the RP2040: C, or MicroPython with a program. Virtual time, and no network.
+"""Emulated chips that run any RP2040 image: C, or MicroPython with a program. Time is simulated; there is no network.
 
-Their consoles are USB and UART0. Power is cut and given as on a bench, inside writes of the flash too. Must not know
-what the images do.
+The consoles are USB and UART0. Power is switched as on a bench, and can also be cut inside flash writes. Must not
+depend on what the images do.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from .switches import SeenPower, SeenSupply
 
 
 class AnyChip(ChipBoard):
-    """One chip. files: of its file system, if its image is MicroPython's."""
+    """One chip. files: the contents of its file system, if the image is MicroPython."""
 
     world: Any
 
@@ -41,7 +41,7 @@ class AnyChip(ChipBoard):
         self, world: Any, name: str, number: int, image: ChipImage, seed: int, files: Mapping[str, bytes]
     ) -> None:
         self._files = files
-        self._consoles = LineReader(), LineReader()  # by USB, by UART0
+        self._consoles = LineReader(), LineReader()  # USB and UART0
         super().__init__(world, {"name": name, "board": number}, image, None, seed)  # type: ignore[arg-type]
 
     def write_files(self, *, blank: bool = False) -> None:
@@ -82,7 +82,7 @@ class AnyChip(ChipBoard):
             self.world.line(self.name, line)
 
     def say(self, data: bytes) -> None:
-        """Bytes for the program, by both consoles."""
+        """Sends bytes to the program over both consoles."""
         if self.on:
             self.chip.give_serial(data)
             self._waiting += data
@@ -90,7 +90,7 @@ class AnyChip(ChipBoard):
 
 
 class ChipsAsTheyAre(Shows, InVirtualTime):
-    """plan: of a campaign with [under_test]."""
+    """The testbed of emulated chips for a plan with [under_test]."""
 
     sites = network = conditions = None
 
@@ -100,9 +100,9 @@ class ChipsAsTheyAre(Shows, InVirtualTime):
         super().__init__(plan, rig, Engine())
         self.spec, self.progress, self.under_test = rig.place, progress, plan.under_test
         self.seen = self.telemetry = Seen(self.names, plan.under_test, self.now_ns)
-        self.seen.left_over_ns = 0  # what they said before is here already
+        self.seen.left_over_ns = 0  # output from before a reset has already arrived
         self.seen.subscribe(self.watch.take)
-        self.world = self  # what boards and switches ask of one
+        self.world = self  # this object provides what boards and switches need from a simulated world
         self.lockstep = Lockstep(self.engine)
         self.roster = self.numbers
         self.image, files = firmware_of(rig.place.image, plan.under_test.program)
@@ -142,7 +142,7 @@ class ChipsAsTheyAre(Shows, InVirtualTime):
         return {"chips": {name: board.facts for name, board in self.boards.items()}}
 
     def heal(self) -> list[str]:
-        """Undo what faults may have left."""
+        """Undoes anything that faults may have left behind."""
         for name in self.names:
             if not self.boards[name].plugged:
                 self.cable.plug([name])
@@ -153,12 +153,12 @@ class ChipsAsTheyAre(Shows, InVirtualTime):
         return [*healed, f"power switched on: {', '.join(dark)}"] if dark else healed
 
     def say(self, board: str, text: str) -> None:
-        """A line for a board, by its console."""
+        """Sends a line to a board's console."""
         self.boards[board].say(text.encode() + b"\n")
 
 
 def firmware_of(image: Path | None, program: str) -> tuple[ChipImage, dict[str, bytes]]:
-    """What chips are given: an image alone, or MicroPython's with the files of a folder."""
+    """Returns the image and files for the chips: an image alone, or MicroPython plus the files of a folder."""
     path = Path(program) if program else None
     if path is None or not path.is_dir():
         if (chosen := image or path) is None:

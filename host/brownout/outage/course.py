@@ -1,7 +1,7 @@
-"""The course of a run against firmware that is not ours: as in course/session.py, without clients and protocols.
+"""Carries out a run against users' own firmware: like course/session.py, but without clients and protocols.
 
-The boards work; faults come and go; in the end everything is healed, and the boards have the time that the campaign
-allows them to work again. Must not judge.
+The boards do their normal work while faults come and go. At the end everything is healed, and the boards get the time
+that the campaign allows them to recover. Must not judge.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ from .patience import PatientInjector
 from .testbed import filled
 
 TELLS_EVERY_S = 600.0
-CALM_S = 1.0  # after the boards work again: what they say of it may take a moment
+CALM_S = 1.0  # an extra wait after the boards recover, because their reports may take a moment
 
 
 class Outage(Session):
-    """testbed: testbed.AsTheyAre, or another whose `seen`, `wait_for_work`, `take_attempts` and `say` do the same."""
+    """An outage run. testbed: an AsTheyAre, or anything with its `seen`, `wait_for_work`, `take_attempts` and `say`."""
 
     testbed: Any
     injector = PatientInjector
-    is_stopped = False  # by Ctrl-C, before the campaign's time was over
+    is_stopped = False  # whether Ctrl-C ended the campaign early
 
     def run(self) -> None:
-        """After Ctrl-C the run ends in order, so that all that was seen can be judged; then the interrupt goes on."""
+        """Carries out the run. After Ctrl-C it ends cleanly, so that it can be judged, then raises the interrupt."""
         super().run()
         if self.is_stopped:
             raise KeyboardInterrupt
@@ -48,10 +48,10 @@ class Outage(Session):
         return Asking(self.testbed, self.plan.under_test.ask)
 
     def _read_all(self, load: Any) -> None:
-        """Nobody knows what to read."""
+        """Does nothing: Brownout cannot read from unknown firmware."""
 
     def _pass_time(self, start_ns: int) -> None:
-        """As any run's, and at times how often power went and came: whoever looks on for a night wants to know."""
+        """Also reports the number of power cuts and crashes periodically, for users who watch an overnight run."""
         over = self.testbed.clock.signal()
         teller = self.testbed.clock.start(partial(self._tell, over), "tells how far it is")
         try:
@@ -63,7 +63,7 @@ class Outage(Session):
 
     @contextmanager
     def _until_stopped(self) -> Iterator[None]:
-        """The first Ctrl-C ends only the block."""
+        """Catches the first Ctrl-C, which ends only this block."""
         try:
             yield
         except KeyboardInterrupt as interrupt:
@@ -77,7 +77,7 @@ class Outage(Session):
             self.progress(f"{cuts} power cuts, {crashes} crashes", 1, 1)
 
     def _end_faults(self, injector: Injector) -> None:
-        """Those that waited for boards come later than they were planned."""
+        """First waits for the remaining faults, which run later than planned if they had to wait for boards."""
         assert isinstance(injector, PatientInjector)
         while injector.waiting or injector.waits_for_write:
             with self._until_stopped():
@@ -108,7 +108,7 @@ class Outage(Session):
 
 
 class Asking:
-    """Says to each board now and then what the campaign wants said, as long as the run lasts."""
+    """Periodically sends the campaign's `ask` text to each board, for as long as the run lasts."""
 
     plan = WorkloadPlan(clients=0, operations_per_s=0.0, mix={}, rumours_per_s=0.0)  # it has no clients
 

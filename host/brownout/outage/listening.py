@@ -1,6 +1,6 @@
-"""Listens to boards as they are: to their consoles, and to whoever connects to this machine's MQTT port.
+"""Listens to unmodified boards: to their consoles, and to any client that connects to this machine's MQTT port.
 
-Must not send a byte to a console.
+Must not send a single byte to a console.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ from .testbed import consoles, untouched
 
 LOOPBACK = "127.0.0.1"
 LOOK_S = 0.1
-OFF_S = 1.0  # how long boards with a switch are without power
-LAST_LINES = 5  # that are quoted of a command that fails
-MOST_KEPT = 20_000  # lines of a board, messages of a client
+OFF_S = 1.0  # how long boards with a switch are kept off
+LAST_LINES = 5  # how many lines of a failed command's output are quoted
+MOST_KEPT = 20_000  # the limit on lines per board, and on messages per client
 
 Timed = list[tuple[float, str]]  # seconds since the listening began, and a line or a topic
 
@@ -52,7 +52,7 @@ class Client:
 class Heard:
     lines: dict[str, Timed]  # by board
     clients: dict[str, Client] = field(default_factory=dict)  # by address; those on this machine by client identifier
-    has_written: bool = False  # the flash file of a board that is a command has changed since its restart
+    has_written: bool = False  # for a board that is a command: whether its flash file changed after the restart
     began_s: float = field(default_factory=time.monotonic)
 
     def keep(self, kept: Timed, text: str) -> None:
@@ -64,7 +64,7 @@ class Heard:
 
 
 def listen(rig: Rig, for_s: float, say: Callable[[str], None]) -> Heard:
-    """Listens for that long. Boards with a power switch are restarted first; the user is asked to restart others."""
+    """Listens for `for_s`. Boards with a power switch are restarted first; the user is asked to restart others."""
     rig = untouched(rig)
     names = [board.name for board in rig.for_campaigns]
     heard = Heard({name: [] for name in names})
@@ -90,7 +90,7 @@ def listen(rig: Rig, for_s: float, say: Callable[[str], None]) -> Heard:
 
 
 def listen_to_command(rig: Rig, for_s: float, say: Callable[[str], None]) -> Heard:
-    """Runs one board of a rig whose boards are a command, and cuts its power half way to hear what it loads."""
+    """Runs one board of a rig whose boards are a command, and cuts its power halfway to see what it loads at boot."""
     kind = Virtual(rig)
     say(f"Running {kind.find_command()} for {for_s:g} s, with one power cut ...")
     boards = choose_boards(rig, "outage", 1, 0, 0)
@@ -116,14 +116,14 @@ def listen_to_command(rig: Rig, for_s: float, say: Callable[[str], None]) -> Hea
 
 
 def _run_for(power: Power, board: str, for_s: float, lines: Timed) -> None:
-    """RigError, with its last lines, as soon as the board's command fails."""
+    """Powers a board for `for_s`. If its command fails, raises RigError at once, quoting the last lines of output."""
     before = power.state([board])[board].evidence["exit"]
     power.on([board])
     until_s = time.monotonic() + for_s
     while (left_s := until_s - time.monotonic()) > 0:
         time.sleep(min(left_s, OFF_S))
         if (ended := power.state([board])[board].evidence["exit"]) not in (before, "exit 0"):
-            time.sleep(LOOK_S)  # for its last words
+            time.sleep(LOOK_S)  # let its last output arrive
             said = "".join(f"\n  {text}" for _, text in lines[-LAST_LINES:])
             raise RigError(f"the command ended with {ended}{said or ' and printed nothing'}")
     power.off([board])
@@ -131,7 +131,7 @@ def _run_for(power: Power, board: str, for_s: float, lines: Timed) -> None:
 
 @contextmanager
 def _broker(rig: Rig, heard: Heard, say: Callable[[str], None]) -> Iterator[None]:
-    """Runs a broker where the boards will find that of a run, and notes who publishes what."""
+    """Runs a broker at the address that a run's broker would have, and records which client publishes which topics."""
     host = broker_host(rig, or_loopback=True)
     with ExitStack() as stack:
         servers = []
@@ -165,7 +165,7 @@ def _accept(servers: list[socket.socket], broker: tuple[str, int], heard: Heard,
 
 
 def _relay(device: socket.socket, broker: tuple[str, int], heard: Heard, over: threading.Event) -> None:
-    """Passes one connection on to the broker, and reads its client identifier and its topics on the way."""
+    """Forwards one connection to the broker, and records its client identifier and topics."""
     packets, client = mqtt_packets.PacketStream(), None
     with suppress(OSError, mqtt_packets.PacketError), device, socket.create_connection(broker) as upstream:
         address = device.getpeername()[0]

@@ -1,6 +1,6 @@
-"""Turns what was heard of boards into choices, so that a user picks a line or a topic and writes no expression.
+"""Turns boards' output into choices, so that a user can pick a line or a topic instead of writing a regular expression.
 
-Most lines of a console come again and again with other numbers; these are one choice. Must not ask or listen.
+Most console lines repeat with different numbers; such lines form one choice. Must not ask questions or listen.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from ..rig.signs import LINE, TOPIC, Sign
 from .listening import Client, Timed
 
 DECIMAL = re.compile(r"-?\d+(?:\.\d+)?")
-NUMBER = re.compile(r"(?<![\w.])-?\d+(?:\.\d+)?(?![\w.])|\b(?:0x)?[\da-fA-F]+\b")  # `add` and `be` may be one, too
+NUMBER = re.compile(r"(?<![\w.])-?\d+(?:\.\d+)?(?![\w.])|\b(?:0x)?[\da-fA-F]+\b")  # `add` and `be` may be hex numbers
 VALUE = r"[\w+-]+(?:\.\w+)*"
 # A word and its value: `offset=12`, `"mode": "eco"` in JSON, `hours: 5.5`, `count 7`.
 PAIR = re.compile(rf"""(?P<key>[A-Za-z_]\w*)(?P<between>["']?\s*=\s*["']?|":\s*"?|:?\s+(?=-?\d))(?P<value>{VALUE})""")
@@ -34,7 +34,7 @@ LOADS = re.compile(r"\b(?:loaded|restored|found|read|recovered|resumed)\b", re.I
 class Offer:
     """Lines that differ only in their numbers, or topics that differ only in a board's name.
 
-    every_s: board -> the time between two of them, for the boards that keep repeating it.
+    every_s: maps each board that keeps repeating the line or topic to its period.
     """
 
     sign: Sign
@@ -48,12 +48,12 @@ class Offer:
 
     @property
     def pairs(self) -> list[re.Match[str]]:
-        """The values that a line names."""
+        """The key-value pairs in the example line."""
         return list(PAIR.finditer(self.example)) if self.sign[0] == LINE else []
 
 
 def offers(lines: Mapping[str, Timed], clients: Mapping[str, Client]) -> list[Offer]:
-    """All that was heard, the best sign of work first and failures last. clients: board -> its client."""
+    """Returns all choices, with the best sign of work first and failures last. clients: board -> its MQTT client."""
     times: dict[Sign, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     found: dict[Sign, Offer] = {}
     expressions = expressions_for([text for said in lines.values() for _, text in said])
@@ -72,7 +72,7 @@ def offers(lines: Mapping[str, Timed], clients: Mapping[str, Client]) -> list[Of
     for sign, offer in found.items():
         names = list(offer.names.values())
         for board, heard_s in times[sign].items():
-            is_shared = sign[0] == TOPIC and names.count(offer.names[board]) > 1  # it does not say whose it is
+            is_shared = sign[0] == TOPIC and names.count(offer.names[board]) > 1  # the topic identifies no board
             if not is_shared and (every_s := _period_s(heard_s, end_s)):
                 offer.every_s[board] = every_s
 
@@ -85,7 +85,7 @@ def offers(lines: Mapping[str, Timed], clients: Mapping[str, Client]) -> list[Of
 
 
 def _period_s(times: Sequence[float], end_s: float) -> float:
-    """How often something comes; 0 if it does not keep coming. The longest gap is left out: it may be the restart."""
+    """Returns the period, or 0 if the repetition stops. Ignores the longest gap, which may be the restart."""
     if len(times) < 3 or times[-1] - times[0] < 1:
         return 0.0
     gap_s = sorted(after - before for before, after in pairwise(times))[-2]
@@ -93,7 +93,7 @@ def _period_s(times: Sequence[float], end_s: float) -> float:
 
 
 def name_in(topic: str, client: Client) -> str:
-    """The level of a topic that looks like the name of the device that publishes to it; empty if none does."""
+    """Returns the topic level that looks like the publishing device's name, or an empty string."""
     levels = [level for level in topic.split("/") if level]
     in_id = [level for level in levels if level in client.ids or (len(level) > 2 and level in client.ids[-1])]
     numbered = [level for level in levels if re.search(r"\d", level) and not re.fullmatch(r"v\d+", level)]
@@ -101,7 +101,7 @@ def name_in(topic: str, client: Client) -> str:
 
 
 def named_by(client: Client, lines: Mapping[str, Timed], boards: Collection[str]) -> str:
-    """The one board that has this client's name, or whose console prints its address, identifier or name."""
+    """Returns the only board that has this client's name or prints its address, id or name, or else an empty string."""
     words = {client.address, *client.ids, *(name_in(topic, client) for topic in {topic for _, topic in client.topics})}
     mention = re.compile(
         "|".join(rf"(?<![^\W_]){re.escape(word)}(?![^\W_])" for word in words if len(word) > 3) or "^$"
@@ -111,17 +111,17 @@ def named_by(client: Client, lines: Mapping[str, Timed], boards: Collection[str]
 
 
 def likely_board(client: Client, lines: Mapping[str, Timed], boards: Sequence[str]) -> str:
-    """A guess for a client that no console names: a silent board, or one that talks of its network."""
+    """Guesses the board of a client that no console names: a silent board, or one that mentions its network."""
     silent = [name for name in boards if not lines[name]]
     networked = [name for name in boards if any(NETWORK.search(text) for _, text in lines[name])]
     return next(iter(silent + networked), "") if client.topics else ""
 
 
 def stored(pair: re.Match[str], *, keyed: bool = True) -> str:
-    """An expression for lines like that of the pair, with groups for its key and its value.
+    """Returns a regular expression for lines like the one that holds `pair`, with groups for its key and value.
 
-    "I (350) stored offset=12"  ->  "^I \\(-?[0-9.]+\\) stored (?P<key>offset)=(?P<value>...)"
-    keyed: False leaves the key empty, for a value that one line calls by another word than the other.
+        "I (350) stored offset=12"  ->  "^I \\(-?[0-9.]+\\) stored (?P<key>offset)=(?P<value>...)"
+    keyed: False leaves the key group empty, for a value that has different names when it is saved and loaded.
     """
     before = PAIR.sub(lambda other: f"{other['key']}{other['between']}\1", pair.string[: pair.start()])
     head = expressions_for([before])[before].replace("\1", VALUE)
@@ -130,7 +130,7 @@ def stored(pair: re.Match[str], *, keyed: bool = True) -> str:
 
 
 def checked(expression: str, *groups: str) -> str:
-    """An expression that the user typed. UsageError if it is none, or lacks one of these groups."""
+    """Validates a regular expression that the user typed. Raises UsageError if it is invalid or lacks a group."""
     try:
         known = re.compile(expression).groupindex
     except re.error as error:
@@ -143,9 +143,9 @@ def checked(expression: str, *groups: str) -> str:
 
 
 def expressions_for(lines: Sequence[str]) -> dict[str, str]:
-    """Line -> an expression that fits it with other numbers, too, in decimals or hexadecimals.
+    """Maps each line to a regular expression that also matches it with other decimal or hexadecimal numbers.
 
-    Whether 10 is one or the other, and `add` a word or a number, tell the lines that are alike but for these.
+    Lines that differ only in their numbers show whether 10 is decimal or hex, and whether `add` is a word or a number.
     """
     alike: dict[str, list[list[str]]] = defaultdict(list)
     for line in lines:
@@ -161,7 +161,7 @@ def expressions_for(lines: Sequence[str]) -> dict[str, str]:
 
 
 def _expression(number: str, others: Sequence[str]) -> str:
-    """For one place of lines that are alike. others: what stands there in all of them."""
+    """Returns the expression for one position in similar lines. others: the text at that position in each line."""
     if all(DECIMAL.fullmatch(other) for other in others):
         return "-?[0-9.]+"
     if any(character.isdigit() for other in others for character in other):

@@ -1,9 +1,9 @@
-"""Carries out faults as injector.py does, and gives boards the time in which they may come back from each.
+"""Carries out faults like injector.py, but gives boards their allowed time to recover from each one.
 
-The next fault of a board would wake one that hangs, and nobody would ever know. So the campaign's time stands still
-while a board that a fault is about to meet has what it needs and does not work yet, for `back_within_s` at most. It
-waits likewise for a fault that was to be over by then: on a busy machine switches are slow. Faults that were planned
-for one moment, or shortly after each other, stay as far apart as they were. Must not judge.
+Otherwise the next fault would revive a hung board and hide the hang. So the campaign's clock pauses, for at most
+`back_within_s`, while a board that a fault is about to hit has power and network but does not work yet. It also pauses
+for an earlier fault that should have ended by then, because switches are slow on a busy machine. Faults that were
+planned for the same moment, or close together, keep their spacing. Must not judge.
 """
 
 from __future__ import annotations
@@ -15,31 +15,31 @@ from ..course.faults.injector import Injector
 from ..faults.planned import PlannedFault
 
 LOOK_S = 0.05
-SLACK_S = 0.5  # beyond its bound, so that a board had all of it
+SLACK_S = 0.5  # added to `back_within_s`, so that a board is sure to get all of that time
 
 
 class PatientInjector(Injector):
-    """testbed: one whose boards are `seen`."""
+    """An injector for testbeds that observe their boards through `seen`."""
 
     testbed: Any
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self.waiting = len(self.faults)  # faults that have not begun
-        self._standing: list[PlannedFault] = []  # those that have, and are not over
+        self._standing: list[PlannedFault] = []  # faults that have begun and not yet ended
         self.not_begun: list[str] = []  # ids of those that `begin_no_more` has dropped
         self.next_write_within_s = self.testbed.under_test.writes_within_s
         self._guard = threading.Lock()
-        self._stood_ns = 0  # in all, before `_stands_since_ns`
+        self._stood_ns = 0  # the total length of the completed pauses
         self._stands_since_ns: int | None = None
 
     def begin_no_more(self) -> None:
-        """Drops the faults that have not begun; those that have go on to their end."""
+        """Drops the faults that have not begun. Active faults run their course."""
         self.no_new_faults.set()
 
     @property
     def waits_for_write(self) -> bool:
-        """Whether a `cut_mid_write` is under way, which may take as long as a board takes to write."""
+        """Whether a `cut_mid_write` is active. It may last until the board's next write."""
         with self._guard:
             return any(fault.kind == "cut_mid_write" for fault in self._standing)
 
@@ -79,13 +79,13 @@ class PatientInjector(Injector):
                 self._standing.remove(fault)
 
     def _waits_for_others(self, fault: PlannedFault) -> bool:
-        """Whether one that meets the same boards still lasts, and was to be over. Those without boards meet all."""
+        """Whether an overdue fault is still active on the same boards. A fault that names no boards affects all."""
         with self._guard:
             late = [one for one in self._standing if one.at_s < fault.at_s >= one.at_s + one.for_s]
         return any(not (one.boards and fault.boards) or {*one.boards} & {*fault.boards} for one in late)
 
     def _passed_s(self) -> float:
-        """Of the campaign's time."""
+        """Returns the elapsed campaign time, which excludes pauses."""
         with self._guard:
             now_ns = self.testbed.now_ns() if self._stands_since_ns is None else self._stands_since_ns
             return float(now_ns - self.start_ns - self._stood_ns) / 1e9

@@ -1,7 +1,7 @@
-"""Turns what boards show from outside into events: lines, messages and signs of work, each in a life of its board.
+"""Turns boards' observable behaviour into events: console lines, messages and signs of work, each assigned to a life.
 
-The host knows when it took and gave power and network, and says so in the same record. So a life begins with the first
-that is seen of a board after its power came back, or with a line that only a start prints. Must not judge.
+The host adds its own changes to power and network to the same record. A life begins with a board's first output after
+its power returns, or with a line that is only printed at startup. Must not judge.
 """
 
 from __future__ import annotations
@@ -25,47 +25,47 @@ from ..history.types import BoardEvent, Crash
 from ..wire.telemetry import Telemetry
 
 CABLE, BROKER, HOST = "serial", "mqtt", "host"  # channels
-SETTLES_NS = 1_000_000_000  # what a start prints comes within
-LEFT_OVER_NS = 20_000_000  # after a reset, in which the life before may still be read
-AROUND = 12  # lines of the console kept with a crash, before it and behind it
+SETTLES_NS = 1_000_000_000  # a board prints its startup lines within this time
+LEFT_OVER_NS = 20_000_000  # for this long after a reset, output of the previous life may still arrive
+AROUND = 12  # how many console lines are kept before and after a crash
 LONGEST = 500  # characters of a line or message that are kept
-MOST_LINES = 400  # of a board in a second
+MOST_LINES = 400  # how many lines are kept per board and second
 
 
 @dataclass
 class SinceBoot:
-    """One board since its last start."""
+    """The state of one board since its last start."""
 
     boot: int = 0
     sequence: int = 0
     began_ns: int = 0
-    has_started: bool = False  # it has printed a line that only a start prints
-    awaits: str = ""  # why the next life begins, once anything is seen of it
-    since_ns: int = 0  # from when on it is the next life that is seen
+    has_started: bool = False  # it has printed a startup line
+    awaits: str = ""  # the cause of the next life, which begins with the board's next output
+    since_ns: int = 0  # output from this time on belongs to the next life
     around: deque[str] = field(default_factory=lambda: deque(maxlen=AROUND))
     second: int = 0
     lines: int = 0  # in that second
-    crash: int | None = None  # place of the last one among `crashes`
-    behind: int = 0  # lines that still belong to it
+    crash: int | None = None  # the index of its last crash in `crashes`
+    behind: int = 0  # how many more lines to add to that crash's trace
     left_out: int = 0
-    gone: set[str] = field(default_factory=set)  # what keeps the board from its network
+    gone: set[str] = field(default_factory=set)  # the reasons why the board has no network
     is_dark: bool = False
-    lacks: bool = False  # something that it needs in order to work
-    back_ns: int = 0  # when it got back the last of that
+    lacks: bool = False  # it lacks power, or a network that it needs in order to work
+    back_ns: int = 0  # when it last regained everything that it needs
 
 
 class Seen(Telemetry):
-    """now_ns: of the run's clock. What it sees goes to whoever has subscribed, as boards' own events do elsewhere."""
+    """Sends its observations to subscribers, in place of boards' own telemetry. now_ns: reads the run's clock."""
 
     def __init__(self, boards: Collection[str], under_test: UnderTest, now_ns: Callable[[], int]) -> None:
         super().__init__("", now_ns, boards=boards)
-        self.cuts = 0  # of power
+        self.cuts = 0  # the number of power cuts
         self.left_over_ns = LEFT_OVER_NS
-        # When a board's port was opened, where it goes with the board's power: what was said before is lost.
+        # When a board's port was opened, for ports that vanish while the board is off. Earlier output is lost.
         self.opened_ns: Callable[[str], int] = lambda _board: 0
         self.crashes: list[Crash] = []
-        self.errors: dict[str, str] = {}  # board -> why it did not answer, the last time that it was asked
-        self.ears: list[Callable[[str], None]] = []  # told of each board that a broker has heard
+        self.errors: dict[str, str] = {}  # board -> why its last probe failed
+        self.ears: list[Callable[[str], None]] = []  # called with each board that is heard at the broker
         self.now_ns = self._now_ns = now_ns
         self._lives = {board: SinceBoot() for board in boards}
         self._worked_ns: dict[str, int] = {}
@@ -89,20 +89,20 @@ class Seen(Telemetry):
     # What the host does.
 
     def power(self, boards: Iterable[str], *, there: bool, why: str = "power") -> None:
-        """Power goes or comes back; to be called before it comes, and after it went."""
+        """Records a power change. Call it before switching on, and after switching off."""
         with self._guard:
             if there:
                 self.expect(boards, why)
             self.found_power(boards, there=there, why=why)
 
     def expect(self, boards: Iterable[str], why: str = "power") -> None:
-        """Whatever is seen of these from now on is a new life: they may get power at any moment."""
+        """Assigns these boards' next output to a new life, because they may get power at any moment."""
         with self._guard:
             for board in boards:
                 self._lives[board].awaits, self._lives[board].since_ns = why, self._now_ns()
 
     def found_power(self, boards: Iterable[str], *, there: bool, why: str = "power") -> None:
-        """Power is found to have gone, or to be back, which may have been a while ago."""
+        """Records a power change that has been detected, and may have happened a while ago."""
         with self._guard:
             for board in boards:
                 self.cuts += not there
@@ -112,10 +112,10 @@ class Seen(Telemetry):
 
     @contextmanager
     def resetting(self, boards: Collection[str]) -> Iterator[None]:
-        """These are started anew meanwhile, without losing power.
+        """Wraps a reset of these boards, which restarts them without cutting their power.
 
-        A quick board has started, and said what it found, before its switch answers. So lines wait until then: from the
-        first that only a start prints they belong to the new life.
+        A fast board boots and prints what it found before its switch replies. So lines are buffered until the block
+        ends; the first startup line and all after it belong to the new life.
         """
         with self._guard:
             self._waiting |= {board: [] for board in boards}
@@ -144,7 +144,7 @@ class Seen(Telemetry):
         return is_start(text) or any(one is not None and one.search(text) for one in own)
 
     def network(self, boards: Iterable[str], *, there: bool, why: str) -> None:
-        """The network of these boards, or their broker, goes or comes back. Several rules may say the same."""
+        """Records that these boards lost or regained their network or broker. Repeats from other rules are ignored."""
         with self._guard:
             for board in boards:
                 gone = self._lives[board].gone
@@ -161,7 +161,7 @@ class Seen(Telemetry):
         life.lacks = lacks
 
     def returning(self, boards: Iterable[str], within_s: float) -> bool:
-        """Whether one of these got back what it needs, not longer ago than that, and has not worked since."""
+        """Whether one of these boards regained what it needs in the last `within_s`, and has not worked since."""
         with self._guard:
             since_ns = self._now_ns() - int(within_s * 1e9)
             lives = ((self._worked_ns.get(board, 0), self._lives[board]) for board in boards)
@@ -172,11 +172,11 @@ class Seen(Telemetry):
             self._tell(board, "attempt", {"ago_ms": ago_ms}, BROKER)
 
     def asked(self, board: str, text: str) -> None:
-        """The host has said this to a board."""
+        """Records that the host sent this text to a board."""
         with self._guard:
             self._tell(board, "asked", {"text": text[:LONGEST]}, HOST)
 
-    # What boards show.
+    # What the boards do.
 
     def line(self, board: str, text: str) -> None:
         if not text:
@@ -186,7 +186,7 @@ class Seen(Telemetry):
                 self._waiting[board].append(text)
                 return
             life = self._begin(board, text)
-            if not isinstance(text, HalfLine):  # which may be the noise of a wire that nothing drives
+            if not isinstance(text, HalfLine):  # a partial line may be noise from a floating wire
                 self.shown_ns[board] = self._now_ns()
             if self._forgot is not None and self._forgot.search(text):
                 self._tell(board, "forgot", {"text": text[:LONGEST]}, CABLE)
@@ -205,7 +205,7 @@ class Seen(Telemetry):
                 self._tell(board, "line", {"text": text[:LONGEST]}, CABLE)
 
     def message(self, topic: str, payload: bytes) -> None:
-        """A message that a broker has handed out: of the board that its topic names, unless the host said it itself."""
+        """Records an MQTT message for the board that its topic names. The host's own messages are ignored."""
         if not (board := self._sender(topic)):
             return
         text = payload[:LONGEST].decode(errors="backslashreplace")
@@ -216,12 +216,12 @@ class Seen(Telemetry):
                 self._tell(board, name, {}, BROKER)
             if self._has_room(board, life):
                 self._tell(board, "message", {"topic": topic, "payload": text}, BROKER)
-        if signs or not self._topics[board]:  # others may speak of it, and so does its will
+        if signs or not self._topics[board]:  # other topics may come from other clients, or be its last will
             for hear in tuple(self.ears):
                 hear(board)
 
     def _sender(self, topic: str) -> str:
-        """The board whose sign the topic is, else one whose name is a level of it."""
+        """Returns the board that has this topic as a sign, or else one whose name is a level of the topic."""
         boards = [
             board
             for board in self._lives
@@ -236,13 +236,13 @@ class Seen(Telemetry):
         return next(by_sign, "") or next(by_name, "")
 
     def answered(self, board: str, name: str) -> None:
-        """A board has answered at its port or address, which is its sign `name`."""
+        """Records that a board answered at its port or URL, which is its sign `name`."""
         with self._guard:
             self._begin(board)
             self._tell(board, name, {}, HOST)
 
     def _begin(self, board: str, text: str = "") -> SinceBoot:
-        """The board's life that this belongs to, which may begin with it."""
+        """Returns the life that this output belongs to, and begins a new one if necessary."""
         life, now_ns = self._lives[board], self._now_ns()
         if life.awaits and (now_ns >= life.since_ns or (text and self._is_of_start(text))):
             self._consoles[board].cut()
@@ -254,17 +254,17 @@ class Seen(Telemetry):
         return life
 
     def _mean(self, board: str, life: SinceBoot, text: str, findings: list[Finding]) -> None:
-        """Note what a line says of a start that nobody planned, of its reason, and of a crash."""
+        """Records what a line reveals: an unplanned restart, a reset reason, or a crash."""
         now_ns = self._now_ns()
         reasons = [one for one in findings if isinstance(one, Reason)]
         for panic in findings:
             if isinstance(panic, Panic):
                 life.crash, life.behind = len(self.crashes), AROUND
                 self.crashes.append(Crash(board, now_ns, panic.what, "\n".join(life.around)))
-                self._tell(board, "crash", {"error": panic.what}, CABLE)  # the manifest has it only at the end
+                self._tell(board, "crash", {"error": panic.what}, CABLE)  # the manifest only gets it at the end
         if any(isinstance(one, Start) for one in findings):
             kinds = {reason.kind for reason in reasons}
-            if (life.has_started or now_ns - life.began_ns > SETTLES_NS) and "usb" not in kinds:  # a host did that
+            if (life.has_started or now_ns - life.began_ns > SETTLES_NS) and "usb" not in kinds:  # usb: a host's reset
                 self._start(board, life, "power" if kinds & {"power", "brown-out"} else "reset", now_ns)
             life.has_started = True
         for reason in reasons:
@@ -285,7 +285,7 @@ class Seen(Telemetry):
         self._tell(board, "boot", {**fields, "implementation": "", "version": "", "firmware": ""}, CABLE)
 
     def _has_room(self, board: str, life: SinceBoot) -> bool:
-        """Whether this is still one of the lines that are kept of this second; the rest is counted."""
+        """Whether this line is within the limit for the current second. Lines beyond the limit are only counted."""
         second = self._now_ns() // 1_000_000_000
         if second != life.second:
             if life.left_out:
@@ -298,7 +298,7 @@ class Seen(Telemetry):
     def _tell(self, board: str, kind: str, fields: dict[str, Any], channel: str) -> None:
         life = self._lives[board]
         if not life.boot:
-            return  # nothing was seen of it yet that this could change
+            return  # the board has shown no output yet, so there is no life to record this in
         now_ns = self._now_ns()
         if kind == "works":
             self._worked_ns[board] = self.shown_ns[board] = now_ns
@@ -307,7 +307,7 @@ class Seen(Telemetry):
         self.tell(BoardEvent(board, life.boot, life.sequence, now_ms, 0, kind, fields, now_ns, channel))
 
     def tell(self, event: BoardEvent) -> None:
-        """Hand one event to the subscribers."""
+        """Passes one event to the subscribers."""
         with self._delivery:
             with self._lock:
                 self._arrived.append(event)
@@ -322,7 +322,7 @@ class Seen(Telemetry):
             return list(self._arrived)
 
     def working_since(self, since_ns: int) -> Callable[[], set[str]]:
-        """Says who has shown since then that it works."""
+        """Returns a function that lists the boards that have shown a sign of work since `since_ns`."""
         return lambda: {board for board, at_ns in self._worked_ns.items() if at_ns >= since_ns}
 
     def last_lines(self) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""What all testbeds have in common whose boards run firmware that is not ours: they wait for what boards show."""
+"""Shared code of the testbeds that run users' own firmware: waiting for the boards to show signs of work."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from .seen import Seen
 
 
 class Shows:
-    """Mixed into a testbed."""
+    """A mixin for testbeds."""
 
     may_store_nothing = True
     may_send_nothing = False
@@ -27,7 +27,7 @@ class Shows:
 
     @contextmanager
     def _changes(self) -> Iterator[Any]:
-        """A condition that each event of a board notifies."""
+        """Yields a condition that is notified by every board event."""
         changed = self.clock.condition()
 
         def note(_events: object) -> None:
@@ -42,14 +42,14 @@ class Shows:
             end()
 
     def wait_for_work(self, since_ns: int, within_s: float) -> set[str]:
-        """The boards that have shown since then that they work, once all have or the time is out."""
+        """Waits until all boards have worked since `since_ns`, or time runs out. Returns those that have."""
         working = self.seen.working_since(since_ns)
         with self._changes() as changed:
             changed.wait_for(lambda: len(working()) == len(self.names), within_s)
         return working()
 
     def begin_work(self, since_ns: int = 0) -> None:
-        """RigError if no board works at all: then it is the sign that is wrong, or what they need is not there."""
+        """Raises RigError if no board works at all, which means that the sign is wrong or the boards lack something."""
         self.progress("waiting until the boards work", 0, 1)
         within_s = self.under_test.back_within_s + self.under_test.every_s
         working = self.wait_for_work(since_ns, within_s)
@@ -66,7 +66,7 @@ class Shows:
 
     @contextmanager
     def overhear(self, boards: Sequence[str], hear: Callable[[str], None]) -> Iterator[Callable[[], bool]]:
-        """Boards whose topics do not name them are never heard: then the links' own word is the only proof."""
+        """Boards whose topics do not identify them are never heard, so the link's own report is the only proof."""
 
         def told(board: str) -> None:
             if board in boards:
@@ -79,7 +79,7 @@ class Shows:
             self.seen.ears.remove(told)
 
     def take_attempts(self) -> None:
-        """Note who has tried to reach the broker since the last time, where anybody counts that."""
+        """Records the boards' attempts to connect to the broker since the last call, if this testbed counts them."""
 
     @property
     def crashes(self) -> list[Crash]:
@@ -87,4 +87,4 @@ class Shows:
 
     @crashes.setter
     def crashes(self, _none: list[Crash]) -> None:
-        """They are what was seen."""
+        """Ignores the assignment: the crashes always come from `seen`."""

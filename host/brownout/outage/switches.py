@@ -1,6 +1,6 @@
-"""Wrap the switches of power, supply, links and broker, and log each change beside what the boards showed.
+"""Wrappers for the power, supply, link and broker controls that record each change alongside the boards' output.
 
-Each does what the switch that it wraps does, whoever asks: faults, healing, or the start of a run.
+Each behaves like the control that it wraps, whether the caller is a fault, healing, or the start of a run.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from ..on_gateway.links.rule import LinkRule
 from ..on_gateway.links.rules import HOST
 from .seen import Seen
 
-FADES_NS = 1_000_000_000  # what a board said before its power went may arrive so much later
+FADES_NS = 1_000_000_000  # output from before a power cut may still arrive this long after it
 CUTS = ("drop", "reset")  # actions that leave a board without its network
 
 
@@ -39,9 +39,9 @@ class SeenPower:
         self._inner.on(boards)
 
     def state(self, boards: Sequence[str]) -> dict[str, PowerState]:
-        """Also logs boards that lost power by themselves, as by a cut inside a write, and that have it again."""
+        """Also records boards that lost power by themselves, as in a cut inside a write, or that have regained it."""
         states = self._inner.state(boards)
-        for board in self._dark & set(boards):  # where the port stays, only silence shows that the switch works
+        for board in self._dark & set(boards):  # if the port remains, only silence proves that the switch works
             if states[board].evidence.get("enumerated") and self._shows(board):
                 states[board] = replace(states[board], on=True)
         back = {board for board, state in states.items() if state.on} & self._dark
@@ -57,7 +57,7 @@ class SeenPower:
         return self._seen.shown_ns.get(board, 0) > self._dark_ns[board] + FADES_NS
 
     def expect(self, boards: Sequence[str]) -> None:
-        """Those of these boards that are off may start at any moment, since their voltage is about to change."""
+        """Records that any of these boards that are off may start at any moment, since their voltage will change."""
         self._seen.expect(self._dark & set(boards))
 
     def reset(self, boards: Sequence[str]) -> None:
@@ -93,9 +93,9 @@ class SeenSupply:
 
 
 class SeenLink:
-    """Satisfies contracts.Link. Who is cut off loses the whole connection: nobody knows foreign messages by heart.
+    """Satisfies contracts.Link. A board that is cut off loses its whole connection, since its messages are opaque.
 
-    by_address: what carries out the rules cuts boards off by their addresses, as gateways do, and knows no messages.
+    by_address: true if `inner` cuts boards off by address, as gateways do, and does not see individual messages.
     """
 
     def __init__(self, inner: Any, seen: Seen, boards: Sequence[str], *, by_address: bool) -> None:
@@ -131,7 +131,7 @@ class SeenLink:
 
     @staticmethod
     def _ours(rule: LinkRule) -> LinkRule:
-        """Rules are about pairs of boards; here all that a board says goes to its broker, and comes from there."""
+        """Adapts a rule about pairs of boards, since here all of a board's traffic goes to and from its broker."""
         if rule.action == "drop":
             return replace(rule, action="reset")
         return replace(rule, sources=(*rule.sources, HOST), targets=(*rule.sources, HOST))

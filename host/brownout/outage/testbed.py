@@ -1,7 +1,7 @@
-"""Boards with whatever runs on them: virtual ones that are given a program, real ones as they are.
+"""The testbed for users' own firmware: virtual boards that are given a program, or real boards just as they are.
 
-Nothing is written to a real board, and nothing is said to it unless the campaign asks it for something. All that faults
-do to power and network passes here, so that the record has it beside what the boards showed. Must not judge.
+A real board is never flashed, and is sent nothing unless the campaign has an `ask`. Every change that faults make to
+power and network passes through here, so that it is recorded alongside the boards' output. Must not judge.
 """
 
 from __future__ import annotations
@@ -38,13 +38,13 @@ from .seen import Seen
 from .shows import Shows
 from .switches import FADES_NS, SeenBroker, SeenLink, SeenPower, SeenSupply
 
-LOOK_S = 0.25  # between two looks at ports and addresses
+LOOK_S = 0.25  # the polling interval for boards' ports and URLs
 ANSWERS_WITHIN_S = 1.0
 ATTEMPTS_EVERY_S = 1.0
 
 
 class AsTheyAre(Shows, WatchedRig):
-    """plan: of a campaign with [under_test]."""
+    """The testbed for a plan with [under_test]."""
 
     def __init__(self, rig: Rig, plan: Plan, directory: Path, progress: Progress) -> None:
         rig = untouched(rig)
@@ -55,7 +55,7 @@ class AsTheyAre(Shows, WatchedRig):
         self.seen.subscribe(self.watch.take)
         self.telemetry = self.seen
         self._over = self.clock.signal()
-        self._took_power = False  # of boards that outlive the run
+        self._took_power = False  # whether the run may have switched off boards that outlive it
 
     def __enter__(self) -> Self:
         try:
@@ -91,8 +91,10 @@ class AsTheyAre(Shows, WatchedRig):
         self.begin_work(since_ns)
 
     def _silent_ones(self, boards: Sequence[str]) -> set[str]:
-        """Those that show nothing for longer than a working board may. Their switches are off, and their ports stay:
-        they have adapters with power of their own, while the switches of the others do not work.
+        """Returns those of these boards that stay silent for longer than a working board may.
+
+        Each still has its port with its switch off. If it is silent, its adapter has its own power; if not, the switch
+        does not work.
         """
         self.progress("listening whether the boards are off", 0, 1)
         time.sleep(FADES_NS / 1e9)
@@ -104,7 +106,7 @@ class AsTheyAre(Shows, WatchedRig):
         return {board for board in boards if self.seen.shown_ns.get(board, 0) < since_ns}
 
     def _watch_switches(self) -> None:
-        """Have all that is done to power, links and broker noted, whoever does it."""
+        """Wraps the power, link, broker and supply controls, so that every change is recorded, whoever makes it."""
         seen, names = self.seen, self.names
         self.power = SeenPower(self.power, seen)
         self.link = SeenLink(self.link, seen, names, by_address=not isinstance(self.link, VirtualLink))
@@ -118,18 +120,18 @@ class AsTheyAre(Shows, WatchedRig):
         self.hub = consoles(self.rig, self.lab, self.names, self.seen, starting=self.names, **logged)
         self.seen.subscribe(self._end_lines)
         signs = [kind for board in self.names for kind, _text in self.under_test.signs(board).values()]
-        with nullcontext() if TOPIC in signs else suppress(RigError):  # a bench's broker may keep its topics to itself
+        with nullcontext() if TOPIC in signs else suppress(RigError):  # a bench's broker may deny the subscription
             self._listen_to_broker()
-        lag = self.seen.lag = self.seen.lag or HostLag(None, self.now_ns)  # the host is watched without a broker too
+        lag = self.seen.lag = self.seen.lag or HostLag(None, self.now_ns)  # measure lag even without a broker
         self.hub.on_late = lag.took
         lag.start()
         self._stack.callback(lag.close)
 
     def _listen_to_broker(self) -> None:
-        """Hear what boards publish, and by a message of the host's own whether the broker and the host keep up."""
-        # Subscribers of # do not get topics that begin with $, so no board has to read these. rumqttd has no such ones.
+        """Subscribes to all topics, and sends probe messages to check that the broker and the host keep up."""
+        # Subscribers of # do not get topics that begin with $, so boards are spared the probes. rumqttd lacks these.
         own = f"{'$' if self.lab.document['mqtt']['broker'] == 'mosquitto' else ''}brownout/{os.getpid()}"
-        if self.lab.remote:  # a bench's access list allows only topics under the rig's name, and this one to no board
+        if self.lab.remote:  # a bench's access list allows only topics under the rig's name; no board may read this one
             own = f"{self.rig.bed}/host/ears-{os.getpid()}"
 
         def hear(topic: str, payload: bytes) -> None:
@@ -147,12 +149,12 @@ class AsTheyAre(Shows, WatchedRig):
         for event in events:
             if event.kind != "power":
                 continue
-            is_reset = event.fields["why"] == "reset" and not self.rig.place.made  # virtual boards end it themselves
+            is_reset = event.fields["why"] == "reset" and not self.rig.place.made  # virtual boards end their own line
             if is_reset or not event.fields["there"]:
                 self.hub.end_line(event.board)
 
     def _look(self) -> None:
-        """Ask boards at their ports and addresses, and the links for attempts to connect."""
+        """Polls the boards' ports and URLs, and collects connection attempts from the links."""
         asked_ns = 0
         while not self._over.wait(LOOK_S):
             self._ask()
@@ -180,7 +182,7 @@ class AsTheyAre(Shows, WatchedRig):
         return {**super().last_facts(), "sign_errors": dict(self.seen.errors)}
 
     def facts(self) -> dict[str, Any]:
-        """counts_connections: a board without any was never reached by what was done to the network."""
+        """Adds `counts_connections`. If it is true, network faults never reached a board that has no connections."""
         return {**super().facts(), "counts_connections": isinstance(self._links, VirtualLink)}
 
     @property
@@ -190,17 +192,17 @@ class AsTheyAre(Shows, WatchedRig):
     def take_attempts(self) -> None:
         link = self._links
         if isinstance(link, VirtualLink):
-            with suppress(RigError):  # the next look has them
+            with suppress(RigError):  # the next poll will get them
                 for board, ago_ms in link.attempts():
                     self.seen.attempt(board, ago_ms)
 
     def say(self, board: str, text: str) -> None:
-        """A line for a board, by its cable."""
+        """Sends a line to a board over its cable."""
         self.hub.write(board, text.encode() + b"\n")
 
 
 def consoles(rig: Rig, lab: Lab, names: Sequence[str], telemetry: Telemetry, **options: Any) -> SerialHub:
-    """A hub that reads these boards' consoles as plain text, each at its own baud rate. options: of SerialHub."""
+    """Returns a hub that reads these boards' consoles as plain text, each at its baud rate. options: for SerialHub."""
     hub = SerialHub("", 1, {name: lab.serial_port(name) for name in names}, telemetry, framed=False, **options)
     for board in rig.boards:
         if board.name in names:
@@ -209,12 +211,12 @@ def consoles(rig: Rig, lab: Lab, names: Sequence[str], telemetry: Telemetry, **o
 
 
 def untouched(rig: Rig) -> Rig:
-    """The rig without its boards' numbers: to find a board by that, it is interrupted and asked."""
+    """Returns the rig without the boards' unique ids, because finding a board by id means interrupting it to ask."""
     return replace(rig, boards=tuple(replace(board, unique_id="") for board in rig.boards))
 
 
 def filled(text: str, values: Mapping[str, Any]) -> str:
-    """The text with each {name} in its place; other braces stay as they are."""
+    """Replaces each {name} in the text with its value. Other braces are left unchanged."""
     for name, value in values.items():
         text = text.replace("{" + name + "}", str(value))
     return text
@@ -229,7 +231,7 @@ def _direct() -> urllib.request.OpenerDirector:
 
 
 def refusal(place: str, *, by_http: bool) -> str:
-    """Why an address takes no connection, or answers no request; empty if it does."""
+    """Returns why an address refused a connection or an HTTP request, or an empty string if it answered."""
     try:
         if by_http:
             _direct().open(place, timeout=ANSWERS_WITHIN_S).close()

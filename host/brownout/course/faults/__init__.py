@@ -1,1 +1,1 @@
-"""Carries out a plan's faults: applies each, proves it by a second way, and heals it."""
+"""Carries out a plan's faults: applies each one, proves it by an independent observation, and heals it."""

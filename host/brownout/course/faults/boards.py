@@ -12,7 +12,7 @@ from ...history.types import FaultStage
 from .life import PROOF_WITHIN_S, ActiveFault
 from .standing import halts
 
-TURN_TRIES = 5  # how often a command is sent to a board that may not hear it
+TURN_TRIES = 5  # how many times a command is sent to a board that may not receive it
 
 
 def unplug(life: ActiveFault) -> None:

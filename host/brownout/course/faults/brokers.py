@@ -1,9 +1,9 @@
-"""Carries out faults of brokers, and of sites: bridges between brokers, and a board's link to one of them.
+"""Faults of brokers and sites: a broker itself, a bridge between two brokers, or a board's link to one broker.
 
-As injector.py for the others: applied, proven from a second side, healed, and the healing seen. The second side of a
-broker is a connection that it no longer accepts, beside the other sites' brokers that still do; that of a bridge is a
-message that the host puts to the one broker and waits for at the other, both ways; that of a board's link is a
-connection that it no longer takes, though the broker itself does. Must not judge.
+Like all faults, they are applied, proven and healed, and the healing is confirmed. A broker is proven down when it
+refuses connections; whether the other sites' brokers accept them is recorded too. A bridge is probed in both
+directions, by publishing at one broker and listening at the other. A board's link is proven down when it refuses
+connections; whether the broker itself accepts them is recorded too. Must not judge.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from .life import PROOF_WITHIN_S, ActiveFault
 from .standing import BROKERS, serves
 from .testbed import SiteBrokers
 
-BROKER_WITHIN_S = 5.0  # how long a broker may take to be seen dead, or serving again
-PROBE_WITHIN_S = 1.0  # beyond the bridges' own latency, for a message to come through
-JOINED_WITHIN_S = 10.0  # mosquitto's bridges try again each second or two
+BROKER_WITHIN_S = 5.0  # how long a broker may take to stop or resume answering
+PROBE_WITHIN_S = 1.0  # how long a probe message may take, on top of the bridges' own latency
+JOINED_WITHIN_S = 10.0  # mosquitto's bridges retry every second or two
 MOST_MS = 5000.0
 
 
@@ -45,7 +45,7 @@ def _broker(life: ActiveFault) -> None:
     refused = testbed.broker_of_site_answers(site, answers=False, within_s=BROKER_WITHIN_S)
     state = brokers.state(site)
     alive = {name: testbed.broker_of_site_answers(name, answers=True, within_s=0.5) for name in others}
-    # The others may be down by faults of their own; that this one is, and alone by us, its own state says.
+    # Other faults may have killed the other brokers, so the proof uses only this one's refusal and its own state.
     evidence = {"site": site, "state": state, "answers_a_connection": not refused, "others_answer": alive}
     life.record_proof(refused and not state["running"], evidence)
     taken = {f"{BROKERS}{site}/": f"the broker of {site}"}

@@ -17,7 +17,7 @@ class BoardCommands:
     numbers: Mapping[str, int]  # board name -> its number in messages
 
     def command(self, board: str, kind: int, fields: Callable[[int], tuple[Any, ...]]) -> int:
-        """Sends a message of the host to a board, and returns its request number. fields: takes that number."""
+        """Sends a message to a board, and returns its request number. fields: builds the fields from that number."""
         raise NotImplementedError
 
     def turn(self, board: str, behaviour: int, split: Sequence[str]) -> None:

@@ -1,7 +1,7 @@
-"""Faults of a board's flash, clock and heap: how each is applied, proven from a second side, and healed.
+"""Applies, proves and heals faults of a board's flash, clock and heap.
 
-A clock is proven by the stamps of the board's own events against the host's clock; bits by reading the flash back, and
-by what the board finds at its next boot. Must not judge what the protocols make of it.
+A clock fault is proven by comparing the timestamps of the board's events with the host's clock. Bit rot is proven by
+reading the flash back; what the board finds at its next boot is recorded too. Must not judge how protocols react.
 """
 
 from __future__ import annotations
@@ -16,22 +16,22 @@ from ...history.types import FaultStage
 from .life import ActiveFault
 
 BLOCK_BYTES = 4096
-MAGIC = 0x314C4A42  # of a block of the journal: firmware/brownout_node/storage/journal.py
+MAGIC = 0x314C4A42  # marks a journal block; see firmware/brownout_node/storage/journal.py
 HEADER_BYTES = 16  # of a block
-RECORD_BYTES = 6  # of a frame's own header, its checksum included
+RECORD_BYTES = 6  # the size of a frame's header, including its checksum
 READ_WITHIN_S = 5.0
-READINGS = 5  # of a clock; the median counts
-SLACK_MS = 25.0  # what telemetry may add to the difference of two readings, and its median not take away
+READINGS = 5  # how many times a clock is read; the median is used
+SLACK_MS = 25.0  # the error that telemetry delays may add to the difference of two median readings
 
 
 def run(life: ActiveFault) -> None:
-    """The life of one such fault, after its moment has come."""
+    """Carries out one of these faults, once it is due."""
     others = {"bitrot": _bitrot, "full": _refuse, "worn": _refuse, "pressure": _pressure}
     others.get(life.fault.kind, _clock)(life)
 
 
 def _bitrot(life: ActiveFault) -> None:
-    """The older blocks rot; the board starts anew, since only then it reads them all."""
+    """Flips bits in the journal's older blocks, then restarts the board, which reads them all only at boot."""
     parameters = life.fault.parameters
     boots = life.testbed.watch.boots(life.boards)
     running = parameters.get("board", "off") == "running"
@@ -63,9 +63,9 @@ def _bitrot(life: ActiveFault) -> None:
 
 
 def _refuse(life: ActiveFault) -> None:
-    """The flash does not do what it is asked; a board that met it stops, says so, and starts anew when it can.
+    """Makes flash operations fail. A board that hits a failure stops, reports it, and restarts when it can.
 
-    One that is not told of it takes its supply for weak, and tries again for some seconds: it may go on.
+    If the failure is silent, the board suspects a weak supply and retries for a few seconds, so it may keep running.
     """
     parameters = life.fault.parameters
     way = "full" if life.fault.kind == "full" else str(parameters.get("way", "fails"))
@@ -85,7 +85,7 @@ def _refuse(life: ActiveFault) -> None:
 
 
 def _pressure(life: ActiveFault) -> None:
-    """The heap is full; a board that met it stops, says so, and starts anew when there is room."""
+    """Fills the heap. A board that runs out of memory stops, reports it, and restarts when there is room again."""
     parameters = life.fault.parameters
     boots = life.testbed.watch.boots(life.boards)
     from_ns = life.testbed.now_ns()
@@ -102,10 +102,10 @@ def _pressure(life: ActiveFault) -> None:
 
 
 def rotten(headers: Sequence[bytes], bits: int, draw: int) -> list[tuple[int, int]]:
-    """Different bytes of the log's blocks, with one bit of each, but none of the block that is being written.
+    """Chooses bits to flip, as (offset, bit), in distinct bytes of the log's blocks other than the one being written.
 
-    What was written last and does not match its checksum looks like a write that was cut by a loss of power, to any
-    log; so rot there is no fault that a board could be blamed for. Nor is rot of blocks that the log has left behind.
+    To any log, a bad checksum in the latest data looks like a write torn by a power cut, so a board cannot be blamed
+    for missing rot there. The same goes for blocks that the log no longer uses.
     """
     numbered = {block: found for block, header in enumerate(headers) if (found := _numbers(header))}
     if not numbered:
@@ -117,8 +117,8 @@ def rotten(headers: Sequence[bytes], bits: int, draw: int) -> list[tuple[int, in
     if not newest:
         return []
     random = Random(draw)
-    # One bit is certain to count: in the first record of the block before the newest. Not in that block's own header: a
-    # log with a hole is noticed by whoever counts blocks, and rot of records would never be met alone.
+    # One bit is sure to matter: it is in the first record of the second-newest block. It avoids that block's header,
+    # because a missing block is detected just by counting blocks, so rot in records would never be tested alone.
     certain = newest[0] * BLOCK_BYTES + HEADER_BYTES + random.randrange(RECORD_BYTES)
     places = random.sample(range(len(newest) * BLOCK_BYTES), bits)
     positions = {certain, *(newest[place // BLOCK_BYTES] * BLOCK_BYTES + place % BLOCK_BYTES for place in places)}
@@ -126,7 +126,7 @@ def rotten(headers: Sequence[bytes], bits: int, draw: int) -> list[tuple[int, in
 
 
 def _numbers(header: bytes) -> tuple[int, int] | None:
-    """The number of a block of the log, and of the oldest that counted when it was begun; None where it is none."""
+    """Parses a block header: (its number, the oldest block in use when it was begun). Returns None if it is invalid."""
     magic, sequence, oldest, check = struct.unpack("<IIII", header)
     return (int(sequence), int(oldest)) if magic == MAGIC and check == crc32(header[:12]) else None
 
@@ -159,7 +159,7 @@ def _clock(life: ActiveFault) -> None:
 
 
 def _reading(life: ActiveFault, board: str) -> float | None:
-    """How far the board's clock is ahead of the run's; None where it does not tell, or starts anew meanwhile."""
+    """Returns how far the board's clock is ahead of the run's, or None if the board is silent or restarts meanwhile."""
     after_ns = life.testbed.now_ns()
     found = []
     boots = set()

@@ -91,7 +91,7 @@ def _links(life: ActiveFault) -> None:
         (radio if life.testbed.link.silences(rules) else links).run(life, rules)
 
 
-CARRIERS: Mapping[str, Callable[[ActiveFault], None]] = {  # what `carried_out_by` in kinds.py names
+CARRIERS: Mapping[str, Callable[[ActiveFault], None]] = {  # keyed by `carried_out_by` in kinds.py
     kinds.POWER: power.run,
     kinds.SUPPLY: sag.run,
     kinds.LINKS: _links,

@@ -1,7 +1,7 @@
-"""Carries out faults of links and messages: what they meet is counted by whoever applies them, and the counts prove it.
+"""Faults of links and messages. The device that applies the rules counts matching messages, which proves the fault.
 
-As injector.py for other faults: applied, proven or unproven, and healed at its time whatever else fails. Faults that
-take boards' whole links are radio.py's. Must not know who applies the rules: a proxy, a gateway or a model.
+Like all faults, they are applied, proven or unproven, and healed on time even if something else fails. radio.py handles
+faults that take down whole links. Must not depend on what applies the rules: a proxy, a gateway or a model.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from ...history.types import ENDED_EARLY, FaultStage
 from ...on_gateway.links.rule import LinkRule
 from .life import ActiveFault
 
-LOOK_S = 0.2  # between two looks at counters, which cannot notify
+LOOK_S = 0.2  # the polling interval for counters, which send no notifications
 
 
 def run(life: ActiveFault, rules: Sequence[LinkRule]) -> None:
@@ -29,20 +29,20 @@ def run(life: ActiveFault, rules: Sequence[LinkRule]) -> None:
 
 @contextmanager
 def standing(life: ActiveFault, rules: Sequence[LinkRule]) -> Iterator[None]:
-    """The rules stand until this is left; where something fails, what stands of them goes at once."""
+    """Applies the rules for the duration of the block. After a RigError, any that were applied are removed at once."""
     link, ids = life.testbed.link, [rule.id for rule in rules]
     try:
         link.apply(rules)
         yield
     except RigError:
-        with suppress(RigError):  # the first error says why, and the run's healing names what is left
+        with suppress(RigError):  # the first error is the cause; the run's final healing reports any leftovers
             link.clear(ids)
         raise
     link.clear(ids)
 
 
 def _prove(life: ActiveFault, ids: set[str]) -> None:
-    """Wait for the counters to show it, and note it; the fault stands for its time all the same."""
+    """Waits for the counters to prove the fault, and records the result. The fault lasts its full time either way."""
     until_ns = life.testbed.now_ns() + int(life.fault.for_s * 1e9)
     try:
         _watch_counters(life, ids, until_ns)
@@ -64,7 +64,7 @@ def _watch_counters(life: ActiveFault, ids: set[str], until_ns: int) -> None:
         stop.wait(min(LOOK_S, max(0.0, (until_ns - testbed.now_ns()) / 1e9)))
     counts = testbed.link.counts(ids)
     if not proven:
-        # Programs run only where Brownout itself carries every message, so the rules' own word is evidence enough.
+        # Programs run only on rigs where Brownout carries every message, so active rules are evidence enough.
         sealed = bool(counts) and cuts_everything(kind) and not any(count.passed for count in counts)
         proven = link_proven(kind, life.boards, counts) or (sealed and testbed.may_send_nothing)
         life.record_proof(proven, link_evidence(counts))
@@ -75,12 +75,12 @@ def _watch_counters(life: ActiveFault, ids: set[str], until_ns: int) -> None:
 
 
 def cuts_everything(kind: str) -> bool:
-    """Whether no message may pass the pairs that this kind of fault names."""
+    """Whether this kind of fault blocks all messages between the pairs of boards that it names."""
     return kind in PAIR_CUTS
 
 
 def link_proven(kind: str, boards: Iterable[str], counts: list[LinkCount]) -> bool:
-    """Whether the counters show the fault: it met messages, for cuts of every board it names, and let none through."""
+    """Whether the counters prove the fault: messages matched. A cut must match for every board and let nothing pass."""
     met = {count.source for count in counts if count.matched} | {count.target for count in counts if count.matched}
     if not met:
         return False
@@ -90,7 +90,7 @@ def link_proven(kind: str, boards: Iterable[str], counts: list[LinkCount]) -> bo
 
 
 def link_evidence(counts: list[LinkCount]) -> dict[str, Any]:
-    """Messages met and passed by directed pair, those without any left out."""
+    """Returns the matched and passed counts for each directed pair that had any messages."""
     return {
         f"{count.source} -> {count.target}": {"matched": count.matched, "passed": count.passed}
         for count in counts

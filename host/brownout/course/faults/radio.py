@@ -1,8 +1,8 @@
-"""Carries out faults that take whole links: `roaming`, `link_flap`, and `isolate` by an access point or nftables.
+"""Faults that take down whole links: `roaming`, `link_flap`, and `isolate` through an access point or nftables.
 
-As injector.py for other faults: applied, proven from a second side, healed, and the healing seen. Whoever takes the
-links says that it has, and counts no messages; the second side is the host's own ear at the broker, to which boards
-that talk several times a second fall silent. Must not know what took the links: a hostapd, a proxy or a model.
+Like all faults, they are applied, proven and healed, and the healing is confirmed. The device that cuts the links
+reports doing so, but counts no messages. For independent proof the host listens at the broker, where boards that send
+several messages a second fall silent. Must not depend on what cuts the links: hostapd, a proxy or a model.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from .life import PROOF_WITHIN_S, ActiveFault
 from .links import standing
 from .testbed import FaultTestbed
 
-HEARD_WITHIN_S = 1.0  # boards gossip every 200 ms unless told otherwise
+HEARD_WITHIN_S = 1.0  # boards gossip every 200 ms by default
 SILENT_S = 1.0
-BACK_WITHIN_S = 20.0  # beyond the keep-alive, after which a board gives up a connection that has died unseen
+BACK_WITHIN_S = 20.0  # longer than the keep-alive, after which a board drops a connection that died silently
 LOOK_S = 0.05
 
 
 class Ears:
-    """Who was heard last, and when. `hear` is called by another thread."""
+    """Records when each board was last heard at the broker. `hear` is called from another thread."""
 
     def __init__(self, testbed: FaultTestbed) -> None:
         self._testbed = testbed
@@ -38,7 +38,7 @@ class Ears:
             self._changed.notify_all()
 
     def wait_for(self, boards: Iterable[str], since_ns: int, within_s: float) -> dict[str, bool]:
-        """board -> whether it was heard since then, once all were or the time is out."""
+        """Waits until all boards are heard after `since_ns`, or time runs out. Returns whether each was heard."""
         names = tuple(boards)
 
         def heard() -> dict[str, bool]:
@@ -53,7 +53,7 @@ class Ears:
             return sorted(board for board, last_ns in self._last_ns.items() if last_ns > since_ns)
 
     def silent_s(self, since_ns: int) -> float:
-        """For how long nobody has been heard, counted from then at the earliest."""
+        """Returns how long all boards have been silent, counting from `since_ns` at the earliest."""
         with self._changed:
             return (self._testbed.now_ns() - max([since_ns, *self._last_ns.values()])) / 1e9
 
@@ -74,7 +74,7 @@ def run(life: ActiveFault, rules: Sequence[LinkRule]) -> None:
 
 
 def flap(life: ActiveFault, rules: Sequence[LinkRule]) -> None:
-    """Takes the links away several times. Counters prove it, unless a board is heard at the end of every cut."""
+    """Cuts the links several times. The counters prove the fault, unless a board is heard late in every cut."""
     testbed, stop = life.testbed, life.shared.stop
     times = int(life.fault.parameters.get("times", 3))
     period_s = life.fault.for_s / max(1, times)
@@ -84,13 +84,13 @@ def flap(life: ActiveFault, rules: Sequence[LinkRule]) -> None:
     with testbed.overhear(life.boards, ears.hear) if testbed.link.silences(rules) else nullcontext():
         for number in range(times):
             with standing(life, rules):
-                drained_ns = testbed.now_ns() + int(period_s / 4 * 1e9)  # what was under way has arrived by then
+                drained_ns = testbed.now_ns() + int(period_s / 4 * 1e9)  # messages in transit have arrived by then
                 if number == 0:
                     life.note(FaultStage.APPLIED, {"times": times, "rules": len(rules)})
                 stop.wait(period_s / 2)
                 try:
                     evidence["matched"] += sum(count.matched for count in testbed.link.counts(ids))
-                except RigError as error:  # the other times may show it
+                except RigError as error:  # the other cuts may still prove the fault
                     evidence["error"] = str(error)
                 leaked.intersection_update(ears.heard_since(drained_ns))
             stop.wait(period_s / 2)
@@ -100,12 +100,12 @@ def flap(life: ActiveFault, rules: Sequence[LinkRule]) -> None:
 
 
 def _awake(life: ActiveFault) -> list[str]:
-    """Those that no other fault keeps without power."""
+    """Returns the fault's boards that no other fault keeps off."""
     return [board for board in life.boards if board not in life.shared.holds.held()]
 
 
 def _prove(life: ActiveFault, ears: Ears, listening: Callable[[], bool], rules: Sequence[str]) -> int:
-    """Wait until every board's link is said to be gone and nobody has been heard for long enough; when, or 0."""
+    """Waits until all links are reported down and the boards are silent. Returns the time of proof, or 0 if none."""
     try:
         return _wait_for_silence(life, ears, listening, rules)
     except RigError as error:
@@ -115,7 +115,7 @@ def _prove(life: ActiveFault, ears: Ears, listening: Callable[[], bool], rules: 
 
 def _wait_for_silence(life: ActiveFault, ears: Ears, listening: Callable[[], bool], rules: Sequence[str]) -> int:
     testbed, stop = life.testbed, life.shared.stop
-    deaf_ns = testbed.now_ns()  # until when silence says nothing
+    deaf_ns = testbed.now_ns()  # silence before this time proves nothing
     until_ns = deaf_ns + int(max(life.fault.for_s, PROOF_WITHIN_S) * 1e9)
     while True:
         if not listening():

@@ -1,7 +1,7 @@
-"""Lets supplies sink and come back: the brown-out itself.
+"""Lowers boards' supply voltage and raises it again: an actual brown-out.
 
-Proven by the supply's own reading where the voltage is lowest. What the boards did is told when it is over: they went
-on, or started anew, for whatever reason they give.
+The proof is the supply's own reading at the lowest voltage. Afterwards the fault records whether each board kept
+running or restarted, and the reset cause that it reported.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from ...faults.voltage import between, corners, lowest
 from ...history.types import FaultStage
 from .life import ActiveFault
 
-STEP_S = 0.01  # a supply that takes longer for a command makes fewer and larger steps
-SLACK_V, SLACK = 0.05, 0.02  # by which a reading may be off: so much, or that share of it
+STEP_S = 0.01  # a supply whose commands take longer makes fewer, larger steps
+SLACK_V, SLACK = 0.05, 0.02  # the tolerance of a reading, in volts or as a fraction; the larger one applies
 
 
 def run(life: ActiveFault) -> None:
@@ -23,7 +23,7 @@ def run(life: ActiveFault) -> None:
     known_v = life.shared.sags.own_v
     for board, reading in life.supply.read(life.boards).items():
         if reading.volts:  # one that is off reads 0 V
-            known_v.setdefault(board, round(reading.volts, 2))  # of the first sag: nothing else changes it
+            known_v.setdefault(board, round(reading.volts, 2))  # read at the first sag; only sags change it
     own_v = {board: known_v[board] for board in life.boards if board in known_v}
     boots, starts, from_ns = testbed.watch.boots(life.boards), _starts(life), testbed.now_ns()
     life.note(FaultStage.APPLIED, {**parameters, "last_boots": boots})
@@ -44,7 +44,7 @@ def run(life: ActiveFault) -> None:
 
 
 def _sink(life: ActiveFault, own_v: Mapping[str, float], look: Callable[[], None]) -> bool:
-    """One sag; False where the run is broken off. look: called at the lowest point."""
+    """Carries out one sag, calling `look` at its lowest point. Returns False if the run is aborted."""
     testbed, stop = life.testbed, life.shared.stop
     began_ns = testbed.now_ns()
     course = corners(life.fault.for_s, life.fault.parameters)
@@ -58,10 +58,10 @@ def _sink(life: ActiveFault, own_v: Mapping[str, float], look: Callable[[], None
                 at_s = (testbed.now_ns() - began_ns) / 1e9
                 _set(life, {board: between(before, after, at_s, own) for board, own in own_v.items()})
         if not is_level:
-            _set(life, {board: after.of(own) for board, own in own_v.items()})  # whatever a step has left out
+            _set(life, {board: after.of(own) for board, own in own_v.items()})  # the steps may have stopped short
         if place == bottom:
             look()
-        # A supply that is slow to get there, or to be read, stays there as long as any other.
+        # If the supply was slow to set or read, shift the schedule so that the next segment lasts its full time.
         began_ns += max(0, testbed.now_ns() - began_ns - int(after.at_s * 1e9))
     return True
 
@@ -87,20 +87,20 @@ def _prove(life: ActiveFault, own_v: Mapping[str, float]) -> bool:
     for board, reading in readings.items():
         current = {} if reading.amperes is None else {"amperes": reading.amperes}
         evidence[board] = {"volts": reading.volts, **current, **dict(reading.evidence)}
-    proven = len(low) == len(life.boards)  # a supply that is off reads 0 V, whatever it was told
+    proven = len(low) == len(life.boards)  # a supply that is off reads 0 V at any setting, which proves nothing
     life.record_proof(proven, evidence)
     return proven
 
 
 def _starts(life: ActiveFault) -> dict[str, Any]:
-    """How often each board has started, where its switch counts that."""
+    """Returns how many times each board has started, if its switch counts starts."""
     return {board: state.evidence.get("starts") for board, state in life.testbed.power.state(life.boards).items()}
 
 
 def _what_they_did(
     life: ActiveFault, boots: Mapping[str, int], starts: Mapping[str, Any], from_ns: int
 ) -> dict[str, dict[str, Any]]:
-    """Boards that have started since, or have given up and are about to, tell of a new boot; the others went on."""
+    """Returns what each board did. Waits for the boot of those that restarted, or are degraded and about to restart."""
     now, heard = _starts(life), life.testbed.watch.boots(life.boards)
 
     def anew(boards: Iterable[str]) -> list[str]:

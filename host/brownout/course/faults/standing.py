@@ -1,8 +1,8 @@
-"""Whether a fault that was proven still stands: looked at now and then, and once right before it is healed.
+"""Checks that a proven fault is still in effect, by polling periodically and once just before it is healed.
 
-A hub that gives power back by itself, or a service manager that starts a broker anew, ends a fault before its time, and
-the run then shows less than was planned. What another fault of the same run has given back is nobody's lie. Must not
-act, nor wait for anything but the fault's time: the run goes as it would if nobody looked.
+A hub that restores power by itself, or a service manager that restarts a broker, ends a fault early, and the run then
+tests less than was planned. Something that another fault of the same run restored does not count as ending early. Must
+not act, or wait for anything but the fault's duration: polling must not change the run.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from ...errors import RigError
 from ...history.types import ENDED_EARLY
 from .testbed import FaultTestbed
 
-MOST_LOOKS = 200  # at one fault: each may be a command on a gateway
-BROKERS = "brokers/"  # the path of all that has to do with them
+MOST_LOOKS = 200  # the maximum number of polls per fault, since each may run a command on a gateway
+BROKERS = "brokers/"  # the key prefix for brokers, their bridges and boards' links to them
 
 
 @dataclass(frozen=True)
 class Back:
-    """What no longer is as it was proven, and since when at the latest."""
+    """A resource that came back early, and the latest time at which that can have happened."""
 
     what: str
     since_ns: int
@@ -36,9 +36,9 @@ Poll = Callable[[], Back | None]
 def keep_in_place(
     testbed: FaultTestbed, stop: Signal, for_s: float, look: Poll | None, unproven: Callable[[Mapping[str, Any]], None]
 ) -> None:
-    """Let a fault stand for its time, or until `stop`; `unproven` is told once, with the evidence, where it did not.
+    """Waits for `for_s`, or until `stop` is set. If the fault ends early, calls `unproven` once with the evidence.
 
-    A look that fails says nothing, unless it is the last one: then nobody knows how the fault ended.
+    A poll that fails is ignored, unless it is the last one: then it is unknown whether the fault lasted.
     """
     began_ns = testbed.now_ns()
     until_ns = began_ns + int(for_s * 1e9)
@@ -53,7 +53,7 @@ def keep_in_place(
 
 
 def _ended(look: Poll, began_ns: int, for_s: float, *, is_last: bool) -> dict[str, str]:
-    """The evidence that the fault is over before its time; empty while it stands."""
+    """Returns the evidence that the fault has ended early, or an empty dict while it is in effect."""
     try:
         back = look()
     except RigError as error:
@@ -66,13 +66,13 @@ def _ended(look: Poll, began_ns: int, for_s: float, *, is_last: bool) -> dict[st
 
 @dataclass
 class PowerHolds:
-    """Which faults keep which boards without power; a board is switched on again when the last lets go."""
+    """Tracks which faults keep which boards off. A board is switched on again when the last fault releases it."""
 
     holders: dict[str, set[str]] = field(default_factory=dict)
     lock: threading.Lock = field(default_factory=threading.Lock)
 
     def hold(self, fault: str, boards: Iterable[str]) -> list[str]:
-        """Return the boards that had power until now."""
+        """Holds these boards for a fault. Returns those that no fault held before."""
         with self.lock:
             fresh = [board for board in boards if not self.holders.get(board)]
             for board in boards:
@@ -80,7 +80,7 @@ class PowerHolds:
             return fresh
 
     def release(self, fault: str, boards: Iterable[str]) -> list[str]:
-        """Return the boards that nobody holds any more."""
+        """Releases a fault's hold on these boards. Returns those that are now free."""
         with self.lock:
             free = []
             for board in boards:
@@ -102,14 +102,14 @@ class PowerHolds:
 
 @dataclass
 class Sags:
-    """How low which faults want the supply of which board; the lowest counts."""
+    """Tracks the supply voltage that each fault requests for each board. The lowest request wins."""
 
     own_v: dict[str, float] = field(default_factory=dict)  # board -> its voltage without a fault
     wanted: dict[str, dict[str, float]] = field(default_factory=dict)  # board -> fault -> volts
     lock: threading.Lock = field(default_factory=threading.Lock)
 
     def want(self, fault: str, volts: Mapping[str, float]) -> dict[str, float]:
-        """board -> volts, as this fault wants them now; what they have to be, where that has changed."""
+        """Records the voltages that a fault now requests. Returns the new voltage of each board that must change."""
         changed = {}
         with self.lock:
             for board, wanted_v in volts.items():
@@ -125,13 +125,13 @@ class Sags:
 
 
 def poll_power(testbed: FaultTestbed, boards: Sequence[str], dark: Mapping[str, PowerState]) -> Poll:
-    """Looks at boards that a fault holds, so that no other one gives them power.
+    """Polls the boards that a fault keeps off, to detect power that returns early.
 
-    dark: what their switches said when it was proven. Beside these it is the boards' own word that counts: power may
-    come and go between two looks, and not every switch can be read.
+    dark: each switch's state when the fault was proven.
+    A boot event also counts, because power can come and go between two polls, and not every switch can be read.
     """
     before = testbed.watch.boots(boards)
-    settled: dict[str, int] = {}  # what was told before the cut may arrive until the first look
+    settled: dict[str, int] = {}  # the boots at the first poll; events from before the cut may arrive until then
 
     def look() -> Back | None:
         nonlocal settled
@@ -152,10 +152,10 @@ def poll_power(testbed: FaultTestbed, boards: Sequence[str], dark: Mapping[str, 
 
 
 def has_power(was: PowerState | None, now: PowerState) -> bool:
-    """Whether a board that was without power has it, or had it since.
+    """Whether a board that was off has power now, or has had it in the meantime.
 
-    Its switch may have said "on" all the time: a board can let go of its power by itself. One that said "off" and now
-    says "on" feeds a board that is about to start.
+    Its switch may have reported "on" all along, because a board can cut its own power. A switch that has changed from
+    "off" to "on" is powering a board that is about to start.
     """
     if now.on or was is None:
         return now.on
@@ -166,10 +166,10 @@ def has_power(was: PowerState | None, now: PowerState) -> bool:
 def halts(
     testbed: FaultTestbed, boards: Sequence[str], states: Mapping[str, PowerState]
 ) -> tuple[dict[str, str], Callable[[], list[str]]]:
-    """(things, back), as poll_removed has them, of boards that a trap has halted: silent until they start anew.
+    """Returns `things` and `back` for poll_removed, for boards that a trap has halted. They are silent until restarted.
 
-    states: what their switches said when it was proven. Beside the boards' own word that of switches counts that count
-    starts.
+    states: each switch's state when the fault was proven.
+    A restart is detected by a boot event, or by the switch if it counts starts.
     """
     boots, paths = testbed.watch.boots(boards), dict(zip(restart_keys(boards), boards, strict=True))
 
@@ -186,23 +186,23 @@ def halts(
 
 
 def restart_keys(boards: Iterable[str]) -> list[str]:
-    """The paths that count as restored when these boards restart, which also ends a halt."""
+    """Returns the keys that count as restored when these boards restart, which also ends a halt."""
     return [f"lives/{board}/" for board in boards]
 
 
-# Brokers, bridges, links to them, cables, halts: several faults may have taken the same, and the first to heal gives it
-# back.
+# Brokers, bridges, links to brokers, cables and halts. If several faults remove the same resource, the first one to
+# heal restores it.
 
 
 @dataclass
 class Restored:
-    """What the faults of a run have given back, in that order: paths such as brokers/north/ and cables/b1/."""
+    """The resources that faults have restored, in order, as keys such as brokers/north/ and cables/b1/."""
 
     paths: list[str] = field(default_factory=list)
     lock: threading.Lock = field(default_factory=threading.Lock)
 
     def note(self, paths: Iterable[str]) -> None:
-        """To be called before it is done: whoever looks then may see it at once."""
+        """Must be called before the resources are restored, because a poll may see them come back at once."""
         with self.lock:
             self.paths += paths
 
@@ -211,7 +211,7 @@ class Restored:
             return len(self.paths)
 
     def since(self, count: int, path: str) -> bool:
-        """Whether, after so many others, a fault gave back this, something of it or all that it is a part of."""
+        """Whether a restoration after the first `count` covered this resource, a part of it, or one containing it."""
         with self.lock:
             return any(path.startswith(given) or given.startswith(path) for given in self.paths[count:])
 
@@ -223,9 +223,11 @@ def poll_removed(
     back: Callable[[], Iterable[str]],
     before: int | None,
 ) -> Poll:
-    """things: path -> its name in a sentence. back: which of them are there again.
+    """Polls resources that a fault has removed, to detect any that return early.
 
-    before: how much had been given back when the fault began, where what is given back then comes only later.
+    things: maps each resource's key to a readable name.
+    back: returns the keys of those that have reappeared.
+    before: `restored.count()` when the fault began, if a restoration from that time may only become visible later.
     """
     since = restored.count() if before is None else before
 
@@ -237,5 +239,5 @@ def poll_removed(
 
 
 def serves(was: Mapping[str, Any], now: Mapping[str, Any]) -> bool:
-    """Whether a broker that was killed or stalled serves, or did since."""
+    """Whether a killed or stalled broker is serving again, or has been restarted in the meantime."""
     return bool(now.get("running") and not now.get("stalled")) or was.get("starts") != now.get("starts")

@@ -22,10 +22,10 @@ class FaultTestbed(Protocol):
 
     clock: Clock
     looks_every_s: float  # how often an active fault is checked; infinite if it cannot end by itself
-    may_store_nothing: bool  # the boards' firmware is not ours, and may write nothing for hours
+    may_store_nothing: bool  # the boards run users' own firmware, which may write nothing for hours
     may_send_nothing: bool  # the boards run a program, which need not talk to other boards
 
-    names: tuple[str, ...]  # of the boards that take part
+    names: tuple[str, ...]  # the boards that take part
     rig: Rig
     sites: Sites | None
     watch: Watch
@@ -45,7 +45,7 @@ class FaultTestbed(Protocol):
 
     @property
     def broker(self) -> Broker:
-        """SiteBrokers where the testbed has sites."""
+        """The broker; a SiteBrokers if the testbed has sites."""
 
     @property
     def cable(self) -> Cable: ...
@@ -100,7 +100,7 @@ class FaultTestbed(Protocol):
         """Reopens the serial ports of boards that have power again."""
 
     def states(self) -> AbstractContextManager[StateClient]:
-        """A way to save boards' states and to give them back."""
+        """Opens a client that saves and restores boards' states."""
 
 
 class SiteBrokers(Broker, Protocol):
