@@ -1,1 +1,1 @@
-"""What consoles of other people's firmware say: bytes into lines, and what the lines mean."""
+"""Reads the consoles of third-party firmware: splits bytes into lines, and interprets the lines."""

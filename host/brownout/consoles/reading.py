@@ -1,11 +1,12 @@
-"""Reads from the lines of one board's console when it started, why, and when it crashed.
+"""Finds starts, reset reasons and crashes in the lines of one board's console.
 
     console = Console()
     console.take("rst:0xc (SW_CPU_RESET),boot:0x13 (SPI_FAST_FLASH_BOOT)", 7)
       ->  [Start(7), Reason(7, "SW_CPU_RESET", "software", power_fits=False)]
 
-systems.py has what each system says; here is how its lines follow each other. A boot loader and its application are one
-start. What only quotes an earlier crash is none. Must not know what time it is, nor what a host did but by `cut`.
+systems.py lists what each system prints; this file interprets sequences of lines. A boot loader and its application
+count as one start, and a report of an earlier crash is not a crash. Must not depend on the time, or on the host's
+actions except through `cut`.
 """
 
 from __future__ import annotations
@@ -20,30 +21,30 @@ from .lines import FIRST_WORDS
 from .systems import AGAIN, APPLICATION, LOADER, ROM, SYSTEM, SYSTEMS
 from .tracebacks import Tracebacks
 
-CALM = 10  # lines without a word of a crash, after which another word is another crash
-REPEATS = 3  # the same, where it is the same word
-NEAR = 12  # lines before a start in which addresses mean something
-DOUBTS = 5  # lines behind an odd word in which they do
-BURST = 4  # addresses in lines of a kind that the board does not print otherwise
+CALM = 10  # after this many lines without a crash message, the next such message is a new crash
+REPEATS = 3  # the same limit, for a repeat of the same message
+NEAR = 12  # how many lines before a start are searched for addresses
+DOUBTS = 5  # how many lines after a suspicious word are searched for addresses
+BURST = 4  # this many addresses, in lines that the board does not normally print, suggest a crash
 
 
 @dataclass(frozen=True)
 class Start:
-    """The board started anew."""
+    """The board started or restarted."""
 
     line: int
 
 
 @dataclass(frozen=True)
 class Reason:
-    """The board's own word for why it started. power_fits: one that was just cut off may say this, too.
+    """The reset reason that a board printed. power_fits: whether a power cut could produce this reason.
 
-    is_ahead: it is said before the start, by a chip that feels its voltage fall.
+    is_ahead: the reason was printed before the start, by a chip that detected its voltage falling.
     """
 
     line: int
     word: str
-    kind: str  # of systems.KINDS, or "" for a word that says nothing
+    kind: str  # a key of systems.KINDS, or "" if the word is not recognised
     power_fits: bool
     is_ahead: bool = False
 
@@ -61,13 +62,13 @@ _STARTS = tuple((rank, re.compile(f" ?(?:{text})")) for system in SYSTEMS for ra
 _CRASHES = tuple(
     re.compile(rf"\s*{system.ahead}(?:{'|'.join(system.crashes)})") for system in SYSTEMS if system.crashes
 )
-# In the middle of a line these are a crash only if addresses follow: a chip cuts into what its program was saying.
+# A crash can interrupt a line of the program's output. In mid-line, these count only if addresses follow.
 _CUTS_IN = re.compile(
     r"Guru Meditation Error|abort\(\) was called at PC|\*\*\*ERROR\*\*\* A stack|assert failed: |Exception \(\d+\):"
     r"|Soft WDT reset|\*{3} PANIC \*{3}|\*{5} [A-Z]+ FAULT \*{5}|ZEPHYR FATAL ERROR"
 )
-# Words of handlers that no table has: a crash if registers or addresses follow. If they are all that a line says, a
-# start behind them is enough, or silence.
+# Words from fault handlers that systems.py does not list. They count as a crash if registers or addresses follow. If
+# the line holds nothing else, it is enough that a start or silence follows.
 _FAULT = (
     r"(?:(?:hard|bus|usage|mem(?:ory)? ?manage(?:ment)?)[ _]?fault|stack[ _]overflow|kernel panic"
     r"|unhandled (?:exception|interrupt|trap)|assert\w*[ _]fail\w*)"
@@ -79,7 +80,7 @@ _EARLIER = re.compile(
     r"|\b(?:crash|panic|exception|fault|core ?dump)\b.*\b(?:previous|last|earlier|stored|saved|found)\b",
     re.IGNORECASE,
 )
-# Lines without any of these need no closer look.
+# Lines without any of these words need no further checks.
 _HINTS = (
     *("fault", "panic", "exception", "overflow", "assert", "fatal", "crash", "abort", "wdt", "unhandled"),
     *("core", "run", "boot"),
@@ -94,22 +95,22 @@ _DUMP = re.compile(
 
 
 def kind_of(word: str) -> str:
-    """The kind of reason that a system's word means, "" if none."""
+    """Classifies a reset reason as a key of systems.KINDS. Returns "" if it is not recognised."""
     return next((kind for kind, expression in _KINDS.items() if expression.search(word)), "")
 
 
 def fits_power(word: str) -> bool:
-    """Whether a board may say this after a loss of power, as far as the word alone tells."""
+    """Whether a power loss could produce this reset reason, judging by the word alone."""
     return kind_of(word) not in ("software", "watchdog", "deep-sleep", "crash")
 
 
 def is_start(text: str) -> bool:
-    """Whether only a start prints this line."""
+    """Whether this line is only printed at startup."""
     return _start_in(text) is not None
 
 
 def _start_in(text: str) -> tuple[int, str] | None:
-    """Which line of a start this is, and the reason that it gives."""
+    """For a startup line, returns its stage (such as ROM or LOADER) and the reset reason in it."""
     for rank, start in _STARTS:
         if match := start.match(text):
             return rank, match.groupdict().get("reason") or ""
@@ -117,39 +118,39 @@ def _start_in(text: str) -> tuple[int, str] | None:
 
 
 class Console:
-    """Of one board. own_start(text): whether this is a line that its application prints at each start."""
+    """Interprets one board's console. own_start(text): whether the application prints this line at every start."""
 
     def __init__(self, own_start: Callable[[str], object] = lambda _text: False) -> None:
         self._own_start = own_start
         self._tracebacks = Tracebacks()
         self._traceback_line = 0
-        self._reached = AGAIN  # which of a start's lines came last
-        self._first = ""  # the first of them
-        self._spoken = 0  # lines of the application since then
-        self._loader = False  # a boot loader talks: the next banner is the application's
-        self._low = False  # voltage was low: what starts next started by that
+        self._reached = AGAIN  # the stage that the current start has reached
+        self._first = ""  # the first line of that start
+        self._spoken = 0  # application lines since the last startup line
+        self._loader = False  # a boot loader is printing, so the next banner is the application's
+        self._low = False  # low voltage was reported, which explains the next start
         self._started_low = False
-        self._lists = False  # reasons follow, one a line
-        self._is_kept = False  # power is among them: a chip may have kept the others since another day
-        self._said: set[str] = set()  # what the crash under way has said of itself
-        self._told: Crash | None = None  # a crash that somebody tells, who may mean an earlier one
+        self._lists = False  # a list of reasons follows, one per line
+        self._is_kept = False  # that list includes power, so its other reasons may be left over from earlier resets
+        self._said: set[str] = set()  # the messages of the current crash
+        self._told: Crash | None = None  # a crash message that may refer to an earlier crash
         self._calm = CALM  # lines since then
-        self._earlier = 0  # lines for which a crash is told that was before
-        self._doubtful: Crash | None = None  # may be one
+        self._earlier = 0  # for this many more lines, crash messages refer to an earlier crash
+        self._doubtful: Crash | None = None  # a suspected crash
         self._doubts = 0  # lines since then
-        self._is_fault = False  # its word says so much that a start, or silence, is enough
-        self._is_expected = False  # a start, which its host has made
-        self._dumped: deque[tuple[str, int]] = deque(maxlen=NEAR)  # shape of the last lines, addresses in it
-        self._usual: set[str] = set()  # shapes of lines with addresses that mean nothing
+        self._is_fault = False  # its wording is so clear that a following start, or silence, confirms it
+        self._is_expected = False  # the host has caused the next start
+        self._dumped: deque[tuple[str, int]] = deque(maxlen=NEAR)  # (shape, address count) of recent lines
+        self._usual: set[str] = set()  # shapes of lines whose addresses are normal output
 
     def cut(self) -> None:
-        """Its host has cut its power, or reset it: what comes next is said by a new start, and is no surprise."""
+        """Notes that the host cut the power or reset the board, so the next output is from an expected new start."""
         self._reached, self._first, self._spoken, self._loader = AGAIN, "", 0, False
         self._low = self._started_low = self._is_expected = True
         self._forget_crash()
 
     def take(self, text: str, line: int = 0) -> list[Finding]:
-        """What this line means, and what it says about lines before."""
+        """Returns the findings in this line, and any that it confirms in earlier lines."""
         found = self._start(text, line)
         found += self._reason(text, line)
         if systems.LOW_VOLTAGE.match(text):
@@ -160,7 +161,7 @@ class Console:
         return found
 
     def end(self) -> list[Finding]:
-        """There are no more lines: a board may have halted with its last word."""
+        """Returns the findings at the end of the log, since a board may have halted right after a fault message."""
         return self._believe() if self._is_fault and not self._doubts else []
 
     # Starts.
@@ -196,16 +197,16 @@ class Console:
         return found
 
     def _goes_on(self, rank: int, text: str, word: str) -> bool:
-        """Whether this line belongs to the start before it."""
+        """Whether this line continues the current start, as opposed to beginning a new one."""
         if rank == AGAIN or self._reached == AGAIN:
             return False
         if rank > self._reached or (rank == SYSTEM and self._loader):
             return True
         if self._spoken:
             return False
-        if rank == ROM:  # an ESP32's flash may be late when power comes; a host resets some by opening their port
+        if rank == ROM:  # an ESP32's flash may be slow at power-on, and opening the port resets some chips
             return kind_of(word) == "usb" or "RTCWDT_RTC" in word
-        return text == self._first  # of a silent boot loader and of its application
+        return text == self._first  # a silent boot loader and its application print the same banner
 
     # Reasons.
 
@@ -229,13 +230,13 @@ class Console:
     def _reason_for(self, word: str, line: int, *, first: bool = False) -> Reason:
         kind = kind_of(word)
         if kind == "software" and self._started_low:
-            kind = "brown-out"  # the chip's own answer to low voltage
+            kind = "brown-out"  # the chip reset itself because of low voltage
         return Reason(line, word, kind, self.fits(word, first=first))
 
     def fits(self, word: str, *, first: bool = False) -> bool:
-        """Whether a loss of power may have caused the start that the board gives this reason for.
+        """Whether a power loss could have caused the start for which the board reports this reason.
 
-        first: nothing but the chip itself has spoken since its power came.
+        first: only the chip itself has printed anything since power-on.
         """
         if kind_of(word) == "software":
             return self._started_low
@@ -276,11 +277,11 @@ class Console:
             self._traceback_line = line
         found = self._tracebacks.take(text)
         if found is None or ('"<stdin>"' in found[1] and found[1].count("  File ") == 1):
-            return None  # somebody has typed that
+            return None  # the error came from input at the REPL
         return (Crash(self._traceback_line or line, found[0]),)
 
     def _tell(self, crash: Crash) -> list[Finding]:
-        """A crash says several things about itself, and counts once."""
+        """Reports a crash once, although it usually prints several messages."""
         said = re.sub(r"\d+", "0", crash.what)
         is_news = self._calm >= (REPEATS if said in self._said else CALM)
         self._said = {said} if is_news else self._said | {said}
@@ -292,21 +293,21 @@ class Console:
         return [crash] if is_news else []
 
     def _believe(self) -> list[Finding]:
-        """What looked like a crash is followed by addresses, or by a start."""
+        """Confirms the suspected crash, because addresses or a start have followed it."""
         if self._doubtful is None:
             return []
         return self._tell(self._doubtful)
 
     def _note(self, text: str, addresses: int) -> None:
-        """Remember which lines with addresses this board prints anyway."""
+        """Remembers which lines with addresses are part of this board's normal output."""
         if len(self._dumped) == NEAR and self._dumped[0][1] and len(self._usual) < 200:
             self._usual.add(self._dumped[0][0])
         self._dumped.append((re.sub(r"[\da-fA-F]+", "0", text) if addresses else "", addresses))
 
     def _unknown_crash(self, line: int, *, is_first: bool) -> list[Finding]:
-        """What the last lines before a start that nobody planned mean: a crash that has not been told yet.
+        """Searches the last lines before an unplanned start for a crash that has not been reported yet.
 
-        is_first: nothing is said by a start before this line; others may follow a boot loader's own addresses.
+        is_first: this is the very first line of a start. Later ones may follow addresses printed by a boot loader.
         """
         odd = [at for at, (shape, addresses) in enumerate(self._dumped) if addresses and shape not in self._usual]
         if self._is_expected:

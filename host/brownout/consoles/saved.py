@@ -1,7 +1,7 @@
-"""Reads a console that somebody has saved: starts with their reasons, and crashes, each with its line in the file.
+"""Reads a saved console log, and finds its starts, reset reasons and crashes, each with its line number.
 
-Terminal programs write such files in several encodings, and put the time of day in front of each line. Must not judge
-more than the lines themselves say: nobody knows what was done to that board.
+Terminal programs save logs in various encodings, and may prefix each line with a timestamp. Must not conclude more than
+the lines themselves show, because it is unknown what was done to the board.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from typing import Any
 from .lines import LineReader
 from .reading import Console, Crash, Reason, Start
 
-SAMPLE_BYTES = 64 * 1024  # tell how the file is written
+SAMPLE_BYTES = 64 * 1024  # how much is read to detect the file's encoding and timestamps
 MARKS = {b"\xef\xbb\xbf": "utf-8-sig", b"\xff\xfe": "utf-16", b"\xfe\xff": "utf-16"}
 DAY = r"(?:\w{3},? )?(?:\d{4}[-/.]\d\d[-/.]\d\d|\d\d?[-/.]\d\d?[-/.]\d{2,4}|\w{3} +\d{1,2}(?: \d{4})?)"
 CLOCK = r"\d\d?:\d\d:\d\d(?:[.,:]\d{1,6}){0,2}(?: ?[AP]M)?(?: ?(?:Z|[+-]\d\d:?\d\d))?"
 SECONDS = r"(?:\d+\.\d{3,9}|1\d{9})"  # since the program began, or since 1970
 TIME = rf"\+?(?:(?:{DAY}[ T,_-]*)?{CLOCK}(?: \d{{4}})?|{SECONDS}(?: {SECONDS})?)"
-# What Arduino's and PlatformIO's monitors, CoolTerm, Tera Term, minicom, tio, grabserial, `ts`, RTT Viewer, pyterm,
-# SSCOM and Brownout put there. `between`: it and the text; the same in each line of a file.
+# The line prefixes of Arduino's and PlatformIO's monitors, CoolTerm, Tera Term, minicom, tio, grabserial, `ts`, RTT
+# Viewer, pyterm, SSCOM and Brownout. `between` is the separator before the text, the same in every line of a file.
 STAMP = re.compile(
     rf"(?:[\[(]{TIME}[\])]|{TIME}(?=\s|$)|\d\d(?=> ))"
     r"(?P<between>(?: ?\[?[RT]X\]?)?(?: - INFO)?(?: ?(?:->|[>|:;,#-])(?=\s|$))?[ \t]?|收←◆)"
@@ -37,17 +37,17 @@ class SavedStart:
 
     @property
     def reason(self) -> Reason | None:
-        """The one that tells most: what a loss of power cannot cause, or what the chip said first."""
+        """The most informative reason: one that a power loss cannot explain, or else the first that was printed."""
         return next((one for one in self.reasons if not one.power_fits), next(iter(self.reasons), None))
 
 
 @dataclass
 class SavedConsole:
-    """lines: of the file."""
+    """The findings in a saved log. lines: the number of lines in the file."""
 
     starts: list[SavedStart] = field(default_factory=list)
     crashes: list[Crash] = field(default_factory=list)
-    low_voltage: list[int] = field(default_factory=list)  # lines that tell of it
+    low_voltage: list[int] = field(default_factory=list)  # the numbers of the lines that report low voltage
     lines: int = 0
 
     def document(self) -> dict[str, Any]:
@@ -63,7 +63,7 @@ class SavedConsole:
 
 
 def read_console(path: Path) -> SavedConsole:
-    """OSError where the file cannot be read."""
+    """Raises OSError if the file cannot be read."""
     saved, console, reader = SavedConsole(), Console(), LineReader()
     for number, row in enumerate(_rows(path), 1):
         saved.lines = number
@@ -88,11 +88,11 @@ def _keep(saved: SavedConsole, finding: Start | Reason | Crash) -> None:
 
 
 def _rows(path: Path) -> Iterator[str]:
-    """Its lines, without what a terminal program has put in front of most of them."""
+    """Yields the file's lines. If most of them have a terminal program's prefix, it is removed."""
     with path.open("rb") as file:
         sample = file.read(SAMPLE_BYTES)
     encoding = next((name for mark, name in MARKS.items() if sample.startswith(mark)), "")
-    if not encoding:  # text in two bytes a letter has a zero in every second
+    if not encoding:  # in UTF-16 text, every second byte is usually zero
         halves = [sample[first::2].count(0) * 4 > len(sample) for first in (0, 1)]
         encoding = "utf-16-le" if halves == [False, True] else "utf-16-be" if halves == [True, False] else "utf-8"
     errors = "surrogateescape" if encoding.startswith("utf-8") else "replace"

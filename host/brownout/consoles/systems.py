@@ -1,8 +1,8 @@
-r"""What the systems of small boards say by themselves: when they start, why, and when they crash. Tables only.
+r"""Tables of what embedded systems print when they start, about their reset reason, and when they crash.
 
-An expression fits from the beginning of a line, or behind what the system's own log puts ahead of it. So a line that
-only quotes a crash, such as "last time: Guru Meditation Error ...", is none. Texts are from the sources that are named,
-across versions; words of applications stand nowhere here. How lines follow each other is reading.py's.
+An expression matches at the beginning of a line, or after the system's own log prefix. So a line that only quotes a
+crash, such as "last time: Guru Meditation Error ...", does not match. The texts come from several versions of the named
+sources, never from applications. reading.py interprets sequences of lines.
 """
 
 from __future__ import annotations
@@ -10,20 +10,20 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-# One start has several of these, in this order: of the chip, its boot loader, the system, and what runs on it.
+# The stages of one start, in order: the chip's ROM, the boot loader, the system, and the application.
 ROM, LOADER, SYSTEM, APPLICATION = range(4)
-AGAIN = -1  # a program that starts anew by itself, without the chip
-LAB = -2  # the virtual lab runs a board's command again, before the chip says anything
+AGAIN = -1  # a program restarts by itself, without a chip reset
+LAB = -2  # the virtual lab reruns a board's command; this comes before any output of the chip
 
 TIME = r"(?:\[[^\]]{1,40}\] ?){0,3}"  # [00:00:09.038,299] or [  372.381000] [CPU0] or [ALERT]
-ESP_TIME = r"\([\d:. -]+\)"  # since the start, or of the day
+ESP_TIME = r"\([\d:. -]+\)"  # time since the start, or time of day
 
 
 @dataclass(frozen=True)
 class System:
-    """ahead: what its log puts in front of a crash. starts: (which of a start's lines, expression).
+    """The messages of one system. ahead: its log's prefix before a crash message. starts: (stage, expression) pairs.
 
-    A group `reason` is the system's word for why it started.
+    A group named `reason` captures the reset reason.
     """
 
     name: str
@@ -34,7 +34,7 @@ class System:
 
 SYSTEMS = (
     System(
-        "ESP32 with ESP-IDF or Arduino",  # components/{esp_system,esp_libc,freertos,heap}; no source has the ROM
+        "ESP32 with ESP-IDF or Arduino",  # components/{esp_system,esp_libc,freertos,heap}; ROM: no source
         ahead=rf"(?:E {ESP_TIME} (?:task_wdt|esp_system\w*|cache_err): )?",
         starts=(
             (ROM, r"rst:0x[\da-f]+ \((?P<reason>\w+)\)"),
@@ -60,7 +60,7 @@ SYSTEMS = (
             r"Undefined behavior of type ",
             r"Fatal error: [ID]RAM0 PMS ",
             r"Panic handler entered multiple times\.",
-            r"ELF file SHA256: ",  # where the console begins late; a start says so in its log
+            r"ELF file SHA256: ",  # if the log begins mid-crash; at startup this line has a log prefix
         ),
     ),
     System(
@@ -164,7 +164,7 @@ SYSTEMS = (
     ),
     System("Raspberry Pi Pico's SDK", crashes=(r"\*{3} PANIC \*{3}",)),  # pico_platform/panic.c
     System(
-        "MicroPython",  # ports/*/main.c, stm32/boardctrl.c, stm32_it.c. Tracebacks are tracebacks.py's.
+        "MicroPython",  # ports/*/main.c, stm32/boardctrl.c, stm32_it.c. tracebacks.py handles tracebacks.
         starts=((AGAIN, r"(?:MPY|PYB): (?P<reason>soft reboot)"),),
         crashes=(
             r"A fatal error occurred\. The crash dump printed below",
@@ -175,7 +175,7 @@ SYSTEMS = (
         ),
     ),
     System(
-        "CircuitPython",  # main.c, supervisor/shared/safe_mode.c. Tells of a crash after its restart, and only then.
+        "CircuitPython",  # main.c, supervisor/shared/safe_mode.c. Reports a crash only after the restart.
         starts=((SYSTEM, r"(?:Running in safe mode! )?Auto-reload is o(?:n|ff)\."),),
         crashes=(
             r".*\bCircuitPython (?:core )?code crashed hard\.",
@@ -236,7 +236,7 @@ SYSTEMS = (
     System("Realtek's SDK", crashes=(r"RTL\d+\w*\[HAL\]: Hard Fault Error",)),
     System("LibreTiny", starts=((SYSTEM, r"(?:I \[ *[\d.]+\] )?LibreTiny v\d"),)),
     System(
-        "Teensy",  # cores/teensy4/CrashReport.cpp; told after the restart, and only then
+        "Teensy",  # cores/teensy4/CrashReport.cpp; reports a crash only after the restart
         crashes=(r" *A problem occurred at \(system time\) ",),
     ),
     System(
@@ -261,7 +261,7 @@ SYSTEMS = (
         ),
     ),
     System(
-        "C and C++ libraries",  # newlib and picolibc, glibc, lwIP, libstdc++; what people print for FreeRTOS
+        "C and C++ libraries",  # newlib and picolibc, glibc, lwIP, libstdc++; common FreeRTOS handlers
         crashes=(
             r"assertion \".*\" failed: file ",
             r"(?:\*{3} )?[Aa]ssertion failed: .+\bline \d+",
@@ -279,32 +279,32 @@ SYSTEMS = (
     ),
 )
 
-# What a start says after its first lines of why it began.
+# Reset reasons that are printed after the first lines of a start.
 REASONS = re.compile(
     r"reset caused by:$"  # Zephyr's shell; a line "- watchdog" for each follows
-    r"|(?!.*\b(?:[Ll]ast|[Pp]revious)\b).*?"  # a board may keep those of other days
+    r"|(?!.*\b(?:[Ll]ast|[Pp]revious)\b).*?"  # a board may also print stored reasons of earlier resets
     r"(?i:\b(?:reset|restart|reboot|boot)[ _-]?(?:reason|cause))\b[\"']?\s*(?:[:=]|is|was)\s*[\"']?"
     r"(?P<reason>[^\"'{},;]*[^\"'{},;\s])"
 )
 LISTED = re.compile(r"- (?P<reason>[\w -]+)$")
 
-# A chip that tells of low voltage has done what it should.
+# A low-voltage warning is correct behaviour, not a crash.
 LOW_VOLTAGE = re.compile(rf"(?:E {ESP_TIME} \w+: )?Brownout detector was triggered|.*\b[Uu]nder-?voltage detected")
 
-# What boot loaders say between their own banner and that of the application, which may look the same.
+# What boot loaders print between their own banner and the application's, which may look the same.
 LOADERS = re.compile(
     r"(?:Starting (?:Direct-XIP )?bootloader|Starting swap using|Boot source: |(?:Primary|Secondary) (?:image|slot): "
     r"|Image index: \d|Swap type: |Image \d+ (?:upgrade|copying|loaded|in slot|RAM)|Bootloader chainload"
     r"|Jumping to the (?:first )?image slot"  # MCUboot
     r"|Attempting to boot |Firmware signature verified|Booting TF-M|\[Sec Thread\])"  # nRF Connect SDK, TF-M
 )
-# What an ESP32's ROM says in one start: no word of an application.
+# What an ESP32's ROM prints during a start. These lines do not count as application output.
 ROM_LINES = re.compile(
     r"ets[ _]|ESP-ROM:|Build:|rst:0x|configsip:|SPIWP:|clk_drv:|mode:|load:|tail |entry |flash read err|invalid header"
     r"|csum err|Saved PC:|waiting for download"
 )
 
-# Why a chip started, by any system's word for it; the first that fits. What can cause it is reading.py's.
+# Classifies reset reasons across systems; the first match wins. reading.py decides which a power loss can cause.
 KINDS = {
     "brown-out": r"brown|voltage|glitch|\bbor|(?:_|\b)bod(?:_|\b)|dipped",
     "watchdog": r"wdt|wdo?g|watch ?dog|timer group|cause:4",

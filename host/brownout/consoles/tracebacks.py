@@ -1,7 +1,7 @@
-"""Finds tracebacks in what a board's console says: each is a program that has ended with an error.
+"""Finds Python tracebacks in a board's console output. Each means that a program ended with an error.
 
-No end is one that somebody made by Ctrl-C, nor one of a flash or a heap that has failed: then the board goes on without
-its node, and says so in the line before. Must not know what a program is for.
+Two kinds are ignored: those caused by Ctrl-C, and those from a flash or heap failure, after which the board runs on
+without its node and reports that in the preceding line. Must not depend on what the program does.
 """
 
 from __future__ import annotations
@@ -10,25 +10,25 @@ import re
 
 HEAD = "Traceback (most recent call last):"
 GOES_ON = "brownout: degraded"  # firmware/brownout_node/shell.py
-MOST_LINES = 100  # of one traceback
+MOST_LINES = 100  # per traceback
 PLACE = re.compile(r'  File "(?:.*/)?([^"]+)", line (\d+)')
 
-# In modules that were stripped for a board's heap (NAME.mpy), functions have names that mean nothing; see
-# flashing/short_names.py. Their line numbers are those of the sources.
+# Modules that were stripped to save heap (NAME.mpy) have meaningless function names; see flashing/short_names.py. Their
+# line numbers still match the sources.
 NAMELESS = re.compile(r'(  File "(?:.*/)?brownout_node/[^"]+\.mpy", line \d+), in \S+')
 
 
 class Tracebacks:
-    """Those of one board, as its lines come."""
+    """Finds the tracebacks of one board, line by line."""
 
     def __init__(self) -> None:
         self._lines: list[str] = []
         self._before = ""
 
     def take(self, line: str) -> tuple[str, str] | None:
-        """(error and its place, the traceback), where this line is the last of one."""
+        """Returns (error with its location, full traceback) if this line completes a traceback."""
         if not self._lines:
-            # Where not even a traceback finds room, a MemoryError comes alone.
+            # If there is no memory even for a traceback, the MemoryError line appears alone.
             if HEAD not in line and not line.startswith("MemoryError"):
                 self._before = line or self._before
                 return None

@@ -1,1 +1,1 @@
-"""What happened in a run, as plain data, and the folder that keeps it. Must not judge it."""
+"""The history of a run as plain data, and the folder that stores it. Must not judge it."""

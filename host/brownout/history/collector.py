@@ -1,4 +1,4 @@
-"""Switches Python's collector of cycles off, or slows it down, while much is made that stays."""
+"""Disables or slows Python's cyclic garbage collector while many long-lived objects are created."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ SELDOM = 50_000
 
 @contextmanager
 def without_collector() -> Iterator[None]:
-    """Switched on, it would go through all that is read, again and again, and find nothing to free."""
+    """Disables the collector, which would otherwise scan all loaded data repeatedly and find nothing to free."""
     was_on = gc.isenabled()
     gc.disable()
     try:

@@ -1,12 +1,12 @@
-"""Records which events arrived: drops duplicates, finds gaps, puts boots in order.
+"""Tracks which events have arrived: drops duplicates, finds gaps, and puts boots in order.
 
-Pure: no threads, no sockets. Must not judge what a gap means for a verdict; it only says what never arrived and why.
+Pure: no threads, no sockets. Must not judge what a gap means for a verdict; it only reports what never arrived and why.
 
-A board's safety events leave by serial, the others by MQTT; each channel keeps its order and repeats what was not
-acknowledged. So a number missing after the last one of its channel is no gap, but a tail that was in RAM when power
-went. Numbers missing between two consecutive serial events can only have left by MQTT. While nobody listens at the
-cable (a board restarted while it was flashed), events that no longer fit into the board's ring leave by MQTT, in order
-too: then what is missing after the last safety event, on either channel, is a tail.
+A board sends safety events over serial and the others over MQTT; each channel keeps its order and resends
+unacknowledged events. So numbers missing after the last event of their channel are not a gap, but a tail that was still
+in RAM at a power cut. Numbers missing between two consecutive serial events must have gone over MQTT. While the host is
+not reading the cable (a board restarted while being flashed), events that overflow the board's ring go over MQTT, also
+in order. In that case, anything missing after the last safety event on either channel is a tail.
 """
 
 from __future__ import annotations
@@ -25,19 +25,19 @@ from .types import SAME_COUNT, BoardEvent, Gap
 
 SERIAL = "serial"
 MQTT = "mqtt"
-MOST_BOOTS = 10_000  # of one board in one run
-MOST_GAPS = 10_000  # of one boot that are listed; the others are summed up
-# Kinds that a board may leave out. Firmware of earlier runs, which replays load, does not say.
+MOST_BOOTS = 10_000  # per board and run
+MOST_GAPS = 10_000  # listed per boot; the rest are merged into one
+# Kinds that a board may leave out. The firmware of older runs, which replays load, does not define LESSER.
 _MAY_BE_LEFT_OUT = frozenset(getattr(telemetry, "LESSER", EVENTS))
-# Kinds that leave by MQTT although the board has a cable.
+# Kinds that are sent over MQTT even if the board has a cable.
 _LESSER_KINDS = frozenset(EVENTS[number][1] for number in telemetry.BY_MQTT)
 
 
 def left_out(sequence: int, events: str) -> dict[int, str]:
-    """Number -> kind of the events that a `left_out` with this number names; ValueError if that is impossible."""
+    """Decodes the `left_out` event numbered `sequence` into number -> kind. Raises ValueError if it is impossible."""
     found = {}
     for high, low, kind in struct.iter_unpack("3B", bytes.fromhex(events)):
-        number = sequence - 1 - ((sequence - 1 - (high << 8 | low)) & 0xFFFF)  # the last before with these low bits
+        number = sequence - 1 - ((sequence - 1 - (high << 8 | low)) & 0xFFFF)  # latest earlier one with these low bits
         if kind not in _MAY_BE_LEFT_OUT or number < 2:
             raise ValueError(f"event {sequence} says that event {number}, of kind {kind}, was left out before it")
         found[number] = EVENTS[kind][1]
@@ -46,7 +46,7 @@ def left_out(sequence: int, events: str) -> dict[int, str]:
 
 @dataclass
 class BootRecord:
-    """The numbers of the events that arrived of one boot of one board."""
+    """The sequence numbers that have arrived from one boot of one board."""
 
     upto: int = 0  # all numbers up to this one have arrived
     beyond: set[int] = field(default_factory=set)  # later ones that have arrived, with gaps before them
@@ -59,7 +59,7 @@ class BootRecord:
         return number <= self.upto or number in self.beyond
 
     def note(self, number: int) -> bool:
-        """Take a number; False where it has been here before."""
+        """Records a number. Returns False if it is a duplicate."""
         if number == self.upto + 1:
             self.upto = number
             while self.beyond and self.upto + 1 in self.beyond:
@@ -72,10 +72,10 @@ class BootRecord:
         return True
 
     def follow(self, previous: int, sequences: Iterable[int]) -> None:
-        """Takes the numbers of one serial frame. previous: the last event before them that the board still keeps.
+        """Records the numbers in one serial frame. previous: the last event before them that the board still holds.
 
-        All before `previous` is acknowledged. So the frame continues the stream, unless `previous` never arrived;
-        numbers that the stream skips have left by MQTT.
+        Everything before `previous` is acknowledged. So the frame continues the stream, unless `previous` never
+        arrived. Numbers that the stream skips were sent over MQTT.
         """
         if previous > self.contiguous:
             return
@@ -90,11 +90,11 @@ class BootRecord:
         return spans.between(self.beyond, self.upto)
 
     def awaited(self) -> int:
-        """How many numbers the holes have."""
+        """The total count of numbers in the holes."""
         return max(self.beyond, default=self.upto) - self.upto - len(self.beyond)
 
     def missing(self) -> list[Span]:
-        """Numbers that will never arrive though their channel went on."""
+        """Numbers that will never arrive, because their channel has already delivered later ones."""
         holes = self.holes()
         by_mqtt = spans.common(holes, self.left_by_mqtt)
         others = spans.without(holes, self.left_by_mqtt)
@@ -109,7 +109,7 @@ class EventRecord:
         self._boards: dict[str, dict[int, BootRecord]] = {}
         self._order: dict[str, list[int]] = {}
         self._heard: dict[str, int] = {}  # board -> boot of its last serial frame
-        self.turned_away = 0  # events of boots beyond MOST_BOOTS
+        self.turned_away = 0  # how many events were dropped because of MOST_BOOTS
 
     def add(
         self,
@@ -120,10 +120,10 @@ class EventRecord:
         previous: int | None = None,
         refused: Iterable[tuple[int, int]] = (),
     ) -> list[BoardEvent]:
-        """Take decoded events; return those that are new. previous: of a serial frame, see BootRecord.follow.
+        """Records decoded events, and returns the new ones.
 
-        refused: (boot, sequence) of events in the same batch that cannot be read. They are missing, and to send them
-        again would not help.
+        previous: set for a serial frame; see BootRecord.follow.
+        refused: (boot, sequence) of unreadable events in the batch. They are missing, but resending would not help.
         """
         fresh: list[BoardEvent] = []
         numbers: dict[int, list[int]] = {}
@@ -168,12 +168,12 @@ class EventRecord:
         return fresh
 
     def acknowledged(self, board: str) -> tuple[int, int] | None:
-        """(boot, number) up to which all that went by this board's cable has arrived; 0: the start is missing."""
+        """Returns (boot, number) up to which all serial events have arrived; number is 0 if the start is missing."""
         boot = self._heard.get(board)
         return None if boot is None else (boot, self._boards[board][boot].contiguous)
 
     def _place(self, board: str, boot: int) -> None:
-        """Inserts a boot in the order of arrival; within one count of boots, in the order of numbers."""
+        """Inserts a boot in order of arrival, except that boots of the same count are ordered by number."""
         order = self._order.setdefault(board, [])
         at = len(order)
         while at and 0 < order[at - 1] - boot < SAME_COUNT:
@@ -184,7 +184,7 @@ class EventRecord:
         return list(self._order.get(board, ()))
 
     def in_order(self, events: Iterable[BoardEvent]) -> list[BoardEvent]:
-        """Events that were taken: by board, then order of boots, then number."""
+        """Sorts events that were recorded here: by board, then by order of boots, then by number."""
         places = {(board, boot): at for board, order in self._order.items() for at, boot in enumerate(order)}
         return sorted(events, key=lambda event: (event.board, places[event.board, event.boot], event.sequence))
 
@@ -209,7 +209,7 @@ class EventRecord:
         if not record.has(1):
             return [Gap(board, boot, 0, 0, "its boot event never arrived")]
         fallen = spans.merged(record.lost)
-        # Events that fell out of the ring may have left by the cable before, without an acknowledgement.
+        # Events that were overwritten in the ring may still have arrived over the cable, unacknowledged.
         gone = spans.common(fallen, record.holes())
         gaps = [Gap(board, boot, first, last, "fell out of the board's ring") for first, last in gone]
         lost = spans.without(record.missing(), fallen)

@@ -1,9 +1,9 @@
-"""Writes a run's folder while the run lasts, so that it can be read even if the host is killed; and reads it.
+"""Reads and writes a run's folder. It is written during the run, so that it is readable even if the host is killed.
 
-Operations, faults, events and gaps are appended line by line, each handed to the system at once, events within some
-milliseconds (writer.py). Faults are forced to the disk before they are applied, because healing after a crash reads
-them. At the end the events become `events.parquet`. In an interrupted folder a torn last line is dropped, and named in
-the manifest's `damage`. Must not judge anything, and must not change what it was given.
+Operations, faults, events and gaps are appended line by line without buffering, except that events wait a few
+milliseconds (writer.py). Faults are synced to disk before they are applied, because healing after a crash reads them.
+At the end the events become `events.parquet`. In an interrupted run, a torn last line is dropped and listed in the
+manifest's `damage`. Must not judge anything, and must not alter the data that it is given.
 
     manifest.json  plan.json  verdict.json      documents, replaced as a whole by rename
     faults.jsonl   history.jsonl   gaps.jsonl   appended
@@ -35,7 +35,7 @@ from .writer import EventWriter, encode
 EVENTS_LIVE = "events.jsonl"
 REPORT = "report.html"
 
-# The columns of the events, in the file that is appended and in Parquet. `fields` is a JSON object.
+# The columns of the events, in both events.jsonl and Parquet. `fields` is a JSON object.
 EVENT_COLUMNS = {
     "board": "VARCHAR",
     "boot": "BIGINT",
@@ -47,21 +47,21 @@ EVENT_COLUMNS = {
     "received_ns": "BIGINT",
     "channel": "VARCHAR",
 }
-POSSIBLE = f"now_ms BETWEEN 0 AND {MOST_MS}"  # later times do not fit as nanoseconds; none is recorded today
-LACKING = " OR ".join(f"{name} IS NULL" for name in EVENT_COLUMNS)  # DuckDB's word for a value that does not fit
+POSSIBLE = f"now_ms BETWEEN 0 AND {MOST_MS}"  # later times overflow as nanoseconds; new runs never record any
+LACKING = " OR ".join(f"{name} IS NULL" for name in EVENT_COLUMNS)  # DuckDB reads an unfit value as NULL
 EVENTS_AT_ONCE = 20_000
 
 
-# What the two lines of an operation say of it, beside their times: as it is asked, and as it ends.
+# The fields of an operation's two lines, besides their times: at its invocation, and at its completion.
 ASKED = ("process", "client", "request", "operation", "key", "value", "expected", "board")
 ANSWERED = ("board", "result", "status", "height", "answered")
 
 
 class _Appender:
-    """One file of JSON lines; every append is one write, handed to the system before it returns.
+    """One JSON Lines file. Each append is a single unbuffered write.
 
-    The disk's first error is kept as `error`, and nothing more is written: callers are threads of boards and clients,
-    which could not handle it. RunFolder.confirm raises it.
+    The first disk error is stored in `error`, and nothing more is written. The callers are threads of boards and
+    clients, which could not handle the error, so RunFolder.confirm raises it.
     """
 
     def __init__(self, path: Path) -> None:
@@ -83,7 +83,7 @@ class _Appender:
                 if self._file is None:
                     self._file = self.path.open("ab", buffering=0)
                 written = 0
-                while written < len(data):  # a disk that gets full takes a part
+                while written < len(data):  # a nearly full disk accepts only part of a write
                     written += self._file.write(data[written:])
                 if force:
                     os.fsync(self._file.fileno())
@@ -98,7 +98,7 @@ class _Appender:
 
 
 def _first_free(base: Path, stem: str) -> Path:
-    """Makes a folder with the first free name: STEM, STEM-2 ... Two runs may begin in the same second."""
+    """Creates a folder with the first free name of STEM, STEM-2 ..., since two runs may begin in the same second."""
     for attempt in range(1, 1000):
         path = base / (stem if attempt == 1 else f"{stem}-{attempt}")
         try:
@@ -125,9 +125,9 @@ class RunFolder:
 
     @classmethod
     def create(cls, base: Path, campaign: str, seed: int, *, at: time.struct_time | None = None) -> RunFolder:
-        """Make a new folder below `base`, named after the time (UTC), the campaign and the seed."""
+        """Creates a folder in `base`, named after the time (UTC), the campaign and the seed."""
         stem = f"{time.strftime('%Y%m%dT%H%M%SZ', at or time.gmtime())}-{campaign}-{seed}"
-        table_files.check(base)  # before there is a run that cannot be read
+        table_files.check(base)  # fail now, rather than record a run that cannot be read
         try:
             base.mkdir(parents=True, exist_ok=True)
             path = _first_free(base, stem)
@@ -139,7 +139,7 @@ class RunFolder:
     # Documents.
 
     def write_document(self, name: str, document: Mapping[str, Any]) -> Path:
-        """Replace one JSON document as a whole: a reader sees the old or the new one."""
+        """Replaces one JSON document atomically: a reader sees either the old or the new one."""
         path = self.path / name
         write_text(path, json.dumps(document, indent=1, ensure_ascii=False) + "\n")
         return path
@@ -153,10 +153,10 @@ class RunFolder:
     def write_verdict(self, verdict: Mapping[str, Any]) -> Path:
         return self.write_document(VERDICT, verdict)
 
-    # Appended live.
+    # Files that are appended to during the run.
 
     def append_operation_invoke(self, operation: Operation) -> int:
-        """Note that an operation is about to be sent. Returns its index in this run."""
+        """Records that an operation is about to be sent. Returns its index in this run."""
         with self._index_lock:
             index = len(self._indexes)
             self._indexes[(operation.client, operation.request)] = index
@@ -165,35 +165,35 @@ class RunFolder:
         return index
 
     def append_operation_complete(self, operation: Operation) -> None:
-        """Note how an operation ended; it must have been invoked. `board` may have changed (the one asked last)."""
+        """Records the outcome of an invoked operation. Its `board` may have changed to the last one that was asked."""
         with self._index_lock:
             index = self._indexes[(operation.client, operation.request)]
         ended = {"type": str(operation.outcome), "index": index, "time_ns": operation.finished_ns}
         self._operations.append([ended | {name: getattr(operation, name) for name in ANSWERED}])
 
     def append_fault(self, record: FaultRecord) -> None:
-        """Journal one stage of a fault; on return it is on the disk."""
+        """Records one stage of a fault, and syncs it to disk."""
         self._faults.append([asdict(record)], force=True)
 
     def append_events(self, events: Sequence[BoardEvent]) -> None:
-        """Append a batch of decoded events. The same event may come twice; the reader keeps one."""
+        """Appends a batch of decoded events. Duplicates are allowed, since readers drop them."""
         self._events.append(events)
 
     def flush(self) -> None:
-        """On return all events that were appended are with the system."""
+        """Waits until all appended events have been passed to the operating system."""
         self._events.flush()
 
     def append_gap(self, gap: Gap) -> None:
         self._gaps.append([asdict(gap)])
 
     def confirm(self) -> None:
-        """OSError if the disk refused something: a verdict would rest on half of what happened."""
+        """Raises OSError if any write has failed, because a verdict would then rest on an incomplete record."""
         for file in self._files:
             if file.error is not None:
                 raise OSError(file.error.errno, file.error.strerror, str(file.path)) from file.error
 
     def finish(self, manifest: Mapping[str, Any], gaps: Iterable[Gap] = ()) -> None:
-        """Close the run: note the gaps, convert the events to Parquet, and write the final manifest last."""
+        """Closes the run: records the gaps, converts the events to Parquet, and finally writes the manifest."""
         for gap in gaps:
             self.append_gap(gap)
         self.close()
@@ -206,7 +206,7 @@ class RunFolder:
         self.write_manifest({**manifest, **counted, **told})
 
     def close(self) -> None:
-        """Close the files; what was appended stays readable."""
+        """Closes the files. Everything that was appended remains readable."""
         self._events.close()
         for file in self._files:
             file.close()
@@ -223,11 +223,11 @@ def load(
     *,
     recordings: bool = False,
 ) -> History:
-    """The history of a run, complete or interrupted. UsageError where the folder is not one of a run.
+    """Loads the history of a complete or interrupted run. Raises UsageError if the folder does not hold a run.
 
-    kinds: only the events of these kinds, for what does not need the others and has millions of them.
-    tables: a connection of the caller's, since to open one takes longer than to read a short run.
-    recordings: with the pieces of boards' recordings, most of what real boards tell; only a replay reads them.
+    kinds: load only events of these kinds, which helps if there are millions of others.
+    tables: the caller's DuckDB connection, since opening one takes longer than reading a short run.
+    recordings: also load the boards' recordings. They are most of real boards' data, and only a replay needs them.
     """
     manifest = read_document(folder, MANIFEST)
     if not manifest:
@@ -252,7 +252,7 @@ def load(
         gaps += strays
     if damage:
         manifest = {**manifest, "damage": damage}
-    if plan.get("under_test") and "crashes" not in manifest:  # the run goes on, or its host was killed
+    if plan.get("under_test") and "crashes" not in manifest:  # the run is in progress, or its host was killed
         manifest = {**manifest, "crashes": [_crash(event) for event in events if event.kind == "crash"]}
     return History(operations, events, faults, gaps, manifest, plan)
 
@@ -262,7 +262,7 @@ def _crash(event: BoardEvent) -> dict[str, Any]:
 
 
 def _refuse_half(folder: Path, manifest: Mapping[str, Any], operations: Sequence[Operation]) -> None:
-    """UsageError if a finished run lacks its plan or operations: checks would give definite and wrong verdicts."""
+    """Raises UsageError if a finished run lacks its plan or operations, which would cause confident, wrong verdicts."""
     if not (folder / PLAN).exists():
         raise UsageError(f"{folder}: its {PLAN} is missing, and the run had one; copy the whole folder")
     told = manifest.get("operations", len(operations))
@@ -271,7 +271,7 @@ def _refuse_half(folder: Path, manifest: Mapping[str, Any], operations: Sequence
 
 
 def read_faults(folder: Path, damage: list[str] | None = None) -> list[FaultRecord]:
-    """The journal of faults alone: what healing after a crash needs. damage: takes the names of torn lines."""
+    """Reads only the fault records, as needed for healing after a crash. damage: collects notes on torn lines."""
     with parts.reading(folder / FAULTS):
         return [
             FaultRecord(**{**line, "stage": FaultStage(line["stage"]), "boards": tuple(line["boards"])})
@@ -293,7 +293,7 @@ def _operations(lines: Iterable[dict[str, Any]], damage: list[str]) -> list[Oper
         operation.outcome = Outcome(line["type"])
         operation.finished_ns = line["time_ns"]
         for name in ANSWERED:
-            setattr(operation, name, line.get(name))  # older runs do not say who answered
+            setattr(operation, name, line.get(name))  # older runs do not record `answered`
     return list(operations.values())
 
 
@@ -327,7 +327,7 @@ def _read_events(
 
 
 class _Same(dict[Any, Any]):
-    """Keeps one object of equal texts and numbers: most come from several boards, each time anew."""
+    """Interns strings and numbers to save memory, since most values arrive again from several boards."""
 
     def __missing__(self, value: Any) -> Any:
         if len(self) >= EVENTS_AT_ONCE:
@@ -337,7 +337,7 @@ class _Same(dict[Any, Any]):
 
 
 def _events_of(rows: Sequence[tuple[Any, ...]], same: _Same) -> Iterator[BoardEvent]:
-    """Makes events of rows. All `fields` are parsed as one document, so that each name is kept once."""
+    """Converts rows to events. All `fields` are parsed as one document, so that each key is stored only once."""
     documents = json.loads("[" + ",".join([row[6] for row in rows]) + "]")
     for (board, boot, sequence, now_ms, stamp, kind, _, received_ns, channel), fields in zip(
         rows, documents, strict=True
@@ -349,7 +349,7 @@ def _events_of(rows: Sequence[tuple[Any, ...]], same: _Same) -> Iterator[BoardEv
 
 
 def order_events(events: Iterable[BoardEvent]) -> list[BoardEvent]:
-    """Events by board, then by order of boots, then by sequence."""
+    """Sorts events by board, then by order of boots, then by sequence."""
     by_board: dict[str, dict[int, list[BoardEvent]]] = {}
     for event in events:
         by_board.setdefault(event.board, {}).setdefault(event.boot, []).append(event)
@@ -362,9 +362,9 @@ def order_events(events: Iterable[BoardEvent]) -> list[BoardEvent]:
 
 
 def _order_boots(boots: Mapping[int, list[BoardEvent]]) -> list[int]:
-    """Boots count up from 1, and from a number far above each time that the board lost its journal.
+    """Orders a board's boots. They count up from 1, and from a much higher number whenever the board loses its journal.
 
-    Arrival alone would mislead: an event of an earlier boot may have been held up by a fault.
+    Arrival time alone would be misleading, because a fault may have delayed an event of an earlier boot.
     """
     counts: list[list[int]] = []
     for boot in sorted(boots):
@@ -379,7 +379,7 @@ def _order_boots(boots: Mapping[int, list[BoardEvent]]) -> list[int]:
 
 
 def _natural(name: str) -> tuple[str, int]:
-    """b2 before b10."""
+    """A sort key that puts b2 before b10."""
     stem = name.rstrip("0123456789")
     return stem, int(name[len(stem) :] or 0)
 
@@ -388,9 +388,9 @@ def _natural(name: str) -> tuple[str, int]:
 
 
 def convert_events(folder: Path) -> list[str]:
-    """Turn events.jsonl into events.parquet, each event once; returns what was damaged in the former, and is left out.
+    """Converts events.jsonl to events.parquet, without duplicates. Returns notes on damaged data that was left out.
 
-    events.jsonl is removed only when events.parquet was read back with as many events; a crash leaves it in place.
+    events.jsonl is removed only after events.parquet has been read back with the same count, so a crash loses nothing.
     """
     live = folder / EVENTS_LIVE
     if (folder / EVENTS).exists() and not live.exists():
@@ -416,7 +416,7 @@ class _Fewer(Exception):
 
 
 def _count_live(connection: Connection, folder: Path, damage: list[str]) -> int:
-    """Counts the events in events.jsonl; line by line if DuckDB cannot read all, to name torn ones in `damage`."""
+    """Counts the events in events.jsonl. If DuckDB cannot read some lines, rereads it to list torn ones in `damage`."""
     lines = table_files.json_lines(folder / EVENTS_LIVE, EVENT_COLUMNS)
     unread = _one(connection, f"SELECT count(*) FROM {lines} WHERE {LACKING}")
     if unread:
@@ -431,7 +431,7 @@ def _one(connection: Connection, query: str) -> int:
 
 
 def _check_table(path: Path) -> None:
-    """UsageError if a Parquet file is incomplete, for which DuckDB has many words."""
+    """Raises UsageError if a Parquet file is incomplete. DuckDB would report that with many different errors."""
     with path.open("rb") as file:
         first = file.read(4)
         file.seek(max(0, path.stat().st_size - 4))
@@ -440,7 +440,7 @@ def _check_table(path: Path) -> None:
 
 
 def connect_events(connection: Connection, folder: Path) -> None:
-    """Give `connection` a view `events` over the events of a folder, in whichever form they are."""
+    """Creates a view `events` in `connection` over a folder's events, whether they are in Parquet or JSON Lines."""
     table = f"({_live_events(folder)})"
     if (folder / EVENTS).exists():
         _check_table(folder / EVENTS)
@@ -449,6 +449,6 @@ def connect_events(connection: Connection, folder: Path) -> None:
 
 
 def _live_events(folder: Path) -> str:
-    """The query for each event of events.jsonl, once."""
+    """Returns a query for the events in events.jsonl, without duplicates."""
     lines = table_files.json_lines(folder / EVENTS_LIVE, EVENT_COLUMNS)
     return f"SELECT DISTINCT ON (board, boot, sequence) * FROM {lines} WHERE sequence IS NOT NULL"

@@ -1,7 +1,7 @@
-"""Checks that the files of a run's folder are complete, undamaged and of this run; a UsageError names one that is not.
+"""Checks that the files in a run's folder are complete, undamaged and from this run; a UsageError names any bad file.
 
-The manifest of a finished run has their checksums. Older runs have none: there, only unreadable files are noticed. Must
-not know what a file means.
+The manifest of a finished run holds their checksums. Older runs have none, so only unreadable files are detected in
+them. Must not depend on the meaning of a file.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ VERDICT = "verdict.json"
 FAULTS = "faults.jsonl"
 OPERATIONS = "history.jsonl"
 GAPS = "gaps.jsonl"
-POWER = "power.csv"  # what boards drew, where their supplies measure it
+POWER = "power.csv"  # the boards' power draw, if their supplies measure it
 EVENTS = "events.parquet"
 RECORD = (PLAN, OPERATIONS, FAULTS, GAPS, EVENTS)
 FLIGHT_BOARDS, FLIGHT_TAP, FLIGHT_FIRMWARE = "flight/boards.json", "flight/tap.bin.gz", "flight/firmware.zip"
@@ -32,7 +32,7 @@ MALFORMED = (LookupError, TypeError, ValueError, AttributeError, EOFError, zlib.
 
 
 def checksums(folder: Path) -> dict[str, str]:
-    """Name -> checksum of every file that is there."""
+    """Returns the checksum of each recorded file that exists, by name."""
     every = (*RECORD, POWER, FLIGHT_BOARDS, FLIGHT_TAP, FLIGHT_FIRMWARE)
     return {name: checksum(folder / name) for name in every if (folder / name).is_file()}
 
@@ -46,7 +46,7 @@ def checksum(path: Path) -> str:
 
 
 def check(folder: Path, manifest: Mapping[str, Any], names: Iterable[str] = RECORD) -> None:
-    """UsageError if one of these files is not as the run left it, by the checksums in its manifest."""
+    """Raises UsageError if one of these files is missing or does not match its checksum in the manifest."""
     told = manifest.get(SUMS)
     if not manifest.get("finished") or not isinstance(told, dict):
         return
@@ -94,7 +94,7 @@ def read_document(folder: Path, name: str) -> dict[str, Any]:
 
 
 def read_verdict(folder: Path) -> dict[str, Any]:
-    """Reads verdict.json; UsageError if it is no verdict, or that of another run."""
+    """Reads verdict.json. Raises UsageError if it is malformed or belongs to another run."""
     path, document, manifest = folder / VERDICT, read_document(folder, VERDICT), read_document(folder, MANIFEST)
     again = f"`brownout check {folder}` writes it anew"
     try:
@@ -114,7 +114,7 @@ def read_verdict(folder: Path) -> dict[str, Any]:
 
 
 def read_lines(path: Path, damage: list[str]) -> Iterator[dict[str, Any]]:
-    """The lines of a file that was appended. A line that a killed host left half written is dropped, and said so."""
+    """Yields the records of a JSON Lines file. A line torn by a killed host is dropped, and noted in `damage`."""
     if not path.exists():
         return
     with path.open("rb") as file:

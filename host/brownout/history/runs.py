@@ -1,6 +1,6 @@
-"""The runs of a folder as rows that one can ask: verdict, campaign, seed, firmware, and what was found first.
+"""Lists the runs in a folder as rows: verdict, campaign, seed, firmware, and first finding.
 
-Reads manifests and verdicts, no events, so that hundreds of runs are listed at once. Must not judge or write.
+Reads only manifests and verdicts, not events, so that hundreds of runs are listed quickly. Must not judge or write.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ from .folder import MANIFEST, REPORT, VERDICT, read_document
 
 RUNS = Path("runs")
 LATEST = "latest"
-SHIPPED = "shipped"  # the firmware of a run that named none
-AS_FOUND = "preinstalled"  # that of boards to which nothing was written
+SHIPPED = "shipped"  # the firmware name if the run specified none
+AS_FOUND = "preinstalled"  # the firmware name if the boards were not flashed
 
 
 def folders(base: Path) -> list[Path]:
-    """The folders of runs in `base`, the newest first: their names begin with the time."""
+    """Returns the run folders in `base`, newest first. Their names begin with the start time."""
     return sorted((path.parent for path in base.glob(f"*/{MANIFEST}")), key=lambda path: path.name, reverse=True)
 
 
 def newest(base: Path = RUNS) -> Path:
-    """The run that began last. UsageError where there is none."""
+    """Returns the run that began last. Raises UsageError if there is none."""
     found = folders(base)
     if not found:
         raise UsageError(f"{base}: no run is there; name the folder of a run, or make one: brownout run demo --rig sim")
@@ -34,12 +34,12 @@ def newest(base: Path = RUNS) -> Path:
 
 
 def runs_now(manifest: Mapping[str, Any]) -> bool:
-    """Whether the host of that run still works on it."""
+    """Whether the run is still in progress: it is not closed, and its host process is alive."""
     return not is_closed(manifest) and is_process(manifest.get("host_pid"))
 
 
 def is_closed(manifest: Mapping[str, Any]) -> bool:
-    """Whether the host has ended the run, as planned or for a reason."""
+    """Whether the host has ended the run, either normally or with a recorded reason."""
     return bool(manifest.get("finished")) or "reason" in manifest
 
 
@@ -51,12 +51,12 @@ def is_process(number: Any) -> bool:
     except ProcessLookupError:
         return False
     except PermissionError:
-        return True  # somebody else's
+        return True  # it exists, but belongs to another user
     return True
 
 
 def firmware_of(manifest: Mapping[str, Any]) -> str:
-    """The name of the folder that --firmware named, or `shipped`; of somebody else's firmware, that of its program."""
+    """Returns the name of the --firmware folder, or `shipped`. For users' own firmware, returns the program's name."""
     if isinstance(wanted := manifest.get("under_test"), Mapping):
         return Path(wanted.get("program") or "").name or AS_FOUND
     named = manifest.get("firmware")
@@ -64,13 +64,13 @@ def firmware_of(manifest: Mapping[str, Any]) -> str:
 
 
 def digest_of(manifest: Mapping[str, Any]) -> str:
-    """What tells firmware of one name apart: the start of the digest of a board's files; of some boards, each."""
+    """Returns the boards' distinct firmware digests, shortened. They distinguish firmware of the same name."""
     boards = manifest.get("boards") or ()
     return " ".join(sorted({str(board.get("firmware"))[:8] for board in boards if board.get("firmware")}))
 
 
 def row(folder: Path, manifest: Mapping[str, Any], verdict: Mapping[str, Any]) -> dict[str, Any]:
-    """One run. verdict: its verdict.json, or nothing if it was not judged."""
+    """Returns the row of one run. verdict: its verdict.json, or an empty mapping if it was not judged."""
     going = runs_now(manifest)
     duration_ns = manifest.get("ended_ns")
     return {
@@ -92,7 +92,7 @@ def row(folder: Path, manifest: Mapping[str, Any], verdict: Mapping[str, Any]) -
 
 
 def rows(base: Path) -> list[dict[str, Any]]:
-    """All runs of a folder, the newest first. What cannot be read is left out."""
+    """Returns a row for each run in a folder, newest first. Unreadable runs are skipped."""
     listed = []
     for folder in folders(base):
         try:
@@ -105,7 +105,7 @@ def rows(base: Path) -> list[dict[str, Any]]:
 
 
 def found(verdict: Mapping[str, Any]) -> str:
-    """What broke first, or else why nobody knows; nothing of a run that is valid."""
+    """Describes the first violation, or else why the verdict is unknown. Returns an empty string for a valid run."""
     first = verdict.get("first")
     if isinstance(first, Mapping):
         when = f" {first['when']}" if first.get("when") else ""
@@ -118,16 +118,16 @@ def found(verdict: Mapping[str, Any]) -> str:
 
 
 def _checks(verdict: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """The checks of a verdict; none if the file is something else."""
+    """Returns the checks of a verdict, or an empty list if the document is malformed."""
     checks = verdict.get("checks")
     listed = checks if isinstance(checks, list) else []
     return [check for check in listed if isinstance(check, dict) and "name" in check]
 
 
 def campaigns(listed: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
-    """A row for each campaign and firmware: how often it is broken, since when, and seeds that are so now and then.
+    """Returns a row for each campaign and firmware: how many runs are invalid, since when, and which seeds are flaky.
 
-    listed: rows, the newest first. since: the first of the broken runs that nothing valid came after.
+    listed: rows, newest first. In the result, `since` is the start of the first invalid run after the last valid one.
     """
     groups: dict[tuple[str, str], list[Mapping[str, Any]]] = {}
     for one in listed:

@@ -1,6 +1,6 @@
-"""Sets of integers as sorted ranges (first, last) that do not touch.
+"""Sets of integers, stored as sorted ranges (first, last) that neither overlap nor touch.
 
-A board may send any number, so no range is ever expanded. Must not know what is numbered.
+A board may send any number, however large, so ranges are never expanded. Must not depend on what the numbers mean.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Finds events under a board's name that cannot be its own: somebody else published them, or a bit flipped.
+"""Finds stray events: those that carry a board's name but cannot be its own, because of another sender or a bit flip.
 
-They fit the schema, so only the board's other events give them away: a clock that does not fit between its neighbours,
-a number far beyond what the board can have reached, or a boot with no other event. Each becomes a gap, so that no check
-blames the board. A clock that really jumps back stays back, and is no stray. Must not know what events mean.
+They fit the schema, so only the board's other events expose them: a clock value that does not fit between its
+neighbours, an impossibly high number, or a boot with no other event. Each becomes a gap, so that no check blames the
+board. A clock that really jumps back stays back, so its events are not strays. Must not depend on what events mean.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ REASON = "what came by this number cannot be the board's own"
 
 
 def set_apart(events: Iterable[BoardEvent]) -> tuple[list[BoardEvent], list[Gap]]:
-    """The events without strays, and a gap for each of those. events: by board, boot and number, as in a History."""
+    """Returns the events without strays, and a gap for each stray. events: sorted by board, boot and number."""
     kept: list[BoardEvent] = []
     gaps: list[Gap] = []
     for board, told in groupby(events, key=lambda event: event.board):
@@ -35,9 +35,9 @@ def set_apart(events: Iterable[BoardEvent]) -> tuple[list[BoardEvent], list[Gap]
 
 
 def _nobodys(lives: Mapping[int, Sequence[BoardEvent]]) -> set[int]:
-    """Boots with one event only that is not their first, or that cannot have been.
+    """Returns the bogus boots: those with a single event that is not number 1, or whose number or time is impossible.
 
-    Boots are counted one by one, and each ends before the next one begins.
+    Boot numbers are consecutive, and each boot ends before the next one begins.
     """
     found = set()
     before: int | None = None
@@ -56,13 +56,13 @@ def _nobodys(lives: Mapping[int, Sequence[BoardEvent]]) -> set[int]:
 
 
 def _last_told_ns(life: Sequence[BoardEvent]) -> int:
-    """The latest time at which a boot's last event can have happened, by the event that arrived fastest."""
+    """Returns the latest time at which a boot's last event can have happened, based on the fastest delivery."""
     began_ns = min(event.received_ns - event.now_ms * 1_000_000 for event in life)
     return began_ns + life[-1].now_ms * 1_000_000
 
 
 def _strays(life: Sequence[BoardEvent]) -> list[BoardEvent]:
-    """Events whose clock does not fit between its neighbours, and a last one whose number is far too high."""
+    """Returns events whose clock does not fit between their neighbours, and a last one whose number is far too high."""
     found = []
     before = life[0]
     if len(life) > 1 and before.kind != "boot" and before.stamp > life[1].stamp:

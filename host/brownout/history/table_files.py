@@ -1,7 +1,7 @@
-"""Makes DuckDB take a path for that one file, never for a pattern, a column or an address.
+"""Builds SQL in which DuckDB treats a path as exactly one file, never as a pattern, a column or a URL.
 
-By itself it takes `[1]` in a folder's name for a pattern, `board=esp32` for a column in place of the file's own, and
-`~` for a home. Must not know what is in the files.
+By default it reads `[1]` in a folder's name as a pattern, `board=esp32` as a column that overrides the file's own, and
+`~` as the home folder. Must not depend on what the files contain.
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ from ..errors import UsageError
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection as Connection
-else:  # duckdb is loaded only where tables are opened
+else:  # duckdb is imported only when tables are opened
     Connection = "duckdb.DuckDBPyConnection"
 
 PARQUET = "FORMAT parquet, COMPRESSION zstd"
 
 
 def database(*settings: str) -> Connection:
-    """A new database in memory. settings: as `threads = 2`."""
-    import duckdb  # loading it takes as long as all that a simulated run needs
+    """Creates an in-memory database. settings: such as `threads = 2`."""
+    import duckdb  # as slow to import as everything else that a simulated run needs
 
     made = duckdb.connect()
     for setting in settings:
@@ -34,9 +34,9 @@ def database(*settings: str) -> Connection:
 
 
 def connect(*settings: str) -> Connection:
-    """A connection whose database the process shares: to open one takes longer than to read a short run.
+    """Connects to a database that the whole process shares, since opening one takes longer than reading a short run.
 
-    What it creates has to be TEMP; that is its own and goes with it.
+    Anything that the caller creates must be TEMP, which makes it private to the connection and drops it on close.
     """
     return _without_progress(_shared(*settings).cursor())
 
@@ -45,19 +45,19 @@ _shared = cache(database)
 
 
 def _without_progress(connection: Connection) -> Connection:
-    """DuckDB would print a bar to standard output at a prompt and in `python -c`."""
+    """Disables the progress bar that DuckDB prints to standard output in an interactive session or `python -c`."""
     return connection.execute("SET enable_progress_bar = false")
 
 
 def parquet(path: Path) -> str:
-    """The table in a Parquet file, for FROM."""
+    """Returns a FROM expression that reads a Parquet file."""
     return f"read_parquet({_to_read(path)}, hive_partitioning = false)"
 
 
 def json_lines(path: Path, columns: Mapping[str, str]) -> str:
-    """The table in a file of JSON lines, for FROM; empty if there is no file. A line that is no JSON is a row of nulls.
+    """Returns a FROM expression that reads a JSON Lines file. A missing file has no rows; a bad line is a row of nulls.
 
-    columns: name -> type.
+    columns: maps each name to its type.
     """
     if not path.exists() or not path.stat().st_size:
         nulls = ", ".join(f'CAST(NULL AS {kind}) AS "{name}"' for name, kind in columns.items())
@@ -70,12 +70,12 @@ def json_lines(path: Path, columns: Mapping[str, str]) -> str:
 
 
 def copy(query: str, path: Path, options: str) -> str:
-    """The statement that writes what a query finds."""
+    """Returns the statement that writes a query's result to a file."""
     return f"COPY ({query}) TO {_quoted(_named(path))} ({options}, USE_TMP_FILE false)"
 
 
 def check(path: Path) -> None:
-    """UsageError if DuckDB cannot express this path."""
+    """Raises UsageError if DuckDB cannot express this path."""
     _to_read(path)
 
 
@@ -87,13 +87,13 @@ def _literal(level: str, path: Path) -> str:
     """Escapes one level of a path, so that as a pattern it matches only itself."""
     if not re.search(r"[*?[]", level):
         return level
-    if "\\" in level:  # in a pattern DuckDB takes it for a slash
+    if "\\" in level:  # in a pattern, DuckDB treats a backslash as a slash
         raise UsageError(f"{path}: {level!r} has a backslash beside one of * ? [, which DuckDB cannot read; rename it")
     return re.sub(r"[*?[]", r"[\g<0>]", level)
 
 
 def _named(path: Path) -> str:
-    """DuckDB gives the system UTF-8, whatever the locale is."""
+    """Returns the absolute path decoded as UTF-8, which DuckDB uses for file names in every locale."""
     try:
         return os.fsencode(path.absolute()).decode("utf-8")
     except UnicodeDecodeError:

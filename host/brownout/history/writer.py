@@ -1,8 +1,8 @@
-"""Writes events to a run's events.jsonl in a thread of its own, many at once.
+"""Writes events to a run's events.jsonl in large batches, from a separate thread.
 
-A large rig sends thousands of small batches a second; a write and a call of the encoder for each would cost more than
-all else that is done with them. Events are handed to the system within PAUSE_S. If the file cannot keep up, callers
-wait: nothing is dropped. Must not know how files are read.
+A large rig sends thousands of small batches a second; encoding and writing each one separately would cost more than all
+other processing. Events reach the operating system within PAUSE_S. If the file cannot keep up, callers block, so
+nothing is dropped. Must not depend on how files are read.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from typing import Any
 
 from .types import BoardEvent
 
-PAUSE_S = 0.02  # events gather for so long; a killed host loses those of the last pause
+PAUSE_S = 0.02  # how long events accumulate; a killed host loses those of the last pause
 MOST_WAITING = 100_000
-MOST_AT_ONCE = 1_000  # with one write, so that other threads get the interpreter in between
+MOST_AT_ONCE = 1_000  # events per write, so that other threads can run in between
 
 NAMES = [field.name for field in fields(BoardEvent)]
 
 
 def _as_dict(value: Any) -> dict[Any, Any]:
-    """For what JSON does not know: a Mapping may be written, all else is refused. dict() makes {"b": "1"} of {"b1"}."""
+    """Converts a Mapping for JSON, and rejects other types: a plain dict() would turn {"b1"} into {"b": "1"}."""
     if isinstance(value, Mapping):
         return dict(value)
     raise TypeError(f"{value!r} is a {type(value).__name__}, which JSON does not have")
@@ -33,15 +33,15 @@ encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, default=_as
 
 
 def as_lines(events: Sequence[BoardEvent]) -> bytes:
-    """Each event as a line of JSON, with the names of folder.EVENT_COLUMNS."""
+    """Encodes each event as one line of JSON, with the names of folder.EVENT_COLUMNS."""
     documents = [{name: getattr(event, name) for name in NAMES} for event in events]
-    # Encoded as one list, which takes half the time. Within a string quotes are escaped, and fields are flat, so what
-    # is replaced stands between two events and nowhere else.
+    # Encoding one list takes half the time. Quotes inside strings are escaped and fields are flat, so the replaced text
+    # can only occur between two events.
     return encode(documents)[1:-1].replace('},{"board":"', '}\n{"board":"').encode() + b"\n"
 
 
 class EventWriter:
-    """write(bytes): appends to the file. Thread-safe; what goes wrong is raised by the next call."""
+    """A thread-safe event writer. write(bytes): appends to the file. An error is raised by the next call."""
 
     def __init__(self, write: Callable[[bytes], None]) -> None:
         self._write = write
@@ -66,13 +66,13 @@ class EventWriter:
                 self._changed.notify_all()
 
     def flush(self) -> None:
-        """On return everything that was appended has been written."""
+        """Waits until all appended events have been written."""
         with self._changed:
             self._changed.wait_for(lambda: not (self._waiting or self._writing) or self._error is not None)
             self._raise()
 
     def close(self) -> None:
-        """Write what waits, and end."""
+        """Writes the remaining events and stops the thread."""
         self._stop.set()
         with self._changed:
             self._changed.notify_all()
@@ -102,7 +102,7 @@ class EventWriter:
                 self._changed.notify_all()
 
     def _take(self) -> list[BoardEvent]:
-        """Waits for events and takes all; none at the end."""
+        """Waits for events and takes all of them. Returns an empty list when the writer is closed."""
         with self._changed:
             self._changed.wait_for(lambda: self._waiting or self._stop.is_set())
             taken, self._waiting = self._waiting, []

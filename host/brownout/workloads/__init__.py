@@ -1,8 +1,8 @@
-"""Models of what boards keep for clients: a campaign names one by `[workload] model`.
+"""Models of the data that boards store for clients. A campaign selects one with `[workload] model`.
 
-Each is a file here: what clients ask for, how keys and values are drawn, and what is wrong with answers. Operations
-have the model's names in campaigns and histories, whatever the boards' protocol calls them: a row of its OPERATIONS
-says which of them it means. Must not know what boards do.
+Each model is a file here that defines the operations, how keys and values are generated, and how answers are checked.
+Campaigns and histories use the model's operation names, whatever the boards' protocol calls them; the protocol's
+OPERATIONS table maps its names to the model's. Must not depend on what boards do.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from .one_operation import ECHO, UNIQUE
 
 # Registers are judged key by key by `linearizability`, and by `durability`.
 REGISTER = Model("register", tuple(row for row in OF_DEFAULT if row.name in LOG_OPERATIONS))
-# Under each name that a campaign may give it; those with a hyphen are Maelstrom's.
+# Every name that a campaign may use for a model. Those with a hyphen are Maelstrom's.
 MODELS: dict[str, Model] = {
     "register": REGISTER,
     "lin-kv": REGISTER,
@@ -33,9 +33,9 @@ MODELS: dict[str, Model] = {
 
 
 def row_of(model: str | None, name: str, protocols: Iterable[str] = ()) -> ClientOperation:
-    """How clients ask for that operation: as the model has it, or the protocol that it belongs to.
+    """Returns the definition of an operation: the model's if it has one, otherwise that of the operation's protocol.
 
-    protocols: those of the boards, if it matters whether they may be asked again; see ClientOperation.
+    protocols: the boards' protocols. Pass them if it matters whether the request may be retried; see ClientOperation.
     """
     rows = MODELS[model].operations if model else ()
     row = next((row for row in rows if row.name == name), None)
@@ -46,24 +46,24 @@ def row_of(model: str | None, name: str, protocols: Iterable[str] = ()) -> Clien
 
 
 def _own_name(name: str, protocols: Iterable[str]) -> str:
-    """What the boards' protocols call an operation of a model."""
+    """Returns the name that the boards' protocols use for an operation of a model."""
     return next((own for own in registry.operations_of(protocols) if registry.row_of(own).means == name), name)
 
 
 def number_of(name: str, protocols: Iterable[str]) -> int:
-    """The number by which boards with these protocols take an operation of a model, or one of their own."""
+    """Returns the id that boards with these protocols use for an operation, either a model's or their own."""
     return registry.OPERATION_IDS[_own_name(name, protocols)]
 
 
 def served(model: str, protocols: Iterable[str]) -> tuple[str, ...]:
-    """The model's operations that boards with these protocols take."""
+    """Returns the model's operations that boards with these protocols support."""
     own = registry.operations_of(protocols)
     taken = {registry.row_of(name).means or (name if name in LOG_OPERATIONS else "") for name in own}
     return tuple(row.name for row in MODELS[model].operations if row.name in taken)
 
 
 def of_clients(model: str | None, protocols: Iterable[str]) -> tuple[str, ...]:
-    """The operations that a campaign may list: the model's, and those of the protocols that mean none."""
+    """Returns the operations that a campaign may list: the model's, and the protocols' own that map to no model's."""
     names = tuple(protocols)
     words = served(model, names) if model else ()
     others = (
@@ -75,7 +75,7 @@ def of_clients(model: str | None, protocols: Iterable[str]) -> tuple[str, ...]:
 
 
 def in_mixes(model: str | None, protocols: Iterable[str]) -> tuple[str, ...]:
-    """Those that a mix may name."""
+    """Returns the operations that a mix may name."""
     return tuple(name for name in of_clients(model, protocols) if name not in GOSSIP_OPERATIONS)
 
 
@@ -86,7 +86,7 @@ def default_mix(model: str | None, protocols: Iterable[str]) -> dict[str, float]
 
 
 def closing_reads(model: str | None, protocols: Iterable[str], keys: Iterable[str]) -> list[tuple[str, str]]:
-    """(operation, key) of each read that ends a run."""
+    """Returns (operation, key) for each final read of a run."""
     names = of_clients(model, protocols)
     rows = [row_of(model, name) for name in names]
     return [(row.name, key) for row in rows if row.closing for key in ([ONLY] if row.key is only else keys)]

@@ -1,7 +1,7 @@
-"""A counter that clients add to. Boards may learn of each other's additions late, but lose none and count none twice.
+"""A counter that clients add to. Boards may learn of additions late, but must not lose any or count any twice.
 
-An addition without an answer may have happened once, or not at all. At the level `strong` a read must also include
-every addition that was acknowledged before it began.
+An unanswered addition may have happened once, or not at all. At the level `strong`, a read must also include every
+addition that was acknowledged before it began.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def _more_or_less(turn: Turn, _key: str) -> str:
 
 
 def number(item: Operation) -> int | None:
-    """The answer of a read; None where it is no whole number."""
+    """Returns the result of a read, or None if it is not an integer."""
     try:
         return int(str(item.result))
     except ValueError:
@@ -37,7 +37,7 @@ def number(item: Operation) -> int | None:
 
 
 class _Sums:
-    """What the negative and the positive amounts come to, up to any moment."""
+    """Running totals of the negative and of the positive amounts over time."""
 
     def __init__(self, amounts: Iterable[tuple[int, int]]) -> None:
         """amounts: (moment, amount)."""
@@ -83,7 +83,7 @@ def _at_the_end(operations: Sequence[Operation], adds: list[tuple[Operation, int
 
 
 def _sums(amounts: list[int]) -> Collection[int]:
-    """What some of these, all or none come to; where that are too many to list, all between the least and the most."""
+    """Returns the sums of all subsets or, if there are too many, the whole range from the lowest to the highest."""
     sums = {0}
     for amount in amounts:
         sums |= {one + amount for one in sums}

@@ -1,12 +1,12 @@
-"""Logs as Kafka has them: one for each key, with offsets that rise but may have gaps. Maelstrom's workload `kafka`.
+"""Kafka-style logs, one per key, with offsets that increase but may have gaps. This is Maelstrom's workload `kafka`.
 
     send                    key "3", value 7  -> 12                     the message's offset
     poll                    {"3":12,"4":0}    -> {"3":[[12,7],[14,2]]}  any number of messages from these offsets on
     commit_offsets          {"3":14}                                    the client has processed messages up to there
     list_committed_offsets  ["3","4"]         -> {"3":14}               where a new consumer would begin
 
-Clients behave as Maelstrom's do, since nodes rely on it: each stays with one board, polls on from where it got to, and
-commits only what it has polled. The keys in use change now and then, so that logs stay short.
+Clients behave like Maelstrom's, since nodes rely on that: each stays with one board, continues polling where it left
+off, and commits only what it has polled. The keys in use change periodically, so that logs stay short.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from ..protocols.operations import ClientOperation, Turn
 from .model import Model, Problem, answered, ended_ns, of_kind, only
 
 KEYS = 3  # in use at a time
-FOR_KEYS = 48  # messages that go to the same keys
+FOR_KEYS = 48  # how many messages are sent before the keys change
 REWINDS = 0.1  # the share of polls that begin at 0 again
 Polled = dict[str, list[tuple[int, str]]]  # key -> (offset, message) of each message
 Logs = dict[str, dict[int, tuple[str, Operation]]]  # key -> offset -> its message, and the first answer that had it
 
-# What clients ask. A client remembers the key of its last send under "send", the highest offsets of its last poll under
-# "poll", and the next offset to poll under each key.
+# Generating requests. A client remembers the key of its last send under "send", the highest offsets of its last poll
+# under "poll", and the next offset to poll under each key.
 
 
 def _text(value: object) -> str:
@@ -39,7 +39,7 @@ def _text(value: object) -> str:
 
 def _group(key: str) -> list[str]:
     """The keys that are in use together with this one."""
-    if not key.isdecimal():  # a campaign has listed it
+    if not key.isdecimal():  # a key from a campaign's own list of operations
         return [key]
     return [str(int(key) // KEYS * KEYS + place) for place in range(KEYS)]
 
@@ -68,7 +68,7 @@ def _after_poll(poll: Operation) -> dict[str, str]:
 
 
 def _last_polls(operations: Sequence[Operation]) -> list[str]:
-    """At the end of a run all logs are read from their beginning. A node may refuse a key that it does not know."""
+    """Returns the final polls, which read each used key's log from the start. A node may refuse an unknown key."""
     groups: dict[str, dict[str, int]] = defaultdict(dict)
     for send in answered(operations, "send"):
         groups[_group(send.key)[0]][send.key] = 0
@@ -81,7 +81,7 @@ def _further(poll: Operation) -> str | None:
     return _text(more) if more else None
 
 
-# What answers say.
+# Parsing answers.
 
 
 def _parsed(item: Operation) -> Any:
@@ -92,7 +92,7 @@ def _parsed(item: Operation) -> Any:
 
 
 def polled(poll: Operation) -> Polled | None:
-    """None where the answer has another form. A key with null has no messages: Go writes an empty list so."""
+    """Parses a poll's answer; None if malformed. A null means no messages, since Go encodes an empty list that way."""
     try:
         found = {key: [(at, _text(message)) for at, message in pairs or ()] for key, pairs in _parsed(poll).items()}
     except (AttributeError, TypeError, ValueError):
@@ -101,20 +101,20 @@ def polled(poll: Operation) -> Polled | None:
 
 
 def _messages(item: Operation) -> Polled | None:
-    """The messages whose offsets a send or a poll was told."""
+    """Returns the messages whose offsets the answer to a send or a poll reveals."""
     if item.operation == "poll":
         return polled(item)
     offset = _parsed(item)
     return {item.key: [(offset, str(item.value))]} if type(offset) is int else None
 
 
-# What is wrong with them.
+# Checking answers.
 
 
 def judge(operations: Sequence[Operation]) -> Iterator[Problem]:
     logs: Logs = defaultdict(dict)
     if (problem := _fill(logs, operations)) is not None:
-        yield problem  # without one order of each log nothing else can be said
+        yield problem  # the other checks need a consistent order for each log
         return
     commits = _Commits(of_kind(operations, "commit_offsets"))
     offsets = defaultdict(list, {key: sorted(log) for key, log in logs.items()})
@@ -128,7 +128,7 @@ def judge(operations: Sequence[Operation]) -> Iterator[Problem]:
 
 
 def _fill(logs: Logs, operations: Sequence[Operation]) -> Problem | None:
-    """Put every message where answers say that it is; the first answer that contradicts another is the problem."""
+    """Fills `logs` with the messages at their reported offsets. Returns the first contradiction, if there is one."""
     sends = {(item.key, item.value): item for item in operations if item.operation == "send"}
     happened = {(item.key, item.value) for item in of_kind(operations, "send")}
     places: dict[tuple[str, str], int] = {}
@@ -162,7 +162,7 @@ class _Commits:
                 self._of_key[key].append((item.invoked_ns, offset))
 
     def highest(self, key: str, by: Operation) -> int:
-        """By the time of that answer; -1 if there is none."""
+        """Returns the highest offset that clients had asked to commit by the time `by` ended, or -1."""
         return max((offset for at_ns, offset in self._of_key[key] if at_ns <= ended_ns(by)), default=-1)
 
 

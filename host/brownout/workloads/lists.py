@@ -1,8 +1,8 @@
-"""Transactions that append to lists, or write registers, and read them, all at once or not at all.
+"""Atomic transactions that append to lists or write registers, and read them.
 
-A client asks for `[["append",12,30],["r",13,null]]`, and is answered with the same, in which each read has what it
-returned: `[["append",12,30],["r",13,[7,22]]]`. Keys and elements are numbers. Now and then there are new keys, so that
-lists stay short. On registers a write is `["w",12,30]`, and a read returns a number or null.
+A client sends `[["append",12,30],["r",13,null]]`. The answer is the same list with the result of each read filled in:
+`[["append",12,30],["r",13,[7,22]]]`. Keys and elements are numbers. The keys change periodically, so that lists stay
+short. For registers, a write is `["w",12,30]`, and a read returns a number or null.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from .model import Model, Problem, only
 
 MOST_STEPS = 4
 KEYS = 3
-FOR_KEYS = 20  # transactions that use the same keys
-LONGEST = 64  # characters of a request
+FOR_KEYS = 20  # how many transactions run before the keys change
+LONGEST = 64  # the maximum length of a request, in characters
 
 
 def _text(steps: list[list[Any]]) -> str:
@@ -29,7 +29,7 @@ def _text(steps: list[list[Any]]) -> str:
 
 
 def _steps(write: str, turn: Turn, _key: str) -> str:
-    """One to four steps, fewer where they would be too long for a board."""
+    """Generates one to four steps, or fewer if the request would be too long for a board."""
     keys, at = divmod(turn.begun, FOR_KEYS)
     steps: list[list[Any]] = []
     for place in range(turn.random.randint(1, MOST_STEPS)):
@@ -46,19 +46,19 @@ def _reads_from(first: int) -> str:
 
 
 def _last_reads(operations: Sequence[Operation]) -> list[str]:
-    """All registers that were in use are read at the end of a run."""
+    """Returns the final reads, which cover all registers that were used."""
     return [_reads_from(keys * KEYS) for keys in range(ceil(len(operations) / FOR_KEYS))]
 
 
 def _found_nothing(read: Operation) -> bool:
     try:
         return not any(elements for *_step, elements in json.loads(read.result or "[]"))
-    except (TypeError, ValueError):  # the judge names such an answer
+    except (TypeError, ValueError):  # the judge reports a malformed answer
         return True
 
 
 def _further(read: Operation | None) -> str | None:
-    """The next lists to read at the end of a run, until they are empty."""
+    """Returns the next final read, or None once a read has found only empty lists."""
     first = 0
     if read is not None:
         if _found_nothing(read):
@@ -68,7 +68,7 @@ def _further(read: Operation | None) -> str | None:
 
 
 def judge(operations: Sequence[Operation], level: str = STRICTEST, model: str = "list-append") -> Iterator[Problem]:
-    from ..transactions.of_clients import problems  # which takes a while to load, and most commands judge nothing
+    from ..transactions.of_clients import problems  # slow to import, and most commands judge nothing
 
     for detail, those in problems([item for item in operations if item.operation == "txn"], level, model):
         yield Problem(detail, those)

@@ -1,7 +1,7 @@
-"""A log: `append` is answered with the offset of the new entry, `read` with the entries from an offset on.
+"""A log: `append` returns the offset of the new entry, and `read` returns the entries from a given offset on.
 
-Offsets begin at 0. Each holds one entry for all and for ever, none is left out, and no entry stands at two. A board
-answers a read with `["c7-1","c9-4"]`, as many entries as it likes, with one entry as it is, or with none.
+Offsets begin at 0 and have no gaps. Each holds the same entry on all boards for ever, and no entry is at two offsets. A
+board answers a read with a list of any length, such as `["c7-1","c9-4"]`, with one bare entry, or with nothing.
 """
 
 from __future__ import annotations
@@ -16,25 +16,25 @@ from .model import Model, Problem, answered, closing, of_kind, only
 
 
 def _offset(turn: Turn, key: str) -> str:
-    """One that is known to this client, or the next."""
+    """Chooses an offset that this client knows to exist, or the next one."""
     seen = turn.seen.get(key) or ""
     return str(turn.random.randint(0, int(seen) + 1 if seen.isdecimal() else 1))
 
 
 def entries(read: Operation) -> dict[int, str]:
-    """Offset -> entry, as a read told."""
+    """Maps offset to entry for the result of a read."""
     result = read.result
     if not result:
         return {}
     found = [result]
     if result.startswith("["):
-        with suppress(ValueError):  # else it is an entry, which nobody has appended
+        with suppress(ValueError):  # if not JSON, it is a single entry that no client appended
             found = json.loads(result)
     return {int(str(read.value)) + place: str(entry) for place, entry in enumerate(found)}
 
 
 def _further(read: Operation | None) -> str | None:
-    """Where to read on at the end of a run; None where the log ends."""
+    """Returns the offset of the next final read, or None at the end of the log."""
     if read is None:
         return "0"
     found = entries(read)
@@ -43,7 +43,7 @@ def _further(read: Operation | None) -> str | None:
 
 def judge(operations: Sequence[Operation]) -> Iterator[Problem]:
     appends = {item.value: item for item in of_kind(operations, "append")}
-    holds: dict[int, tuple[str, Operation]] = {}  # offset -> its entry, and who first heard of it
+    holds: dict[int, tuple[str, Operation]] = {}  # offset -> its entry, and the first operation that saw it
     stands: dict[str, tuple[int, Operation]] = {}  # entry -> its offset, likewise
     for item in sorted(answered(operations, "append", "read"), key=lambda item: item.finished_ns or 0):
         if item.operation == "append" and not (item.result or "").isdecimal():

@@ -1,4 +1,4 @@
-"""What a model is made of, and what its judges have in common. Pure: operations in, problems out."""
+"""The definition of a model, and helpers that the models' judges share. Pure: operations in, problems out."""
 
 from __future__ import annotations
 
@@ -18,22 +18,25 @@ def only(_turn: Turn) -> str:
 
 @dataclass(frozen=True)
 class Problem:
-    """What no sound system answers. late: it may yet come right, if boards had no time to tell each other."""
+    """An answer that no correct system gives. late: it may still resolve, if the boards had no time to converge."""
 
     detail: str
     evidence: tuple[Operation, ...]
     late: bool = False
 
 
-Judge = Callable[..., Iterator[Problem]]  # of a Sequence[Operation]
+Judge = Callable[..., Iterator[Problem]]  # takes a Sequence[Operation]
 
 
 @dataclass(frozen=True)
 class Model:
-    """name: also of its check. operations: what clients may ask for. judge: finds what is wrong with the answers; None
-    where checks of the operations themselves do. settles: boards come to the same answer in time, so that each of them
-    is read at the end until they do; then the first operation writes, and the second one reads. levels: of consistency,
-    of which a campaign may name one; the judge then takes it as `level`.
+    """A model of the data that boards store for clients. Its check has the same name.
+
+    operations: the operations that clients may request.
+    judge: finds problems in the answers. None if the operations' own checks do that.
+    settles: the boards eventually agree, so the final reads ask each board until they do. If true, the first operation
+        writes and the second reads.
+    levels: the consistency levels that a campaign may choose from. The judge gets the choice as `level`.
     """
 
     name: str
@@ -44,7 +47,7 @@ class Model:
 
 
 def of_kind(operations: Iterable[Operation], *names: str) -> list[Operation]:
-    """Those that have happened or may have."""
+    """Returns the operations with these names that happened or may have happened."""
     return [item for item in operations if item.operation in names and item.outcome is not Outcome.FAIL]
 
 
@@ -53,12 +56,12 @@ def answered(operations: Iterable[Operation], *names: str) -> list[Operation]:
 
 
 def ended_ns(item: Operation) -> int:
-    """When it was over, as far as its client knows."""
+    """Returns when the operation ended, or when it was invoked if its end is unknown."""
     return item.invoked_ns if item.finished_ns is None else item.finished_ns
 
 
 def closing(operations: Sequence[Operation], write: str, read: str) -> dict[str, list[Operation]]:
-    """Board -> the reads that it answered after the last write had ended, in their order."""
+    """Maps each board to the answered reads that began after the last write had ended, in order."""
     writes = [item for item in operations if item.operation == write]
     quiet_ns = max(map(ended_ns, writes), default=0)
     found: dict[str, list[Operation]] = {}
@@ -69,7 +72,7 @@ def closing(operations: Sequence[Operation], write: str, read: str) -> dict[str,
 
 
 def differing(last: dict[str, Operation], what: Callable[[Operation], object]) -> Iterator[Problem]:
-    """Says that boards do not come to the same answer."""
+    """Yields a problem if the boards' last answers differ."""
     boards = sorted(last)
     for board in boards[1:]:
         if what(last[board]) != what(last[boards[0]]):

@@ -18,10 +18,10 @@ OTHER = {ACQUIRE: RELEASE, RELEASE: ACQUIRE}
 
 
 def judge(operations: Sequence[Operation]) -> Iterator[Problem]:
-    """Finds the first operation that no order explains.
+    """Finds the first operation that no ordering can explain.
 
-    All acquires are alike, and so are all releases, so no search is needed. An operation takes effect as late as it
-    can; if the opposite one has to come before it, the best choice is the one that will end first.
+    All acquires are interchangeable, and so are all releases, so no search is needed. Each operation takes effect as
+    late as possible. If an opposite operation must come first, the best choice is the one that ends soonest.
     """
     items = of_kind(operations, ACQUIRE, RELEASE)
     moments = [(item.invoked_ns, False, place) for place, item in enumerate(items)]

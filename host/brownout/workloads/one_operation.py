@@ -1,4 +1,4 @@
-"""Models of one operation: `echo` answers with what was asked, `next` with what nobody has been given before."""
+"""Models with a single operation: `echo` returns its argument, and `next` returns a value never returned before."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Judges a history file of sets, counters, locks or snapshots, with the judges that runs have.
+"""Judges a history file of sets, counters, locks or snapshots, using the same judges as runs do.
 
-docs/checkers.md describes the events. Must not decide what is wrong: it makes operations of events, and a document of
-the problems.
+docs/checkers.md describes the events. Must not decide what is wrong: it only converts events to operations, and
+problems to a document.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class Options:
 
 
 class Entry(NamedTuple):
-    """An operation of the file. told: its event with the value that counts, which for a read is its completion."""
+    """An operation in the file. told: the event with the relevant value, which for a read is its completion."""
 
     operation: Operation
     told: Event
@@ -46,7 +46,7 @@ class Entry(NamedTuple):
 
 
 class Found(NamedTuple):
-    """What a judge says of one key. undecided: why it proves nothing that there is no problem."""
+    """A judge's result for one key. undecided: why the absence of problems proves nothing, if that is so."""
 
     problems: Iterable[Problem]
     undecided: str = ""
@@ -55,7 +55,7 @@ class Found(NamedTuple):
 
 @dataclass
 class Judgement:
-    """problems: each with its key, which is UNTOLD if the file has none."""
+    """The result for one file. problems: each with its key, which is UNTOLD if the file has no keys."""
 
     model: str
     entries: list[Entry]  # by Operation.request
@@ -76,14 +76,14 @@ def _refused(event: Event, wanted: str) -> FormatError:
 
 
 def _values(entries: Sequence[Entry], function: str) -> Iterator[tuple[Operation, Event]]:
-    """The operations of that function that have a value: all updates, and the reads that were answered."""
+    """Yields the operations of this function that have a value: all updates, and the answered reads."""
     for item, told, _lines in entries:
         if item.operation == function and (function != "read" or item.outcome is Outcome.OK):
             yield item, told
 
 
 def _as_set(entries: Sequence[Entry]) -> tuple[list[Operation], Callable[[int], str]]:
-    """The operations with a number for each element, as in a run, and a function that names those numbers."""
+    """Numbers the elements, as in a run. Returns the operations, and a function that names a number's element."""
     numbers: dict[Any, int] = {}
     for item, told in _values(entries, "add"):
         if told.value is UNTOLD:
@@ -142,7 +142,7 @@ def _bank(entries: Sequence[Entry], options: Options) -> Found:
         if not isinstance(told.value, dict):
             raise _refused(told, "{:from 0, :to 1, :amount 5}")
         named |= {told.value[end] for end in ACCOUNTS if end in told.value}
-    named |= {str(account) for account in named}  # JSON has only texts as the keys of an object
+    named |= {str(account) for account in named}  # the keys of a JSON object are always strings
     reads = []
     for item, told in _values(entries, "read"):
         if not isinstance(told.value, dict):
@@ -180,11 +180,11 @@ MODELS: dict[str, tuple[tuple[str, ...], Callable[[Sequence[Entry], Options], Fo
 
 
 def _with_keys(events: list[Event]) -> list[Event]:
-    """Takes `[key value]` apart, as Jepsen's independent tests write it, if all that begins or succeeds is a pair."""
+    """Splits the `[key value]` pairs of Jepsen's independent tests, if every `invoke` and `ok` event has a pair."""
     telling = [event for event in events if event.type in ("invoke", "ok")]
     if not all(is_pair(event.value) and event.key is UNTOLD for event in telling):
         return events
-    if not any(event.value[1] is None for event in telling):  # as a read begins; without one, elements may be pairs
+    if not any(event.value[1] is None for event in telling):  # reads begin with nil; else elements may be pairs
         return events
     return [one._replace(key=one.value[0], value=one.value[1]) if is_pair(one.value) else one for one in events]
 
@@ -214,7 +214,7 @@ def _entries(events: list[Event], model: str, by_time: bool) -> list[Entry]:
 
 
 def judged(events: list[Event], model: str, options: Options, by_time: bool = False) -> Judgement:
-    """Each key is judged by itself. A key that proves nothing makes the verdict unknown, as in Jepsen."""
+    """Judges each key separately. As in Jepsen, a key that proves nothing makes the verdict unknown."""
     judgement = Judgement(model, _entries(events, model, by_time))
     keys: dict[Any, list[Entry]] = {}
     for entry in judgement.entries:
@@ -231,7 +231,7 @@ def judged(events: list[Event], model: str, options: Options, by_time: bool = Fa
 
 @without_collector()
 def judge(path: Path, form: str | None, model: str, options: Options, order: str | None = None) -> Judgement:
-    """Judges one file. FormatError, which names file and line, if it cannot be read. order: as in histories.judge."""
+    """Judges one file. Raises FormatError, naming file and line, if it is unreadable. order: see histories.judge."""
     return read_and_judge(
         path, form, order, clients_events, lambda read, by_time: judged(read, model, options, by_time)
     )
@@ -242,7 +242,7 @@ def _of_key(key: Any, words: str) -> str:
 
 
 def told(judgement: Judgement, key: Any, problem: Problem) -> Iterator[str]:
-    """A problem and the operations that show it, as lines of text."""
+    """Formats a problem and the operations that show it, as lines of text."""
     yield _of_key(key, problem.detail)
     rows = []
     for item in problem.evidence:

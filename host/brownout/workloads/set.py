@@ -1,7 +1,7 @@
-"""A set that grows. Boards may learn of each other's elements late, but lose none, and hold none that nobody added.
+"""A grow-only set. Boards may learn of elements late, but must not lose any or hold any that no client added.
 
-Elements are whole numbers from 0 on. A board answers a read with `[0,1,2,5]`, or shorter: `0-2 5`. At the level
-`strong` a read must also have every element that was known to be there before it began.
+Elements are non-negative integers. A board answers a read with `[0,1,2,5]`, or with ranges: `0-2 5`. At the level
+`strong`, a read must also include every element that was known to be in the set before the read began.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from ..protocols.operations import ClientOperation
 from .model import EVENTUAL, STRONG, Model, Problem, answered, closing, differing, ended_ns, of_kind, only
 
 ELEMENTS = re.compile(r"(\d+)(?:-(\d+))?")
-MOST = 1_000_000  # elements of a range that somebody may claim to hold
+MOST = 1_000_000  # ranges in an answer are truncated to this many elements
 
-Name = Callable[[int], str]  # what a message calls an element
+Name = Callable[[int], str]  # formats an element for a message
 Missed = dict[int, tuple[Operation, Operation]]  # element -> what made it known, and the last read that missed it
 
 
@@ -33,7 +33,7 @@ def _ranges(item: Operation) -> Iterator[range]:
 
 
 def elements(item: Operation) -> Counter[int]:
-    """The elements of an answer, each with how often it is there."""
+    """Counts how many times each element occurs in an answer."""
     return Counter(chain.from_iterable(_ranges(item)))
 
 
@@ -65,7 +65,7 @@ class Fates(NamedTuple):
     """What became of the elements, in the terms of Jepsen's set-full.
 
     An element is known once its add was acknowledged or a read returned it. It is stable if the last read has it, lost
-    if that read began later and misses it, and otherwise unread. A stable one is stale if an earlier read missed it.
+    if that read began later and lacks it, and otherwise unread. A stable element is stale if an earlier read missed it.
     """
 
     stable: int
@@ -118,13 +118,13 @@ def _missed(missed: Missed, which: str, name: Name) -> Iterator[Problem]:
 
 
 def _wrong_answers(adds: Mapping[int, Operation], reads: Sequence[Operation], name: Name = str) -> Iterator[Problem]:
-    """One problem for each answer with an element that is there twice, or that nobody had added by then.
+    """Yields a problem for each answer that has a duplicate element, or one that no client had added by then.
 
-    Long runs answer in ranges. Whether a range is complete is asked of `following`, which leaps over what is there:
-    to look at each element of each answer would take the square of a run's length.
+    Long runs answer in ranges. `following` skips over added elements, so that a whole range is checked at once;
+    checking every element of every answer would take time quadratic in the run's length.
     """
     waiting = deque(sorted(adds.items(), key=lambda add: add[1].invoked_ns))
-    following: dict[int, int] = {}  # element that was added -> a later one, up to which all were
+    following: dict[int, int] = {}  # added element -> a later one, such that all between them were added
     found: dict[int, Problem] = {}
     for place, read in sorted(enumerate(reads), key=lambda one: one[1].finished_ns or 0):
         while waiting and waiting[0][1].invoked_ns <= (read.finished_ns or 0):
@@ -145,7 +145,7 @@ def _wrong_answers(adds: Mapping[int, Operation], reads: Sequence[Operation], na
 
 
 def _first_missing(element: int, following: dict[int, int]) -> int:
-    """The first element from this one on that is not there. Shortens the way for whoever asks next."""
+    """Returns the first element from `element` on that was not added. Compresses the path for later calls."""
     passed = []
     while element in following:
         passed.append(element)
