@@ -1,12 +1,12 @@
-"""What programs may import. These names, those of `contracts.py`, commands, options and files are what releases offer.
+"""The public API. Releases support these names, those in `contracts.py`, and the commands, options and file formats.
 
     from brownout import load_campaign, load_rig, run
 
     result = run(load_campaign("blackout"), load_rig("sim"), seed=1, out=Path("runs"))
 
-Everything else is internal, and may change without a word; modules that earlier releases let programs import still
-import from their old place. Each name is loaded when it is first used. Must not load anything before, or every command
-would start late.
+Everything else is internal and may change without notice, although modules that were public in earlier releases can
+still be imported from their old location. Each name is loaded on first use. This file must not load them earlier, or
+every command would start slowly.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ if TYPE_CHECKING:
     from .runner import run as run
     from .search.regression import violations as violations
 
-# Where each of them is.
+# Maps each public name to the module that defines it.
 PLACES = {
     name: module
     for module, names in {
@@ -81,7 +81,7 @@ def __getattr__(name: str) -> Any:
     if name not in PLACES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     found = getattr(import_module(f"{__name__}.{PLACES[name]}"), name)
-    # The package `run` has the name of a function, and takes its place: it can be called.
+    # Once imported, the package `run` shadows the function of the same name, so that package is callable.
     globals()[name] = sys.modules.get(f"{__name__}.{name}", found)
     return globals()[name]
 

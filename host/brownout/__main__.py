@@ -1,14 +1,14 @@
-"""The command `brownout`, and `python -m brownout`. Must load next to nothing, or a Ctrl-C would meet a traceback."""
+"""Entry point of `brownout` and `python -m brownout`. Must import very little, or an early Ctrl-C shows a traceback."""
 
 from __future__ import annotations
 
 import sys
 
-INTERRUPTED = 130  # as in cli, which may not be there yet
+INTERRUPTED = 130  # the same as in cli, which may not be imported yet
 
 
 def main() -> int:
-    """Run the command that the process was called with; its exit code."""
+    """Runs the command given on the command line, and returns its exit code."""
     try:
         from .cli import main as carry_out
 

@@ -1,6 +1,6 @@
-"""Keeps on disk what takes long to make and can be made again at any time.
+"""A disk cache for files that are slow to build and can be rebuilt at any time.
 
-A file is whole or not there, and named after all that it was made from. Must not know what is in it.
+Each file is written atomically and is named after all of its inputs. Must not depend on what the files contain.
 """
 
 from __future__ import annotations
@@ -11,13 +11,13 @@ from pathlib import Path
 
 
 def folder(kind: str) -> Path:
-    """Where the user's programs keep such files of this kind."""
+    """Returns the folder in the user's cache for files of this kind."""
     base = os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")
     return Path(base) / "brownout" / kind
 
 
 def keep(file: Path, data: bytes) -> None:
-    """If it cannot be written, whoever needs it next makes it again."""
+    """Stores a file in the cache. Write errors are ignored, because the next caller can rebuild the file."""
     try:
         file.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.NamedTemporaryFile(dir=file.parent, delete=False) as draft:

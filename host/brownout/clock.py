@@ -1,7 +1,7 @@
-"""The clocks that host code waits by: real time with threads, or virtual time (labs/simulated/tasks.py).
+"""The clocks that host code waits on: real time with threads, or simulated time (labs/simulated/tasks.py).
 
-All code of a run waits through a Clock and through nothing else, so that the same code runs against boards and in the
-simulator. Must not know what is waited for.
+During a run, all waiting goes through a Clock, so that the same code runs against boards and in the simulator. Must not
+depend on what its callers wait for.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any, Protocol
 
 
 class Signal(Protocol):
-    """A flag that can be waited for; threading.Event is one."""
+    """A flag that can be waited for, like threading.Event."""
 
     def set(self) -> None: ...
 
@@ -24,7 +24,7 @@ class Signal(Protocol):
 
 
 class Condition(Protocol):
-    """Wait until a predicate holds, looked at again after each notify_all; threading.Condition is one."""
+    """Waits until a predicate holds, checking it again after each notify_all, like threading.Condition."""
 
     def __enter__(self) -> Any: ...
 
@@ -36,7 +36,7 @@ class Condition(Protocol):
 
 
 class Inbox(Protocol):
-    """A queue of one reader; queue.SimpleQueue is one. `get` raises queue.Empty where nothing came in time."""
+    """A queue with a single reader, like queue.SimpleQueue. `get` raises queue.Empty on a timeout."""
 
     def put(self, item: Any) -> None: ...
 
@@ -44,7 +44,7 @@ class Inbox(Protocol):
 
 
 class Task(Protocol):
-    """A function that runs beside others; threading.Thread is one."""
+    """A function that runs concurrently with others, like threading.Thread."""
 
     def join(self, timeout: float | None = None) -> None: ...
 
@@ -52,10 +52,10 @@ class Task(Protocol):
 
 
 class Clock(Protocol):
-    """A clock and what waits on it."""
+    """A source of time, and the primitives that wait on it."""
 
     def now_ns(self) -> int:
-        """Nanoseconds of a clock that never goes back; where it begins means nothing."""
+        """Returns monotonic time in nanoseconds, from an arbitrary origin."""
         ...
 
     def sleep(self, seconds: float) -> None: ...

@@ -1,7 +1,7 @@
-"""Every extension point of the host: what a power switch, a link, a flasher, a console and a gateway must do.
+"""The host's extension points: the interfaces of power switches, links, gateways and other equipment.
 
-A driver is one short file in `drivers/` that implements one of these; the campaign and the command line know only these
-names. A fake used in a test passes the same contract suite as the real driver. This file holds types, no behaviour.
+A driver is one short file in `drivers/` that implements one of them; campaigns and the command line use only the
+interfaces. Test fakes pass the same contract suite as real drivers. This file holds only types.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from .on_gateway.links.rule import LinkRule
 
 
 class Support(StrEnum):
-    """How a rig can do a kind of fault."""
+    """How a rig supports a kind of fault."""
 
     PHYSICAL = "physical"
     INJECTED = "injected"  # by the firmware or a proxy
@@ -24,7 +24,7 @@ class Support(StrEnum):
 
 @dataclass(frozen=True)
 class CommandResult:
-    """What one command on a gateway did."""
+    """The result of one command on a gateway."""
 
     argv: tuple[str, ...]
     exit_code: int
@@ -35,21 +35,21 @@ class CommandResult:
 
 
 class Gateway(Protocol):
-    """A host that can reach power switches and links: this one, or one behind SSH."""
+    """A machine that can reach power switches and links: either this one, or one reached over SSH."""
 
     name: str
     transport: str  # "local" (invoke) or "ssh" (fabric)
     commands: list[CommandResult]  # everything that ran, for the manifest
 
     def run(self, argv: Sequence[str], *, timeout_s: float = 10.0, check: bool = True) -> CommandResult:
-        """Run one command, every argument quoted. RigError when it cannot be reached, times out, or (check) fails."""
+        """Runs one command, quoting every argument. Raises RigError if unreachable, on timeout, or if `check` fails."""
 
     def close(self) -> None: ...
 
 
 @dataclass(frozen=True)
 class PowerState:
-    """What the switch itself says, read back. pid-like identities go to `evidence`."""
+    """A board's power state, as read back from its switch. Identifiers such as process ids go in `evidence`."""
 
     board: str
     on: bool
@@ -57,7 +57,7 @@ class PowerState:
 
 
 class Power(Protocol):
-    """Switches the supply of boards."""
+    """Switches boards' power."""
 
     def off(self, boards: Sequence[str]) -> None: ...
 
@@ -66,18 +66,18 @@ class Power(Protocol):
     def state(self, boards: Sequence[str]) -> dict[str, PowerState]: ...
 
     def reset(self, boards: Sequence[str]) -> None:
-        """Pull the reset pin: the board starts anew without losing its supply."""
+        """Pulls the reset pin, so that the board restarts without losing power."""
 
     def cut_mid_write(self, board: str, *, operation: int, byte: int) -> None:
-        """Arm a cut inside the `operation`-th flash operation from now (1 is the next), after `byte` bytes of it.
+        """Arms a cut inside the `operation`-th flash operation from now (1 is the next), after `byte` bytes of it.
 
-        operation 0 disarms.
+        An `operation` of 0 disarms the cut.
         """
 
 
 @dataclass(frozen=True)
 class Reading:
-    """What a supply says of itself. amperes: None where it does not measure them."""
+    """A supply's own measurement. `amperes` is None if it does not measure current."""
 
     volts: float
     amperes: float | None = None
@@ -88,59 +88,59 @@ class Supply(Protocol):
     """Sets the voltage of boards' supplies, and reads it back."""
 
     def set(self, boards: Sequence[str], volts: float) -> None:
-        """RigError, and nothing is set, above what the rig allows."""
+        """Raises RigError, and changes nothing, if the voltage is higher than the rig allows."""
 
     def read(self, boards: Sequence[str]) -> dict[str, Reading]: ...
 
     def restore(self) -> list[str]:
-        """Set every board's supply to the rig's own voltage; sentences about what was undone."""
+        """Resets every board's supply to the rig's normal voltage. Returns a description of each change."""
 
 
 class Outlets(Protocol):
-    """One switch with numbered outlets, as commands for its gateway. Pure: it builds arguments and reads answers."""
+    """The gateway commands for a switch with numbered outlets. Pure: it only builds arguments and parses output."""
 
     device: str
 
     def switch(self, numbers: Sequence[int], on: bool) -> list[list[str]]:
-        """The commands that switch these outlets."""
+        """Returns the commands that switch these outlets."""
 
     def query(self, numbers: Sequence[int]) -> list[list[str]]:
-        """The commands that read them back; none where the switch cannot."""
+        """Returns the commands that read these outlets' states, or none if the switch cannot be read."""
 
     def read(self, texts: Sequence[str], numbers: Sequence[int]) -> Mapping[int, bool | None]:
-        """What the answers to `query` say, None where that is nothing; RigError where they make no sense."""
+        """Parses the output of `query`; None means that a state is unknown. Raises RigError on malformed output."""
 
 
 class Adjustable(Outlets, Protocol):
-    """Outlets whose voltage can be set, too. `switch` sets it to `volts` before it gives power."""
+    """Outlets whose voltage can also be set. `switch` sets it to `volts` before switching on."""
 
     volts: float
 
     def set(self, number: int, volts: float) -> list[str]:
-        """The command that sets it, and prints what `measured` reads; UsageError where it cannot be so high or low."""
+        """Returns a command that sets the voltage and prints input for `measured`. UsageError if out of range."""
 
     def measure(self, number: int) -> list[str]: ...
 
     def measured(self, text: str, number: int) -> Reading:
-        """RigError where the answer makes no sense."""
+        """Parses one measurement. Raises RigError on malformed output."""
 
     def record(self, number: int) -> list[str]:
-        """The command that prints what `recorded` reads."""
+        """Returns the command whose output `recorded` parses."""
 
     def recorded(self, text: str, number: int) -> list[tuple[float, Reading]]:
-        """What was measured since it was last asked, or just now: how many seconds ago, and what."""
+        """Returns (age in seconds, reading) for each measurement since the last query, or for one made just now."""
 
 
 class Meter(Protocol):
-    """Measures what boards draw."""
+    """Measures the power that boards draw."""
 
     def drawn(self, boards: Sequence[str]) -> dict[str, list[tuple[float, Reading]]]:
-        """Since it was last asked, of those that are measured: how many seconds ago, and what."""
+        """Returns (age in seconds, reading) for each measurement since the last call, for boards that have a meter."""
 
 
 @dataclass(frozen=True)
 class LinkCount:
-    """How many messages of one directed pair met one rule, and what passed untouched since it was set."""
+    """For one rule and one directed pair: how many messages matched, and how many passed since the rule was set."""
 
     rule: str
     source: str
@@ -150,86 +150,89 @@ class LinkCount:
 
 
 class Link(Protocol):
-    """Cuts and bends the links between boards."""
+    """Cuts and degrades the links between boards."""
 
     def apply(self, rules: Sequence[LinkRule]) -> None: ...
 
     def clear(self, ids: Sequence[str] | None = None) -> None:
-        """Lift these rules, or all; held messages are then delivered in order."""
+        """Removes these rules, or all of them. Messages that were held back are then delivered in order."""
 
     def counts(self, ids: Collection[str] | None = None) -> list[LinkCount]:
-        """Of these rules, which nobody lifts meanwhile, or of all that stand; only who carries them out is asked."""
+        """Returns the counters of these rules, or of all active ones, querying only the devices that apply them.
+
+        The rules named in `ids` must not be removed during the call.
+        """
 
     def silences(self, rules: Sequence[LinkRule]) -> bool:
-        """Whether boards that these rules name lose their whole link, so that the broker hears nothing of them."""
+        """Whether the boards that these rules name lose their whole link, so that the broker cannot hear them."""
 
 
 class Broker(Protocol):
-    """The message broker of the testbed, as far as faults touch it."""
+    """The operations that faults need on the testbed's message broker."""
 
     def kill(self) -> None: ...
 
     def stall(self) -> None: ...
 
     def start(self) -> None:
-        """Start it, or wake it from a stall."""
+        """Starts the broker, or resumes it after a stall."""
 
     def state(self) -> dict[str, Any]: ...
 
 
 class Cable(Protocol):
-    """Faults of serial cables."""
+    """Unplugs and reconnects serial cables."""
 
     def unplug(self, boards: Sequence[str]) -> None: ...
 
     def plug(self, boards: Sequence[str]) -> None: ...
 
     def state(self, boards: Sequence[str]) -> dict[str, bool]:
-        """board -> plugged in"""
+        """Returns whether each board is plugged in."""
 
 
 class Storage(Protocol):
-    """Faults of flash."""
+    """Erases boards' flash."""
 
     def wipe(self, boards: Sequence[str]) -> None:
-        """Erase the journal regions of boards that are without power; RigError where one has power."""
+        """Erases the journal regions of boards that are powered off. Raises RigError if one of them is on."""
 
 
 class Conditions(Protocol):
-    """What a board's clock, flash and heap are like, beyond having power."""
+    """Disturbs boards' clocks, flash and heap."""
 
     def clock(self, boards: Sequence[str], *, ppm: int, ms: int) -> None:
-        """Let these clocks run so much faster than they do, and put them ahead by so much; both may be negative.
+        """Speeds these boards' clocks up by `ppm`, and moves them ahead by `ms`. Both may be negative.
 
-        They never run backwards: one that is put back stands still until it is right.
+        A clock never runs backwards: one that is set back stops until the time has caught up with it.
         """
 
     def refuse(self, boards: Sequence[str], way: str, sectors: Sequence[int], after: int) -> None:
-        """From the `after`-th operation on the journal from now, let erases and programs of these sectors go wrong.
+        """Makes erases and programs of these sectors fail, starting with the `after`-th journal operation from now.
 
-        way: "full" and "fails" raise ENOSPC and EIO; "sticks": nothing happens and nobody says so; "": all is well.
+        way: "full" raises ENOSPC, "fails" raises EIO, "sticks" silently does nothing, and "" ends the fault.
         """
 
     def refused(self, boards: Sequence[str]) -> dict[str, int]:
-        """How many operations went wrong since `refuse`."""
+        """Returns how many operations have failed since `refuse`."""
 
     def press(self, boards: Sequence[str], kib: int | None, draw: int) -> None:
-        """Take up the heap of these boards but for so much, in their current life; None gives it back.
+        """Fills these boards' heaps until only `kib` KiB are free, for their current life. None releases the memory.
 
-        draw: what is left open is drawn by it, such as what fails first where no heap can be measured.
+        draw: seeds the random choices, such as which allocation fails first if the heap cannot be measured.
         """
 
     def pressed(self, boards: Sequence[str]) -> dict[str, int]:
-        """Whether the heap was taken since `press`: by how many pieces, or how many requests it refused."""
+        """Returns the evidence that `press` worked: the number of pieces allocated, or of allocations refused."""
 
     def heal(self) -> list[str]:
-        """Undo what a fault may have left; sentences about what was undone."""
+        """Undoes anything that a fault may have left behind. Returns a description of each change."""
 
     def headers(self, board: str) -> list[bytes]:
-        """The first 16 bytes of each block of the journal region."""
+        """Returns the first 16 bytes of each block of the journal region."""
 
     def flip(self, board: str, bits: Sequence[tuple[int, int]]) -> list[tuple[int, int]]:
-        """Turn over bits, (byte of the journal region, bit of it); the bytes before and, read back, after."""
+        """Flips bits, given as (offset in the journal region, bit). Returns each byte as it was and as read back."""
 
 
 @dataclass
@@ -242,19 +245,19 @@ class Switches:
     broker: Broker
     cable: Cable
     storage: Storage
-    conditions: Conditions | None = None  # where boards' clocks and flash can be spoilt
-    supply: Supply | None = None  # where their voltage can be set
-    meter: Meter | None = None  # where something measures what they draw
+    conditions: Conditions | None = None  # set if boards' clocks and flash can be disturbed
+    supply: Supply | None = None  # set if their voltage can be adjusted
+    meter: Meter | None = None  # set if their power draw is measured
 
     def close(self) -> None:
         self.gateway.close()
 
 
 class Progress(Protocol):
-    """Where long work reports how far it is."""
+    """A callback through which long operations report their progress."""
 
     def __call__(self, what: str, done: int, total: int) -> None: ...
 
 
 def quiet(what: str, done: int, total: int) -> None:
-    """A Progress for those who want none."""
+    """A Progress that reports nothing."""

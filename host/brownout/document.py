@@ -1,7 +1,7 @@
-"""Reads TOML documents strictly: every mistake is a UsageError that names the file, the key and what is allowed.
+"""Reads TOML documents strictly: every mistake raises a UsageError that names the file, the key and the allowed values.
 
-A Table wraps one table of a document together with its place, and hands out checked values. Readers first say with
-`only` which keys exist, then take them. Must not know what any document means.
+A Table wraps one table of a document together with its location, and returns validated values. Callers first declare
+the allowed keys with `only`, then read them. Must not depend on the meaning of any document.
 """
 
 from __future__ import annotations
@@ -42,19 +42,19 @@ REQUIRED: Final = _Required()
 
 
 def nearest(name: str, allowed: Iterable[str]) -> str:
-    """A hint for a misspelt name, or nothing: " (did you mean 'x'?)"."""
+    """Returns a hint for a misspelt name, such as " (did you mean 'x'?)", or an empty string."""
     found = difflib.get_close_matches(name, sorted(allowed), n=1, cutoff=0.6)
     return f" (did you mean {found[0]!r}?)" if found else ""
 
 
 def shown(value: Any) -> str:
-    """A value as it goes into a message, cut to a line."""
+    """Formats a value for a message, shortened to fit on one line."""
     text = repr(value).replace("\n", " ")
     return text if len(text) <= 60 else text[:57] + "..."
 
 
 def parse_seed(text: object) -> int:
-    """A seed from the command line."""
+    """Parses a seed given on the command line."""
     digits = str(text)
     if not (digits.isascii() and digits.isdigit() and len(digits) <= 19 and int(digits) <= LARGEST_SEED):
         raise UsageError(f"seed: {shown(text)} is not a seed; allowed: an integer from 0 to 2**63 - 1")
@@ -62,7 +62,7 @@ def parse_seed(text: object) -> int:
 
 
 def parse_time(text: str, unit: str = "s") -> float:
-    """Converts a time such as 500ms to `unit` (ms, s, m or h), in which a bare number is. ValueError if it is none."""
+    """Converts a time such as 500ms to `unit` (ms, s, m or h), the default for bare numbers. ValueError if invalid."""
     match = _TIME.fullmatch(text.strip())
     if match is None or (match[2] or unit) not in UNITS_S:
         raise ValueError(f"{shown(text)} is no time; allowed: {TIME}")
@@ -71,14 +71,14 @@ def parse_time(text: str, unit: str = "s") -> float:
 
 
 def unit_of(name: str) -> str:
-    """The unit that the name of a key ends with, where the key is a time; else nothing."""
+    """Returns the time unit that a key's name ends with, or an empty string if the key is not a time."""
     if name.endswith("_per_s"):
         return ""
     return next((unit for unit in ("ms", "s") if name == unit or name.endswith(f"_{unit}")), "")
 
 
 def read_document(path: Path) -> dict[str, Any]:
-    """The TOML document in a file."""
+    """Reads a TOML file."""
     try:
         if path.is_dir():
             raise UsageError(f"{path}: this is a folder; a TOML file is needed")
@@ -97,7 +97,7 @@ def read_document(path: Path) -> dict[str, Any]:
 
 
 def parse_document(data: bytes, source: str) -> dict[str, Any]:
-    """The TOML document in `data`; `source` is how messages call it."""
+    """Parses a TOML document. source: its name in error messages."""
     try:
         text = text_of(data, LARGEST_DOCUMENT_BYTES)
     except UsageError as error:
@@ -130,11 +130,11 @@ class Table:
         return f"{self.place}.{name}" if self.place else name
 
     def error(self, name: str, what: str, allowed: str) -> UsageError:
-        """The error about key `name` of this table."""
+        """Builds the error for the key `name` of this table."""
         return UsageError(f"{self.source}: {self.key(name)}: {what}; allowed: {allowed}")
 
     def only(self, *names: str) -> None:
-        """Refuse every key but these."""
+        """Raises UsageError if the table has any other key."""
         for name in self.values:
             if name not in names:
                 raise self.error(name, f"unknown key{nearest(name, names)}", ", ".join(sorted(names)) or "none")
@@ -143,7 +143,7 @@ class Table:
         return name in self.values
 
     def _take(self, name: str, default: Any, allowed: str) -> Any:
-        """The raw value of a key, or its default; `allowed` goes into the error where it is missing."""
+        """Returns a key's raw value, or its default. allowed: goes into the error if a required key is missing."""
         if name in self.values:
             return self.values[name]
         if default is REQUIRED:
@@ -179,7 +179,7 @@ class Table:
         return value
 
     def word(self, name: str, default: Any = REQUIRED) -> Any:
-        """A name as it goes into topics, files and ids."""
+        """Reads a name that is safe to use in topics, file names and ids."""
         value = self.text(name, default, most=32)
         if name in self.values:
             self._check_word(name, value)
@@ -188,7 +188,7 @@ class Table:
     def _check_word(self, name: str, value: str) -> None:
         if not value.isascii() or not value.replace("-", "").replace("_", "").isalnum() or value != value.lower():
             raise self.error(name, shown(value), "lower-case letters a-z, digits, - and _, at most 32")
-        if value.startswith("-"):  # it becomes an argument of programs, which would take it for an option
+        if value.startswith("-"):  # the name is passed to programs, which would parse it as an option
             raise self.error(name, shown(value), "a name that does not begin with -")
 
     def choice(self, name: str, choices: Sequence[str], default: Any = REQUIRED) -> Any:
@@ -228,7 +228,7 @@ class Table:
         return float(value)
 
     def interval(self, name: str, low: float, high: float, default: Any = REQUIRED) -> Any:
-        """Two numbers of seconds, the first not above the second."""
+        """Reads a range of seconds, [least, most]."""
         allowed = f"[least, most], two numbers of seconds from {low:g} to {high:g}"
         if name not in self.values and default is not REQUIRED:
             return default
@@ -242,7 +242,7 @@ class Table:
         return least, most
 
     def texts(self, name: str, default: Any = REQUIRED, *, choices: Sequence[str] | None = None, what: str = "") -> Any:
-        """A list of one or more different texts, each one of `choices` if those are given."""
+        """Reads a non-empty list of distinct strings, each one of `choices` if those are given."""
         allowed = what or ("a list of " + (", ".join(choices) if choices else "texts"))
         if name not in self.values and default is not REQUIRED:
             return default
@@ -262,7 +262,7 @@ class Table:
         return tuple(value)
 
     def groups(self, name: str, default: Any = REQUIRED) -> Any:
-        """Two or more lists of texts, no text twice."""
+        """Reads two or more lists of strings, in which no string appears twice."""
         allowed = 'two or more lists of board names, such as [["b1"], ["b2", "b3"]], no board twice'
         if name not in self.values and default is not REQUIRED:
             return default
@@ -281,15 +281,15 @@ class Table:
             result.append(group)
         return tuple(result)
 
-    # Tables within.
+    # Nested tables.
 
     def table(self, name: str, default: Any = REQUIRED) -> Table:
-        """The table of that name; an absent one is empty where a default is given."""
+        """Returns a nested table. If it is absent and a default is given, the result is an empty table."""
         value = self._typed(name, self._take(name, default, "a table"), (dict,), "a table")
         return Table(value, self.source, self.key(name))
 
     def tables(self, name: str) -> list[Table]:
-        """The tables of an array such as [[fault]]; none where it is absent."""
+        """Returns the tables of an array such as [[fault]], or an empty list if it is absent."""
         allowed = f"an array of tables, each begun by [[{self.key(name)}]]"
         value = self._typed(name, self.values.get(name, []), (list,), allowed)
         for at, entry in enumerate(value):
@@ -297,7 +297,7 @@ class Table:
         return [Table(entry, self.source, f"{self.key(name)}[{at}]") for at, entry in enumerate(value)]
 
     def named_tables(self, name: str) -> dict[str, Table]:
-        """The tables [name.x], by x, sorted."""
+        """Returns the tables [name.x], keyed and sorted by x."""
         outer = self.table(name, {})
         result = {}
         for key in sorted(outer.values):

@@ -1,4 +1,4 @@
-"""Errors as sentences for the user: the rig failed, or what was given cannot be used."""
+"""Errors whose messages are meant for the user: either the rig failed, or the input cannot be used."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ SITES = "lib/python*/site-packages"  # below an environment's prefix
 
 
 class RigError(Exception):
-    """The rig failed (exit code 4): a port that is missing or busy, a gateway that refuses. Says what to try next.
+    """The rig failed (exit code 4), for example with a missing or busy port, or a gateway that refuses a command.
 
-    `definite` is True where the action certainly did not happen, False where it may have.
+    The message says what to try next. `definite` is True if the action certainly did not happen, False if it may have.
     """
 
     def __init__(self, message: str, *, definite: bool = True) -> None:
@@ -27,7 +27,7 @@ class RigError(Exception):
 
 
 class ToolFailed(RigError):
-    """A program on a gateway ended with an error. stdout: its output, which may be whole all the same."""
+    """A program on a gateway exited with an error. stdout: its output, which may still be complete."""
 
     def __init__(self, message: str, stdout: str) -> None:
         super().__init__(message, definite=False)
@@ -35,19 +35,19 @@ class ToolFailed(RigError):
 
 
 class Unheard(RigError):
-    """A board could not be told something: its port is closed, as it is while the board has no power."""
+    """A command could not be sent to a board because its port is closed, as it is while the board is off."""
 
 
 class Terminated(KeyboardInterrupt):
-    """SIGTERM: as Ctrl-C, but whoever sent it waits for the end, and may not wait long."""
+    """Raised on SIGTERM. Like Ctrl-C, but the sender is waiting for the process to exit, and may not wait long."""
 
 
 class UsageError(Exception):
-    """What the user gave cannot be used (exit code 2). Names the file, the key and what is allowed."""
+    """The user's input cannot be used (exit code 2). The message names the file, the key and the allowed values."""
 
 
 class Unhealed(RigError):
-    """Something could not be undone. left: what, and why; again: the command to say once that is mended."""
+    """Healing failed. left: maps each unhealed item to its error. again: the command to run after fixing the cause."""
 
     def __init__(self, left: Mapping[str, RigError], again: str = "", sentence: str = "") -> None:
         whys: dict[str, list[str]] = {}
@@ -58,7 +58,7 @@ class Unhealed(RigError):
 
 
 def both(error: RigError, left: RigError) -> str:
-    """What went wrong, and what that left behind, one sentence after the other."""
+    """Joins the message of an error and that of the failed cleanup after it."""
     said = str(error)
     return f"{said}{'' if said.endswith(('.', '?', '!')) else '.'} {left}"
 
@@ -67,7 +67,7 @@ Result = TypeVar("Result")
 
 
 def each(actions: Iterable[Callable[[], Result]]) -> list[Result]:
-    """Runs all actions, and returns their results. If some failed, ends with a RigError that names them all."""
+    """Runs all actions and returns their results. If any fail, raises one RigError that lists every failure."""
     results, failures = [], []
     for action in actions:
         try:
@@ -75,7 +75,7 @@ def each(actions: Iterable[Callable[[], Result]]) -> list[Result]:
         except RigError as error:
             failures.append(error)
     if failures:
-        said = dict.fromkeys(map(str, failures))  # a gateway that is away fails everything alike
+        said = dict.fromkeys(map(str, failures))  # an unreachable gateway gives the same error for each action
         raise RigError("; ".join(said), definite=False) from failures[0]
     return results
 
@@ -99,10 +99,10 @@ ANSWERS = {
 
 
 def refusal(error: Exception, place: object) -> str | None:
-    """What to do about an error of the disk; None for other errors. place: where, if the error does not say."""
+    """Returns a message with advice for a disk error, or None for other errors. place: used if it names no file."""
     if isinstance(error, OSError):
         number = error.errno
-    else:  # DuckDB has errors of its own, with the system's words in them
+    else:  # DuckDB raises its own exceptions, which quote the operating system's message
         number = next((number for number in ANSWERS if os.strerror(number) in str(error)), None)
     if number not in ANSWERS:
         return None
@@ -110,17 +110,17 @@ def refusal(error: Exception, place: object) -> str | None:
 
 
 def place_for(path: Path) -> Path:
-    """UsageError where no file can be written there, before what is to be in it takes minutes."""
+    """Raises UsageError if the file cannot be written, so that a command fails before minutes of work, not after."""
     if not path.parent.is_dir() or path.is_dir():
         raise UsageError(f"--out {path}: not the path of a file in a folder that there is")
     written = [path.parent, path] if path.is_file() else [path if path.exists() else path.parent]
-    if not all(os.access(place, os.W_OK) for place in written):  # a file is replaced by one that is written beside it
+    if not all(os.access(place, os.W_OK) for place in written):  # replacing a file also writes to its folder
         raise UsageError(f"--out {path}: may not be written; {ELSEWHERE}")
     return path
 
 
 def to_install(extra: str, prefix: Path | None = None) -> str:
-    """The command that gives this installation an extra. prefix: its environment, if not the one that runs."""
+    """Returns the command that installs an extra. prefix: the environment to install into, if not the current one."""
     prefix = prefix or Path(sys.prefix)
     folder, wanted = shlex.quote(str(prefix)), f"'brownout[{extra}]'"
     if (prefix / "uv-receipt.toml").exists():
@@ -138,7 +138,7 @@ def to_install(extra: str, prefix: Path | None = None) -> str:
 
 
 def _requirement(extra: str, prefix: Path) -> str:
-    """For tools that make a new environment: Brownout from where it came, with the extras that it has and one more."""
+    """Returns a requirement for tools that create a new environment: the same source, current extras, plus `extra`."""
     import json
     from importlib.metadata import distributions
 

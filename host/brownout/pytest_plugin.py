@@ -1,10 +1,10 @@
-"""pytest plugin: campaigns as tests. Fixtures `rig`, `boards` and `campaign`; options `--rig` and `--firmware`.
+"""A pytest plugin that runs campaigns. Fixtures: `rig`, `boards` and `campaign`. Options: `--rig` and `--firmware`.
 
     def test_power(campaign):
         assert campaign("blackout", seed=3).verdict == "valid"
 
-A test that fails names the report and the evidence of each of its runs, on the terminal and as properties of JUnit XML.
-Loaded with every pytest of an environment that has brownout: must not import the rest of it before a fixture is used.
+A failing test prints the report path and the evidence of each of its runs, and adds the paths to JUnit XML properties.
+pytest loads this module wherever Brownout is installed, so it must not import the rest of Brownout until it is needed.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
-    """Take the firmware of --firmware before a conftest imports the installed one."""
+    """Selects the firmware given by --firmware before a conftest can import the installed one."""
     if (named := early_config.known_args_namespace.firmware) is None:
         return
     from .errors import UsageError
@@ -49,7 +49,7 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
 
 @pytest.fixture(scope="session")
 def rig(pytestconfig: pytest.Config) -> Rig:
-    """The rig of --rig."""
+    """The rig given by --rig."""
     from . import UsageError, load_rig
 
     try:
@@ -60,13 +60,13 @@ def rig(pytestconfig: pytest.Config) -> Rig:
 
 @pytest.fixture(scope="session")
 def boards(rig: Rig) -> list[str]:
-    """Names of all boards that the rig has; a campaign takes as many of them as it needs."""
+    """The names of all boards of the rig. A campaign uses as many of them as it needs."""
     return [board.name for board in rig.boards] or [f"b{number}" for number in range(1, rig.capacity + 1)]
 
 
 @pytest.fixture
 def campaign(request: pytest.FixtureRequest, rig: Rig, tmp_path: Path) -> Iterator[Callable[..., RunResult]]:
-    """Runs a campaign, by its name or its file: campaign(name, seed=1) -> its verdict, document and folder."""
+    """Runs a campaign given by name or file: campaign(name, seed=1) returns its verdict, document and folder."""
     from . import load_campaign, run
 
     results = request.node.stash.setdefault(RUNS, [])

@@ -1,6 +1,6 @@
-"""Writes a file beside the one that it replaces, then renames it: whoever reads finds the old one or the new, whole.
+"""Replaces files atomically, by writing a draft next to the file and renaming it. Readers never see a partial file.
 
-Where the disk is full, or the writer fails half way, the old file stays as it was and no draft is left. Must not know
+If the disk is full or the writer fails halfway, the old file is unchanged and the draft is removed. Must not depend on
 what is written.
 """
 
@@ -14,26 +14,26 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-LONGEST_SUFFIX = 16  # what is longer is no suffix by which a writer chooses its format
+LONGEST_SUFFIX = 16  # drafts keep the suffix, since writers choose formats by it; a longer one is dropped
 
 
 @contextmanager
 def draft_of(path: Path, *, private: bool = False) -> Iterator[Path]:
-    """An empty file beside `path` to be written; at the end of the block it takes the place of `path`.
+    """Yields an empty draft next to `path`, which replaces `path` at the end of the block.
 
-    It has the access rights of the file that it replaces. private: it is for its owner alone, from the beginning. A
-    terminal or a pipe cannot be replaced, and is written itself.
+    The draft gets the permissions of the file that it replaces; with `private`, only its owner has access, from the
+    moment it is created. A terminal or a pipe cannot be replaced, so it is written directly.
     """
     if path.exists() and not path.is_file():
         yield path
         return
-    real = Path(os.path.realpath(path))  # a link stays one
+    real = Path(os.path.realpath(path))  # replace a symlink's target, not the link
     draft = real.with_name(f".{os.urandom(6).hex()}{real.suffix if len(real.suffix) <= LONGEST_SUFFIX else ''}")
     try:
         _begin(draft, real, private)
         yield draft
         with draft.open("rb") as file:
-            os.fsync(file.fileno())  # some disks say only now that they are full
+            os.fsync(file.fileno())  # some disks only report now that they are full
         draft.replace(real)
     except BaseException as error:
         with contextlib.suppress(OSError):
@@ -62,7 +62,7 @@ def write_bytes(path: Path, data: bytes, *, private: bool = False) -> None:
 def write_text(path: Path, text: str) -> None:
     """Writes valid UTF-8, whatever the locale is.
 
-    Bytes of a file's name that the locale could not read are written as they were, if they are UTF-8, else as `?`.
+    Bytes of file names that the locale could not decode are written unchanged if they are UTF-8, and otherwise as `?`.
     """
     try:
         data = text.encode("utf-8", "surrogateescape")

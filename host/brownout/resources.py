@@ -15,7 +15,7 @@ _SHIPPED = _PACKAGE / "shipped"
 
 
 def firmware_directory() -> Path:
-    """Where boot.py, main.py, manifest.py and package.json lie: in this package, or in the checkout around it."""
+    """The folder with boot.py, main.py, manifest.py and package.json: in this package, or in the checkout around it."""
     for candidate in (_PACKAGE / "_firmware", _PACKAGE.parent.parent / "firmware"):
         if candidate.is_dir():
             return candidate
@@ -31,13 +31,13 @@ def firmware_package() -> Path:
 
 
 def entry_directory() -> Path:
-    """Where the boot.py and main.py lie that go with that package: beside it, where both are there."""
+    """The folder with the boot.py and main.py for `brownout_node`: its parent if both are there, else the default."""
     beside = firmware_package().parent
     return beside if (beside / "boot.py").is_file() and (beside / "main.py").is_file() else firmware_directory()
 
 
 def protocol_folders() -> list[Path]:
-    """One for each protocol that boards load only if they are told to: protocol, check, campaigns, tests and page."""
+    """The folders of the protocols that boards load on request. Each has code, a check, campaigns, tests and a page."""
     return sorted(
         path for path in (firmware_directory() / "protocols").iterdir() if (path / f"{path.name}.py").exists()
     )
@@ -45,12 +45,12 @@ def protocol_folders() -> list[Path]:
 
 @cache
 def frozen_release() -> dict[str, Any]:
-    """What firmware/frozen/release.py defines, which MicroPython's build runs, too."""
+    """The definitions in firmware/frozen/release.py, a script that MicroPython's build also runs."""
     return runpy.run_path(str(firmware_directory() / "frozen" / "release.py"))
 
 
 def firmware_files(package: Path) -> dict[str, Path]:
-    """Where a board has it -> file, of all modules of the firmware whose `brownout_node` this is."""
+    """Maps path on the board to local file, for each module of the firmware. package: its `brownout_node` folder."""
     found: dict[str, str] = frozen_release()["modules"](str(package))
     return {name: Path(path) for name, path in sorted(found.items())}
 
@@ -68,23 +68,23 @@ def campaigns_directory() -> Path:
 
 
 def campaigns() -> dict[str, Path]:
-    """Name -> file of all campaigns, those that lie beside a protocol among them."""
+    """Maps name to file for all campaigns, including those in protocols' folders."""
     files = [file for folder in (campaigns_directory(), *protocol_folders()) for file in folder.glob("*.toml")]
     return {file.stem: file for file in sorted(files, key=lambda file: file.stem)}
 
 
 def nodes() -> dict[str, Path]:
-    """File name -> file of the registers in several languages that a program for boards may begin with."""
+    """Maps file name to path for the sample registers in several languages, from which users can start a program."""
     return {file.name: file for file in sorted((_SHIPPED / "nodes").iterdir())}
 
 
 def examples() -> dict[str, Path]:
-    """Name -> folder of the protocols to learn from."""
+    """Maps name to folder for the example protocols."""
     return {file.parent.name: file.parent for file in sorted((_SHIPPED / "examples").glob("*/bugs.toml"))}
 
 
 def outages() -> dict[str, Path]:
-    """Name -> file of the campaigns for firmware that is not ours, each with an example of such firmware."""
+    """Maps name to file for the campaigns that test users' own firmware. Each comes with example firmware."""
     return {file.stem: file for file in sorted((_SHIPPED / "outages").glob("*.toml"))}
 
 

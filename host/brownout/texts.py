@@ -1,7 +1,7 @@
-"""Decodes text files as people save them. Where the encoding is ambiguous, says how to save the file.
+"""Decodes text files in the encodings that editors use. If the encoding is ambiguous, explains how to save the file.
 
-A byte-order mark says what a file is written in, and a gzip header that it is packed. Code pages such as Latin-1 say
-nothing of themselves and look alike, so they are refused. Must not know what a text means.
+A byte-order mark identifies the encoding, and a gzip header the compression. Code pages such as Latin-1 have no mark
+and cannot be told apart, so they are rejected. Must not depend on the meaning of the text.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import zlib
 
 from .errors import UsageError
 
-MARKS = (  # UTF-32 comes first, since UTF-16's mark begins like it
+MARKS = (  # UTF-32 comes before UTF-16, because their marks can begin with the same bytes
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32"),
     (codecs.BOM_UTF32_BE, "utf-32"),
@@ -29,9 +29,9 @@ PLAIN_TEXT = re.compile(r"\"(?:[^\"\\]|\\.)*\"|'[^']*'")
 
 
 def text_of(data: bytes, most_bytes: int) -> str:
-    """The text, without its mark and with plain line ends. UsageError, which names no file, where it is none.
+    """Returns the text without its byte-order mark, with LF line endings. Raises UsageError (naming no file) otherwise.
 
-    most_bytes: of what a gzip file becomes.
+    most_bytes: the size limit for a gzip file after decompression.
     """
     if data.startswith(b"\x1f\x8b"):
         data = _unpacked(data, most_bytes)
@@ -71,7 +71,7 @@ def _undecoded(data: bytes, encoding: str | None, error: UnicodeDecodeError) -> 
 
 
 def typographic(line: str) -> str | None:
-    """Explains typographic quotes and spaces in a line that could not be parsed; those inside strings are right."""
+    """Explains typographic quotes and spaces in a line that could not be parsed. Those inside strings are allowed."""
     bare = PLAIN_TEXT.sub("", line)
     if found := [sign for sign in bare if sign in QUOTES]:
         return f"{' '.join(dict.fromkeys(found))}: these are typographic quotes; write \" or '"

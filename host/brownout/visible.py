@@ -1,15 +1,15 @@
-"""Escapes what would control a terminal, or the runner of a CI whose log it becomes.
+"""Escapes text that a terminal, or a CI runner reading the log, would interpret as a command.
 
-Everything that printing.py and rich_output.py print goes through it.
+All output of printing.py and rich_output.py passes through here.
 """
 
 from __future__ import annotations
 
 import re
 
-# Control characters but for tabs and the ends of lines, marks that turn the direction of text, and bytes of paths that
-# are no text, which cannot be written. Then the first letter of `##[error]`, `##vso[...]` and `::error::`: runners of
-# GitHub, Azure and TeamCity obey them, whoever has said them.
+# Matches control characters other than tab and newline, marks that change the text direction, and undecodable bytes of
+# paths, which cannot be printed. Also matches the first character of `##[error]`, `##vso[...]` and `::error::`, because
+# the runners of GitHub, Azure and TeamCity obey these commands no matter who printed them.
 OBEYED = re.compile(
     "[\0-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]"
     r"|#(?=#\w*\[)|(?<!\S):(?=:[\w-]+(?: [^\n]*)?::)"
@@ -17,7 +17,7 @@ OBEYED = re.compile(
 
 
 def visible(text: object) -> str:
-    """The text with escapes, as \\x1b, in place of what a terminal would obey."""
+    """Returns the text with escapes such as \\x1b in place of the characters that a terminal would interpret."""
     return OBEYED.sub(_escaped, str(text))
 
 
