@@ -1,1 +1,1 @@
-"""A rig as data: its file, its boards and sites, what was done to it. Must not reach any of it."""
+"""A rig as data: its file, its boards and sites, and its history of use. Must not contact any of its hardware."""

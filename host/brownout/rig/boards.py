@@ -1,6 +1,6 @@
-"""Reads a rig file's boards, how they are reached, and the shipped board models.
+"""Reads the boards of a rig file, how to reach them, and the bundled board models.
 
-Must not know what else a rig has: file.py reads that.
+Must not know about the rest of a rig: file.py reads that.
 """
 
 from __future__ import annotations
@@ -19,18 +19,18 @@ _STATION = re.compile(r"[0-9a-f]{2}(:[0-9a-f]{2}){5}", re.ASCII)
 _TAG = re.compile(r"[a-z0-9][a-z0-9_-]{0,31}", re.ASCII)
 _DEVICE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.@:-]{0,14}", re.ASCII)
 _HEX = re.compile(r"([0-9a-f]{2})+", re.ASCII)
-RESERVED_NAMES = ("all", "voters", "host")  # addresses in topics
-RFC2217 = "rfc2217://"  # a serial port behind a server that the board's gateway reaches
+RESERVED_NAMES = ("all", "voters", "host")  # these have a special meaning in topics
+RFC2217 = "rfc2217://"  # a serial port on a network server, reached from the board's gateway
 _SERVER = re.compile(r"rfc2217://[A-Za-z0-9._:\[\]-]{1,255}:[0-9]{1,5}", re.ASCII)
 MOST_BOARDS = 200
-FIRST_LINK_PORT = 9001  # of boards that name no mqtt_port
+FIRST_LINK_PORT = 9001  # for boards without an mqtt_port
 MESHES = ("mqtt", "serial")
 COMPUTER = "raspberry-pi"  # the model of boards that are computers, reached by SSH
 SSH_KEYS = ("host", "port", "user", "key", "known_hosts", "agent", "tools")
-CONSOLE = "board/run/console"  # in the folder of such a board's tools: its serial port; see on_gateway/board_agent.py
-GONE_AFTER_S = 2.5  # a computer that lost its power does not say so
-CLOCKED = "rp2040"  # the chip whose clock a rig file may set, and what its data sheet allows
-SMALL = "esp32"  # the platform whose heap has no room to spare: the flight recorder runs there only if it is asked for
+CONSOLE = "board/run/console"  # such a board's serial port, under its tools folder; see on_gateway/board_agent.py
+GONE_AFTER_S = 2.5  # a computer that loses power does not close its connections
+CLOCKED = "rp2040"  # the chip whose clock a rig file may set; CLOCK_MHZ is the range in its data sheet
+SMALL = "esp32"  # the platform with no heap to spare, where the flight recorder is off by default
 CLOCK_MHZ = (48, 200)
 
 
@@ -40,12 +40,12 @@ class Model:
 
     name: str
     description: str
-    platform: str  # what sys.platform says on the board; also the name of its port
-    ports: tuple[str, ...]  # modules of brownout_node.ports that it needs beside what its platform's imports
+    platform: str  # sys.platform on the board, and the name of its port
+    ports: tuple[str, ...]  # required modules of brownout_node.ports, besides those that the platform's module imports
     architecture: str | None  # for native code (mpy-cross -march); bytecode needs none
     baud_rate: int
-    block_bytes: int  # of a file, written at a time when the board is flashed
-    window_bytes: int  # in flight to a board: what its cable buffers while it writes its flash
+    block_bytes: int  # bytes of a file written at a time during flashing
+    window_bytes: int  # bytes in flight to a board: as many as its serial link buffers during a flash write
     erase_cycles: int  # erases that each block of its flash survives
     boots_within_s: float = 15.0  # from power to its boot event
     image: str = ""  # its name at micropython.org/download
@@ -67,9 +67,9 @@ class GatewaySpec:
     user: str = ""
     key: str = ""
     known_hosts: str = ""
-    tools: str = ""  # folder of what `brownout rig setup-gateway` lays down there
+    tools: str = ""  # the folder in which `brownout rig setup-gateway` installs its tools
     agent: bool = False  # ssh-agent holds the key
-    gone_after_s: float = 0.0  # a connection without an answer for so long is closed; 0: the kernel decides
+    gone_after_s: float = 0.0  # closes a connection that does not answer for this long; 0 leaves it to the kernel
 
 
 _NO_GATEWAY = GatewaySpec("", "")
@@ -84,18 +84,18 @@ class BoardSpec:
     port: str = ""
     gateway: str = ""
     mesh: str = "mqtt"
-    address: str = ""  # of a bench's board, for its gateway's nftables
+    address: str = ""  # on a bench: the board's IP address, for its gateway's nftables rules
     mqtt_port: int = 1883  # where a bench's board finds the broker, through its gateway's proxy
     outlet: str = ""  # NAME/NUMBER: an outlet of [power.NAME]
-    device: str = ""  # the network device of its gateway that leads to this board alone, for tc
-    computer: bool = False  # reached by SSH itself: the gateway of its name, which loses power with it
-    access_point: str = ""  # NAME of [access_point.NAME], which the board's radio is on
+    device: str = ""  # the gateway's network device that leads only to this board, for tc
+    computer: bool = False  # reached directly by SSH: it is its own gateway, which loses power with it
+    access_point: str = ""  # the [access_point.NAME] that the board's radio connects to
     station: str = ""  # the MAC address of its radio
-    tags: tuple[str, ...] = ()  # of the user's own; tags.py has the others
-    unique_id: str = ""  # as MicroPython's machine.unique_id() says it, in hex: finds a board whose cable was moved
-    clock_mhz: int = 0  # of its processor; 0: as MicroPython has it
-    flight: bool = True  # it records what a replay needs
-    baud_rate: int = 0  # of the console of its own firmware; 0: as its model says
+    tags: tuple[str, ...] = ()  # the user's own tags; tags.py adds the others
+    unique_id: str = ""  # machine.unique_id() in hex; finds a board whose cable was moved
+    clock_mhz: int = 0  # the processor clock; 0 keeps MicroPython's default
+    flight: bool = True  # whether it records its inputs for replay
+    baud_rate: int = 0  # of the console, if it keeps its own firmware; 0 uses its model's rate
     own: Own = Own()  # noqa: RUF009 - it is frozen
 
     @property
@@ -134,7 +134,7 @@ def _ssh(name: str, table: Table) -> GatewaySpec:
 
 
 def read_computers(document: Table, gateways: Mapping[str, GatewaySpec]) -> dict[str, GatewaySpec]:
-    """Reads how boards that are computers are reached: each is a gateway of its own name."""
+    """Reads the SSH settings of boards that are computers. Each becomes a gateway with the board's name."""
     computers: dict[str, GatewaySpec] = {}
     for table in document.tables("board"):
         if "ssh" not in table:
@@ -217,7 +217,7 @@ def read_boards(
 
 
 def _with_link_ports(boards: Sequence[BoardSpec], unsaid: Sequence[Table], document: Table) -> tuple[BoardSpec, ...]:
-    """Each board needs a port of its own on the links' proxy: those that name none get the next free ones in turn."""
+    """Gives the next free ports to boards without an `mqtt_port`: each board needs its own on the link proxy."""
     if "links" not in document or len(unsaid) < 2:
         return tuple(boards)
     names = [table.word("name") for table in unsaid]
@@ -230,7 +230,7 @@ def _with_link_ports(boards: Sequence[BoardSpec], unsaid: Sequence[Table], docum
 
 
 def device_name(table: Table) -> str:
-    """The name of a network device; empty where there is none."""
+    """Reads the name of a network device; empty if the table has none."""
     text: str = table.text("device", "", most=15)
     if text and not _DEVICE.fullmatch(text):
         raise table.error("device", repr(text), "the name of a network device such as lan3")
@@ -246,7 +246,7 @@ def _tags(table: Table) -> tuple[str, ...]:
 
 
 def clock_of(table: Table, model: str) -> int:
-    """The `clock_mhz` of boards of that model; 0 where the table has none."""
+    """Reads and validates `clock_mhz` for a board of this model; 0 if the table has none."""
     if "clock_mhz" not in table:
         return 0
     if load_model(model).chip != CLOCKED:
@@ -256,7 +256,7 @@ def clock_of(table: Table, model: str) -> int:
             f"a board with an {CLOCKED.upper()}: pico, pico-w",
         )
     mhz: int = table.integer("clock_mhz", *CLOCK_MHZ)
-    # An oscillator of 750 to 1600 MHz, made of 12 MHz, is divided twice, each time by 7 at most.
+    # The PLL multiplies the 12 MHz crystal up to between 750 and 1600 MHz, then divides twice, each time by 1 to 7.
     dividers = {one * two for one in range(1, 8) for two in range(1, 8)}
     if not any(750 <= mhz * divider <= 1600 and mhz * divider % 12 == 0 for divider in dividers):
         raise table.error("clock_mhz", f"{mhz} MHz cannot be made of its crystal's 12", "125, 133, 150, 200 and others")
@@ -264,7 +264,7 @@ def clock_of(table: Table, model: str) -> int:
 
 
 def _lower(table: Table, key: str, form: re.Pattern[str], most: int, allowed: str) -> str:
-    """Text of that form, in lower case; empty where there is none."""
+    """Reads a lower-cased string that must match `form`; empty if the key is absent."""
     text: str = table.text(key, "", most=most).lower()
     if text and not form.fullmatch(text):
         raise table.error(key, repr(text), allowed)
@@ -280,13 +280,13 @@ def _outlet(table: Table, document: Table) -> str:
 
 
 def _feed(board: BoardSpec, document: Table) -> tuple[object, str]:
-    """(switch, number) of a board's outlet, to be compared: two tables [power.NAME] may name one switch."""
+    """Identifies a board's outlet as (switch settings, number), since two [power.NAME] tables may be one switch."""
     name, _, number = board.outlet.rpartition("/")
     return (document.named_tables("power")[name].values, number.lstrip("0")) if name else (None, "")
 
 
 def load_model(name: str) -> Model:
-    """The board model of that name."""
+    """Loads a bundled board model by name."""
     if not name:
         return NO_MODEL
     directory = resources.models_directory()
@@ -296,7 +296,6 @@ def load_model(name: str) -> Model:
 
 
 def read_model(path: Path) -> Model:
-    """The board model of that file."""
     document = Table(read_document(path), str(path))
     document.only("model")
     table = document.table("model")

@@ -1,7 +1,7 @@
-"""Records the wear of a rig's boards, and which are set aside, in a file beside the rig file.
+"""Records the wear of a rig's boards, and which of them are set aside, in a file beside the rig file.
 
-It has the time of each power cut and flash erase, so that the budgets of [safety] hold over runs, processes and
-reboots. A spent budget is a RigError that says when it is free again. Must not touch the bench.
+The file holds the time of each power cut and flash erase, so that the [safety] budgets apply across runs, processes and
+reboots. An exhausted budget raises a RigError that says when it is available again. Must not touch the bench.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from .lock import alone, user_name
 
 TAKE_BACK = "name another board, or say brownout rig take-back"
 MINUTE_S, HOUR_S, DAY_S = 60.0, 3600.0, 86_400.0
-BLOCK_BYTES = 4096  # what one erase takes
-CHIP_V, USB_V = 3.6, 5.25  # the most that a chip of 3.3 V bears, and that a USB port may give
+BLOCK_BYTES = 4096  # the size of one flash erase
+CHIP_V, USB_V = 3.6, 5.25  # the maximum voltage of a 3.3 V chip, and of a USB port
 
 
 def ledger_path(rig_file: str) -> Path:
@@ -30,10 +30,11 @@ def ledger_path(rig_file: str) -> Path:
 
 @dataclass(frozen=True)
 class SafetySpec:
-    """Limits on the wear of each board. forced: by --force; everything is counted, and nothing refused.
+    """Limits on the wear of each board.
 
-    erases_per_day: of flash; 0: as many as let the flash of the board's model last a year. most_volts: that a supply
-    may give, forced or not; 0: what a chip bears, or USB, by what its boards have.
+    erases_per_day: flash erases; 0 means the rate at which the flash of the board's model lasts a year.
+    most_volts: the highest supply voltage, even when forced; 0 means CHIP_V or USB_V, whichever the boards run on.
+    forced: set by --force. Usage is still counted, but nothing is refused.
     """
 
     cycles_per_hour: int = 3600
@@ -44,7 +45,7 @@ class SafetySpec:
     forced: bool = False
 
     def bound_v(self, volts: float) -> float:
-        """The most that boards may get which have so many volts."""
+        """The highest voltage allowed for boards that normally run on `volts`."""
         return self.most_volts or (CHIP_V if volts <= CHIP_V else USB_V)
 
 
@@ -59,7 +60,7 @@ class Budget:
     window: str
 
     def wait_s(self, past: Sequence[float], coming: Sequence[float], now_s: float) -> float:
-        """Seconds until these coming uses, in seconds from now, fit; infinity if they alone are too many."""
+        """Seconds until the `coming` uses (in seconds from now) fit; infinity if they exceed the budget alone."""
         waits = [0.0, *sorted(at + self.window_s - now_s for at in past if now_s - at < self.window_s)]
         return next((wait for wait in waits if self._fits(past, [now_s + wait + at for at in coming])), float("inf"))
 
@@ -76,7 +77,7 @@ def power_budgets(safety: SafetySpec) -> tuple[Budget, ...]:
 
 
 class Ledger:
-    """The ledger of one rig. safety: its budgets; where that is forced they are counted and refuse nothing.
+    """The ledger of one rig. safety: its budgets; if they are forced, usage is counted but nothing is refused.
 
     File: {"boards": {name: {"cuts": [s since 1970], "erases": [[s, count]], "erased": count, "aside": {...}}}}
     """
@@ -89,7 +90,7 @@ class Ledger:
     # Power.
 
     def spend_cuts(self, boards: Sequence[str]) -> None:
-        """Count one power cut of each board now. RigError, and nothing counted, where a budget is spent."""
+        """Counts one power cut for each board. If a budget is exhausted, raises RigError and counts nothing."""
         with self._changing() as entries:
             now_s = self._clock()
             if not self.safety.forced:
@@ -100,7 +101,7 @@ class Ledger:
                 _entry(entries, board)["cuts"] = [*recent, round(now_s, 3)]
 
     def refuse_cuts(self, coming: Mapping[str, Sequence[float]], who: str) -> None:
-        """RigError where these cuts (board -> seconds from now) do not fit the budgets."""
+        """Raises RigError if these cuts (board -> seconds from now) exceed the budgets."""
         if self.safety.forced:
             return
         entries = self._read()
@@ -115,7 +116,7 @@ class Ledger:
     # Flash.
 
     def count_erases(self, erases: Mapping[str, int]) -> None:
-        """Count erases that have happened; nothing is refused for what is over."""
+        """Counts erases that have already happened, so it never refuses."""
         with self._changing() as entries:
             now_s = self._clock()
             for board, count in erases.items():
@@ -125,7 +126,7 @@ class Ledger:
                 entry["erased"] = entry.get("erased", 0) + count
 
     def refuse_erases(self, coming: Mapping[str, int], endurance: Mapping[str, int], who: str) -> None:
-        """RigError if a board's flash may not be erased so often. endurance: the erases that it survives in all."""
+        """Raises RigError if these erases exceed a board's budget. endurance: each board's lifetime erases."""
         if self.safety.forced:
             return
         entries, now_s = self._read(), self._clock()
@@ -226,7 +227,7 @@ def _check(board: str, entry: Any) -> None:
 
 
 def _free_in_s(past: Sequence[float], room: int, now_s: float) -> float:
-    """Seconds until no more than `room` of these are less than a day old."""
+    """Seconds until at most `room` of the `past` uses are less than a day old."""
     if room < 0:
         return float("inf")
     return sorted(past)[len(past) - room - 1] + DAY_S - now_s
@@ -237,18 +238,18 @@ def _length(seconds: float) -> str:
 
 
 def set_aside(rig_file: str) -> dict[str, str]:
-    """board -> why it is not to be used."""
+    """Maps each board that is set aside to the reason."""
     return Ledger(rig_file, SafetySpec()).aside()
 
 
 class FlashWear:
-    """Adds up the flash erases that boards report. Their counts start anew with each boot."""
+    """Adds up the flash erases that boards report. Their counters restart at each boot."""
 
     def __init__(self) -> None:
         self._most: dict[tuple[str, int], int] = {}
 
     def take(self, events: Sequence[Any]) -> None:
-        """Satisfies telemetry's subscribers."""
+        """A telemetry subscriber."""
         for event in events:
             if event.kind == "metrics":
                 boot = (event.board, event.boot)

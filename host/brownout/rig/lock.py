@@ -1,9 +1,9 @@
 """Locks a bench for a user or a process, and keeps a queue for it, in files beside its rig file.
 
-A process's lock ends when the process dies. Other machines that share the folder see that by its short lease, which a
-living process renews. A lock taken by hand lasts until its time is out or it is unlocked; its owner's processes work on
-the bench one at a time, each with a second lock. Whoever waits has a file in the queue's folder, which counts while its
-process lives; nobody else gets the bench in between. Must not touch the bench.
+A process's lock ends when the process dies. Other machines that share the folder detect this through a short lease,
+which the process renews while it lives. A manual lock lasts until it expires or is unlocked; its owner's processes use
+the bench one at a time, each under a second lock. Each waiting process has a ticket file in the queue's folder, which
+is valid while the process lives, so that the queue cannot be jumped. Must not touch the bench.
 """
 
 from __future__ import annotations
@@ -26,18 +26,18 @@ from ..errors import RigError
 from ..replacing import write_bytes
 
 DEFAULT_S = 4 * 3600.0
-LEASE_S = 300.0  # of a process, renewed three times in each: machines' clocks may be minutes apart
-LOOK_S = 1.0  # between two looks of a waiting process
-GONE_AFTER_S = 60.0  # a waiting process on another machine counts as gone after so long without a look
+LEASE_S = 300.0  # a process's lease, renewed three times per period; long, because clocks may differ by minutes
+LOOK_S = 1.0  # the polling interval of a waiting process
+GONE_AFTER_S = 60.0  # a waiting process on another machine counts as gone if it has not polled for this long
 
 
 class InUse(RigError):
-    """Somebody else has the bench, or is next."""
+    """Another user or process holds the bench, or is next in the queue."""
 
 
 @dataclass(frozen=True)
 class Lock:
-    """pid 0: taken by hand."""
+    """A lock on the bench. A manual lock has pid 0."""
 
     owner: str
     host: str
@@ -49,7 +49,7 @@ class Lock:
 
 @dataclass(frozen=True)
 class Waiting:
-    """Somebody in the queue, for a bench that is then wanted for `for_s`."""
+    """An entry in the queue. for_s: how long it wants the bench."""
 
     owner: str
     host: str
@@ -65,12 +65,12 @@ def lock_path(rig_file: str) -> Path:
 
 
 def _paths(rig_file: str) -> tuple[Path, Path]:
-    """(the lock of a process whose user has locked the bench by hand, the lock of the bench)"""
+    """Returns the paths of (the lock of a process that works under its user's manual lock, the bench's lock)."""
     return Path(rig_file).with_suffix(".work.json"), lock_path(rig_file)
 
 
 def user_name() -> str:
-    """The user's name, or number where this machine knows no name for it, as in many containers."""
+    """The user's name, or the uid if it has no name, as in many containers."""
     try:
         return getpass.getuser()
     except (KeyError, OSError):  # OSError from Python 3.13 on
@@ -78,7 +78,7 @@ def user_name() -> str:
 
 
 def _started(pid: int) -> str:
-    """When a process started; tells it from a later one with the same number. Empty where there is none."""
+    """The start time of a process, which distinguishes it from a later one with its pid. Empty if it is gone."""
     try:
         return Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()[19]
     except (FileNotFoundError, ProcessLookupError, IndexError):
@@ -86,7 +86,7 @@ def _started(pid: int) -> str:
 
 
 def holders(rig_file: str) -> list[Lock]:
-    """The locks on the bench: two if a process works for the user who has locked it by hand, that process's first."""
+    """The locks on the bench. If a process works under its user's manual lock there are two, the process's first."""
     return [lock for path in _paths(rig_file) if (lock := _holds(path)) is not None]
 
 
@@ -95,7 +95,7 @@ def holder(rig_file: str) -> Lock | None:
 
 
 def _holds(path: Path) -> Lock | None:
-    """The lock in that file, if it still counts."""
+    """The lock in this file, if it is still valid."""
     try:
         lock = Lock(**json.loads(path.read_text(encoding="utf-8")))
     except FileNotFoundError:
@@ -103,7 +103,7 @@ def _holds(path: Path) -> Lock | None:
     except (ValueError, TypeError) as error:
         raise RigError(f"{path} cannot be read ({error}); remove it if nobody uses the bench") from None
     if lock.pid and lock.host == socket.gethostname():
-        return lock if _started(lock.pid) == lock.started else None  # a long run keeps it to its end
+        return lock if _started(lock.pid) == lock.started else None  # valid while the process lives, however long
     return lock if lock.until >= time.time() else None
 
 
@@ -115,10 +115,10 @@ def describe(lock: Lock) -> str:
 
 
 def queue(rig_file: str) -> list[Waiting]:
-    """Who waits for the bench, the next one first."""
+    """The live entries of the queue, in order."""
     found = []
     for ticket in sorted(_queue_path(rig_file).glob("*.json")):
-        with suppress(FileNotFoundError, ValueError, TypeError):  # it has gone meanwhile, or is no ticket
+        with suppress(FileNotFoundError, ValueError, TypeError):  # removed in the meantime, or not a ticket
             one = Waiting(**json.loads(ticket.read_text(encoding="utf-8")), ticket=ticket)
             here = one.host == socket.gethostname()
             if _started(one.pid) == one.started if here else time.time() - ticket.stat().st_mtime < GONE_AFTER_S:
@@ -127,7 +127,7 @@ def queue(rig_file: str) -> list[Waiting]:
 
 
 def describe_queue(rig_file: str) -> list[str]:
-    """A line for each who waits: for how long they want the bench, and when they get it at the latest."""
+    """One line per queue entry: how long it wants the bench, and when it gets it at the latest."""
     current = holder(rig_file)
     before_s = 0.0 if current is None else inf if current.pid else max(0.0, current.until - time.time())
     lines = []
@@ -148,10 +148,10 @@ def _queue_path(rig_file: str) -> Path:
 
 @contextmanager
 def alone(rig_file: str) -> Iterator[None]:
-    """Keeps others at this machine from taking or freeing the bench meanwhile, and from writing its ledger."""
+    """Excludes other processes on this machine from locking or unlocking the bench, and from writing its ledger."""
     folder = os.open(Path(rig_file).parent, os.O_RDONLY)
     try:
-        with suppress(OSError):  # some network file systems lock no folders
+        with suppress(OSError):  # some network file systems cannot lock folders
             fcntl.flock(folder, fcntl.LOCK_EX)
         yield
     finally:
@@ -159,7 +159,7 @@ def alone(rig_file: str) -> Iterator[None]:
 
 
 def _put(path: Path, text: str) -> None:
-    """Creates a file atomically, so that nobody reads half a lock; FileExistsError if there is one."""
+    """Creates a file atomically, so that a half-written lock is never read. Raises FileExistsError if it exists."""
     with tempfile.NamedTemporaryFile("w", dir=path.parent, prefix=".lock-", encoding="utf-8") as draft:
         draft.write(text)
         draft.flush()
@@ -170,9 +170,9 @@ def _put(path: Path, text: str) -> None:
 def take(
     rig_file: str, purpose: str, for_s: float = DEFAULT_S, *, process: bool = False, ticket: Path | None = None
 ) -> Lock:
-    """Lock the bench; RigError where somebody else holds it or is next. Who holds it by hand may run campaigns on it.
+    """Locks the bench. Raises RigError if it is held, or if another user is next in the queue.
 
-    ticket: one's own in the queue.
+    The owner of a manual lock may still take a process lock, to run campaigns. ticket: the caller's queue ticket.
     """
     pid = os.getpid() if process else 0
     lock = Lock(user_name(), socket.gethostname(), purpose, time.time() + for_s, pid, _started(pid) if pid else "")
@@ -201,7 +201,7 @@ def wait_and_take(
     tell: Callable[[str], object] = lambda line: None,
     pause: Callable[[float], object] = time.sleep,
 ) -> Lock:
-    """Queue for the bench, and lock it when it is free. tell: hears who has it and who is before us."""
+    """Queues for the bench, and locks it when it is free. tell: is called with the holder and who is ahead."""
     pid = os.getpid()
     folder = _queue_path(rig_file)
     ticket = folder / f"{time.time_ns():020}-{socket.gethostname()}-{pid}.json"
@@ -226,12 +226,12 @@ def wait_and_take(
             pause(LOOK_S)
     finally:
         ticket.unlink(missing_ok=True)
-        with alone(rig_file), suppress(OSError):  # others wait
+        with alone(rig_file), suppress(OSError):  # others are still waiting
             folder.rmdir()
 
 
 def release(rig_file: str, lock: Lock | None = None) -> bool:
-    """Frees the bench. True if it was locked. lock: removes only this one, if it still stands."""
+    """Unlocks the bench, and returns whether it was locked. lock: removes only this one, if it is still valid."""
     with alone(rig_file):
         there = [path for path in _paths(rig_file) if (path.exists() if lock is None else _is_same(_holds(path), lock))]
         for path in there:
@@ -246,7 +246,7 @@ def _is_same(current: Lock | None, lock: Lock) -> bool:
 
 def _renew(rig_file: str, lock: Lock, lease_s: float, over: threading.Event) -> None:
     while not over.wait(lease_s / 3):
-        with suppress(OSError, RigError), alone(rig_file):  # a folder that is away for a moment comes back
+        with suppress(OSError, RigError), alone(rig_file):  # the folder may be unavailable for a moment
             for path in _paths(rig_file):
                 if not over.is_set() and _is_same(_holds(path), lock):
                     write_bytes(path, json.dumps(asdict(replace(lock, until=time.time() + lease_s))).encode())
@@ -254,9 +254,9 @@ def _renew(rig_file: str, lock: Lock, lease_s: float, over: threading.Event) -> 
 
 @contextmanager
 def held(rig_file: str, purpose: str, lease_s: float = LEASE_S) -> Iterator[None]:
-    """Hold the bench while a run lasts, also where this user has locked it by hand: other commands wait for its end.
+    """Holds the bench during a run, also under this user's manual lock, so that other commands wait for the run.
 
-    lease_s: how long the lock still counts for other machines when this one is gone.
+    lease_s: how long other machines still honour the lock if this machine disappears.
     """
     lock = take(rig_file, purpose, lease_s, process=True)
     over = threading.Event()

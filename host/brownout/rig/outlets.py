@@ -1,8 +1,8 @@
-"""Finds power drivers by their names in rig files: those in drivers/, and the user's own files beside a rig file.
+"""Finds the power drivers that rig files name: those in drivers/, and the user's own files beside a rig file.
 
-A driver is a module with three names. OPTIONS: the keys of its own that [power.NAME] takes. PROVES: what reading an
-outlet back says. DRIVER: its class, as contracts.Outlets has it, made of a device and the options. Must not switch
-anything.
+A driver is a module that defines three names. OPTIONS: its own keys in [power.NAME]. PROVES: what reading back an
+outlet proves. DRIVER: a class that implements contracts.Outlets, constructed from a device and the options. This module
+must not switch anything.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from ..protocols.registry import line_of, run_source
 
 LEAST_VOLTS, USUAL_VOLTS, MOST_VOLTS = 0.5, 3.3, 60.0
 OWN = "a file of your own beside the rig file, such as my_switch.py"
-NAMES = {  # of a driver's module
+NAMES = {  # the names that a driver module must define
     "OPTIONS": "a tuple with the names of its own keys in [power.NAME]",
     "PROVES": "a text: what reading an outlet back says",
     "DRIVER": "a class with the methods switch, query and read",
@@ -34,9 +34,9 @@ NAMES = {  # of a driver's module
 
 @dataclass(frozen=True)
 class OutletsSpec:
-    """One switch with outlets. driver: a name of DRIVERS, or the path of a file. options: what that driver takes.
+    """One switch with outlets. driver: a name in DRIVERS, or the path of a file. options: the driver's own keys.
 
-    volts: what its boards have, where it can set that.
+    volts: the boards' normal voltage, if the switch can set it.
     """
 
     name: str
@@ -76,7 +76,7 @@ def options_of(driver: str) -> tuple[str, ...]:
 
 
 def sets_volts(driver: str) -> bool:
-    """Whether it satisfies contracts.Adjustable; then `volts` is among its keys."""
+    """Whether the driver implements contracts.Adjustable, in which case `volts` is one of its keys."""
     return hasattr(_module(driver).DRIVER, "measured")
 
 
@@ -85,7 +85,7 @@ def proves(driver: str) -> str:
 
 
 def read_outlets(name: str, table: Table, gateways: Sequence[str], gateway: Any = REQUIRED) -> OutletsSpec:
-    """gateway: the default."""
+    """Reads one [power.NAME] table. gateway: the default for its `gateway` key."""
     driver = driver_of(table)
     allowed = options_of(driver)
     table.only("driver", "gateway", "device", *allowed)
@@ -111,14 +111,14 @@ def _module(driver: str) -> ModuleType:
 
 
 def _own_module(path: str) -> ModuleType:
-    """Loads a driver as if it lay in drivers/, so that a copy of one from there works. UsageError if it is none."""
+    """Loads a user's driver as if it were in drivers/, so that a copy of one works. Raises UsageError if invalid."""
     try:
         source = Path(path).read_text(encoding="utf-8-sig")
     except (OSError, ValueError) as error:
         raise UsageError(f"{path}: a power driver that cannot be read: {error}") from None
     module = ModuleType(f"{drivers.__name__}.own {path}")
     module.__package__ = drivers.__name__
-    sys.modules[module.__name__] = module  # dataclasses look for theirs there
+    sys.modules[module.__name__] = module  # dataclasses look up their module there
     try:
         run_source(path, source, module)
     except SystemExit as error:
@@ -136,7 +136,7 @@ def _own_module(path: str) -> ModuleType:
 
 
 class _Own:
-    """Wraps a user's own driver: errors in it, and answers of a wrong form, name its file."""
+    """Wraps a user's driver, so that its exceptions and malformed results are reported with its file name."""
 
     def __init__(self, spec: OutletsSpec, made: Callable[[str, Mapping[str, object]], Outlets]) -> None:
         self.device = spec.device
@@ -149,7 +149,7 @@ class _Own:
             raise UsageError(self._told(error)) from error
 
     def __getattr__(self, name: str) -> Any:
-        """What only some drivers have: advice, and the methods of those that set a voltage."""
+        """Forwards what only some drivers have: `advice`, and the methods that set a voltage."""
         found = getattr(self._outlets, name)
         return partial(self._ask, found) if callable(found) else found
 

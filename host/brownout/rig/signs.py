@@ -1,6 +1,6 @@
-"""How a board with its owner's firmware shows that it works, and how it is told from others on the network.
+"""How a board with its own firmware shows that it works, and how it is identified on the network.
 
-A campaign says this for all of its boards. One board can differ, in its [[board]] or in [under_test.boards.NAME].
+A campaign sets this for all boards. A board can override it in its [[board]] or in [under_test.boards.NAME].
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ Sign = tuple[str, str]  # one of SIGNS, and its text
 
 @dataclass(frozen=True)
 class Own:
-    """What is particular to one board; empty fields leave it as the campaign says for all."""
+    """The overrides for one board. Empty fields keep the campaign's setting."""
 
     works: Sign | None = None
     alone: Sign | None = None  # counts only together with `works`
@@ -40,7 +40,7 @@ class Own:
         return cls(**{**document, **signs})
 
     def over(self, other: Own) -> Own:
-        """These settings, and those of `other` where these are empty."""
+        """Returns these settings, with empty fields taken from `other`."""
         given = {key: value for key, value in vars(self).items() if value or (key == "alone" and self.works)}
         return replace(other, **given)
 
@@ -57,7 +57,7 @@ def read_own(table: Table) -> Own:
 
 
 def read_signs(table: Table) -> tuple[Sign, Sign | None]:
-    """`works` and `alone`. A console line serves as both, unless `alone` is another sign or false."""
+    """Reads `works` and `alone`. A console line serves as both, unless `alone` is another sign or false."""
     works = _sign(table, "works")
     if "alone" not in table:
         return works, None if works[0] in BY_NETWORK else works
@@ -65,7 +65,7 @@ def read_signs(table: Table) -> tuple[Sign, Sign | None]:
 
 
 def read_pattern(table: Table, name: str, default: str, groups: Sequence[str] = ()) -> str:
-    """A regular expression that has these named groups."""
+    """Reads a regular expression that must have these named groups."""
     text: str = table.text(name, default, most=400)
     try:
         known = re.compile(text).groupindex

@@ -1,14 +1,14 @@
-"""Sites: boards far apart, a broker for each place, bridges between them, and the routes that a board knows.
+"""Sites: groups of boards that are far apart, with one broker each, bridges between them, and each board's routes.
 
-Pure data with what follows from it; the table [sites] of a campaign is read here. The bridges form a line in the order
-of the sites: MQTT bridges know no routes, and a ring of them would carry every message round for ever. The host stands
-at every site, with a connection to each broker, and what it says and hears crosses no bridge. Must not act.
+This module reads a campaign's [sites] table and must only compute, never act. The bridges form a line in the order of
+the sites, because MQTT bridges do no routing and a ring would circulate every message for ever. The host connects to
+the broker of every site, so its own traffic crosses no bridge.
 
     [sites]
-    boards = { north = ["b1", "b2", "b3"], south = ["b4", "b5"] }   # others: at the first site
-    latency_ms = [15]               # of each bridge, one way; one number: of all
-    second = ["b1", "b2", "b4"]     # boards that know a second broker; left out: all
-    serial = ["b5"]                 # boards whose last route is their cable; left out: none
+    boards = { north = ["b1", "b2", "b3"], south = ["b4", "b5"] }   # all others are at the first site
+    latency_ms = [15]               # one way, for each bridge; a single number applies to all
+    second = ["b1", "b2", "b4"]     # boards that know a second broker; default: all
+    serial = ["b5"]                 # boards whose last route is their cable; default: none
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ LONGEST_MS = 10_000.0
 
 @dataclass(frozen=True)
 class Sites:
-    """boards: site -> those that are there by name, in the line's order. latency_ms: one for each bridge.
+    """boards: site -> the names of its boards, with the sites in the order of the line. latency_ms: one per bridge.
 
-    second: None: every board knows a second broker.
+    second: the boards that know a second broker; None means all.
     """
 
     boards: Mapping[str, tuple[str, ...]]
@@ -55,7 +55,7 @@ class Sites:
         return tuple(board for board in boards if self.home(board) == site)
 
     def neighbour(self, site: str) -> str:
-        """The site whose broker is the second one for boards of this: the nearest, the earlier of two."""
+        """The site with the second broker for this site's boards: the nearest one, or the earlier one in a tie."""
         place = self.names.index(site)
         before = self.latency_ms[place - 1] if place else None
         after = self.latency_ms[place] if place < len(self.latency_ms) else None
@@ -81,7 +81,7 @@ class Sites:
         return sum(self.latency_ms[min(pair)] for pair in zip(places, places[1:], strict=False))
 
     def with_boards(self, left: Callable[[Sequence[str]], tuple[str, ...]]) -> Sites:
-        """A copy with other boards: `left` changes each list of names."""
+        """Returns a copy in which `left` has been applied to each list of board names."""
         boards = {site: left(names) for site, names in self.boards.items()}
         second = None if self.second is None else left(self.second)
         return replace(self, boards=boards, second=second, serial=left(self.serial))
@@ -112,13 +112,13 @@ class Sites:
 
 
 def routes_of(names: Sequence[str], addresses: Mapping[str, tuple[str, int]]) -> list[list[Any]]:
-    """A board's routes as its config.json has them; the first is the broker that `mqtt` says."""
+    """A board's routes in the format of its config.json. The first is the broker that its `mqtt` key names."""
     first, *others = names
     return [[first], *([name] if name == CABLE else [name, *addresses[name]] for name in others)]
 
 
 def read_sites(table: Table) -> Sites:
-    """The table [sites]. UsageError names what is wrong in it."""
+    """Reads the [sites] table. Raises UsageError if it is invalid."""
     table.only("boards", "latency_ms", "second", "serial")
     places = table.table("boards")
     boards: dict[str, tuple[str, ...]] = {}
@@ -159,7 +159,7 @@ def _latencies(table: Table, bridges: int) -> tuple[float, ...]:
 
 
 def check_boards(sites: Sites, names: Iterable[str], source: str) -> None:
-    """UsageError if a board is named that the run does not have."""
+    """Raises UsageError if the sites name a board that is not in the run."""
     known = list(names)
     for key, named in (
         ("boards", [board for boards in sites.boards.values() for board in boards]),

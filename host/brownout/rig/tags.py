@@ -1,6 +1,6 @@
-"""Boards by tag: `esp32 and wifi`, `shelf-2 and not pico-w`.
+"""Selects boards by tag expressions such as `esp32 and wifi` or `shelf-2 and not pico-w`.
 
-A board has the tags of its table, the name of its model, and `wifi` or `serial`. Must not know what the boards are for.
+A board's tags are those in its table, its model's name, and `wifi` or `serial`. Must not know what the boards are for.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ ALLOWED = "tags with and, or, not and brackets, such as 'esp32 and not shelf-2'"
 
 
 def tags_of(board: BoardSpec) -> tuple[str, ...]:
-    """A board's model, `wifi` or `serial`, and its own tags. A computer has neither: it may use a cable."""
+    """A board's model, `wifi` or `serial`, and its own tags. A computer gets neither of the two: it may be wired."""
     way = () if board.computer else WAYS[1:] if board.mesh == "serial" else WAYS[:1]
     return tuple(dict.fromkeys((board.model, *way, *board.tags)))
 
 
 def matching(where: str, boards: Sequence[BoardSpec]) -> tuple[str, ...]:
-    """The names of the boards that it is true of. UsageError where it is no expression, or names what no board has."""
+    """The names of the boards that match. Raises UsageError for a malformed expression or an unknown tag."""
     pieces = re.findall(r"[()]|[^\s()]+", where)
     known = sorted({tag for board in boards for tag in tags_of(board)})
     meant = {*JOINING, *"()", *WAYS, *known, *resources.shipped(resources.models_directory())}
@@ -51,7 +51,7 @@ def matching(where: str, boards: Sequence[BoardSpec]) -> tuple[str, ...]:
 
 
 def _holds(node: ast.expr) -> bool | None:
-    """The value of an expression; None if it is more than words that are joined: a word before a bracket is a call."""
+    """Evaluates a boolean expression. Returns None for any other syntax: `a (b)`, for example, parses as a call."""
     if isinstance(node, ast.BoolOp):
         parts = [_holds(part) for part in node.values]
         if None in parts:

@@ -1,6 +1,6 @@
-"""Real boards: what their rig file says of them, of the switches and wires around them, and what it lacks for a fault.
+"""Real boards: what the rig file says about them, their switches and their wiring, and what it lacks for a fault.
 
-A desk and a bench have this in common. Must not know how a fault is carried out: faults/kinds.py says who does.
+Desks and benches share this code. It must not know how a fault is carried out: faults/kinds.py says which part does.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from .file import BrokerSpec, Place, Rig
 from .ledger import SafetySpec
 from .outlets import LEAST_VOLTS, MOST_VOLTS, OutletsSpec
 
-JIG_WORDS: dict[str, tuple[str, ...]] = {  # command -> what its template may name
+JIG_WORDS: dict[str, tuple[str, ...]] = {  # command -> the placeholders that its template may use
     "reset": ("board", "port"),
     "unplug": ("board", "port"),
     "plug": ("board", "port"),
@@ -32,7 +32,7 @@ NOWHERE = "no real board can have it; --rig virtual has"
 
 
 def lacks(kind: str, boards: Sequence[BoardSpec], jig: Collection[str], outlets: Mapping[str, OutletsSpec]) -> str:
-    """Says what a rig file lacks for this fault; empty if nothing is missing."""
+    """Describes what a rig file lacks for this fault; empty if nothing is missing."""
     if kind in DESK_KINDS:
         return ""
     if KINDS[kind].carried_out_by in (SITES, CONDITION):
@@ -49,7 +49,7 @@ def lacks(kind: str, boards: Sequence[BoardSpec], jig: Collection[str], outlets:
 
 
 def supplied(board: BoardSpec, outlets: Mapping[str, OutletsSpec]) -> OutletsSpec | None:
-    """What sets the voltage of this board; None where nothing does."""
+    """The supply that sets this board's voltage, if there is one."""
     spec = outlets.get(board.outlet.rpartition("/")[0])
     return None if spec is None or spec.volts is None else spec
 
@@ -57,7 +57,7 @@ def supplied(board: BoardSpec, outlets: Mapping[str, OutletsSpec]) -> OutletsSpe
 def at_a_desk(
     boards: Sequence[BoardSpec], jig: Collection[str], outlets: Mapping[str, OutletsSpec]
 ) -> dict[str, Support]:
-    """Which faults boards at this machine can have, and how. Their links and broker are made for each run."""
+    """The support for each fault on boards at this machine. Their links and broker are created for each run."""
     there = {kind: Support.INJECTED if kind in DESK_KINDS else Support.PHYSICAL for kind in KINDS}
     if all(board.outlet for board in boards):
         there["reset"] = Support.PHYSICAL
@@ -67,7 +67,7 @@ def at_a_desk(
 def with_wires(
     said: Mapping[str, Support], boards: Sequence[BoardSpec], jig: Collection[str], outlets: Mapping[str, OutletsSpec]
 ) -> dict[str, Support]:
-    """Returns the support that [faults] states, ABSENT for kinds whose [jig] command or supply is missing."""
+    """Returns the support that [faults] declares, but ABSENT for kinds whose [jig] command or supply is missing."""
     cannot = {kind for kind in ONLY_CHIPS if any(word not in jig for word in JIG[kind])}
     cannot |= {kind for kind in SUPPLY_KINDS if lacks(kind, boards, jig, outlets)}
     return {kind: Support.ABSENT if kind in cannot else support for kind, support in said.items()}
@@ -75,7 +75,7 @@ def with_wires(
 
 @dataclass(frozen=True)
 class Wired(Place):
-    """outlets: switches of their power. jig: commands for what else is wired to boards."""
+    """outlets: the boards' power switches. jig: commands for their other wiring."""
 
     shape = "[[board]]"
     rung = "bench"
@@ -104,7 +104,7 @@ class Wired(Place):
 
     @classmethod
     def read_wires(cls, document: Table, gateways: Sequence[str]) -> Self:
-        """gateways: their names."""
+        """Reads the place itself, without its boards. gateways: the names of the rig's gateways."""
         raise NotImplementedError
 
     def lacks(self, kind: str, boards: Sequence[BoardSpec]) -> str:
@@ -134,7 +134,7 @@ def read_safety(document: Table) -> SafetySpec:
 
 
 def _refuse_volts(document: Table, safety: SafetySpec, outlets: Mapping[str, OutletsSpec]) -> None:
-    """UsageError where boards are to have more than they may get."""
+    """Raises UsageError if a supply's `volts` exceeds the safe limit."""
     for name, spec in outlets.items():
         if spec.volts is not None and spec.volts > (most := safety.bound_v(spec.volts)):
             table = document.named_tables("power")[name]
