@@ -1,7 +1,7 @@
-"""Which cluster the boards of a kept lab were flashed with by hand, beside the lab: `cluster.json`.
+"""`cluster.json`, in the folder of a persistent lab: the cluster that its boards are flashed for outside a run.
 
-A cluster that was restored as a whole has another number than before and begins with a saved state; whoever flashes one
-of its boards again by hand has to give it the same. Must not decide on a number.
+Restoring a whole cluster gives it a new number and a saved state to start from. A board that is flashed again later
+must get the same settings. This module must not choose the number.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ FILE = "cluster.json"
 
 @dataclass(frozen=True)
 class Incarnation:
-    """cluster: its number. options: of its protocols, the same on every board."""
+    """cluster: its number. options: its protocols' options, which are the same on every board."""
 
     cluster: int = 1
     protocols: tuple[str, ...] = DEFAULT
@@ -39,7 +39,7 @@ class Incarnation:
 
 
 def read(directory: Path) -> Incarnation:
-    """That of the lab in `directory`; the first one where nothing was restored yet."""
+    """Returns the incarnation of the lab in `directory`, or the first one if nothing has been restored yet."""
     try:
         document = json.loads((directory / FILE).read_text(encoding="utf-8"))
         return Incarnation(int(document["cluster"]), tuple(document["protocols"]), dict(document["options"]))
@@ -56,5 +56,5 @@ def write(directory: Path, incarnation: Incarnation) -> None:
 
 
 def forget(directory: Path) -> None:
-    """The boards' flash is erased, or flashed for another cluster."""
+    """Removes the file. Call this when the boards' flash is erased, or flashed for another cluster."""
     (directory / FILE).unlink(missing_ok=True)

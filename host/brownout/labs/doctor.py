@@ -1,6 +1,6 @@
-"""Looks at one thing that a rig needs: each function says what it found, or raises RigError with what to do about it.
+"""Checks what a rig needs. Each function returns what it found, or raises RigError with advice.
 
-Must not change anything, and must not keep a port or a connection.
+Must not change anything, and must not keep a port or a connection open.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def compiler() -> str:
 
 
 def find_micropython() -> str:
-    """The interpreter that `pip install` put beside python, or the one on the path, as the lab looks for it too."""
+    """Finds the interpreter as the lab does: beside python, where `pip install` puts it, or else on the PATH."""
     beside = Path(sys.executable).with_name("micropython")
     found = str(beside) if beside.exists() else shutil.which("micropython")
     if found is None:
@@ -64,7 +64,7 @@ def micropython() -> str:
 
 
 def broker() -> str:
-    """mosquitto, or iotcore by pip."""
+    """Finds mosquitto, or else the iotcore package."""
     program = shutil.which("mosquitto", path=SYSTEM_PATH)
     if program is not None:
         return program
@@ -74,7 +74,7 @@ def broker() -> str:
 
 
 def sshd() -> str:
-    """An absent sshd is no failure: the gateway is local then, and says so."""
+    """A missing sshd is not a failure: the gateway is then local, and the result says so."""
     program = shutil.which("sshd", path=SYSTEM_PATH)
     return program or "none: the gateway of the lab will be local (openssh-server is not installed)"
 
@@ -92,7 +92,7 @@ def serial_port(board: BoardSpec) -> str:
 
 
 def port_at_gateway(rig: Rig, board: BoardSpec) -> str:
-    """A board of a bench: its port is there, on its gateway."""
+    """Checks that the serial port of a bench's board exists on its gateway."""
     with closing(open_gateway(rig.gateways[board.gateway])) as opened:
         if board.port.startswith(RFC2217):
             opened.run([f"{rig.gateways[board.gateway].tools}/{SERIAL_TOOL}", "look", board.port])
@@ -104,7 +104,7 @@ def port_at_gateway(rig: Rig, board: BoardSpec) -> str:
 
 
 def computer(rig: Rig, board: BoardSpec) -> str:
-    """A board that is a computer: it answers, has its interpreter, and its unit runs."""
+    """Checks that a board that is a computer answers, has its interpreter, and runs its systemd unit."""
     with closing(open_gateway(rig.gateways[board.gateway])) as opened:
         _path, version = micropython_of(opened)
         if opened.run(["test", "-c", board.port], check=False).exit_code:
@@ -113,7 +113,7 @@ def computer(rig: Rig, board: BoardSpec) -> str:
 
 
 def qualified(rig: Rig) -> str:
-    """What `brownout rig qualify` found."""
+    """Checks the result of `brownout rig qualify`."""
     wrong = unproven(rig.source)
     if wrong:
         raise RigError("; ".join(f"{board} {why}" for board, why in wrong.items()))
@@ -129,7 +129,7 @@ def gateway(spec: GatewaySpec) -> str:
 
 
 def supply(rig: Rig, spec: OutletsSpec) -> str:
-    """What a supply gives to its boards: the rig's own voltage, or nothing."""
+    """Checks that a supply gives each of its boards either the rig's voltage or none."""
     outlets = cast("Adjustable", open_outlets(spec))
     fed = [(board.name, *board.outlet.rpartition("/")[::2]) for board in rig.boards]
     numbers = {name: int(number) for name, switch, number in fed if switch == spec.name}
@@ -144,7 +144,7 @@ def supply(rig: Rig, spec: OutletsSpec) -> str:
 
 
 def netem(rig: Rig, name: str) -> str:
-    """Whether the kernel of a gateway can do what the rig file leaves to tc."""
+    """Checks that a gateway's kernel supports the faults that the rig file assigns to tc."""
     with closing(open_gateway(rig.gateways[name])) as opened:
         lacks = lacks_netem(opened, rig.gateways[name].tools)
     if lacks:
@@ -153,7 +153,7 @@ def netem(rig: Rig, name: str) -> str:
 
 
 def access_point(rig: Rig, spec: AccessPointSpec) -> str:
-    """Whether hostapd answers there, and its access point is on."""
+    """Checks that hostapd answers and that its access point is on."""
     with closing(open_gateway(rig.gateways[spec.gateway])) as opened:
         tool = f"{rig.gateways[spec.gateway].tools}/{LEASE_TOOL}"
         said = opened.run([tool, "counts", f"air,{spec.device}"]).stdout

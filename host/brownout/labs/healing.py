@@ -1,8 +1,8 @@
 """Undoes everything that faults may have left on a rig: links, broker, cables, power, conditions.
 
-Each thing by itself and each gateway by itself, so that one that does not answer holds up nothing else; on a bench
-again for a while, since a gateway that restarts is back soon. Switches and boards say what has power, not what a run
-noted. Must not judge, and must not say "healed" of what it has not seen alive.
+Each part and each gateway is healed separately, so that one that does not answer blocks nothing else. On a bench,
+failed steps are retried for a while, since a restarting gateway is soon back. The power state comes from switches and
+boards, not from a run's records. Must not judge, and must not report anything as healed that it has not seen alive.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from functools import partial
 from ..contracts import Power, Switches
 from ..errors import RigError, Unhealed
 
-WITHIN_S = 20.0  # where gateways are remote; another answers or does not
+WITHIN_S = 20.0  # how long to retry if gateways are remote; a local one gets a single attempt
 AGAIN_S = 0.5
 
 
 class Dark(RigError):
-    """These boards have no power, and could not be given any."""
+    """These boards are off and could not be switched on."""
 
     def __init__(self, boards: Sequence[str], why: str) -> None:
         super().__init__(why, definite=False)
@@ -27,14 +27,14 @@ class Dark(RigError):
 
 
 def light(power: Power, boards: Sequence[str], settle: Callable[[Sequence[str]], None]) -> list[str]:
-    """Give power to those of these boards that have none; which they were. Dark names those that stay without."""
+    """Switches on those of these boards that are off, and returns them. Raises Dark if any stay off."""
     dark = _dark(power, boards)
     if not dark:
         return []
     said = ""
     try:
         power.on(list(dark))
-    except RigError as error:  # what the switches say next decides
+    except RigError as error:  # the next reading of the switches decides
         said = f"; {error}"
     settle(list(dark))
     if still := _dark(power, list(dark)):
@@ -44,7 +44,7 @@ def light(power: Power, boards: Sequence[str], settle: Callable[[Sequence[str]],
 
 
 def _dark(power: Power, boards: Sequence[str]) -> dict[str, str]:
-    """The boards that are not seen alive -> why. A switch that cannot say how it stands is not believed to be on."""
+    """Maps each board that is not seen alive to the reason. A switch whose state is unknown does not count as on."""
     found = {}
     for board, state in power.state(boards).items():
         word = state.evidence.get("switch", "on" if state.on else "off")
@@ -59,9 +59,9 @@ def _dark(power: Power, boards: Sequence[str]) -> dict[str, str]:
 
 
 class Healing:
-    """groups: the boards, by the gateways that they hang at. settle: waits until what has power can be reached.
+    """groups: the boards, grouped by gateway. settle: waits until boards that have power can be reached.
 
-    remote: the gateways are machines of their own, which may be away for a while, and know more than this process may.
+    remote: the gateways are other machines, which may be down for a while and hold faults unknown to this process.
     """
 
     def __init__(
@@ -77,13 +77,13 @@ class Healing:
             self._steps[f"power of {', '.join(boards)}"] = partial(self._boards, boards)
         if switches.conditions is not None:
             self._steps["conditions"] = partial(self._undo, switches.conditions.heal)
-        if switches.supply is not None:  # before boards are asked whether they have power
+        if switches.supply is not None:  # first, before the boards' power is checked
             self._steps = {"voltage": partial(self._undo, switches.supply.restore), **self._steps}
 
     def run(self, within_s: float | None, again: str) -> list[str]:
-        """Sentences about what was undone. Unhealed names what is left when the time is out.
+        """Returns a sentence for each thing undone. Raises Unhealed with what is left when the time is up.
 
-        within_s: how long what fails is tried again, if not as long as is usual. again: the command that does the same.
+        within_s: how long to retry failed steps; None for the default. again: the command to suggest on failure.
         """
         usual_s = WITHIN_S if self._remote else 0.0
         until_s = time.monotonic() + (usual_s if within_s is None else within_s)
@@ -94,7 +94,7 @@ class Healing:
         return self.done
 
     def _attempt(self) -> dict[str, RigError]:
-        """Do what is left to do; what failed, and why."""
+        """Runs the remaining steps, and returns the error of each one that failed."""
         left: dict[str, RigError] = {}
         for what, step in list(self._steps.items()):
             try:
@@ -110,7 +110,7 @@ class Healing:
         link = self._switches.link
         try:
             self._cut = self._cut or bool(link.counts())
-        except RigError:  # not what it should be: it is cleared all the same, and that says whether it worked
+        except RigError:  # the state is unknown, so clear the links anyway; that shows whether it worked
             self._cut = True
         if self._cut or self._remote:
             link.clear()

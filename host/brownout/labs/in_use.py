@@ -1,6 +1,6 @@
-"""Who has a lab that stays: one run, or one command by hand, at a time, by a lock in its folder that names them.
+"""Gives a persistent lab to one run or one manual command at a time, with a lock file that names the holder.
 
-The kernel lets go of the lock when its holder's process ends, however it does. Must not touch the lab.
+The kernel releases the lock when the holder's process ends, however it ends. Must not touch the lab.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from ..errors import RigError
 
 LOCK = "run.lock"
 LOOK_S = 0.05
-COMMAND_WITHIN_S = 15.0  # a command by hand is over soon
-NAMED_WITHIN_S = 0.5  # whoever has just taken the lock says so
+COMMAND_WITHIN_S = 15.0  # how long to wait for a manual command, which ends soon
+NAMED_WITHIN_S = 0.5  # how long a new holder may take to write its name
 
 A_RUN = "a run"
 
 
 class _Mine(threading.local):
-    """The labs that this thread has already: what takes several steps is one holder."""
+    """The labs that this thread already holds, so that an operation of several steps can nest `held`."""
 
     def __init__(self) -> None:
         self.directories: set[Path] = set()
@@ -37,9 +37,9 @@ _mine = _Mine()
 
 @contextmanager
 def held(directory: Path, who: str = A_RUN, *, by_hand: bool = False) -> Iterator[None]:
-    """Have the lab for oneself. RigError names who has it: at once where it is a run, after a moment where a command.
+    """Locks the lab. Raises RigError naming the holder: at once for a run, after a short wait for a manual command.
 
-    who: for the others, such as "the run in runs/x". by_hand: whether it is a command, which others may wait for.
+    who: shown to others, such as "the run in runs/x". by_hand: this is a manual command, which others may wait for.
     """
     directory = directory.absolute()
     if directory in _mine.directories:
@@ -61,7 +61,7 @@ def held(directory: Path, who: str = A_RUN, *, by_hand: bool = False) -> Iterato
 
 
 def holder(directory: Path) -> str:
-    """Who has the lab now, as they told it; empty where nobody does."""
+    """The `who` of the lab's current holder; empty if the lab is free."""
     with suppress(FileNotFoundError), (directory / LOCK).open(encoding="utf-8") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
@@ -91,7 +91,7 @@ def _refusal(directory: Path, holder: dict[str, Any]) -> str:
 
 
 def _holder(lock: IO[str]) -> dict[str, Any]:
-    """Empty where it has not said yet who it is, or is a release that never does."""
+    """The holder's entry. Empty if it has not written one yet, or is from a release that never does."""
     lock.seek(0)
     try:
         found = json.loads(lock.read())

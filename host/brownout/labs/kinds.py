@@ -70,7 +70,7 @@ class LabKind:
         return held(self.rig.source, who)
 
     def holder(self) -> str:
-        """Returns who holds the lock; empty if nobody does, or if that is unknown."""
+        """Returns the holder of the lock; empty if there is none, or if it is unknown."""
         return ""
 
     @contextmanager

@@ -40,7 +40,7 @@ class LabSetup:
     own: Mapping[str, str]
     sites: Sites | None
     progress: Progress
-    under_test: UnderTest | None = None  # the boards' firmware, if it is not ours
+    under_test: UnderTest | None = None  # the boards' firmware, if it is not Brownout's
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -67,7 +67,7 @@ class Lab:
     remote = False  # its gateways are other machines: they may be down for a while, and hold faults that others set
     ports_come_late = False  # a board's serial port appears some time after its power
     left_powered = False  # if a run fails to start, its boards must be switched on again
-    stood = False  # it was running before this process, so somebody else may have left faults in it
+    stood = False  # it was running before this process, so an earlier user may have left faults in it
     directory: Path
     ledger: Ledger | None = None  # the wear of its boards; None if nothing wears out
 
@@ -87,11 +87,11 @@ class Lab:
         raise NotImplementedError
 
     def sites(self) -> dict[str, tuple[str, int]]:
-        """Where each site's broker is, for the host; empty where there is one broker for all."""
+        """The address of each site's broker, for the host; empty if all boards share one broker."""
         return {}
 
     def routes(self, board: str) -> dict[str, tuple[str, int]]:
-        """Where a board finds each site's broker, its own first; empty where there is one broker for all."""
+        """The address of each site's broker for this board, its own first; empty if all boards share one broker."""
         return {}
 
     def mqtt_options(self, board: str) -> dict[str, Any]:

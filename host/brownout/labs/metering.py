@@ -1,8 +1,8 @@
-"""Writes down what boards draw while a run lasts, where their supplies measure it: `power.csv` in the run's folder.
+"""Records the current that boards draw during a run, if their supplies measure it, in the run's `power.csv`.
 
-    at_ms,board,millivolts,microamperes         at_ms: since the record began
+    at_ms,board,millivolts,microamperes         at_ms: since the recording began
 
-Must not set or switch anything. A supply that does not answer leaves a gap: whoever needs it for a fault says so.
+Must not set or switch anything. A supply that does not answer only leaves a gap; a fault that needs it reports that.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from pathlib import Path
 from ..contracts import Meter
 from ..errors import RigError
 
-LOOKS_EVERY_S = 10.0  # some supplies keep what they measure meanwhile; others would have no time for anything else
+LOOKS_EVERY_S = 10.0  # some supplies buffer their readings; faster polling would keep the others too busy
 HEAD = "at_ms,board,millivolts,microamperes\n"
 
 
 class Metering:
-    """Asks the meter in a thread of its own, from now until `close`."""
+    """Polls the meter in its own thread, from construction until `close`."""
 
     def __init__(self, meter: Meter, boards: Sequence[str], path: Path, now_ns: Callable[[], int]) -> None:
         self._meter = meter
@@ -33,7 +33,7 @@ class Metering:
         self._thread.start()
 
     def _run(self) -> None:
-        with suppress(OSError):  # the disk is full, which the record's other files say
+        with suppress(OSError):  # the disk is full, which the writers of the run's other files report
             while not self._over.wait(LOOKS_EVERY_S):
                 self._take()
             self._take()

@@ -119,7 +119,7 @@ class OpenRig:
         return self.write(self.flash_targets(boards, also), progress=progress)
 
     def write(self, targets: Sequence[FlashTarget], **how: Any) -> list[FlashResult]:
-        """`flash.flash` within a bench's budget of erases; RigError names every board that could not be flashed."""
+        """Calls `flash.flash` within a bench's erase budget. RigError names every board that could not be flashed."""
         ledger = self.lab.ledger
         if ledger is not None:
             budgets.refuse_flash(ledger, targets)
@@ -152,7 +152,7 @@ class OpenRig:
                 raise RigError(f"{', '.join(away)} cannot be flashed: {self.lab.why_missing(away)}")
 
     def flash_targets(self, boards: Sequence[str] | None = None, also: Sequence[str] = ()) -> list[FlashTarget]:
-        """What `flash` puts onto the boards."""
+        """The firmware and configuration that `flash` writes to each board."""
         whole = by_hand(self.rig)
         roster = [[board.board, board.name, board.weight] for board in whole]
         chosen = [board for board in whole if boards is None or board.name in boards]
@@ -173,7 +173,7 @@ class OpenRig:
         own: Mapping[str, str] | None = None,
         protocols: Sequence[str] = DEFAULT,
     ) -> list[FlashTarget]:
-        """Builds each board's firmware. firmware: a folder to use instead of ours. own: the user's protocols."""
+        """Builds each board's firmware. firmware: a folder to use instead of Brownout's. own: the user's protocols."""
         models = {name: load_model(name) for name in sorted({board.model for board in boards})}
         built = {name: build(model, firmware, own, protocols) for name, model in models.items()}
         return [
@@ -222,7 +222,7 @@ class OpenRig:
         if board.mesh == "mqtt":
             document["mqtt"] = {"host": place.mqtt_host, "port": place.mqtt_port, **self.lab.mqtt_options(board.name)}
             if self.rig.wifi is not None and board.name not in self.rig.computers:
-                document["wifi"] = {key: value for key, value in self.rig.wifi.items() if value}  # open: no password
+                document["wifi"] = {key: value for key, value in self.rig.wifi.items() if value}  # if open, no password
         return document
 
     def settle(self, boards: Sequence[str]) -> None:

@@ -1,7 +1,7 @@
-"""Measures how long boards' processes were ready to run and had to wait, by the kernel's count.
+"""Measures how long boards' processes waited for a processor, using the kernel's scheduler statistics.
 
-This tells a board that was late because the machine was busy from one that is late by itself. Its ticks look the same
-in both cases. Must not judge: checkers do, from the spells that are noted here.
+This distinguishes a board that was late because the machine was busy from one that is slow by itself; its ticks look
+the same in both cases. Must not judge: the checkers do that, using the spells recorded here.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from typing import Any, NamedTuple
 from ..history.types import Trouble
 
 LOOK_EVERY_S = 0.5
-STARVED_SHARE = 0.5  # of the time between two looks; a process that waits for less keeps up
+STARVED_SHARE = 0.5  # of the time between two polls; a process that waits for less keeps up
 MOST_SPELLS = 1000  # the oldest are forgotten first
-STANDSTILL_S = 2.0  # without a look: then the lab itself did not run, and nothing passed its links
+STANDSTILL_S = 2.0  # a gap this long between polls means that the lab itself stalled, and its links carried nothing
 
 
 class Spell(NamedTuple):
@@ -29,9 +29,9 @@ class Spell(NamedTuple):
 
 
 def parse_waited(text: str) -> int | None:
-    """The second of the numbers in /proc/PID/schedstat: nanoseconds ready to run and not running.
+    """Returns the second number of /proc/PID/schedstat: nanoseconds spent runnable but not running.
 
-    None where there is no such number, and where all are 0: then the kernel does not count, or nothing has run yet.
+    Returns None if the text is malformed or all zeros: then the kernel does not count, or nothing has run yet.
     """
     words = text.split()
     if len(words) != 3 or not all(word.isascii() and word.isdigit() for word in words):
@@ -40,7 +40,7 @@ def parse_waited(text: str) -> int | None:
 
 
 def waited_ns(pid: int) -> int | None:
-    """How long a process has waited for a processor in all; None where it is gone, or the kernel does not count."""
+    """The total time a process has waited for a processor; None if it is gone, or the kernel does not count."""
     try:
         return parse_waited(Path(f"/proc/{pid}/schedstat").read_text(encoding="utf-8"))
     except OSError:
@@ -48,10 +48,10 @@ def waited_ns(pid: int) -> int | None:
 
 
 class ProcessorTime:
-    """Finds spells in which the machine had no time for boards, by regular looks at its processes.
+    """Polls the boards' processes to find spells in which they were starved of processor time.
 
-    The kernel counts a wait when it is over, so a long one may have begun before the last look. A look that comes late
-    counts as a wait, too.
+    The kernel counts a wait only when it ends, so a long one may have begun before the previous poll. A late poll also
+    counts as a wait.
     """
 
     def __init__(self) -> None:
@@ -61,11 +61,11 @@ class ProcessorTime:
         self._waited: dict[int, int] = {}
 
     def look(self, now_ns: int, pids: Iterable[int], stopped: Iterable[str] = ()) -> None:
-        """Looks at these processes, which is due every LOOK_EVERY_S. stopped: boards that somebody has suspended."""
+        """Polls these processes; call it every LOOK_EVERY_S. stopped: the boards that are suspended."""
         self.take(now_ns, {pid: count for pid in pids if (count := waited_ns(pid)) is not None}, stopped)
 
     def take(self, now_ns: int, waited: dict[int, int], stopped: Iterable[str] = ()) -> None:
-        """waited: process -> its count; one that was not there at the last look has begun since."""
+        """waited: pid -> its total wait in nanoseconds. A pid that is new since the last poll counts from 0."""
         before_ns, before = self._looked_ns, self._waited
         self._looked_ns, self._waited = now_ns, waited
         if before_ns is None:
@@ -85,7 +85,7 @@ class ProcessorTime:
             self._note(min(before_ns, now_ns - worst_ns), now_ns, worst_ns)
 
     def _note(self, from_ns: int, until_ns: int, worst_ns: int) -> None:
-        """Adds a spell, joined with those that it touches."""
+        """Adds a spell, merging it with any that it touches or overlaps."""
         percent = 100 * worst_ns // (until_ns - from_ns)
         while self.spells and self.spells[-1].until_ns >= from_ns:
             earlier = self.spells.pop()
@@ -93,7 +93,7 @@ class ProcessorTime:
         self.spells.append(Spell(from_ns, until_ns, percent))
 
     def to_document(self) -> dict[str, Any] | None:
-        """None where the kernel does not count."""
+        """The spells and standstills as plain data; None if the kernel does not count."""
         if not self._waited:
             return None
         return {
@@ -104,9 +104,9 @@ class ProcessorTime:
 
 
 def for_manifest(counted: Mapping[str, Any] | None, troubles: Iterable[Trouble], began_ns: int = 0) -> dict[str, Any]:
-    """A manifest's `surroundings` and `processor`, from a lab's `to_document` and the troubles that others saw.
+    """Builds a manifest's `surroundings` and `processor` from a lab's `to_document` and troubles seen elsewhere.
 
-    began_ns: when the run began, on the clock of both. What was over by then is left out.
+    began_ns: the start of the run, on the clock that both use. Anything that had ended by then is left out.
     """
     kept = dict(counted or {})
     stood = [Trouble(who, "at a standstill", *times) for who, *times in kept.pop("standstills", ())]

@@ -1,7 +1,7 @@
-"""How fast boards are, by a piece of work that is like what messages make them do: numbers, bytes, hashes, garbage.
+"""Measures the speed of boards with a benchmark that resembles message handling: numbers, bytes, hashes, garbage.
 
-A Pico carries every shipped campaign out at its own pace, so its time for that work is the unit. Boards are asked at
-their prompts, all at once, and stay there. Must not know what becomes of it: campaign/fit.py does.
+A Pico runs every bundled campaign at full speed, so its time is the unit. All boards run the benchmark at once, from
+their prompts, and stay there. Must not know how the result is used: campaign/fit.py does.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from ..flashing.console import execute
 from ..rig.file import Rig
 from .open_rig import OpenRig
 
-# Microseconds of the best of three turns, and the clock in MHz where the chip has one that can be set.
+# Prints the best of three runs in microseconds, and the clock in MHz if the chip has one that can be set.
 WORK = """
 import machine, time
 from hashlib import sha256
@@ -36,27 +36,27 @@ for _ in range(3):
     best = min(best, time.ticks_diff(time.ticks_us(), began))
 print(best, machine.freq() // 1000000 if hasattr(machine, "freq") else 0)
 """
-PICO_US = 18_800  # an emulated one with MicroPython 1.25, at 125 MHz
-STEP = 0.5  # so that the same boards get the same plan
-SLACK = 1.25  # times a Pico's work that a campaign bears as it is
+PICO_US = 18_800  # measured on an emulated Pico with MicroPython 1.25, at 125 MHz
+STEP = 0.5  # factors are rounded up to this step, so that the same boards get the same plan
+SLACK = 1.25  # campaigns run unchanged on boards that take up to this multiple of a Pico's time
 
 
 def times(us: float) -> float:
-    """How many times as slow a campaign has to be for a board that takes so long."""
+    """The factor by which to slow down a campaign for a board that takes `us` microseconds for WORK."""
     return 1.0 if us <= SLACK * PICO_US else ceil(us / PICO_US / STEP) * STEP
 
 
 def stretched(rig: Rig, took_us: Mapping[str, float]) -> Rig:
-    """The same rig, which knows the slowest of these boards. took_us: board -> its time for WORK."""
+    """Returns the rig with the pace of the slowest of these boards. took_us: board -> its time for WORK."""
     slowest = max(took_us, key=lambda board: took_us[board])
     why = f"{slowest} takes {took_us[slowest] / 1000:.0f} ms for what a Pico does in {PICO_US / 1000:.0f}"
     return replace(rig, measured=(why, times(took_us[slowest])))
 
 
 def measured(rig: Rig, boards: Sequence[str]) -> Rig:
-    """The same for boards that can be asked before a run, at this machine."""
+    """Measures boards that this machine can reach before a run, and returns the rig with their pace."""
     with OpenRig(rig, who="measuring how fast boards are") as opened:
-        if rig.safety is not None:  # somebody may have left boards without power
+        if rig.safety is not None:  # boards may have been left switched off
             opened.power.on(boards)
             opened.settle(boards)
         return stretched(rig, work_times(rig, boards, lambda board: opened.places[board].serial))
@@ -65,10 +65,10 @@ def measured(rig: Rig, boards: Sequence[str]) -> Rig:
 def work_times(
     rig: Rig, boards: Sequence[str], port: Callable[[str], str], *, restart: bool = False
 ) -> dict[str, float]:
-    """Board -> microseconds that WORK takes, with the clock that the rig file gives it; 0 where it does not say.
+    """Maps each board to its time for WORK in microseconds, scaled to its clock in the rig file; 0 if it fails.
 
-    restart: what the boards ran before is started again. Else flashing follows, which brings a board to its prompt by
-    other means too, or says what is wrong with it.
+    restart: restarts the program that the boards ran before. Otherwise flashing follows, which has other ways to get a
+        prompt, or reports what is wrong with the board.
     """
 
     def ask(board: str) -> float:

@@ -83,7 +83,7 @@ class Testbed(WatchedRig):
         return f"brownout heal {shlex.quote(str(self.directory))}"
 
     def heal(self) -> list[str]:
-        """Heals the rig. Raises RigError if a serial port stays away, since its events would be lost."""
+        """Heals the rig. Raises RigError if a serial port does not reappear, since its events would be lost."""
         healed = super().heal()
         self._require_ports(healed)
         return healed
@@ -103,7 +103,7 @@ class Testbed(WatchedRig):
         fed = [name for name, state in self.power.state(self.names).items() if state.on]
         self.listen()
         self.power.on(self.names)
-        if fed:  # their switches do not cut power, so they are reset instead; no cut of theirs will be proven
+        if fed:  # their switches do not cut power, so they are reset instead; power cuts on them will be unproven
             self.power.reset(fed)
         self._powered_ns = self.now_ns()
         self.talk()
@@ -144,14 +144,14 @@ class Testbed(WatchedRig):
         return document
 
     def _flash(self) -> None:
-        """Flash every board anew, with a fresh journal; it stays at its prompt."""
+        """Reflashes every board with a fresh journal, and leaves it at its prompt."""
         targets = self.targets(self.boards, self.configuration_of, self.firmware, self.own, self.loaded)
         for result in self.write(targets, genesis="always", reset=False, progress=self.progress):
             self.flashed |= result.hashes
 
     def facts(self) -> dict[str, Any]:
         facts = {**super().facts(), "firmware_flashed": {"files": self.flashed}}
-        if self.rig.place.stretches_campaigns:  # how long the slowest board took from power to work
+        if self.rig.place.stretches_campaigns:  # the time that the slowest board took from power-on until it was ready
             starts = [event.received_ns for event in self.telemetry.events() if event.kind in ("boot", "connected")]
             facts["boot_s"] = round((max(starts) - self._powered_ns) / 1e9, 1)
         return facts

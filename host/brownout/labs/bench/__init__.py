@@ -1,4 +1,4 @@
-"""Real boards behind gateways, which have a broker and links that stay."""
+"""A bench: real boards behind gateways, with a permanent broker and link proxy."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _UNIT = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.@-]*", re.ASCII)
 
 @dataclass(frozen=True)
 class AccessPointSpec:
-    """One access point of hostapd's. device: the network interface that it runs on."""
+    """An access point that hostapd runs. device: its network interface."""
 
     gateway: str
     device: str
@@ -29,10 +29,10 @@ class AccessPointSpec:
 
 @dataclass(frozen=True)
 class LinksSpec:
-    """The links' proxy, on the broker's gateway. lease_s: a gateway ends a fault that was not renewed for so long.
+    """The link proxy, on the broker's gateway. lease_s: a gateway ends a fault that is not renewed for this long.
 
-    by_tc: those of BENT_BY_TC that boards' own gateways do. listen: the proxy's address for boards, if it is not the
-    broker's. plain_port: the broker's port on loopback.
+    by_tc: the faults of BENT_BY_TC that the boards' own gateways apply. listen: the proxy's address for boards, if it
+        differs from the broker's. plain_port: the broker's port on loopback.
     """
 
     gateway: str
@@ -100,7 +100,7 @@ class BenchSpec(Wired):
 
 
 def on_netem(rig: Rig) -> tuple[str, ...]:
-    """The gateways whose kernels have to delay or lose packets, as [links] says."""
+    """The gateways whose kernels must delay or drop packets, according to [links]."""
     if not isinstance(rig.place, BenchSpec) or not {"delay", "loss"} & set(rig.place.links.by_tc):
         return ()
     return tuple(dict.fromkeys(board.gateway for board in rig.boards if board.device and not board.computer))
@@ -115,7 +115,7 @@ def _access_point(table: Table, gateways: Sequence[str]) -> AccessPointSpec:
 
 
 def is_unit_name(text: str) -> bool:
-    """True if systemctl takes it for one unit, not for a pattern or an option."""
+    """True if systemctl reads the text as one unit, not as a pattern or an option."""
     return _UNIT.fullmatch(text) is not None and len(text) <= 64
 
 

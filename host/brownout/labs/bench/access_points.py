@@ -1,10 +1,10 @@
-"""Access points that a gateway runs: one goes with all its boards (`roaming`), or throws one board out (`isolate`).
+"""Faults on a gateway's access points: turning one off for all its boards (`roaming`), or banning one (`isolate`).
 
     [access_point.attic]
     gateway = "east"                    # where its hostapd runs
     device = "wlan0"                    # hostapd's `interface`, with ctrl_interface=/var/run/hostapd
     [links]
-    isolate = "hostapd"                 # a board alone; without: nftables or the proxy
+    isolate = "hostapd"                 # ban single boards here; otherwise nftables or the proxy isolates them
     [[board]]
     access_point = "attic"
     station = "24:6f:28:00:00:01"       # the MAC address of the board's radio
@@ -12,8 +12,8 @@
     brownout-lease set 15 off air,wlan0 (hostapd_cli -i wlan0 disable; enable when it is over)
     brownout-lease set 15 off air,wlan0,24:6f:28:00:00:01 (deny_acl ADD_MAC and deauthenticate; DEL_MAC when it is over)
 
-What counts is hostapd's own list of stations (`all_sta`): a board that is on it is not gone. hostapd ignores lists of
-addresses where WPS is on. Manual: https://w1.fi/cgit/hostap/plain/hostapd/README, `hostapd_cli help`.
+The evidence is hostapd's own list of stations (`all_sta`): a board on that list is still connected. hostapd ignores
+address lists if WPS is on. Manual: https://w1.fi/cgit/hostap/plain/hostapd/README, `hostapd_cli help`.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ ALL = ("*",)
 
 
 class Station(NamedTuple):
-    """A board's radio, and whose access point it is on."""
+    """A board's radio, and the access point that it connects to."""
 
     gateway: str
     device: str
@@ -38,7 +38,7 @@ class Station(NamedTuple):
 
 
 class AccessPoints(Way):
-    """stations: board -> its radio. isolates: whether boards alone are thrown out here, too."""
+    """stations: board -> its radio. isolates: whether single boards are also isolated through hostapd."""
 
     silences = True
 
@@ -53,14 +53,14 @@ class AccessPoints(Way):
         return rule.sources if rule.targets == ALL else rule.targets
 
     def takes(self, rule: LinkRule) -> bool:
-        """Rules that cut boards off from everybody, all of them with a radio here."""
+        """Accepts rules that cut boards off completely, if all of those boards use one of these access points."""
         if not whole(rule) or ALL not in (rule.sources, rule.targets):
             return False
         wanted = rule.action == "reset" or (rule.action == "drop" and self._isolates)
         return wanted and set(self._boards(rule)) <= set(self._stations)
 
     def _thing(self, rule: LinkRule, board: str) -> Leased:
-        """What is off for a rule of that board: the access point, or the station alone."""
+        """What the rule turns off for this board: the whole access point, or only its station."""
         gateway, device, address = self._stations[board]
         return Leased(gateway, f"air,{device}" if rule.action == "reset" else f"air,{device},{address}")
 
@@ -75,9 +75,9 @@ class AccessPoints(Way):
         self._leases.clear(self._things(gone), unless=lambda: self._things(list(self._rules.values())))
 
     def counts(self, ids: Collection[str] | None = None) -> list[LinkCount]:
-        """One for each board: matched where hostapd has it no more, passed where it is on its list all the same.
+        """One count per board: `matched` if hostapd no longer lists it, `passed` if it still does.
 
-        Each gateway is asked once for all rules: `roaming` has one for each board.
+        Each gateway is queried once for all rules, since `roaming` has one rule per board.
         """
         rules = self.standing(ids)
         found = self._leases.counts(self._things(rules))

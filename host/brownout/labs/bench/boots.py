@@ -1,4 +1,4 @@
-"""Tells whether a board has really lost its power: by a word in the memory of its MicroPython, else by its console."""
+"""Detects whether a board really lost power: by a marker in MicroPython's memory, or else by its console."""
 
 from __future__ import annotations
 
@@ -13,34 +13,34 @@ from ...flashing.console import execute
 from ...flashing.prompt import Deaf, NoPrompt
 from ...wire.cable import open_port
 
-TALKS_WITHIN_S = 10.0  # a console that says nothing for so long cannot prove anything
+TALKS_WITHIN_S = 10.0  # a console that is silent for this long cannot prove anything
 LEAST_SILENT_S = 2.0
 
 
 class Boots(Protocol):
-    """Tells one boot of a board from the next."""
+    """Distinguishes one boot of a board from the next."""
 
     def remember(self, board: str) -> None: ...
 
     def watch_off(self, board: str) -> None:
-        """Its switch is off, and its port is still there."""
+        """Observes a board whose switch is off but whose port is still present."""
 
     def is_new(self, board: str) -> bool | None:
-        """None if nothing can tell."""
+        """Whether the board has booted since `remember`; None if that cannot be determined."""
 
 
 class PromptBoots:
-    """port: board -> its serial port on this machine. foreign: boards that get no byte -> their consoles' baud rates.
+    """port: board -> its local serial port. foreign: boards that must not be written to -> their consoles' baud rates.
 
-    A board that gives no prompt is treated as one of these. Such a board has booted if it fell silent while its switch
-    was off, for three times as long as it was before, and talks again.
+    A board that gives no prompt is also treated as foreign. A foreign board has booted if its console fell silent while
+    its switch was off, for three times its usual pause, and then resumed.
     """
 
     def __init__(self, port: Callable[[str], str], foreign: Mapping[str, int] = MappingProxyType({})) -> None:
         self._port = port
         self._word = secrets.token_hex(8)
         self.foreign = dict(foreign)
-        self._pause_s: dict[str, float] = {}  # of those that talk
+        self._pause_s: dict[str, float] = {}  # the usual pause between lines, for consoles that print any
         self._was_silent: dict[str, bool] = {}
 
     def remember(self, board: str) -> None:
@@ -61,17 +61,17 @@ class PromptBoots:
             self._was_silent[board] = not self._talks(board, LEAST_SILENT_S)
 
     def is_new(self, board: str) -> bool | None:
-        """What the board ran before is started again."""
+        """Also restarts the program that the board ran before."""
         if board not in self.foreign:
             return self._ask(board, "print(globals().get('brownout_boot'))", restart=True) != self._word
-        if board not in self._was_silent:  # its port went with its power
+        if board not in self._was_silent:  # its port disappeared with its power
             return True
         if not self._was_silent[board]:
             return False
         return True if board in self._pause_s and self._talks(board, 3 * TALKS_WITHIN_S) else None
 
     def _talks(self, board: str, within_s: float, lines: int = 1) -> bool:
-        """Whether so many lines come in time. Bytes alone may be the noise of a wire that nothing drives."""
+        """Whether this many lines arrive in time. Single bytes could be noise on a floating wire."""
         until_s = time.monotonic() + within_s
         try:
             with open_port(self._port(board), self.foreign[board]) as cable:

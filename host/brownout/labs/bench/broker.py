@@ -1,10 +1,10 @@
-"""The broker of a bench as a service of its gateway, by systemctl: killed, stopped by a signal, started.
+"""Kills, suspends and starts a bench's broker, which is a systemd service on its gateway.
 
     systemctl kill -s SIGKILL|SIGSTOP|SIGCONT -- mosquitto    ... show -p MainPID -- mosquitto
     systemctl reset-failed -- mosquitto    ... start -- mosquitto
 
-systemctl takes patterns of units and, after -H, other hosts: a unit's name is checked, not only quoted.
-The unit must not restart by itself (Restart=no), or a kill is over before it was noticed.
+systemctl accepts unit patterns and, after -H, other hosts, so the unit's name is validated, not only quoted. The unit
+must not restart by itself (Restart=no), or a kill would be over before it is noticed.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from . import is_unit_name
 
 
 class BenchBroker:
-    """Satisfies contracts.Broker."""
+    """Implements contracts.Broker."""
 
     def __init__(self, gateway: Gateway, unit: str) -> None:
         self._gateway = gateway
@@ -39,7 +39,7 @@ class BenchBroker:
         if state["stalled"]:
             self._kill("SIGCONT")
         elif not state["running"]:
-            # systemd starts a unit five times in ten seconds, us included, unless it is told to forget those before.
+            # systemd allows five starts in ten seconds, manual ones included, unless its counter is reset.
             self._gateway.run(["systemctl", "reset-failed", "--", self._unit], check=False)
             self._gateway.run(["systemctl", "start", "--", self._unit])
 

@@ -1,7 +1,7 @@
-"""Holds plans and flashings of a bench against the budgets of its [safety], before anything is done to a board.
+"""Checks plans and flashing against a bench's [safety] budgets, before anything is done to a board.
 
-A budget that ran out in the middle of a campaign would end it as a failure of the rig; so what a plan is going to do is
-compared first. The ledger counts; this says what there will be to count. Must not switch or flash.
+A budget that ran out in the middle of a campaign would end it with a rig failure, so the plan is checked first. The
+ledger keeps the counts; this module predicts them. Must not switch or flash.
 """
 
 from __future__ import annotations
@@ -21,19 +21,19 @@ CUTS_ONCE = kinds_that(lambda kind: kind.darkens == OFF)
 
 
 def refuse_cuts(plan: Plan, rig: Rig) -> None:
-    """RigError where a plan would cut a board's power more often than the budgets allow from now on."""
+    """Raises RigError if the plan, started now, would cut a board's power more often than the budgets allow."""
     assert rig.safety is not None
     everybody = tuple(board.name for board in plan.boards)
-    coming: dict[str, list[float]] = {name: [0.0] for name in everybody}  # the one with which every run begins
+    coming: dict[str, list[float]] = {name: [0.0] for name in everybody}  # every run begins with one cut
     for fault in plan.faults:
-        for board in fault.boards or everybody:  # some are drawn only when the run is under way
+        for board in fault.boards or everybody:  # some faults choose their boards only during the run
             coming[board] += _moments(fault)
     ledger = Ledger(rig.source, rig.safety)
     ledger.refuse_cuts({board: sorted(moments) for board, moments in coming.items()}, f"campaign {plan.campaign}")
 
 
 def _moments(fault: PlannedFault) -> list[float]:
-    """When it cuts the power of each of its boards, in seconds."""
+    """The times, in seconds, at which the fault cuts the power of each of its boards."""
     if fault.kind in CUTS_ONCE:
         return [fault.at_s]
     if fault.kind == "power_flap":
@@ -43,7 +43,7 @@ def _moments(fault: PlannedFault) -> list[float]:
 
 
 def refuse_flash(ledger: Ledger, targets: Sequence[FlashTarget]) -> None:
-    """RigError where a board's flash may not be erased as often as writing all of this may need."""
+    """Raises RigError if writing all of these files could exceed a board's erase budget."""
     coming = {
         target.board: JOURNAL_BLOCKS + sum(_blocks(len(file.data)) for file in target.firmware.files)
         for target in targets
@@ -52,7 +52,7 @@ def refuse_flash(ledger: Ledger, targets: Sequence[FlashTarget]) -> None:
 
 
 def count_flash(ledger: Ledger, targets: Sequence[FlashTarget], results: Sequence[FlashResult]) -> None:
-    """Count the erases that writing this took: of each file's blocks and its entry, and of a new journal."""
+    """Counts the erases that flashing took: each file's blocks and directory entry, and a new journal's blocks."""
     sizes: Mapping[str, Mapping[str, int]] = {
         target.board: {file.path: len(file.data) for file in target.firmware.files} for target in targets
     }
@@ -66,7 +66,7 @@ def count_flash(ledger: Ledger, targets: Sequence[FlashTarget], results: Sequenc
 
 
 def endurance(model: str) -> int:
-    """Erases that the flash of such a board stands, counted over the blocks of its journal, the ones that wear."""
+    """The lifetime erases of this model's flash, summed over the journal's blocks, which are the ones that wear."""
     return load_model(model).erase_cycles * JOURNAL_BLOCKS
 
 

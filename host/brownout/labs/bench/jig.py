@@ -1,4 +1,4 @@
-"""What a bench's builder wired to the boards beside their power: commands of the rig file's [jig], by board.
+"""Runs the rig file's [jig] commands, which operate the wiring that boards have besides their power.
 
     [jig]
     unplug = ["usbswitch", "off", "{board}"]
@@ -19,9 +19,9 @@ from ...errors import RigError
 
 
 class Jig:
-    """The commands, for boards at their gateways. ports: board -> its port there.
+    """Runs each board's jig commands on its gateway. ports: board -> its serial port there.
 
-    own: boards that have commands of their own instead, those that are computers.
+    own: replacement commands for the boards that are computers.
     """
 
     def __init__(
@@ -37,7 +37,7 @@ class Jig:
         self._own = own
 
     def run(self, action: str, boards: Sequence[str], values: Mapping[str, str] = MappingProxyType({})) -> None:
-        """values: what the template may name beside the board and its port."""
+        """Runs the action for each board. values: the template's placeholders besides `board` and `port`."""
         for board in boards:
             if action not in self._own.get(board, self._templates):
                 whose = "a board that is a computer" if board in self._own else "the rig file's [jig]"
@@ -48,7 +48,7 @@ class Jig:
 
 
 class JigCable:
-    """Satisfies contracts.Cable. by_hand: board -> plugs it in or out, where the host itself is its cable."""
+    """Implements contracts.Cable. by_hand: board -> a function that plugs or unplugs a cable that the host emulates."""
 
     def __init__(self, jig: Jig, by_hand: Mapping[str, Callable[[bool], None]] = MappingProxyType({})) -> None:
         self._jig = jig
@@ -74,12 +74,12 @@ class JigCable:
 
 
 class JigStorage:
-    """Satisfies contracts.Storage."""
+    """Implements contracts.Storage."""
 
     def __init__(
         self, jig: Jig, powered: Callable[[Sequence[str]], Sequence[str]], wiped: Callable[[Sequence[str]], None]
     ) -> None:
-        """powered: which of these boards have power. wiped: told of journals that were."""
+        """powered: returns those of some boards that have power. wiped: is called with the boards that were wiped."""
         self._jig = jig
         self._powered = powered
         self._wiped = wiped

@@ -26,13 +26,13 @@ class Bench(Flashed):
         refuse(plan, self.rig, trusted=trusted)
 
     def measured(self, boards: Sequence[str]) -> Rig:
-        """By what `rig qualify` found."""
+        """Uses the times that `rig qualify` measured."""
         took_us = {board: us for board, us in qualified_times(self.rig.source).items() if board in boards}
         return stretched(self.rig, took_us) if took_us else self.rig
 
     @contextmanager
     def lab(self, who: str, setup: LabSetup | None = None, *, reads: bool = False) -> Iterator[Lab]:
-        """Reading takes it for oneself, too: its serial ports are in use then."""
+        """Locks the bench even if `reads` is set, because its serial ports are opened."""
         with self.alone(who), closing(BenchLab(self.rig)) as lab:
             yield lab
 

@@ -1,6 +1,7 @@
-"""A bench of real boards, taken hold of: its gateways, its boards' serial ports, its broker and its switches.
+"""An open bench of real boards: its gateways, its boards' serial ports, its broker and its switches.
 
-The counterpart of a virtual lab for rigs whose boards stand by themselves. Must not flash, watch or hurt a board.
+This is the counterpart of a virtual lab for rigs whose boards exist permanently. Must not flash or watch a board, or
+apply faults to it.
 """
 
 from __future__ import annotations
@@ -43,11 +44,11 @@ from .shape import Shaper
 from .supply import SuppliedPower
 
 PROXY = "links' proxy"
-CA_ON_BOARD = "broker_ca.der"  # not in brownout_node/: a folder of that name would hide what an image has frozen in
+CA_ON_BOARD = "broker_ca.der"  # not in brownout_node/: a folder of that name would hide an image's frozen modules
 
 
 class Gateways:
-    """All gateways of a bench as one, for the manifest. Satisfies contracts.Gateway as far as that asks."""
+    """All gateways of a bench as one, for the manifest. Implements only that much of contracts.Gateway."""
 
     name = "all"
     transport = "ssh"
@@ -72,7 +73,7 @@ class Gateways:
 
 
 class BenchLab(Lab):
-    """A bench in our hands. `document` has the shape of a lab's; closing it leaves the bench as it is."""
+    """An open bench. `document` has the same shape as a virtual lab's. Closing it leaves the bench as it is."""
 
     remote = ports_come_late = left_powered = stood = True
     ledger: Ledger
@@ -87,9 +88,9 @@ class BenchLab(Lab):
         self._gateways: dict[str, Gateway] = {}
         self._stack.callback(Gateways(self._gateways).close)
         self._tunnels: list[SerialTunnel] = []
-        self._sessions: dict[str, Callable[[bool], None]] = {}  # what a computer has for a cable
+        self._sessions: dict[str, Callable[[bool], None]] = {}  # plugs or unplugs each computer's "cable"
         self.computers = Computers(rig, self._gateways)
-        # No computer: what cuts it off from everybody would cut off our session with it, too.
+        # Computers are left out: isolating one would also cut the SSH session with it.
         networked = [board for board in rig.boards if board.mesh == "mqtt" and not board.computer]
         self._addresses = {board.name: board.address for board in networked if board.address}
         self._devices = {board.name: board.device for board in networked if board.device}
@@ -103,7 +104,7 @@ class BenchLab(Lab):
             raise
 
     def _radios(self) -> dict[str, Station]:
-        """Of the boards on access points that a gateway runs."""
+        """The radios of the boards that use an access point run by a gateway."""
         points = self.spec.access_points
         return {
             board.name: Station(points[board.access_point].gateway, points[board.access_point].device, board.station)
@@ -151,7 +152,7 @@ class BenchLab(Lab):
         key = BrokerKey(user, self._passwords[user], self.spec.broker.ca, SERVER_NAME)
         broker_keys.add(host, port, key)
 
-    # What a testbed asks of a lab.
+    # The Lab interface.
 
     @property
     def document(self) -> dict[str, Any]:
@@ -185,9 +186,9 @@ class BenchLab(Lab):
         return (self.directory / "serial" / board).is_symlink()
 
     def missing_ports(self, boards: Sequence[str]) -> list[str]:
-        """The boards whose ports do not come in time. Computers are made boards first, where they are none yet.
+        """Returns the boards whose ports do not appear in time. First sets up any computers that are not yet boards.
 
-        RigError where a computer answers and cannot be one.
+        Raises RigError if a computer answers but cannot be set up.
         """
         away = self.computers.set_up(boards)
         there = [name for name in boards if name not in away]
@@ -242,7 +243,7 @@ class BenchLab(Lab):
         )
 
     def _ways(self, home: dict[str, Gateway]) -> tuple[list[Way], list[Holder]]:
-        """What does other rules than the proxy, as the rig file says, and who holds what it does."""
+        """Builds the ways that the rig file uses instead of the proxy, and the holders of their leases."""
         links = self.spec.links
         ways: list[Way] = []
         holders: list[Holder] = []
@@ -263,11 +264,11 @@ class BenchLab(Lab):
         return ways, holders
 
     def troubles(self) -> list[Trouble]:
-        """When the links' proxy stood still, and when it started: if that was during a run, it had died before."""
+        """When the link proxy stalled, and when it started. A start during a run means that it had died."""
         links = self.spec.links
         try:
             state = LabControl(self._gateways[links.gateway], links.control, PROXY_WITHIN_S).ask("link", "state")
-        except RigError:  # healing has failed at it already
+        except RigError:  # healing has already failed on it
             return []
         if "up_s" not in state:  # installed by an earlier release
             return []
@@ -278,7 +279,7 @@ class BenchLab(Lab):
         ]
 
     def bridge(self, boards: Sequence[str]) -> None:
-        """These boards run without their network, so that their gateways have no hold on it."""
+        """These boards run without their network, so their gateways cannot apply link faults to them."""
         for board in boards:
             self._addresses.pop(board, None)
             self._devices.pop(board, None)

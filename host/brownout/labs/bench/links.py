@@ -1,10 +1,10 @@
-"""Links of a bench: the proxy where the broker is judges messages; a board's own gateway does what it can do better.
+"""Link faults on a bench. The proxy beside the broker filters messages; a board's gateway takes rules it does better.
 
     linkctl link apply JSON LEASE_S, link clear ID..., link counts, link renew LEASE_S
     nft add element inet brownout up { ADDRESS timeout 10s }
 
-Everything that is set has an end: the host renews it for as long as it lives, so gateways undo partitions by themselves
-when it vanishes (the dead man's switch). Must not leave a rule without a lease.
+Every rule has a lease, which the host renews while it lives. If the host vanishes, the gateways therefore undo
+partitions by themselves (a dead man's switch). Must not leave a rule without a lease.
 """
 
 from __future__ import annotations
@@ -45,15 +45,15 @@ RULESET = TABLE + _CHAINS
 
 
 def set_elements(name: str, addresses: Sequence[str], lease_s: float) -> list[str]:
-    """The command that isolates these addresses for the time; those that it has isolated already keep their end."""
+    """The command that isolates these addresses for `lease_s`. Those already isolated keep their old timeout."""
     elements = ", ".join(f"{ipaddress.IPv4Address(address)} timeout {max(1, round(lease_s))}s" for address in addresses)
     return ["nft", f"add element inet brownout {name} {{ {elements} }}"]
 
 
 def renew_elements(name: str, packets: Mapping[str, int], lease_s: float) -> list[str]:
-    """The command that goes on isolating these addresses, which have met so many packets; it fails where one has ended.
+    """The command that renews these addresses and keeps their packet counts. It fails if one has already expired.
 
-    Each is replaced, in one transaction, for one that is merely added again keeps its end.
+    Each element is deleted and added in one transaction, because adding it again would keep the old timeout.
     """
     timeout = f"timeout {max(1, round(lease_s))}s"
     fresh = [f"{ipaddress.IPv4Address(one)} counter packets {met} bytes 0 {timeout}" for one, met in packets.items()]
@@ -65,7 +65,7 @@ def renew_elements(name: str, packets: Mapping[str, int], lease_s: float) -> lis
 
 
 def remove_elements(name: str, addresses: Sequence[str]) -> list[str]:
-    """The command that lets them go; no error where they have gone by themselves."""
+    """The command that ends the isolation of these addresses. It succeeds even if they have already expired."""
     plain = ", ".join(str(ipaddress.IPv4Address(address)) for address in addresses)
     timed = ", ".join(f"{ipaddress.IPv4Address(address)} timeout 1s" for address in addresses)
     lines = (f"add element inet brownout {name} {{ {timed} }}", f"delete element inet brownout {name} {{ {plain} }}")
@@ -73,7 +73,7 @@ def remove_elements(name: str, addresses: Sequence[str]) -> list[str]:
 
 
 def read_elements(text: str) -> dict[str, int]:
-    """address -> packets that met it, of `nft -j list set`."""
+    """Parses the output of `nft -j list set` into address -> matched packets."""
     try:
         entries = [entry["set"] for entry in json.loads(text)["nftables"] if "set" in entry]
         elements = [element["elem"] for entry in entries for element in entry.get("elem", [])]
@@ -83,10 +83,11 @@ def read_elements(text: str) -> dict[str, int]:
 
 
 class Way:
-    """Another means than the proxy for some rules: `Isolation`, shape.Shaper, access_points.AccessPoints.
+    """A mechanism that applies some rules instead of the proxy: `Isolation`, shape.Shaper, access_points.AccessPoints.
 
-    silences: whether the boards lose their whole link, so that a broker hears nothing of them; what it counts is then
-    its own word, and the broker has to bear it out. Several threads call it, each for rules of its own.
+    Several threads call a way, each for its own rules.
+    `silences` is true if the boards lose their whole link, so that the broker hears nothing from them. The way's own
+    counts are then not independent evidence, and the broker must confirm them.
     """
 
     silences = False
@@ -98,22 +99,22 @@ class Way:
         raise NotImplementedError
 
     def claim(self, rule: LinkRule) -> None:
-        """It has that rule from now on, until it is cleared; quick, and one at a time."""
+        """Takes ownership of the rule until it is cleared. Must be quick: calls are serialised by a lock."""
         self._rules[rule.id] = rule
 
     def apply(self, rule: LinkRule) -> None:
-        """Do what it has claimed."""
+        """Applies a rule that it has claimed."""
         raise NotImplementedError
 
     def clear(self, ids: Sequence[str]) -> None:
         raise NotImplementedError
 
     def forget(self) -> None:
-        """All rules; what stands of them is undone by who holds it."""
+        """Forgets all rules. Their holder undoes whatever is still in effect."""
         self._rules.clear()
 
     def standing(self, ids: Collection[str] | None) -> list[LinkRule]:
-        """Those of these rules that it has, or all that it has."""
+        """Returns those of these rules that it owns, or all of its rules if `ids` is None."""
         return [rule for rule in self._rules.copy().values() if ids is None or rule.id in ids]
 
     def counts(self, ids: Collection[str] | None = None) -> list[LinkCount]:
@@ -124,20 +125,20 @@ class Way:
 
 
 def whole(rule: LinkRule) -> bool:
-    """Whether it is about all messages, whatever they say."""
+    """Whether the rule applies to all messages, regardless of their content."""
     return not rule.kinds and rule.height is None and rule.nth is None
 
 
 def cut_off(rule: LinkRule) -> tuple[str, tuple[str, ...]]:
-    """The set of addresses that a rule about whole boards goes into, and these boards."""
+    """For a rule that isolates boards, returns the name of its nftables set and those boards."""
     return ("up", rule.sources) if rule.targets == ("*",) else ("down", rule.targets)
 
 
 class Isolation(Way):
-    """Rules that nftables carries out: whole boards, cut off from everybody in one direction or the other.
+    """Uses nftables to cut whole boards off from all others, in one direction or the other.
 
-    It sees what a gateway routes. Where its access point is bridged to the broker's network, packets pass beside it
-    unless the kernel has br_netfilter, and the board talks on.
+    It only sees packets that the gateway routes. If the access point is bridged to the broker's network, packets bypass
+    it unless the kernel has br_netfilter, and the board stays connected.
     """
 
     silences = True
@@ -148,7 +149,7 @@ class Isolation(Way):
         self._home = home
         self._lease_s = lease_s
         self._prepared: set[str] = set()
-        # One thing at a time on each gateway, or a renewal would bring back what was let go meanwhile.
+        # One operation at a time per gateway, or a renewal could bring back an address that was just released.
         self._turns = {gateway.name: threading.Lock() for gateway in home.values()}
         self._renewed: dict[tuple[str, str], set[str]] = {}  # gateway, set -> addresses
 
@@ -188,7 +189,7 @@ class Isolation(Way):
             addresses = [address for address in addresses if address not in kept]
             if not addresses:
                 return
-            # Nobody renews what could not be undone.
+            # Stop renewing first, so that the lease expires if the removal fails.
             self._renewed.get((gateway.name, name), set()).difference_update(addresses)
             done = gateway.run(remove_elements(name, addresses), check=False)
             if done.exit_code and self._table(gateway):
@@ -199,7 +200,7 @@ class Isolation(Way):
         self._renewed = {}
 
     def clear_all(self) -> int:
-        """Whatever any host has left on these gateways; how many addresses were still cut off."""
+        """Removes whatever any host has left on these gateways. Returns how many addresses were still isolated."""
         self.forget()
         gateways = {gateway.name: gateway for gateway in self._home.values()}
         return sum(each(partial(self._clear_gateway, gateway) for gateway in gateways.values()))
@@ -214,7 +215,7 @@ class Isolation(Way):
             return left
 
     def _table(self, gateway: Gateway) -> bool:
-        """Whether the gateway has our table; it is gone when the gateway was restarted."""
+        """Whether the gateway has the `brownout` table, which a restart of the gateway removes."""
         there = gateway.run(["nft", "list table inet brownout"], check=False).exit_code == 0
         if not there:
             self._prepared.discard(gateway.name)
@@ -233,7 +234,7 @@ class Isolation(Way):
             each(partial(self._renew_set, gateway, name) for name in ("up", "down"))
 
     def _renew_set(self, gateway: Gateway, name: str) -> None:
-        """What has ended is not set again: the counts say so."""
+        """Renews the set's addresses. Expired ones are not added again, so that the counts reveal the gap."""
         addresses = self._renewed.get((gateway.name, name))
         if not addresses:
             return
@@ -258,19 +259,19 @@ class Isolation(Way):
 
 
 class Holder(Protocol):
-    """Who keeps what ways have done on gateways: `Isolation` its own, gateway.leases.GatewayLeases the others'."""
+    """Holds the ways' leases on gateways: `Isolation` holds its own, and gateway.leases.GatewayLeases the others."""
 
     def renewals(self) -> list[Renewal]:
-        """For each gateway how to renew what stands there, which another thread calls."""
+        """One renewal per gateway, for the rules in effect there. Another thread calls them."""
 
     def clear_all(self) -> int:
-        """Undo whatever any host has left there; how much it was."""
+        """Undoes whatever any host has left on the gateways, and returns how many things that was."""
 
 
 class BenchLink:
-    """Satisfies contracts.Link. ways: for the rules that each of them takes; the proxy does the others.
+    """Implements contracts.Link. ways: each applies the rules that it accepts, and the proxy applies the rest.
 
-    holders: of what the ways do. A gateway that hangs holds up only what is to be done there.
+    holders: hold the ways' leases. A gateway that hangs blocks only the operations on that gateway.
     """
 
     def __init__(
@@ -282,9 +283,9 @@ class BenchLink:
         self._proxy = VirtualLink(self._control, self._lease)
         self._ways = tuple(ways)
         self._holders = tuple(holders)
-        self._by_proxy: frozenset[str] = frozenset()  # replaced, never changed: other threads look at it
+        self._by_proxy: frozenset[str] = frozenset()  # replaced, never mutated, because other threads read it
         self._by_way: dict[str, Way] = {}
-        self._lock = threading.Lock()  # over who has which rule, never over a gateway's answer
+        self._lock = threading.Lock()  # guards the ownership of rules; never held while waiting for a gateway
         others = [renewal for holder in holders for renewal in holder.renewals()]
         self._renewals = Renewals(lease_s, [Renewal(gateway, self._renew_at_proxy), *others])
 
@@ -302,7 +303,7 @@ class BenchLink:
                 self._by_proxy |= {rule.id for rule in rest}
 
     def _claim(self, rule: LinkRule) -> Way | None:
-        """Who does it from now on, if not the proxy; also where it fails half-way: a clear undoes what stands of it."""
+        """Assigns the rule to a way (None: the proxy) before it is applied, so that a failed apply can be cleared."""
         with self._lock:
             way = self._way_for(rule)
             if way is not None:
@@ -320,16 +321,16 @@ class BenchLink:
         if not ids:
             return
         with self._lock:
-            self._by_proxy -= set(ids)  # nobody renews what could not be undone
+            self._by_proxy -= set(ids)  # stop renewing first, so that the lease expires if the clear fails
             by_way = {rule: self._by_way.pop(rule) for rule in ids if rule in self._by_way}
         clears = [partial(way.clear, [rule for rule in by_way if by_way[rule] is way]) for way in self._ways]
         each([*clears, partial(self._proxy.clear, [rule for rule in ids if rule not in by_way])])
 
     def _clear_all(self) -> None:
-        """Everything, whoever set it; a gateway that does not answer holds up no other."""
+        """Clears all rules, including those of other hosts. A gateway that does not answer blocks no other."""
         with self._lock:
             self._by_way.clear()
-            self._by_proxy = frozenset()  # nobody renews them, so they end by themselves if they cannot be reached
+            self._by_proxy = frozenset()  # no longer renewed, so they expire if the proxy cannot be reached
             for way in self._ways:
                 way.forget()
         clears: list[Callable[[], Any]] = [holder.clear_all for holder in self._holders]
@@ -340,7 +341,7 @@ class BenchLink:
         try:
             at_proxy = self._proxy_counts(ids)
             return at_proxy + [count for way in self._ways for count in way.counts(ids)]
-        except RigError as error:  # what has ended did so for want of a renewal
+        except RigError as error:  # rules that expired probably did so because a renewal failed
             why = self.renewal_failed
             if why is None or why in str(error):
                 raise
@@ -361,7 +362,7 @@ class BenchLink:
     def silences(self, rules: Sequence[LinkRule]) -> bool:
         if ends_connections(rules):
             return True
-        with self._lock:  # ways look at the rules that stand
+        with self._lock:  # ways inspect the rules in effect
             ways = [self._way_for(rule) for rule in rules]
         return bool(ways) and all(way is not None and way.silences for way in ways)
 
@@ -371,7 +372,7 @@ class BenchLink:
 
     @property
     def renewal_failed(self) -> str | None:
-        """Why leases are not renewed now; said where the counters show that something has healed by itself."""
+        """Why renewals currently fail. It is reported if the counters show that a fault has ended by itself."""
         return self._renewals.failed
 
     def close(self) -> None:

@@ -1,10 +1,10 @@
-"""Installs the links' proxy on a gateway as a service: its files and its unit.
+"""Installs the link proxy on a gateway as a service: its files and its systemd unit.
 
     <folder>/bin/linkctl, brownout-links.pyz, settings.json, server.pem, server.key
     ~/.config/systemd/user/brownout-links.service
 
-The rig file's [links] names <folder>/bin/linkctl as `control`. The unit belongs to the gateway's own user, so it needs
-no root; while nobody is logged in, it runs only if lingering is on. Must not open a connection.
+The rig file's [links] names <folder>/bin/linkctl as `control`. The unit belongs to the gateway's user, so it needs no
+root, but it only runs without a login if lingering is enabled. Must not open a connection.
 """
 
 from __future__ import annotations
@@ -28,18 +28,18 @@ from . import BenchSpec
 NAME = "brownout-links"
 ARCHIVE = f"{NAME}.pyz"
 PACKAGE = Path(__file__).parents[2]
-PARTS = (  # of this package, as the proxy imports them
+PARTS = (  # the files of this package that the proxy imports
     "on_gateway/__init__.py", "on_gateway/mqtt_packets.py",
     "on_gateway/links/__init__.py", "on_gateway/links/rule.py", "on_gateway/links/rules.py",
     "on_gateway/links/proxy.py", "on_gateway/links/server.py",
     "on_gateway/links/session.py", "on_gateway/links/stream.py",
 )  # fmt: skip
 ENTRY = "import sys\nfrom brownout.on_gateway.links.server import main\nsys.exit(main())\n"
-FOUNDED = (1980, 1, 1, 0, 0, 0)  # date of every part, so that equal files make an equal archive
+FOUNDED = (1980, 1, 1, 0, 0, 0)  # a fixed date for every part, so that the same files give the same archive
 
 
 def archive() -> bytes:
-    """The proxy as one file that Python runs; the same bytes wherever it is made."""
+    """The proxy as one zip file that Python can run. The bytes are the same on every machine."""
     made = io.BytesIO()
     with zipfile.ZipFile(made, "w", zipfile.ZIP_STORED) as file:
         for part in PARTS:
@@ -51,7 +51,7 @@ def archive() -> bytes:
 
 def settings(bed: str, ports: Mapping[str, int], listen: str, plain_port: int) -> dict[str, Any]:
     """The proxy's settings.json. ports: board -> its port on the proxy."""
-    PROTOCOLS.load_all()  # the proxy stays, whatever boards load
+    PROTOCOLS.load_all()  # the proxy is permanent, so it must know every protocol that boards may load
     return {
         "bed": bed,
         "boards": list(ports),
@@ -85,7 +85,7 @@ def service(folder: str, python: str) -> Service:
 
 
 def folder_of(rig: Rig) -> str:
-    """The folder that the rig file's `control` lies in."""
+    """The proxy's folder, derived from `control` in the rig file."""
     assert isinstance(rig.place, BenchSpec)
     control = rig.place.links.control
     folder = posixpath.dirname(posixpath.dirname(control))
@@ -98,7 +98,7 @@ def folder_of(rig: Rig) -> str:
 
 
 def setup_links(gateway: Gateway, rig: Rig, *, dry_run: bool = False) -> list[str]:
-    """Lay the proxy down on its gateway and see it run; sentences about what was done, none where all was well."""
+    """Installs the proxy on its gateway and checks that it runs. Returns a sentence for each change made."""
     assert isinstance(rig.place, BenchSpec)
     assert rig.broker is not None
     links = rig.place.links

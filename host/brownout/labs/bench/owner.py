@@ -2,10 +2,10 @@
 
     sudo sh owner-east.sh
 
-It lets the user that we log in as use the switches and serial ports (udev's rules are those of the power drivers). On
-the broker's gateway it gives mosquitto its listeners, certificate, passwords and access list, and lets that user kill
-and start it. Each script holds all that it installs, secrets too. A second call changes nothing. Must not connect to a
-gateway.
+The script gives the SSH user access to the switches and serial ports, with the udev rules of the power drivers. On the
+broker's gateway it also installs mosquitto's listeners, certificate, passwords and access list, and lets that user kill
+and start the broker. Each script contains everything that it installs, including secrets. Running it again changes
+nothing. This module must not connect to a gateway.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from ...rig.file import Rig
 from ...rig.outlets import DRIVERS
 from . import BenchSpec
 
-GROUP = "dialout"  # Debian's, of serial ports
-RULES = "95-brownout.rules"  # after those of the tools' own packages
+GROUP = "dialout"  # Debian's group for serial ports
+RULES = "95-brownout.rules"  # sorts after the rules of the tools' own packages
 SECRETS = ("users", "acl", "server.pem", "server.key")
 # `put FILE` writes its input to FILE; `changed` is set if any file differs from before.
 HEAD = """\
@@ -89,7 +89,7 @@ fi
 
 
 def configuration(folder: str, port: int, plain_port: int) -> str:
-    """mosquitto's, with what lies in `folder`: boards and host by TLS, the links' proxy from the gateway itself."""
+    """mosquitto's configuration, with its files in `folder`. Boards and host use TLS; the link proxy uses loopback."""
     return f"""\
 allow_anonymous false
 password_file {folder}/users
@@ -104,7 +104,7 @@ listener {plain_port} 127.0.0.1
 
 
 def udev_rules(names: Sequence[str]) -> list[str]:
-    """The udev rules that these power drivers have in their UDEV."""
+    """The udev rules that these power drivers define in their UDEV."""
     modules = [importlib.import_module(f"{drivers.__name__}.{name}") for name in names if name in DRIVERS]
     return [rule for module in modules for rule in getattr(module, "UDEV", ())]
 
@@ -132,7 +132,7 @@ def script(rig: Rig, name: str, secrets: Path) -> str:
 
 
 def write_scripts(rig: Rig, secrets: Path) -> list[str]:
-    """owner-<gateway>.sh beside the secrets; a sentence for each that is new."""
+    """Writes owner-<gateway>.sh beside the secrets. Returns a sentence for each script that is new or changed."""
     done = []
     for name in rig.gateways:
         if name in rig.computers:

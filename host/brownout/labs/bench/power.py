@@ -1,9 +1,9 @@
-"""Power of a bench's boards: each by its outlet's driver, all gateways at once, failures collected.
+"""Switches the power of a bench's boards through their outlets' drivers, on all gateways at once, collecting failures.
 
-A board's state is what its switch says, and whether its serial port is there: a port that goes with the power is the
-second side. How a tool ended proves nothing: one may crash after its work, or do none and say that all went well. So a
-switch is read back, and its state decides. Must not believe a switch whose board is still on the bus, unless
-somebody has proven that the board's port stays without power: `ports_stay`.
+A board's state comes from its switch and, as a second witness, from its serial port, which disappears with the power. A
+tool's exit status proves nothing: it may crash after doing its work, or do nothing and report success. So every switch
+is read back, and that state decides. Must not trust a switch whose board is still on the bus, unless that board's port
+is proven to stay without power (`ports_stay`).
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from ...rig.ledger import Ledger
 from ..lab import comes
 from .jig import Jig
 
-LEAVES_WITHIN_S = 2.0  # a port, after its power
-GOES_SILENT_WITHIN_S = 8.0  # a computer, whose port is a connection that nobody closes
+LEAVES_WITHIN_S = 2.0  # for a port to disappear after its power is cut
+GOES_SILENT_WITHIN_S = 8.0  # the same for a computer, whose port is a connection that has to time out
 LOOK_S = 0.01
 WORDS = {True: "on", False: "off", None: "unknown"}
 Result = TypeVar("Result")
@@ -39,14 +39,14 @@ class Feed:
 
     @classmethod
     def of(cls, boards: Iterable[BoardSpec]) -> dict[str, Feed]:
-        """Those of boards that all have an outlet, by name."""
+        """The feed of each board, by name. All of the boards must have an outlet."""
         fed = {board.name: board.outlet.rpartition("/") for board in boards}
         return {name: cls(name, switch, int(number)) for name, (switch, _, number) in fed.items()}
 
 
 @dataclass(frozen=True)
 class Switch:
-    """turn: held while a command runs, where two at once would talk into each other's words. within_s: of a command."""
+    """turn: a lock held during each command, for devices that cannot take two at once. within_s: command timeout."""
 
     gateway: Gateway
     outlets: Outlets
@@ -54,9 +54,9 @@ class Switch:
     within_s: float = 10.0
 
     def run(self, argv: Sequence[str]) -> CommandResult:
-        """One command of the driver's. Where it knows what the tool complains of, the error says what to do.
+        """Runs one of the driver's commands. If the driver recognises the tool's error, its advice is appended.
 
-        Such drivers have `advice`: from words of the tool to a sentence.
+        Such drivers have `advice`, which maps fragments of the tool's output to a sentence.
         """
         try:
             with self.turn:
@@ -71,7 +71,7 @@ class Switch:
     def ask(
         self, commands: Sequence[Sequence[str]], understand: Callable[[list[str]], Result], *, again: bool = True
     ) -> Result:
-        """What is understood of the answers; once more where that is nothing, as busy supplies leave questions open."""
+        """Runs the commands and parses their output. Retries once, since a busy supply may leave a query unanswered."""
         texts, failures = [], []
         for argv in commands:
             try:
@@ -87,13 +87,13 @@ class Switch:
             raise (failures[0] if failures else error) from error
 
     def read(self, numbers: Sequence[int]) -> Mapping[int, bool | None]:
-        """How these outlets stand; None for those that cannot be read back."""
+        """The state of each of these outlets; None for those that cannot be read back."""
         commands = self.outlets.query(numbers)
         return self.ask(commands, lambda texts: self.outlets.read(texts, numbers) if texts else dict.fromkeys(numbers))
 
 
 class BenchPower:
-    """Satisfies contracts.Power. enumerated(board): whether its port is there; computers: boards reached by SSH."""
+    """Implements contracts.Power. enumerated(board): whether its port exists. computers: boards reached by SSH."""
 
     def __init__(
         self,
@@ -111,10 +111,10 @@ class BenchPower:
         self._ledger = ledger
         self._computers = computers
         self._stagger_s = ledger.safety.stagger_s
-        self._told: dict[str, bool | None] = {}  # what switches did last: for those that cannot be read back
+        self._told: dict[str, bool | None] = {}  # the last state set, for switches that cannot be read back
         self.ports_stay: set[str] = set()  # boards whose serial adapters have power of their own
         self.starts: dict[str, int] = {}
-        self.cut_ns: dict[str, int] = {}  # board -> when its switch had answered; the spread of a cut
+        self.cut_ns: dict[str, int] = {}  # board -> when its switch had answered; shows the spread of a cut
 
     # Switching.
 
@@ -126,7 +126,7 @@ class BenchPower:
         comes(lambda: not any(self.enumerated(board) for board in {*boards} - self.ports_stay), within_s, LOOK_S)
 
     def on(self, boards: Sequence[str]) -> None:
-        """A board that let go of its power by itself hangs at a switch that is on: that one is switched off first."""
+        """Switches boards on. If a board has powered itself down, its switch is still on and is switched off first."""
         already = [board for board, on in self._read(boards).items() if on is not False and not self.enumerated(board)]
         if already:
             self._switch(already, False)
@@ -141,16 +141,16 @@ class BenchPower:
             self.starts[board] = self.starts.get(board, 0) + 1
 
     def switch_only(self, board: str, on: bool) -> bool:
-        """Switch one board without waiting for its side; whether its switch then says so."""
+        """Switches one board without waiting for its port. Returns whether the switch then reports that state."""
         if not on:
             self._ledger.spend_cuts([board])
         self._switch([board], on)
         return self._read([board])[board] is on
 
     def _switch(self, boards: Sequence[str], on: bool) -> None:
-        """Switch and read back; RigError names every switch that does not say so, or failed and cannot be read back.
+        """Switches and reads back. RigError names each switch that disagrees, or that failed and cannot be read back.
 
-        All are switched before the first is asked: answers would hold up the switches of slower gateways.
+        All are switched before any is read, because reading would delay the switches of slower gateways.
         """
         failed: dict[str, ToolFailed] = {}
 
@@ -169,7 +169,7 @@ class BenchPower:
         self._each(boards, switch)
         self._told |= {board: None if board in failed else on for board in boards}
         wrong = [board for board, state in self._read(boards).items() if state is not on]
-        wrong = [board for board, state in self._read(wrong).items() if state is not on]  # a state may be made up
+        wrong = [board for board, state in self._read(wrong).items() if state is not on]  # a reading may be spurious
         if wrong:
             word = "on" if on else "off"
             said = dict.fromkeys(str(failed[board]) for board in wrong if board in failed)
@@ -177,7 +177,7 @@ class BenchPower:
             raise RigError(f"power {word}: {why}", definite=False)
 
     def _each(self, boards: Sequence[str], work: Callable[[str, list[Feed]], Result]) -> list[Result]:
-        """Do it at every switch of these boards at once; RigError with all that failed."""
+        """Runs `work` on the switches of these boards in parallel. Raises one RigError with all failures."""
         by_switch: dict[str, list[Feed]] = {}
         for board in boards:
             feed = self._feeds.get(board)
@@ -190,7 +190,7 @@ class BenchPower:
             return each([pool.submit(work, name, mine).result for name, mine in by_switch.items()])
 
     def _read(self, boards: Sequence[str]) -> dict[str, bool | None]:
-        """What each switch says; what we told it last where it cannot say, and None where we have not."""
+        """Reads each board's switch. If it cannot be read back, returns the last state set, or else None."""
 
         def work(name: str, mine: list[Feed]) -> dict[str, bool | None]:
             states = self._switches[name].read([feed.outlet for feed in mine])

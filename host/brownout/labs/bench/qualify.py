@@ -1,13 +1,14 @@
-"""Learns whether the switches of a bench do what they say: which port feeds which board, how fast, and which ones lie.
+"""Verifies a bench's switches: which outlet feeds which board, how fast it acts, and which switches lie.
 
-One outlet at a time goes off and on again, while every board's serial port is watched: a port that stays is fed all
-the same, a port of another board that goes is ganged or cross-wired. A port that goes says nothing of power yet: the
-data lines may be off alone, or half of a USB 3 port. So each board has to show that it started anew (boots.py). One
-that did although its port stayed has a serial adapter with power of its own, and is proven too.
+One outlet at a time is switched off and on while all serial ports are watched. If the board's port stays, it may still
+have power; if another board's port disappears, the outlets are ganged or cross-wired. A port that disappears does not
+prove a power cut, since only the data lines, or half of a USB 3 port, may be off. So each board must also show that it
+rebooted (boots.py). A board that rebooted although its port stayed has a self-powered serial adapter, and is proven
+too.
 
-Then all boards of one switch get power together, as campaigns give it to them: one that drops off the bus again, or
-whose console tells of a brown-out, hangs at a hub that is too weak. What could not be proven is named, and a bench must
-not use it. Writes nothing but the result beside the rig file. Boards lose power: nothing else may run there.
+Then all boards of each switch are switched on together, as in a campaign. If one drops off the bus again, or reports a
+brown-out on its console, the hub is too weak. Outlets that could not be proven are listed, and a bench must not use
+them. Writes only the result, beside the rig file. Boards lose power, so nothing else may run on the bench.
 """
 
 from __future__ import annotations
@@ -35,12 +36,12 @@ from .boots import PromptBoots as PromptBoots
 from .power import BenchPower
 
 SETTLES_WITHIN_S = 4.0
-SILENT_WITHIN_S = 8.0  # a computer, which does not say that it goes
+SILENT_WITHIN_S = 8.0  # for a computer, whose connection has to time out
 LOOK_S = 0.01
-RESTS_S = 0.5  # after each board, so that what starting it did to its hub is not laid to the next
-LOAD_S = 2.0  # that a hub is watched with all its boards on
-# What an ESP32's ROM and its brown-out detector print; a board with a USB bridge of its own stays on the bus meanwhile.
-# As an ESP32's detector and its ROM say it. Our firmware's own lines begin with "brownout:".
+RESTS_S = 0.5  # a pause after each board, so that its start-up's effect on the hub is not blamed on the next
+LOAD_S = 2.0  # how long a hub is watched with all its boards on
+# What an ESP32's ROM and its brown-out detector print; a board with its own USB bridge stays on the bus meanwhile.
+# It must not match the firmware's own lines, which begin with "brownout:".
 BROWN_OUT = re.compile(rb"brown.?out[ _](detector|reset|rst)", re.IGNORECASE)
 TAIL_BYTES = 64
 USABLE = ("proven", "untried")  # verdicts of outlets that campaigns may switch
@@ -48,17 +49,17 @@ USABLE = ("proven", "untried")  # verdicts of outlets that campaigns may switch
 
 @dataclass
 class Finding:
-    """What was learnt of one board's outlet. verdict: proven | untried | lies | ganged | dead | failed | weak."""
+    """The result for one board's outlet. verdict: proven | untried | lies | ganged | dead | failed | weak."""
 
     board: str
     outlet: str
     verdict: str = "proven"
     off_ms: float | None = None
     on_ms: float | None = None
-    also: list[str] = field(default_factory=list)  # other boards that went dark with it
+    also: list[str] = field(default_factory=list)  # other boards that lost power with it
     detail: str = ""
-    work_us: float = 0.0  # what speed.py's piece of work takes it; 0: nobody knows
-    port_stays: bool = False  # while the board has no power
+    work_us: float = 0.0  # its time for the benchmark in speed.py; 0 if unknown
+    port_stays: bool = False  # its serial port stays while the board has no power
 
 
 def qualify(
@@ -69,10 +70,10 @@ def qualify(
     computers: Mapping[str, float] = MappingProxyType({}),
     boots: Boots | None = None,
 ) -> list[Finding]:
-    """Try every outlet. outlets: board -> where it is fed; all boards have power, or have just got it.
+    """Tests every outlet. outlets: board -> its outlet. All boards must be on, or have just been switched on.
 
-    computers: boards that boot for a while, and go without a word -> the seconds that they may take to come back.
-    boots: who tells a new boot; without, a port that went and came back is proven.
+    computers: the boards that boot slowly and disconnect silently -> the seconds that they may take to come back.
+    boots: detects reboots. Without it, a port that disappears and comes back counts as proof.
     """
     findings = []
     bench = _Bench(power, enumerated, computers)
@@ -82,7 +83,7 @@ def qualify(
         progress("qualifying", done, len(boards))
         finding = _try(bench, board, outlets, boots)
         time.sleep(RESTS_S)
-        if finding.verdict in ("ganged", "dead"):  # unless boards went by themselves just then, as at a weak hub
+        if finding.verdict in ("ganged", "dead"):  # try again: a weak hub may have dropped boards just then
             bench.wait_for([board])
             finding = _try(bench, board, outlets, boots)
             time.sleep(RESTS_S)
@@ -93,7 +94,7 @@ def qualify(
 
 @dataclass(frozen=True)
 class _Bench:
-    """Switches, ports, and how long some boards take."""
+    """The switches, the ports, and the boot times of computers."""
 
     power: BenchPower
     enumerated: Callable[[str], bool]
@@ -106,11 +107,11 @@ class _Bench:
         return max([SETTLES_WITHIN_S, *(self.computers.get(board, 0.0) for board in boards)])
 
     def wait_for(self, boards: Sequence[str]) -> None:
-        """Until all ports are there, or long enough for those that are late."""
+        """Waits until all of these ports exist, or until the slowest board's time is up."""
         comes(lambda: self.all_there(boards), self.comes_within_s(boards), LOOK_S)
 
     def switch(self, board: str, on: bool, reached: Callable[[], bool], within_s: float) -> float | None:
-        """Milliseconds until the board's side shows it; None where it never does."""
+        """Switches a board, and returns the milliseconds until `reached` is true; None on a timeout."""
         began_s = time.monotonic()
         self.power.switch_only(board, on)
         return round((time.monotonic() - began_s) * 1000, 1) if comes(reached, within_s, LOOK_S) else None
@@ -130,7 +131,7 @@ def _try(bench: _Bench, board: str, outlets: Mapping[str, str], boots: Boots | N
         if boots is not None and finding.off_ms is None:
             boots.watch_off(board)
         if bench.computers.keys() - {board}:
-            time.sleep(SILENT_WITHIN_S)  # one that went dark with it is not missed before
+            time.sleep(SILENT_WITHIN_S)  # it takes this long to notice that a computer lost power too
         gone = sorted(other for other in others if not enumerated(other))
         within_s = bench.comes_within_s([board, *gone])
         finding.on_ms = bench.switch(board, True, lambda: bench.all_there([board, *gone]), within_s)
@@ -166,7 +167,7 @@ def _try(bench: _Bench, board: str, outlets: Mapping[str, str], boots: Boots | N
 
 
 def _has_booted(board: str, boots: Boots | None, *, went: bool) -> bool | None:
-    """Whether it runs anew. went: its port did; one that stayed may be a dead file, at which nobody answers."""
+    """Whether the board rebooted. went: its port disappeared. One that stayed may be stale and give no answer."""
     if boots is None:
         return went
     try:
@@ -186,9 +187,9 @@ def under_load(
     load_s: float = LOAD_S,
     computers: Mapping[str, float] = MappingProxyType({}),
 ) -> None:
-    """Give all proven boards of each switch power together, and make `weak` of those that do not bear it.
+    """Switches on all proven boards of each switch together, and marks them `weak` if any browns out.
 
-    port: board -> its serial port on this machine, whose console is heard. load_s: how long each hub is watched.
+    port: board -> its local serial port, whose console is read. load_s: how long each hub is watched.
     """
     by_switch: dict[str, list[Finding]] = {}
     for finding in findings:
@@ -215,9 +216,9 @@ def under_load(
 
 
 class _LoadWatch:
-    """Looks at the ports of boards and hears their consoles, in a thread, for as long as its context lasts.
+    """A context manager that polls boards' ports and reads their consoles in a thread.
 
-    signs: board -> the sign of a brown-out that it gave.
+    signs: board -> the sign of a brown-out that it showed.
     """
 
     def __init__(self, boards: Sequence[str], enumerated: Callable[[str], bool], port: Callable[[str], str]) -> None:
@@ -262,7 +263,7 @@ class _LoadWatch:
             data = os.read(self._consoles[board], 4096)
         except BlockingIOError:
             return
-        except OSError:  # it goes: the next look says so
+        except OSError:  # the port is disappearing, which the next poll will record
             self._hang_up(board)
             return
         self._tails[board] = (self._tails.get(board, b"") + data)[-4096:]
@@ -292,12 +293,12 @@ def write_result(rig_file: str, findings: Sequence[Finding]) -> Path:
 
 
 def refuse_unproven(plan: Plan, rig: Rig) -> None:
-    """RigError where a plan cuts the power of a board whose outlet could not be proven."""
+    """Raises RigError if the plan may cut the power of a board whose outlet could not be proven."""
     wrong = unproven(rig.source)
     for fault in plan.faults:
         if KINDS[fault.kind].group != "power" and KINDS[fault.kind].darkens != OFF:
             continue
-        for board in fault.boards or tuple(board.name for board in plan.boards):  # drawn only when the run is under way
+        for board in fault.boards or tuple(board.name for board in plan.boards):  # or chosen during the run
             if board in wrong:
                 raise RigError(
                     f"fault {fault.id} ({fault.kind}) may cut the power of {board}, whose outlet could not be proven "
@@ -307,7 +308,7 @@ def refuse_unproven(plan: Plan, rig: Rig) -> None:
 
 
 def unproven(rig_file: str) -> dict[str, str]:
-    """board -> why its outlet is not to be used, as the last `rig qualify` found; empty where nobody ever asked."""
+    """board -> why its outlet must not be used, according to the last `rig qualify`; empty if that never ran."""
     return {
         board: f"{entry['verdict']}: {entry['detail']}"
         for board, entry in _found(rig_file).items()
@@ -321,12 +322,12 @@ def staying_ports(rig_file: str) -> set[str]:
 
 
 def qualified_times(rig_file: str) -> dict[str, float]:
-    """board -> how long its work took then, of those that said so."""
+    """board -> its benchmark time in the last `rig qualify`, for the boards that reported one."""
     return {board: float(entry["work_us"]) for board, entry in _found(rig_file).items() if entry.get("work_us")}
 
 
 def _found(rig_file: str) -> dict[str, Any]:
-    """board -> what the last `rig qualify` wrote of it."""
+    """board -> its entry in the result of the last `rig qualify`."""
     try:
         boards: dict[str, Any] = json.loads(result_path(rig_file).read_text(encoding="utf-8"))["boards"]
         if not all(isinstance(entry["verdict"], str) and isinstance(entry["detail"], str) for entry in boards.values()):

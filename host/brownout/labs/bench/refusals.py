@@ -1,4 +1,4 @@
-"""Plans that a bench cannot carry out, refused before anything is done to it."""
+"""Refuses plans that a bench cannot carry out, before anything is done to it."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from .qualify import refuse_unproven
 
 
 def refuse(plan: Plan, rig: Rig, *, trusted: bool) -> None:
-    """UsageError or RigError where wires or budgets are missing, or (unless trusted) proof that switches do not lie."""
+    """Raises UsageError or RigError if the plan lacks wiring, budget or (unless `trusted`) verified switches."""
     refuse_impossible(plan, rig)
     refuse_volts(plan, rig)
     if not trusted:
@@ -29,10 +29,10 @@ def refuse(plan: Plan, rig: Rig, *, trusted: bool) -> None:
 
 
 def refuse_impossible(plan: Plan, rig: Rig) -> None:
-    """UsageError where a plan needs wires that a board does not have: at a computer's flash, or at a chip's reset."""
+    """Raises UsageError if the plan needs wiring that a board lacks: to a computer's flash, or to a chip's reset."""
     unwired = _without_reset(rig)
     for fault in plan.faults:
-        drawn = set(fault.boards or [board.name for board in plan.boards])  # some are drawn under way
+        drawn = set(fault.boards or [board.name for board in plan.boards])  # some are chosen during the run
         if fault.kind in ONLY_CHIPS and (met := drawn & set(rig.computers)):
             raise UsageError(
                 f"fault {fault.id} ({fault.kind}) may meet {', '.join(sorted(met))}, a {COMPUTER}: nothing is wired to "
@@ -47,7 +47,7 @@ def refuse_impossible(plan: Plan, rig: Rig) -> None:
 
 
 def refuse_volts(plan: Plan, rig: Rig) -> None:
-    """UsageError where a plan would set a voltage that a board may not get."""
+    """Raises UsageError if the plan would set a voltage above a board's limit."""
     safety = rig.safety or SafetySpec()
     for fault in plan.faults:
         if fault.kind not in SUPPLY_KINDS:
@@ -68,7 +68,7 @@ def refuse_volts(plan: Plan, rig: Rig) -> None:
 
 
 def _without_reset(rig: Rig) -> set[str]:
-    """The boards whose reset would be pulled by their cables' lines, which end at a chip with USB of its own."""
+    """The boards that the jig would reset by serial control lines, which a chip with native USB does not have."""
     if not any(word.rpartition("/")[2] == SERIAL_TOOL for word in rig.place.jig.get("reset", ())):
         return set()
     return {board.name for board in rig.boards if load_model(board.model).platform == "rp2"}

@@ -1,17 +1,17 @@
-"""Lines bent by tc: thin, late or lossy in what a board's own gateway sends to it, with a lease on the gateway.
+"""Uses tc to throttle, delay or drop the traffic from a gateway to one of its boards, under a lease on the gateway.
 
     [links]
     bandwidth = "tc"
-    delay = "tc"              # these two where the gateway's kernel has netem: brownout rig doctor says so
+    delay = "tc"              # these two need netem in the gateway's kernel; brownout rig doctor checks that
     loss = "tc"
     [[board]]
-    device = "lan3"           # of the gateway, towards this board alone
+    device = "lan3"           # the gateway's device that leads only to this board
 
     brownout-lease set 15 rate=16000 line,lan3, renew 15 line,lan3, clear line,lan3, counts line,lan3
 
-It takes rules about the whole way down to boards; what boards send themselves is the proxy's. Boards that share a radio
-have no device each. A device has one discipline: a second fault on it is the proxy's too. What netem loses are packets,
-which TCP sends again. Manuals: tc-tbf(8), tc-netem(8), https://man7.org/linux/man-pages/man8/tc-netem.8.html
+It accepts rules for all traffic towards boards; the proxy handles what boards send. Boards that share a radio have no
+device of their own. A device has one queueing discipline, so a second fault on it also goes to the proxy. netem drops
+packets, which TCP then resends. Manuals: tc-tbf(8), tc-netem(8), https://man7.org/linux/man-pages/man8/tc-netem.8.html
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from ...on_gateway.links.rule import LinkRule
 from .links import Way, whole
 
 ALL = "*"
-WORDS = {"bandwidth": "rate={:.0f}", "delay": "delay={:g}", "loss": "loss={:g}"}  # action -> what the gateway is told
+WORDS = {"bandwidth": "rate={:.0f}", "delay": "delay={:g}", "loss": "loss={:g}"}  # action -> the gateway's argument
 
 
 class Shaper(Way):
-    """devices: board -> its device; home: board -> its gateway's name; actions: of `WORDS`, those done here."""
+    """devices: board -> its device. home: board -> its gateway's name. actions: the keys of `WORDS` that tc handles."""
 
     def __init__(
         self, devices: Mapping[str, str], home: Mapping[str, str], leases: GatewayLeases, actions: Collection[str]
@@ -40,7 +40,7 @@ class Shaper(Way):
         self._actions = actions
 
     def takes(self, rule: LinkRule) -> bool:
-        """Rules about all that comes to boards that have a device, which holds one discipline."""
+        """Accepts rules for all traffic to boards that have a device, unless another rule already uses that device."""
         if rule.action not in self._actions or not whole(rule):
             return False
         sources, targets = set(rule.sources), set(rule.targets)
@@ -57,7 +57,7 @@ class Shaper(Way):
         self._leases.set(WORDS[rule.action].format(rule.amount), self._lines([rule]))
 
     def clear(self, ids: Sequence[str]) -> None:
-        """Other rules for these lines go to the proxy until they are whole again."""
+        """Clears the rules. Until that is done, other rules for the same devices go to the proxy."""
         try:
             self._leases.clear(self._lines([self._rules[name] for name in ids if name in self._rules]))
         finally:
@@ -65,7 +65,7 @@ class Shaper(Way):
                 self._rules.pop(name, None)
 
     def count(self, rule: LinkRule) -> list[LinkCount]:
-        """Packets that went through each board's discipline; of a lossy one those that it dropped."""
+        """Counts the packets that passed through each board's discipline, or for `loss` those that it dropped."""
         met = "drops" if rule.action == "loss" else "packets"
         lines = self._lines([rule])
         found = self._leases.counts(lines)

@@ -1,7 +1,7 @@
-"""Power of boards whose supplies set a voltage, too: within the bound of [safety], and never by one that does not obey.
+"""Power for boards whose supplies can also set a voltage, within the limit in [safety].
 
-A supply is read back whenever it was told something. One that gives more than its board may get, or stays away from
-what it was told, is switched off. Must not decide when a voltage sinks: faults do.
+A supply is read back after every command. One that exceeds its board's limit, or does not reach the requested voltage,
+is switched off. Must not decide when a voltage drops: faults do.
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ from ...rig.ledger import SafetySpec
 from ...rig.outlets import OutletsSpec, open_outlets
 from .power import BenchPower, Feed, Switch
 
-NEAR_V = 0.1  # that a reading may be off: what supplies for 30 V promise, and the drop of a cable
-WITHIN_S = 30.0  # one command
+NEAR_V = 0.1  # the tolerance of a reading: the specified accuracy of 30 V supplies, plus the drop along a cable
+WITHIN_S = 30.0  # the timeout of one command
 OBEYS_WITHIN_S = 3.0  # without a load a supply's own capacitors keep its voltage up for a while
 
 
 class SuppliedPower(BenchPower):
-    """Satisfies contracts.Power; for boards whose outlets set a voltage, contracts.Supply and contracts.Meter.
+    """Implements contracts.Power, and also contracts.Supply and contracts.Meter for outlets that set a voltage.
 
-    outlets: the rig file's [power] tables. gateway_of: the name of a gateway -> that gateway.
+    outlets: the rig file's [power] tables. gateway_of: returns a gateway by its name.
     """
 
     def __init__(
@@ -39,7 +39,7 @@ class SuppliedPower(BenchPower):
         switches = {
             name: Switch(gateway_of(spec.gateway), open_outlets(spec))
             if spec.volts is None
-            # Tools that set a voltage take seconds, and talk by a serial port, at which there is room for one.
+            # Tools that set a voltage take seconds, and use a serial port that only one can have open at a time.
             else Switch(gateway_of(spec.gateway), open_outlets(spec), threading.Lock(), WITHIN_S)
             for name, spec in outlets.items()
         }
@@ -82,7 +82,7 @@ class SuppliedPower(BenchPower):
         return {board: reading for found in self._each(boards, measure) for board, reading in found.items()}
 
     def drawn(self, boards: Sequence[str]) -> dict[str, list[tuple[float, Reading]]]:
-        """Satisfies contracts.Meter."""
+        """Implements contracts.Meter."""
 
         def ask(name: str, mine: list[Feed]) -> dict[str, list[tuple[float, Reading]]]:
             switch = self._switches[name]
@@ -113,12 +113,12 @@ class SuppliedPower(BenchPower):
         return switch.ask([argv], lambda texts: _outlets(switch).measured(texts[0], feed.outlet))
 
     def _obey(self, feed: Feed, reading: Reading, volts: float | None = None) -> Reading:
-        """The reading, once it is what was told. Switches off a supply where it does not get there, or is too high."""
+        """Returns the reading once it reaches `volts`. Switches the supply off if it never does, or is too high."""
         most = self._most_volts[feed.switch]
         until_s = time.monotonic() + OBEYS_WITHIN_S
         while volts is not None and abs(reading.volts - volts) > NEAR_V and reading.volts <= most + NEAR_V:
             if self._read([feed.board])[feed.board] is False:
-                return reading  # without power there is nothing to obey
+                return reading  # an output that is off cannot reach the voltage
             if time.monotonic() > until_s:
                 raise self._off(feed, f"gives {reading.volts:.2f} V, and was told {volts:g} V: is its current limited?")
             reading = self._measure(feed)
@@ -127,7 +127,7 @@ class SuppliedPower(BenchPower):
         return reading
 
     def _off(self, feed: Feed, why: str) -> RigError:
-        """Switch it off; the error that says so."""
+        """Switches the supply off, and returns the error to raise."""
         error = RigError(f"the supply of {feed.board} ({feed.switch}) {why}. It was switched off", definite=False)
         try:
             self._switch([feed.board], False)

@@ -1,4 +1,4 @@
-"""Real boards at this machine's ports, or at those of other machines: each run starts their broker and links itself."""
+"""A desk: real boards on the serial ports of this or other machines. Each run starts its own broker and links."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class DeskSpec(Wired):
 
     @classmethod
     def read_wires(cls, document: Table, gateways: Sequence[str]) -> Self:
-        """A switch without a gateway is at this machine."""
+        """A switch without a gateway is connected to this machine."""
         outlets = document.named_tables("power").items()
         return cls(
             {name: read_outlets(name, table, ("", *gateways), "") for name, table in outlets},

@@ -1,4 +1,4 @@
-"""Serial ports of other machines, carried here by SSH: each is a path on this machine for as long as it is there."""
+"""Forwards the serial ports of other machines over SSH. Each appears as a local path for as long as it exists."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ...rig.boards import GatewaySpec
 
 
 class CarriedPorts:
-    """gateways: by the names that they were given. What carries the ports is laid down there where it is missing."""
+    """gateways: the open gateways, by name. The forwarding tool is installed on each one if it is missing."""
 
     def __init__(self) -> None:
         self.gateways: dict[str, Gateway] = {}
@@ -30,7 +30,7 @@ class CarriedPorts:
         return gateway
 
     def carry(self, spec: GatewaySpec, ports: Mapping[str, str]) -> dict[str, str]:
-        """ports: a name for each -> its path there; what comes is its path here, once it is open."""
+        """Forwards the ports (name -> remote path), waits for them to open, and returns name -> local path."""
         gateway = self.gateways.get(spec.name) or self.open(spec)
         assert isinstance(gateway, SshGateway)
         setup_gateway(gateway, spec.tools)

@@ -1,10 +1,9 @@
-"""Finds boards at a rig's gateways by the stable names of their serial ports, and writes them as a rig file's tables.
+"""Finds boards on a rig's gateways by the stable names of their serial ports, and writes rig file tables for them.
 
-Names under /dev/serial/by-id carry the USB serial number; /dev/ttyUSB0 may be another board after the next power cut.
-Adapters that have no number (CH340), or one for all (CP2102), share a name there, which is now one board and now
-another: those are named by the USB port that they are in, under /dev/serial/by-path.
-Raspberry Pis are known by their maker's numbers in the addresses of network cards that a gateway has heard of. Must not
-open a port: a board that is opened may be reset by that.
+Names under /dev/serial/by-id include the USB serial number, whereas /dev/ttyUSB0 may be another board after the next
+power cut. Adapters with no number (CH340), or the same one for all (CP2102), share a by-id name that may point to any
+of them. Those are named by their USB port instead, under /dev/serial/by-path. Raspberry Pis are recognised by the
+vendor prefix of the MAC addresses in a gateway's neighbour table. Must not open a port, since that may reset the board.
 """
 
 from __future__ import annotations
@@ -19,8 +18,8 @@ from ...rig.boards import COMPUTER
 from ...write_toml import table
 
 BY_PATH = "# This adapter has no serial number, so it is named by its USB port: leave it plugged in there.\n"
-BY_ID = "/dev/serial/by-id"  # by-path lies beside it
-# From the vendor's words in the port's name to the model; the first that fits. A CP2102 or CH340 may carry any ESP32.
+BY_ID = "/dev/serial/by-id"  # by-path is in the same folder
+# Vendor text in the port's name -> model; the first match wins. A CP2102 or CH340 may be on any ESP32.
 MODELS = (
     ("Espressif_USB_JTAG", "esp32-c3"),
     ("Espressif", "esp32-s3"),
@@ -39,12 +38,12 @@ PI_MAKERS = ("b8:27:eb", "dc:a6:32", "e4:5f:01", "28:cd:c1", "d8:3a:dd", "2c:cf:
 @dataclass(frozen=True)
 class Found:
     gateway: str
-    port: str  # of a Raspberry Pi, its address
-    model: str | None  # None: nothing that we know
+    port: str  # for a Raspberry Pi, its IP address
+    model: str | None  # None if it is not recognised
 
 
 def discover(gateways: Mapping[str, Gateway], known: Collection[str] = ()) -> list[Found]:
-    """Every USB serial port by a name of its own, by gateway, and every Raspberry Pi whose address is not known yet."""
+    """Lists each gateway's USB serial ports by unique names, and the Raspberry Pis whose addresses are not `known`."""
     found = []
     for name, gateway in gateways.items():
         found += [Found(name, port, model) for port, model in _serial_ports(gateway)]
@@ -55,17 +54,17 @@ def discover(gateways: Mapping[str, Gateway], known: Collection[str] = ()) -> li
 
 
 def _serial_ports(gateway: Gateway) -> list[tuple[str, str | None]]:
-    """(name, model) of each USB serial port: its name by-id where that is its own, else by-path."""
+    """(name, model) of each USB serial port. The name is its by-id name if that is unique, else its by-path name."""
     folders = (BY_ID, posixpath.join(posixpath.dirname(BY_ID), "by-path"))
     listed = gateway.run(["find", *folders, "-maxdepth", "1", "-type", "l", "-printf", r"%p\0%l\0"], check=False)
     words = listed.stdout.split("\0")
     ids: dict[str, str] = {}  # device -> its name by-id
-    paths: dict[str, str] = {}  # udev may give a device several names by-path: the shortest is the oldest kind
+    paths: dict[str, str] = {}  # udev may give a device several by-path names; the shortest is the oldest format
     for name, device in sorted(zip(words[::2], words[1::2], strict=False), key=lambda pair: (len(pair[0]), pair[0])):
         (ids if posixpath.dirname(name) == BY_ID else paths).setdefault(posixpath.basename(device), name)
     nameless = set(paths) - set(ids)
     ports = {device: (name, model_of(name)) for device, name in ids.items()}
-    if nameless:  # another device has their name
+    if nameless:  # another device has taken their by-id name
         serials = {device: _serial(gateway, name) for device, name in paths.items()}
         taken = {serials[device] for device in nameless}
         models = {model_of(name) for name in ids.values()}
@@ -77,7 +76,7 @@ def _serial_ports(gateway: Gateway) -> list[tuple[str, str | None]]:
 
 
 def _serial(gateway: Gateway, port: str) -> str:
-    """What udev makes a device's name by-id of; empty where it does not say."""
+    """The properties from which udev builds a device's by-id name; empty if it reports none."""
     told = gateway.run(["udevadm", "info", "--query=property", f"--name={port}"], check=False).stdout
     properties = dict(line.partition("=")[::2] for line in told.splitlines())
     serial, interface = properties.get("ID_SERIAL", ""), properties.get("ID_USB_INTERFACE_NUM", "")
@@ -85,7 +84,7 @@ def _serial(gateway: Gateway, port: str) -> str:
 
 
 def pi_addresses(neighbours: str) -> list[str]:
-    """The addresses of Raspberry Pis, of lines such as `192.0.2.7 dev eth0 lladdr b8:27:eb:1:2:3 REACHABLE`."""
+    """Finds the addresses of Raspberry Pis in lines such as `192.0.2.7 dev eth0 lladdr b8:27:eb:1:2:3 REACHABLE`."""
     found = [re.match(r"([0-9.]+) dev \S+ lladdr (\S{8})", line) for line in neighbours.splitlines()]
     return [match[1] for match in found if match and match[2].lower() in PI_MAKERS]
 

@@ -1,4 +1,4 @@
-"""Boards at this machine, one user at a time. A run starts their broker and links; by hand there are only ports."""
+"""Boards at this machine, one user at a time. A run starts their broker and links; outside a run there are none."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Desk(Flashed):
 
     @contextmanager
     def lab(self, who: str, setup: LabSetup | None = None, *, reads: bool = False) -> Iterator[Lab]:
-        """Reading takes it for oneself, too: its serial ports are in use then."""
+        """Locks the desk even if `reads` is set, because its serial ports are opened."""
         with self.alone(who), closing(DeskLab(self.rig)) as lab:
             if setup is not None:
                 setup.progress("starting broker and links", 0, 1)

@@ -1,7 +1,7 @@
-"""Boards at this machine, or by SSH at another: ports and switches, with a broker and links that are started for a run.
+"""An open desk: the ports and switches of local boards or boards behind SSH, with a broker and links for each run.
 
-The broker is on this machine's loopback alone. Boards with Wi-Fi reach the links, each by a port and a password of its
-own; the others take part by their cables. Must not flash or watch a board.
+The broker listens only on loopback. Boards with Wi-Fi connect to the link proxy, each with its own port and password;
+the others take part over their cables. Must not flash or watch a board.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ from .carried import CarriedPorts
 from .ports import locate
 
 LOOK_S = 0.05
-ELSEWHERE = ("192.0.2.1", 9)  # an address of documentation: no packet goes there, the kernel only says from where
+ELSEWHERE = ("192.0.2.1", 9)  # a documentation address; no packet is sent, the kernel only picks the source address
 RESTART = """
 try:
     import brownout_rom
@@ -59,7 +59,7 @@ except ImportError:
 
 
 def own_address() -> str:
-    """This machine's address in the network that leads to others. RigError where there is none."""
+    """This machine's address on its default route. Raises RigError if it has none."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
             probe.connect(ELSEWHERE)
@@ -72,7 +72,7 @@ def own_address() -> str:
 
 
 def broker_host(rig: Rig, *, or_loopback: bool) -> str:
-    """The address at which boards find a run's broker. or_loopback: a machine without a network is no error."""
+    """The address at which boards find a run's broker. or_loopback: use loopback if this machine has no network."""
     try:
         return own_address() if rig.broker is None else rig.broker.host
     except RigError:
@@ -90,9 +90,9 @@ def _clients(owns: Mapping[str, Own], rig: Rig) -> dict[str, str]:
 
 
 class DeskLab(Lab):
-    """Without `start` there are only the boards' ports, for commands by hand."""
+    """Until `start` is called it has only the boards' ports, which is enough for manual commands."""
 
-    ports_come_late = True  # a board that starts anew takes its USB port along
+    ports_come_late = True  # a board's USB port disappears while it restarts
 
     def __init__(self, rig: Rig) -> None:
         if rig.computers:
@@ -101,7 +101,7 @@ class DeskLab(Lab):
         self._lab: VirtualLab | None = None
         assert isinstance(rig.place, DeskSpec)
         self.spec = rig.place
-        self.left_powered = self.stood = rig.place.stays  # whoever switches power may have left it off
+        self.left_powered = self.stood = rig.place.stays  # switched power may have been left off
         self.ledger = None if rig.safety is None else Ledger(rig.source, rig.safety)
         self._carried = CarriedPorts()
         try:
@@ -113,10 +113,10 @@ class DeskLab(Lab):
         self._passwords: dict[str, str] = {}
         self._address = ""
         self._hub: SerialHub | None = None
-        self._foreign = False  # the boards' firmware is not ours
+        self._foreign = False  # the boards run the user's own firmware
 
     def _take_ports(self) -> dict[str, str]:
-        """board -> its port on this machine, where that of a board at another one is carried to."""
+        """board -> its local port. Ports on other machines are forwarded here."""
         remote = {name: spec for name, spec in self.rig.gateways.items() if spec.transport != "local"}
         ports = locate([board for board in self.rig.boards if board.gateway not in remote])
         for name, spec in remote.items():
@@ -125,7 +125,7 @@ class DeskLab(Lab):
         return ports
 
     def start(self, setup: LabSetup) -> None:
-        """Start the broker and the links of a run's boards."""
+        """Starts the broker and the links for a run's boards."""
         setup.directory.mkdir(parents=True, exist_ok=True)
         networked = [name for name in setup.names if name not in setup.cabled]
         self._foreign = setup.under_test is not None
@@ -159,7 +159,7 @@ class DeskLab(Lab):
         self._lab = VirtualLab.start(setup.directory, options)
 
     def _gets_port(self, board: BoardSpec, setup: LabSetup) -> bool:
-        """Whether the board's MQTT port is free. If not, only a board that needs no broker goes on."""
+        """Whether the board's MQTT port is free. If not, raises RigError unless the board needs no broker."""
         assert setup.under_test is not None
         try:
             for host in {self._address, "127.0.0.1"}:
@@ -182,10 +182,10 @@ class DeskLab(Lab):
         self._carried.close()
 
     def share(self, hub: SerialHub) -> None:
-        """Who has the boards' ports from now on; a reset borrows them."""
+        """Remembers the hub that has the boards' ports open, so that a reset can borrow them."""
         self._hub = hub
 
-    # What a testbed asks of a lab.
+    # The Lab interface.
 
     @property
     def document(self) -> dict[str, Any]:
@@ -254,7 +254,7 @@ class DeskLab(Lab):
 
 
 class DeskJig(Jig):
-    """Boards without a wire to their reset pin are told to start anew."""
+    """Without a `reset` command in [jig], boards are reset by `restart`."""
 
     restart: Callable[[Sequence[str]], None]
 
@@ -265,31 +265,31 @@ class DeskJig(Jig):
             super().run(action, boards, values)
 
 
-# What nobody can switch here.
+# Stand-ins for what cannot be switched here.
 
 
 @dataclass(frozen=True)
 class NoPower:
-    """Satisfies contracts.Power, for boards that have power all the time: they can only start anew."""
+    """Implements contracts.Power for boards that are always powered, and so can only be reset."""
 
     rig: Rig
     ports: Mapping[str, str]
     hub: Callable[[], SerialHub | None]
-    by_pin: bool = False  # rather than by a word at a prompt, which firmware that is not ours may not have
+    by_pin: bool = False  # prefer the reset pin to a command at the prompt, which other firmware may not have
 
     def off(self, boards: Sequence[str]) -> None:
-        """They go on; `state` says so."""
+        """Does nothing: the boards keep running, as `state` reports."""
 
     def on(self, boards: Sequence[str]) -> None:
-        """They are."""
+        """Does nothing: the boards are always on."""
 
     def state(self, boards: Sequence[str]) -> dict[str, PowerState]:
         return {board: PowerState(board, True, {"switch": "on", "switched_by": "nobody"}) for board in boards}
 
     def reset(self, boards: Sequence[str], switched: Power | None = None) -> None:
-        """By a word at its prompt; where none comes, by its switch, or by the lines of its cable.
+        """Resets each board by a command at its prompt, else by its switch, else by its cable's control lines.
 
-        These may lead to its reset pin. switched: its power, where something switches that.
+        Those lines may be wired to its reset pin. switched: the boards' power, if it can be switched.
         """
         with ThreadPoolExecutor(max(1, len(boards))) as pool:
             for done in [pool.submit(self._reset, board, switched) for board in boards]:
@@ -314,7 +314,7 @@ class NoPower:
 
 
 def pull_pin(port: str, baud_rate: int) -> bool:
-    """Reset a board by the lines of its cable; False where these lead to no pin."""
+    """Resets a board through its cable's control lines. Returns False if they are not wired to a reset pin."""
     try:
         if Port(port).is_the_chip():
             return False
@@ -326,7 +326,7 @@ def pull_pin(port: str, baud_rate: int) -> bool:
 
 
 def has_pin(port: str) -> bool:
-    """Whether the cable has the control lines by which `pull_pin` resets a board. They are only read."""
+    """Whether the cable has the control lines that `pull_pin` uses. This only reads them."""
     try:
         with open_port(port, 115_200, keeps=True) as cable:
             return not Port(port).is_the_chip() and cable.cts in (True, False)
@@ -335,14 +335,14 @@ def has_pin(port: str) -> bool:
 
 
 def restart(board: str, port: str, baud_rate: int, switched: Power | None = None) -> None:
-    """Let a board start anew, whatever runs on it."""
+    """Restarts a board, whatever it is running."""
     try:
         with BoardPrompt(board, port, baud_rate) as prompt:
-            prompt.in_raw_repl = False  # it is gone before it could be left
+            prompt.in_raw_repl = False  # the board resets before the raw REPL can be left
             prompt.exec_raw_no_follow(RESTART)
         return
     except (TransportError, serial.SerialException, OSError):
-        return  # it went while it was told
+        return  # the port disappeared as the board reset
     except RigError as error:
         silent = error
     if switched is not None:
@@ -355,13 +355,13 @@ def restart(board: str, port: str, baud_rate: int, switched: Power | None = None
 
 
 class NoLinks:
-    """Satisfies contracts.Link, while no run has any."""
+    """Implements contracts.Link outside a run, when there are no links."""
 
     def apply(self, rules: Sequence[LinkRule]) -> None:
         raise RigError("the links of boards at this machine exist only while a campaign runs")
 
     def clear(self, ids: Sequence[str] | None = None) -> None:
-        """There are none."""
+        """Does nothing: there are no rules."""
 
     def counts(self, ids: Collection[str] | None = None) -> list[LinkCount]:
         return []
@@ -371,7 +371,7 @@ class NoLinks:
 
 
 class NoBroker:
-    """Satisfies contracts.Broker, while no run has one."""
+    """Implements contracts.Broker outside a run, when there is no broker."""
 
     def kill(self) -> None:
         raise RigError("the broker of boards at this machine exists only while a campaign runs")
@@ -379,7 +379,7 @@ class NoBroker:
     stall = kill
 
     def start(self) -> None:
-        """A run starts its own."""
+        """Does nothing: each run starts its own broker."""
 
     def state(self) -> dict[str, Any]:
         return {"running": True}

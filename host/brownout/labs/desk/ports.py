@@ -1,7 +1,7 @@
-"""Finds out what hangs at this machine's serial ports, and writes a rig file of it.
+"""Identifies the boards on this machine's serial ports, and writes a rig file for them.
 
-A board with MicroPython says itself what it is: by its platform, its machine's name and its own number. Any other keeps
-its firmware, and gets no model. Must not change a board's files.
+A board with MicroPython reports its platform, machine name and unique id. Any other board keeps its firmware and gets
+no model. Must not change a board's files.
 """
 
 from __future__ import annotations
@@ -60,9 +60,9 @@ name = "desk"
 rung = "bench"
 description = "boards at this machine"
 """
-LISTENS_S = 1.5  # before a port is asked
-# What a board's machine is called -> its model; the first that fits. An S2 has one core, and else is an ESP32; other
-# chips of that family (C2, C5, H2, P4) take other images, and have their letter and number behind the name.
+LISTENS_S = 1.5  # how long to listen to a port before sending anything
+# MicroPython's machine name -> model; the first match wins. An S2 is treated as a single-core ESP32. Other chips of the
+# family (C2, C5, H2, P4) need other images, and are recognised by the letter and number after "ESP32".
 MACHINES = (
     ("ESP32C3", "esp32-c3"),
     ("ESP32C6(?!1)", "esp32-c6"),
@@ -76,7 +76,7 @@ MACHINES = (
 
 @dataclass(frozen=True)
 class Answer:
-    """What one port gave: a board, or why there is none."""
+    """The result for one port: a board, or why there is none."""
 
     port: str
     model: str = ""
@@ -84,12 +84,12 @@ class Answer:
     unique_id: str = ""
     version: str = ""
     why: str = ""
-    says: str = ""  # a line of firmware that is not ours
-    is_foreign: bool = False  # it is taken as it is
+    says: str = ""  # a line that the user's own firmware printed
+    is_foreign: bool = False  # it keeps its own firmware
 
 
 def ports(places: Sequence[str] = (), gateway: Gateway | None = None) -> list[str]:
-    """The ports of a machine, this one if none is given, by names that stay; or of these places: ports, and folders."""
+    """Lists the ports of a gateway (default: this machine) by stable names, or those in `places` (ports or folders)."""
     if gateway is None:
         gateway, places = LocalGateway(), [str(Path(place).absolute()) for place in places]
         if missing := [place for place in places if not Path(place).exists()]:
@@ -102,14 +102,14 @@ def ports(places: Sequence[str] = (), gateway: Gateway | None = None) -> list[st
 
 
 def is_micropython(port: str, said: bytes) -> bool:
-    """Whether the port's USB name or what came from it shows MicroPython, or our firmware on it."""
+    """Whether the port's USB name or its output shows MicroPython, with or without Brownout's firmware."""
     frames = any(is_frame and data for is_frame, data in HostDecoder().feed(said))
     is_python = frames or any(words in said for words in (b"brownout: ", b'Type "help()"', b"\n>>> "))
     return is_python or INTERRUPTED.search(said) is not None or Port(port).says("manufacturer") == "MicroPython"
 
 
 def look(port: str) -> Answer:
-    """Listens first. A port that prints lines of another firmware gets no byte; any other is asked."""
+    """Listens first. Sends nothing to a port that prints lines of other firmware, and queries any other port."""
     try:
         with open_port(port, 115_200, keeps=True) as cable:
             cable.timeout = LISTENS_S
@@ -124,9 +124,9 @@ def look(port: str) -> Answer:
 
 
 def ask(port: str, *, boot_loader: bool = True) -> Answer:
-    """Interrupt what runs there and ask; then it begins anew, for its owner may need it.
+    """Interrupts the board and queries it, then restarts its program, which its owner may need.
 
-    boot_loader: whether an ESP32's boot loader is asked if nothing answers, which resets the chip.
+    boot_loader: whether to try an ESP32's boot loader if nothing answers. That resets the chip.
     """
     try:
         with BoardPrompt("", port) as prompt:
@@ -150,14 +150,14 @@ def ask(port: str, *, boot_loader: bool = True) -> Answer:
 
 
 def model_of_machine(machine: str) -> str:
-    """By what MicroPython says: `Generic ESP32P4 module with WIFI module of external ESP32C6 with ESP32P4`."""
-    chip = machine.rpartition(" with ")[2].replace("ESP32-", "ESP32")  # some say it with a dash
+    """Parses a machine name such as `Generic ESP32P4 module with WIFI module of external ESP32C6 with ESP32P4`."""
+    chip = machine.rpartition(" with ")[2].replace("ESP32-", "ESP32")  # some names have a dash
     words = chip if chip.startswith("ESP32") else machine
     return next((model for name, model in MACHINES if re.search(name, words)), "")
 
 
 def _without_micropython(port: str) -> str:
-    """What to write there, if an ESP32's boot loader says what it is."""
+    """Advice on which image to write, if an ESP32's boot loader identifies the chip."""
     model = model_at(port)
     return (
         f"port {port}: an {model.name.upper()} without MicroPython. {how_to_write(model, 'b1', port)}" if model else ""
@@ -172,9 +172,9 @@ def _ask_into(how: Callable[[str], Answer], port: str, answer: Future[Answer]) -
 
 
 def ask_all(found: Sequence[str], how: Callable[[str], Answer] = ask) -> list[Answer]:
-    """All at once. A number that several boards claim is none.
+    """Queries all ports in parallel. An id that several boards report is discarded.
 
-    By threads that an interrupt does not wait for: a port behind which nobody answers takes its time.
+    Uses daemon threads, so that Ctrl-C does not have to wait for a silent port to time out.
     """
     coming: dict[str, Future[Answer]] = {port: Future() for port in found}
     for port, answer in coming.items():
@@ -189,9 +189,9 @@ def locate(
     asked: Callable[[Sequence[str]], list[Answer]] | None = None,
     elsewhere: Callable[[], list[str]] | None = None,
 ) -> dict[str, str]:
-    """board -> its port, which is another one where cables were moved: a board with an `id` is looked for by it.
+    """Maps each board to its port. A board with an `id` is found by that, even if its cable was moved.
 
-    RigError where another board answers at its port, and it is at none.
+    Raises RigError if a board is not found and another one answers at its port.
     """
     asked, elsewhere = asked or partial(ask_all, how=partial(ask, boot_loader=False)), elsewhere or ports
     places = {board.name: board.port for board in boards}
@@ -213,7 +213,7 @@ def locate(
 
 
 def ask_at(spec: GatewaySpec, places: Sequence[str], how: Callable[[str], Answer] = ask) -> list[Answer]:
-    """What hangs at another machine, by the names that its ports have there."""
+    """Identifies the boards on another machine. The answers have that machine's port names."""
     carried = CarriedPorts()
     try:
         found = ports(places, carried.open(spec))
@@ -228,7 +228,7 @@ def ask_at(spec: GatewaySpec, places: Sequence[str], how: Callable[[str], Answer
 
 
 def rig_file(answers: Sequence[Answer], wifi: Mapping[str, str] | None, gateway: GatewaySpec | None = None) -> str:
-    """The text of a rig file with these boards. gateway: where they hang, if not here."""
+    """The text of a rig file with these boards. gateway: the machine that they are connected to, if not this one."""
     parts = [HEAD]
     if wifi is not None:
         parts.append(table("[wifi]", wifi))
@@ -249,5 +249,5 @@ def rig_file(answers: Sequence[Answer], wifi: Mapping[str, str] | None, gateway:
 
 
 def is_networked(answer: Answer, wifi: Mapping[str, str] | None) -> bool:
-    """Whether it can reach the links by itself; a virtual board is in this machine's network."""
+    """Whether the board can reach the link proxy by itself. A virtual board uses this machine's network."""
     return answer.model == "virtual" or (answer.has_radio and wifi is not None)

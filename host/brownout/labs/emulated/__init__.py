@@ -1,4 +1,4 @@
-"""Emulated chips that run the very image that is flashed; the network and all else around them is simulated."""
+"""Emulated chips that run the same image as real boards. The network and everything else is simulated."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ PICO_MHZ = 125
 
 @dataclass(frozen=True)
 class ChipSpec(SimSpec):
-    """Their own times come from the image; their cable is that of a host that reads it at once.
+    """The chips' timing comes from running the image. Their cable is modelled as one that the host reads at once.
 
-    image: a UF2 of MicroPython for a Raspberry Pi Pico; None: --image has to name one.
+    image: a MicroPython UF2 for the Raspberry Pi Pico; if None, --image must name one.
     """
 
     shape = "[chip]"
@@ -30,7 +30,7 @@ class ChipSpec(SimSpec):
     serial_ms: float = 0.1
     model: str = "pico"
     image: Path | None = None
-    clock_mhz: int = 0  # of their processors; 0: as MicroPython has it
+    clock_mhz: int = 0  # the processor clock; 0 keeps MicroPython's default
 
     @classmethod
     def read(cls, document: Table, rig: Rig) -> Rig:

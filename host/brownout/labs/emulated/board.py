@@ -1,7 +1,7 @@
-"""One board of a simulated bed that is an emulated chip: MicroPython's own image, with the firmware in its flash.
+"""A simulated testbed's board that is an emulated chip, with the MicroPython image and the firmware in its flash.
 
-Takes the place of board.py's model: world and testbed ask both the same. Its time passes as lockstep.py says. Must not
-look into messages, and must not know the clock of this machine.
+It offers the world and the testbed the same interface as simulated/board.py. lockstep.py advances its time. Must not
+look into messages, and must not use this machine's clock.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from ..weak_supply import STRONG, Weakness
 from .image import FILES_BYTES, ChipImage, files_image, new_chip
 from .lockstep import NEVER_NS
 
-MOST_WAITING = 64 * 1024  # bytes for a chip that does not take them
-MOST_TEXT = 4096  # of its console, to tell why its program ended
+MOST_WAITING = 64 * 1024  # the most bytes queued for a chip that does not read them
+MOST_TEXT = 4096  # console text that is kept, to explain why its program ended
 FILES_AT = FLASH_BYTES - FILES_BYTES
 
 
@@ -35,11 +35,11 @@ class NoUplink:
     route = ""
 
     def disconnect(self) -> None:
-        """There is nothing to end."""
+        """Does nothing: there is no connection."""
 
 
 class ChipFlash:
-    """What faults do to a chip's flash."""
+    """The interface through which faults act on a chip's flash."""
 
     way = ""  # no operation is made to fail
 
@@ -57,7 +57,7 @@ class ChipFlash:
 
     @property
     def weakness(self) -> Weakness | None:
-        """What a weak supply does to it. Its program, which is never written, counts as cached."""
+        """The effect of a weak supply. The program, which is never written, counts as cached and reads correctly."""
         return self._weakness
 
     @weakness.setter
@@ -66,12 +66,12 @@ class ChipFlash:
         self._board.chip.weaken(self._board.program_bytes, *astuple(weakness or STRONG))
 
     def cut(self, operation: int, byte: int) -> None:
-        """Let power go so many bytes into an operation; 1 is the next, 0 takes the order back."""
+        """Cuts the power `byte` bytes into a flash operation. operation: 1 is the next one; 0 cancels the cut."""
         self._board.chip.cut_at(operation, byte)
 
 
 class ChipBoard(Powered):
-    """world: see testbed.py. document: its config.json. seed: of the run."""
+    """world: see testbed.py. document: its config.json. seed: the run's seed."""
 
     by_cable = wired = True
     mesh = "serial"
@@ -83,7 +83,7 @@ class ChipBoard(Powered):
         self.document = document
         self.uplink = NoUplink()
         self.flash = ChipFlash(self)
-        self.lets_go = False  # of its power, at its next reset: a trap was armed to do so, and a Pico can do no more
+        self.lets_go = False  # power off at the next reset: a trap was armed to cut power, but a Pico can only reset
         self._firmware = firmware
         self._seed = seed
         self._said: list[tuple[int, bytes]] = []
@@ -100,7 +100,7 @@ class ChipBoard(Powered):
         world.lockstep.join(self)
 
     def write_files(self, *, blank: bool = False) -> None:
-        """The file system anew, with a fresh journal; blank: with an erased one."""
+        """Rewrites the file system with a fresh journal, or with an erased one if `blank`."""
         self.chip.write_flash(FILES_AT, files_image(self._firmware, self.document, blank=blank))
 
     # Power.
@@ -117,7 +117,7 @@ class ChipBoard(Powered):
         self._line = ""
         self._waiting.clear()
         now_ns = max(self.engine.now_ns, self.chip.now_ns)
-        # Chance decides when exactly a supply is up, so that chips' ticks fall at different times.
+        # Vary the moment at which the supply comes up, so that the chips' ticks fall at different times.
         jitter_ns = (self._seed * 7919 + self.number * 104_729 + self.starts * 1_299_709) % 20_000_000
         self.chip.power_on(now_ns + jitter_ns, self._seed << 24 | self.number << 12 | self.starts & 0xFFF)
         self._resets = self.chip.resets
@@ -136,14 +136,14 @@ class ChipBoard(Powered):
         super()._end(why)
 
     def power_off_within(self, effects: int) -> None:
-        """Power goes by the clock, in the middle of whatever the chip does then."""
+        """Does nothing: a chip's power is cut by time, in the middle of whatever it is doing."""
 
     def wipe(self) -> None:
-        """Erase the journal; to be called without power."""
+        """Erases the journal. Call it only while the power is off."""
         self.write_files(blank=True)
 
     def reset(self) -> None:
-        """The reset pin; the supply stays."""
+        """Pulls the reset pin; the supply stays on."""
         if self.on:
             self.power_off("reset")
             self.power_on("reset")
@@ -151,14 +151,14 @@ class ChipBoard(Powered):
     # Time: see lockstep.py.
 
     def work(self, from_ns: int, until_ns: int) -> None:
-        """Let the chip's time pass, and keep what it says."""
+        """Advances the chip's time, and buffers its output."""
         chip = self.chip
         self._let_run(from_ns)  # it slept until now
         if self._waiting:
             if chip.is_connected:
                 del self._waiting[: chip.give(bytes(self._waiting))]
             else:
-                self._waiting.clear()  # nobody has the port open, as on a bench
+                self._waiting.clear()  # the port is not open, so the bytes are lost, as on a bench
         self._let_run(until_ns)
 
     def _let_run(self, until_ns: int) -> None:
@@ -169,7 +169,7 @@ class ChipBoard(Powered):
                 self._said.append((chip.now_ns, said))
 
     def report(self) -> None:
-        """Hand on what the chip has said, at the time when it did."""
+        """Delivers the chip's buffered output, each piece at the time when it was produced."""
         said, self._said = self._said, []
         if not self.on:
             return
@@ -183,7 +183,7 @@ class ChipBoard(Powered):
             place, address = chip.fault
             told = f"the processor has locked up after a fault at {place:#x}, which asked for {address:#x}"
             self.crashes.append(Crash(self.name, self.engine.now_ns, told, self.last_text))
-        self._is_locked = chip.halted == Halted.LOCKED_UP  # until the watchdog bites
+        self._is_locked = chip.halted == Halted.LOCKED_UP  # until the watchdog resets it
         if chip.resets != self._resets:
             self._resets = chip.resets
             if self.lets_go:
@@ -203,7 +203,7 @@ class ChipBoard(Powered):
     def _give(self, payload: bytes) -> None:
         frame = serial.encode_to_board(payload)
         if not self.on or not self.chip.is_connected or len(self._waiting) + len(frame) > MOST_WAITING:
-            return  # nobody has the port open, as on a bench
+            return  # the port is not open or is full, so the frame is lost, as on a bench
         self._waiting += frame
         self.world.lockstep.wake(self, self.engine.now_ns)
 
@@ -228,7 +228,7 @@ class ChipBoard(Powered):
                 self.world.reply(self, client, message, self.engine.now_ns)
 
     def _read_text(self, text: str) -> None:
-        """Console text; a traceback in it is a program that has ended with an error."""
+        """Takes console text. A traceback in it is recorded as a crash."""
         self._text = (self._text + text)[-MOST_TEXT:]
         *lines, self._line = (self._line + text).split("\n")
         for line in lines:
@@ -240,10 +240,10 @@ class ChipBoard(Powered):
 
     @property
     def facts(self) -> dict[str, Any]:
-        """What its chip's program used that is not there, and how long the chip slept."""
+        """The unemulated features that the chip's program used, how long the chip slept, and its last console text."""
         return {"lacks": list(self.chip.lacks), "slept_s": self.chip.slept_ns / 1e9, "console": self.last_text}
 
     @property
     def last_text(self) -> str:
-        """The end of what the console said, beside frames."""
+        """The end of the console's text, without frames."""
         return self._text[-300:].strip()

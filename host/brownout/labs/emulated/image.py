@@ -1,7 +1,7 @@
-"""What lies in the flash of a chip that is a board: MicroPython's image, a file system with our firmware, a journal.
+"""Builds the flash contents of an emulated board: the MicroPython image, and a file system with firmware and journal.
 
-The same files as `brownout flash` writes, laid into a LittleFS by the host. On a stock image the journal's blocks are
-files of it. Must not know boards' parts in a run: whoever asks has their configuration.
+The host packs the files that `brownout flash` would write into a LittleFS image. With a stock image, the journal's
+blocks are files in it. Must not know the boards' roles in a run: the caller supplies their configuration.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from ...flashing.uf2 import check, from_uf2
 FLASH_AT = 0x10000000
 RAM_AT = 0x20000000
 FLASH_BYTES = 2 * 1024 * 1024
-FILES_BYTES = 1408 * 1024  # at the end of a Pico's flash, as MicroPython's RPI_PICO has them
+FILES_BYTES = 1408 * 1024  # the file system at the end of a Pico's flash, as in MicroPython's RPI_PICO build
 WHERE = "https://micropython.org/download/RPI_PICO/"
 ESP_STARTS = (0, 0x1000, 0x2000)  # where an ESP32's application, or the boot loader of a merged image, begins
 # The chip's number in an image's header -> its emulator in Espressif's QEMU.
@@ -37,7 +37,7 @@ ELSEWHERE = "`brownout new outage --run COMMAND` cuts the power of any emulator 
 
 @dataclass(frozen=True)
 class ChipImage:
-    """MicroPython for chips: the bytes from the beginning of the flash."""
+    """A MicroPython image for chips. data: the bytes from the start of the flash."""
 
     path: Path
     data: bytes
@@ -48,7 +48,7 @@ class ChipImage:
 
 
 def new_chip(*arguments: Any) -> Any:
-    """An emulated chip; RigError where the extra that runs it is missing."""
+    """Creates an emulated chip. Raises RigError if the extra that it needs is not installed."""
     from brownout_chip.chip import Chip
 
     try:
@@ -58,7 +58,7 @@ def new_chip(*arguments: Any) -> Any:
 
 
 def read_image(path: Path | None) -> ChipImage:
-    """The UF2 of a Pico's MicroPython. UsageError says where there is one."""
+    """Reads a MicroPython UF2 for the Pico. A UsageError says where to get one."""
     if path is None:
         raise UsageError(f"chips run the very image that is flashed: name one by --image FILE.uf2; {WHERE} has them")
     try:
@@ -79,7 +79,7 @@ def read_image(path: Path | None) -> ChipImage:
 
 
 def files_image(firmware: Firmware, config: Mapping[str, Any], *, blank: bool = False) -> bytes:
-    """The file system of a board. blank: its journal was erased, and holds not even a genesis."""
+    """Builds a board's file system. blank: its journal is erased, and does not even hold a genesis record."""
     journal = journal_image(config["cluster"], config["board"], JOURNAL_BLOCKS)
     if blank:
         journal = b"\xff" * len(journal)
@@ -90,7 +90,7 @@ def files_image(firmware: Firmware, config: Mapping[str, Any], *, blank: bool = 
 
 
 def flash_of(path: Path) -> bytes:
-    """The whole flash with any program for an RP2040: of a UF2, an ELF file, or the flash's first bytes."""
+    """Builds the whole flash for any RP2040 program, from a UF2, an ELF file, or a .bin of the start of the flash."""
     try:
         data = path.read_bytes()
     except OSError as error:
@@ -110,7 +110,7 @@ def flash_of(path: Path) -> bytes:
 
 
 def _flash_with(pieces: list[tuple[int, bytes]], path: Path) -> bytes:
-    """An erased flash with these (address, bytes) in it. UsageError if one lies outside of it."""
+    """An erased flash with these (address, bytes) written to it. Raises UsageError if one lies outside it."""
     flash = bytearray(b"\xff" * FLASH_BYTES)
     for address, piece in pieces:
         place = address - FLASH_AT
@@ -123,7 +123,7 @@ def _flash_with(pieces: list[tuple[int, bytes]], path: Path) -> bytes:
 
 
 def _refuse_esp32(data: bytes, path: Path) -> None:
-    """UsageError, with the command that tests it, for an image whose header is Espressif's."""
+    """If the image has Espressif's header, raises UsageError with the command that can test it."""
     for head in (data[at : at + 24] for at in ESP_STARTS if not data[:at].strip(b"\xff")):
         # The magic byte, the number of segments, the flash mode, and an entry point from 0x40000000 on.
         if len(head) < 24 or head[0] != 0xE9 or not 1 <= head[1] <= 16 or head[2] > 5 or head[7] >> 4 != 4:
@@ -142,7 +142,7 @@ def _refuse_esp32(data: bytes, path: Path) -> None:
 
 
 def _loaded(data: bytes, path: Path) -> list[tuple[int, bytes]]:
-    """What an ELF file puts into the flash: (address, bytes)."""
+    """The (address, bytes) segments that an ELF file loads into the flash."""
     try:
         if data[4:6] != b"\1\1" or struct.unpack_from("<H", data, 18)[0] != 40:
             raise UsageError(f"{path} is an ELF file for another processor; a Pico has a 32-bit ARM; {ELSEWHERE}")

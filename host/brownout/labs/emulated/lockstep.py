@@ -1,8 +1,8 @@
-"""Lets chips and the engine's time go in lockstep, frame by frame of USB, and chips work side by side on all cores.
+"""Advances the chips and the engine's time in lockstep, one USB frame at a time, with chips in parallel on all cores.
 
-In a frame a chip hears nothing that was sent to it meanwhile: what the others do in the same frame cannot matter to it,
-so it makes no difference who works first. Chips that sleep take no part until they wake by themselves or are given
-something. Must not know what chips say.
+During a frame, a chip receives nothing that was sent in that frame. So the chips cannot affect each other within it,
+and their order does not matter. A sleeping chip is skipped until it wakes up or gets input. Must not interpret the
+chips' output.
 """
 
 from __future__ import annotations
@@ -19,19 +19,19 @@ NEVER_NS = 2**64 - 1
 
 
 class Member(Protocol):
-    """due_ns: when it has to work next."""
+    """due_ns: when it must next run."""
 
     due_ns: int
 
     def work(self, from_ns: int, until_ns: int) -> None:
-        """Let its time pass. Runs beside others, so it touches nothing but its own."""
+        """Advances its time. Runs in parallel with other members, so it may touch only its own state."""
 
     def report(self) -> None:
-        """Hand on what came of it, and say anew when it is due."""
+        """Delivers the results of `work`, and updates `due_ns`."""
 
 
 class Lockstep:
-    """cores: how many may work at once; all of this machine's if left out."""
+    """cores: how many members may run at once; by default, as many as this machine has cores."""
 
     def __init__(self, engine: Engine, cores: int | None = None) -> None:
         self._engine = engine
@@ -44,12 +44,12 @@ class Lockstep:
         self._members.append(member)
 
     def wake(self, member: Member, at_ns: int) -> None:
-        """Let it work in the first frame that begins at that time or later, or holds it."""
+        """Runs the member in the frame that contains `at_ns`, or in the next frame if that one has already begun."""
         member.due_ns = min(member.due_ns, at_ns)
         self._look(member.due_ns)
 
     def _look(self, due_ns: int) -> None:
-        """See to it that there is a frame for what is due then."""
+        """Makes sure that a frame is scheduled for work that is due at this time."""
         if due_ns >= NEVER_NS:
             return
         first_ns = -(-self._engine.now_ns // FRAME_NS) * FRAME_NS
@@ -60,7 +60,7 @@ class Lockstep:
 
     def _frame(self, frame_ns: int) -> None:
         if frame_ns != self._next_ns:
-            return  # an earlier one came between, and has planned anew
+            return  # an earlier frame was inserted and has rescheduled
         self._next_ns = NEVER_NS
         until_ns = frame_ns + FRAME_NS
         due = [member for member in self._members if member.due_ns < until_ns]

@@ -1,7 +1,7 @@
 """A testbed of emulated chips: the simulator's network, clients and clock around boards that run a real image.
 
-Recorded as boards are: what they note of themselves comes with their events, and the messages are kept here. Must not
-judge, and must not draw anything that is not drawn from the plan's seed.
+Runs are recorded as on real boards: each chip's own record arrives with its events, and the messages are stored here.
+Must not judge, and all randomness must come from the plan's seed.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def _image(path: Path | None) -> ChipImage:
 
 
 class ChipWorld(SimWorld):
-    """What passes between chips and host is kept for the run's record, where there is one."""
+    """Also stores the messages between chips and host in the run's flight record, if there is one."""
 
     def __init__(self, flight: FlightRecord | None, plan: Plan, engine: Engine, *arguments: Any) -> None:
         self._flight = flight
@@ -70,13 +70,13 @@ class ChipWorld(SimWorld):
         super().control(name, number, kind, fields)
 
     def acknowledge(self, board: str, boot: int, sequence: int) -> None:
-        """Up to which event all have arrived; 0 asks for all that the board still holds."""
+        """Acknowledges all events up to `sequence`; 0 asks for all that the board still holds."""
         self._told += 1
         self.control(board, self._told, schema.TELEMETRY_ACK, (boot, sequence))
 
 
 class ChipTestbed(SimTestbed):
-    """directory: the run's folder, where it is to be recorded. firmware: a folder to flash instead of ours."""
+    """directory: the run's folder, if it is to be recorded. firmware: a folder to flash instead of Brownout's."""
 
     world: ChipWorld
     chip = CHIPS["rp2"]
@@ -113,7 +113,7 @@ class ChipTestbed(SimTestbed):
             document = {**document, "flight": 1}
             self.flight.board(document)
         board = ChipBoard(world, document, self.image, self.firmware, self.plan.seed)
-        return cast(SimBoard, board)  # which answers whatever world, testbed and switches ask
+        return cast(SimBoard, board)  # it has everything that the world, testbed and switches use
 
     def _close(self) -> None:
         self.world.lockstep.close()
@@ -124,7 +124,7 @@ class ChipTestbed(SimTestbed):
         flashed = {"files": dict(self.firmware.hashes), "hash": self.firmware.hash}
         image = {"name": self.image.path.name, "sha256": self.image.sha256}
         known = super().facts()
-        del known["sim"]["image"]  # whose path means nothing elsewhere
+        del known["sim"]["image"]  # its path means nothing on another machine
         return {**known, "firmware_flashed": flashed, "image": image}
 
     def last_facts(self) -> dict[str, Any]:

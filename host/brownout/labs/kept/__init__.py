@@ -1,4 +1,4 @@
-"""The boards of a virtual lab that somebody keeps running, by `brownout lab up`."""
+"""A persistent ("kept") virtual lab, which `brownout lab up` starts and leaves running."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class KeptSpec(Place):
 
 
 def default_lab_directory() -> Path:
-    """Where `brownout lab up` keeps its lab unless told otherwise."""
+    """The default folder of `brownout lab up`."""
     state = os.environ.get("XDG_STATE_HOME") or str(Path.home() / ".local" / "state")
     return Path(state) / "brownout" / "lab"
 
@@ -41,7 +41,7 @@ def _directory(table: Table) -> Path:
 
 
 def _boards(directory: Path) -> tuple[BoardSpec, ...]:
-    """The boards that the running lab says it has."""
+    """The boards listed in the running lab's lab.json."""
     path = directory / "lab.json"
     try:
         state = json.loads(path.read_text(encoding="utf-8"))

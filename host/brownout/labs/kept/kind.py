@@ -1,4 +1,4 @@
-"""A virtual lab that was started by hand: whoever uses it has it for himself, and leaves it running."""
+"""A persistent virtual lab. One user at a time locks it, and leaves it running afterwards."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Simulated boards: the firmware's own core, step and journal in virtual time.
 
-The same firmware, campaign and seed give the same run. Only transport, block device and clock are models here;
-protocols, checkers, campaigns, the injector and the workload are the ones of every other rung.
+The same firmware, campaign and seed give the same run. Only the transport, block device and clock are models;
+protocols, checkers, campaigns, the injector and the workload are the same as on every other rung.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ LATENCIES = ("constant", "uniform", "exponential")
 
 @dataclass(frozen=True)
 class SimSpec(Place):
-    """Boards that are models around the firmware's own core. Times in milliseconds; a latency is one hop's.
+    """Boards that are models around the firmware's own core. Times are in milliseconds, and latency is per hop.
 
-    latency: constant (low) | uniform (low to high) | exponential (low, and high more on average).
-    work_ms: a board's time for one message; program_ms, erase_ms: for one operation of its flash.
+    latency: constant (low) | uniform (low to high) | exponential (low, plus a delay whose mean is high).
+    work_ms: a board's time for one message. program_ms, erase_ms: its time for one flash operation.
     """
 
     shape = "[sim]"
@@ -57,9 +57,9 @@ class SimSpec(Place):
 
 
 def spec_of(rig: Rig, refusal: str, *, chips: bool = False) -> SimSpec:
-    """What the boards of a simulated rig are like. UsageError with `refusal` where it is none.
+    """Returns the spec of a simulated rig. For any other rig, raises UsageError with `refusal`.
 
-    chips: whether emulated chips will do, which run in virtual time too.
+    chips: also accept emulated chips, which run in virtual time too.
     """
     if not isinstance(rig.place, SimSpec) or not (chips or rig.place.imports_firmware):
         raise UsageError(f"{rig.source}: rig {rig.name!r} has no [sim]; {refusal}")

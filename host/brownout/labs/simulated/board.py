@@ -134,7 +134,7 @@ class SimBoard(Powered, Replica):
         return self.mesh == "serial" or (self.uplink.routes is not None and self.uplink.by_cable)
 
     def upgrade(self) -> None:
-        """From now on its messages look like those of the next release. The code that runs stays the same."""
+        """Makes its messages look like those of the next release. The code that runs stays the same."""
         self.release = next_release.RELEASE
         implementation, firmware = self._about
         self._about = (f"{implementation}, next release", bytes(byte ^ 0xFF for byte in firmware))
@@ -179,14 +179,14 @@ class SimBoard(Powered, Replica):
             self._stores_left = number
 
     def reset(self) -> None:
-        """The reset pin: the supply stays."""
+        """Pulls the reset pin; the supply stays on."""
         if self.on:
             self.on = False
             self._forget()
             self.power_on("reset")
 
     def wipe(self) -> None:
-        """Erase the journal; to be called without power."""
+        """Erases the journal. Call it only while the power is off."""
         self.flash.wipe()
 
     def _forget(self) -> None:
@@ -294,7 +294,7 @@ class SimBoard(Powered, Replica):
         if tick:
             self._request()
 
-    # What the firmware's replica.py asks of a board.
+    # The hooks that the firmware's replica.py calls.
 
     def _pause(self, job: Iterator[int]) -> None:
         wait_ms = next(job, None)
@@ -341,7 +341,7 @@ class SimBoard(Powered, Replica):
             self.telemetry.flush(self.now_ms())
 
     def digest_of(self, protocol: str) -> str | None:
-        """That of the protocol's state; None without power, where its firmware has ended, or where it says none."""
+        """The digest of the protocol's state; None if the board is off, crashed or degraded, or has no digest."""
         if self.node is None or isinstance(self.node, Degraded):
             return None
         digest: bytes = self.node.protocol(protocol).digest()
@@ -370,12 +370,12 @@ class SimBoard(Powered, Replica):
             self.work()
 
     def work(self, *, tick: bool = False) -> None:
-        """One step of the replica, with the time that it takes and whatever ends it."""
+        """Runs one step of the replica, accounts for its time, and handles power cuts, traps and crashes in it."""
         if self.node is None or self.halted:
             return
         count = len(self.inbox)
         self._depart_ns = self.engine.now_ns + count * self._work_ns
-        self._has_said = False  # in this step
+        self._has_said = False  # whether this step has sent a message
         if self.requests_left is not None:
             self.inbox = self._pressed(self.inbox, tick)
         try:
@@ -427,7 +427,7 @@ class SimBoard(Powered, Replica):
                     raise PowerLost
                 self._stores_left -= 1
             if self._has_said:
-                self._ready = None  # a step cannot be repeated once something of it has left
+                self._ready = None  # a step cannot be repeated once it has sent a message
             self.append(unpacked(data))
             if self._after is not None:
                 self._after(schema.AFTER_PERSIST)
@@ -456,7 +456,7 @@ class SimBoard(Powered, Replica):
         return True
 
     def send(self, payload: bytes) -> bool:
-        """The same as one frame, which is how the telemetry of earlier releases sends."""
+        """Like `send_events`, but takes one frame, as the telemetry of earlier releases sends it."""
         return self.send_events(*read_events(payload))
 
     def acknowledge(self, boot: int, sequence: int) -> None:

@@ -1,4 +1,4 @@
-"""What simulated boards' clocks, flash and heap are like: the switch for faults of them. Must not draw anything."""
+"""Applies faults to the clocks, flash and heap of simulated boards. Must not draw from the run's random streams."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from random import Random
 from .board import SimBoard
 from .flash import BLOCK_BYTES
 
-MOST_REQUESTS = 64  # for memory, before one fails
+MOST_REQUESTS = 64  # under memory pressure, one of the next this many allocations fails
 
 
 class SimConditions:
-    """Satisfies contracts.Conditions."""
+    """Implements contracts.Conditions."""
 
     def __init__(self, boards: Mapping[str, SimBoard]) -> None:
         self._boards = boards
@@ -43,7 +43,7 @@ class SimConditions:
 
     def press(self, boards: Sequence[str], kib: int | None, draw: int) -> None:
         for board in boards:
-            # No heap is modelled: the board goes on for a while, and then one request for memory fails.
+            # The heap is not modelled: the board runs on for a while, and then an allocation fails.
             after = None if kib is None else Random(f"{draw} {board}").randrange(MOST_REQUESTS)
             self._boards[board].press(after)
 

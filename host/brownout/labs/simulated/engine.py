@@ -1,4 +1,4 @@
-"""Virtual time: a heap of due calls, in order of time and then of scheduling. Nothing else decides what comes next.
+"""Virtual time: a heap of calls, ordered by time and then by when they were scheduled. Nothing else affects the order.
 
 Must not know what it calls. Times are integer nanoseconds, so that no rounding depends on the machine.
 """
@@ -20,7 +20,7 @@ class Engine:
         self.heap: list[tuple[int, int, Callable[..., Any], tuple[Any, ...]]] = []
 
     def at(self, time_ns: int, function: Callable[..., Any], *arguments: Any) -> None:
-        """Call function(*arguments) at a time, now at the earliest; calls of one time come in the order of `at`."""
+        """Schedules function(*arguments) for `time_ns`, or now if that is past. Ties run in the order of scheduling."""
         if time_ns < self.now_ns:
             time_ns = self.now_ns
         self.order = order = self.order + 1
@@ -36,7 +36,7 @@ class Engine:
         return not self.heap
 
     def run(self, until_ns: int) -> None:
-        """Let time pass to `until_ns`, everything due by then included."""
+        """Advances to `until_ns`, making every call that is due up to and including that time."""
         heap = self.heap
         while heap and heap[0][0] <= until_ns:
             self.now_ns, _, function, arguments = heappop(heap)
@@ -44,7 +44,7 @@ class Engine:
         self.now_ns = max(self.now_ns, until_ns)
 
     def run_until_stopped(self) -> None:
-        """Go on, call by call, until something has called `stop` or nothing is due any more."""
+        """Makes calls until one of them calls `stop`, or none is left."""
         heap = self.heap
         self._stopped = False
         while heap and not self._stopped:

@@ -17,7 +17,7 @@ from ...on_gateway.links.rules import numbers, said
 from ...protocols.registry import MESSAGES
 
 ROUNDS = ("round", "view")  # what protocols call an attempt at a height
-ALONE_PERCENT = 90.0  # of the proposals to other boards are lost in a round with an unheard board
+ALONE_PERCENT = 90.0  # the share of proposals to other boards that is lost in a round with an unheard board
 Header = Callable[[bytes], tuple[int, int | None]]
 
 
@@ -29,7 +29,7 @@ def _place(fields: str) -> tuple[int, bool, bool]:
 
 
 class Lasting:
-    """percents: of messages, by their kind's name. header(data): its kind, and height or None."""
+    """percents: the loss rate for each kind of message, by name. header(data): returns (kind, height or None)."""
 
     def __init__(
         self,
@@ -47,8 +47,8 @@ class Lasting:
         self._header = header
         self._kinds = {kind: (*_place(row[2]), percents.get(row[1], 0.0)) for kind, row in MESSAGES.items()}
         self._until_ns: dict[tuple[str, str, object], int] = {}  # until when a subject is lost on a link; 0: never
-        self._silent: dict[tuple[int, ...], str | None] = {}  # round -> the board that nobody hears in it
-        self._last: tuple[str, bytes] = ("", b"")  # a message has many receivers
+        self._silent: dict[tuple[int, ...], str | None] = {}  # round -> its unheard board
+        self._last: tuple[str, bytes] = ("", b"")  # the last message decoded, since each has many receivers
         self._lost = False
         self._about: object = None
         self._percent = 0.0
@@ -80,7 +80,7 @@ class Lasting:
         self._about = said(data) if height is None and self._percent else about
 
     def _unheard(self, round: tuple[int, ...]) -> str | None:
-        """The board that nobody hears in this round of this height."""
+        """The board whose votes are lost in this (height, round), if there is one."""
         if round not in self._silent:
             heard = self._drawn("unheard", round) >= self._unheard_percent
             at = int(self._drawn("who", round) * len(self._boards) / 100)

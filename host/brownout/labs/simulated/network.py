@@ -1,9 +1,9 @@
-"""Messages on their way, in virtual time: from board to broker to board, in order within a pair unless told otherwise.
+"""The simulated network: messages travel from board to broker to board, by default in order within each pair.
 
-The rules that faults set are judged by the very code that judges them in the virtual lab (on_gateway/links/rules.py),
-at the same place: on the way down to the receiver, and for what boards tell the host on the way up. A broker is a hop
-that can die (what it had is lost, connections end) or stall (what it had comes late). There is one, or one at each
-site, and a bridge between two of them takes its time and can be cut. Must not look into messages beyond that.
+Link rules are evaluated by the same code as in the virtual lab (on_gateway/links/rules.py), and at the same point: on
+the way down to the receiver, or on the way up for messages to the host. A broker is a hop that can die (its messages
+are lost and connections end) or stall (its messages arrive late). There is one broker, or one per site; a bridge
+between two sites adds latency and can be cut. Must not look into messages any further than the rules need.
 """
 
 from __future__ import annotations
@@ -27,18 +27,18 @@ from . import SimSpec
 from .engine import Engine
 from .lasting import Lasting
 
-TOPIC_BYTES = 16  # of an MQTT packet beside its payload, for lines with a bandwidth
+TOPIC_BYTES = 16  # the overhead of an MQTT packet, for links with limited bandwidth
 MOST_HEADERS = 64
-MOST_HELD = 1000  # messages that one rule keeps back
+MOST_HELD = 1000  # the most messages that one rule holds back
 
 
 @dataclass(frozen=True)
 class Weather:
-    """What the network does to messages by itself, in percent of them.
+    """Random faults that the network applies by itself, in percent of messages.
 
-    late_ms: how late a late one is at most. until_s: when it ends, on the simulation's clock; None: never.
-    lasting, by kinds of messages, and unheard_percent, of rounds: losses that sending again does not repair for
-    spell_ms; see lasting.py.
+    late_ms: the longest delay of a late message. until_s: when it ends, on the simulation's clock; None means never.
+    `lasting` (percent by kind of message) and `unheard_percent` (of rounds) are losses that also hit resent messages
+    for `spell_ms`; see lasting.py.
     """
 
     loss_percent: float = 0.0
@@ -59,9 +59,9 @@ class Weather:
 
 @dataclass(frozen=True)
 class Struck:
-    """One message that the weather met, by what finds it again: the nth of its kind and height on its directed pair.
+    """A message that the weather hit, identified as the nth of its kind and height on its directed pair.
 
-    action: drop | duplicate | hold. for_s: how late a held one came.
+    action: drop | duplicate | hold. for_s: the delay of a held message.
     """
 
     action: str
@@ -74,7 +74,7 @@ class Struck:
     for_s: float = 0.0
 
 
-ONE = ("",)  # the way through a broker that is the only one
+ONE = ("",)  # the `via` of a network with only one broker
 
 
 @dataclass(slots=True)
@@ -87,7 +87,7 @@ class Hop:
 
 
 class Way:
-    """The brokers of a way and the bridges between them, with what they come to; told again when one changes."""
+    """A path of brokers and bridges, with their combined state. Call `look` again whenever one of them changes."""
 
     __slots__ = ("between_ns", "deaths", "hops", "stalled", "up", "via")
 
@@ -105,20 +105,20 @@ class Way:
 
 @dataclass(slots=True)
 class Parcel:
-    """One message on one directed pair that does not just arrive. deliver(data) is called where it does."""
+    """A message on one directed pair that leaves the fast path. deliver(data) is called if it arrives."""
 
     source: str
     target: str
     data: bytes
     deliver: Callable[[bytes], None]
     way: Way
-    deaths: int  # on the way, when it was sent
+    deaths: int  # the way's count of deaths when it was sent
     seen: set[str] | None = None
     holders: set[str] | None = None
 
 
 class Network:
-    """on_broker(site, up) is called when a broker comes or goes; the site of one that is the only one is empty."""
+    """on_broker(site, up) is called when a broker starts or dies. If there is only one broker, its site is ""."""
 
     def __init__(
         self,
@@ -133,7 +133,7 @@ class Network:
         self.rules = RuleBook(boards, MESSAGES, seed, has_body)
         self.brokers = {site: Hop() for site in (ONE if sites is None else sites.names)}
         self.bridges = {bridge: Hop() for bridge in (() if sites is None else sites.bridges)}
-        self.parted: set[tuple[str, str]] = set()  # (board, site) whose link has died
+        self.parted: set[tuple[str, str]] = set()  # the (board, site) links that are cut
         self._sites = sites
         self.weather = weather or Weather()
         until_s = inf if self.weather.until_s is None else self.weather.until_s
@@ -141,10 +141,10 @@ class Network:
         self.on_broker: Callable[[str, bool], None] | None = None
         self.sent = 0
         self.lost = 0
-        self.traced = True  # False: nobody will ask for `struck`
+        self.traced = True  # False if `struck` is not needed
         self.struck: list[Struck] = []
         self._seen: dict[tuple[str, str, int, int | None], int] = {}
-        # One message has many receivers.
+        # Cached, since one message has many receivers.
         self._header = lru_cache(MOST_HEADERS)(partial(read_header, messages=MESSAGES))
         self._lasting = None
         if self.weather.lasting or self.weather.unheard_percent:
@@ -157,7 +157,7 @@ class Network:
         self._last_ns: defaultdict[str, dict[str, int]] = defaultdict(dict)
         self._waiting: list[Parcel] = []  # behind a stalled broker
         self._ways: dict[tuple[str, ...], Way] = {}
-        self._judged: frozenset[tuple[str, str]] = frozenset()  # pairs that a rule touches
+        self._judged: frozenset[tuple[str, str]] = frozenset()  # the pairs that any rule applies to
         self._held: deque[Parcel] = deque()
         self._held_by: dict[str, int] = {}
 
@@ -173,7 +173,7 @@ class Network:
         hops: int = 2,
         via: tuple[str, ...] = ONE,
     ) -> None:
-        """Send one message through these brokers; deliver(data) is called when it arrives, if it does."""
+        """Sends one message through the brokers `via`. deliver(data) is called if and when it arrives."""
         self.send_all(source, [(target, deliver)], data, depart_ns, hops, via)
 
     def send_all(
@@ -185,7 +185,7 @@ class Network:
         hops: int = 2,
         via: tuple[str, ...] = ONE,
     ) -> None:
-        """Send one message to each (target, deliver). Most of a run pass here: what is rare is done elsewhere."""
+        """Sends one message to each (target, deliver). This is the hot path, so rare cases are handled elsewhere."""
         way = self._ways.get(via) or self._way(via)
         if not way.up:
             self.lost += len(targets)
@@ -207,11 +207,11 @@ class Network:
             if arrive_ns < earliest_ns:
                 arrive_ns = earliest_ns
             last_ns[target] = arrive_ns
-            engine.order = order = engine.order + 1  # as Engine.at does, of what cannot be past
+            engine.order = order = engine.order + 1  # Engine.at inlined; this time cannot be in the past
             heappush(heap, (arrive_ns, order, arrive, (source, target, data, deliver, way, deaths)))
 
     def _meets(self, parcel: Parcel, arrive_ns: int) -> bool:
-        """What the weather does to a message; whether it is lost or late by that."""
+        """Applies the weather to a message. Returns True if the message is lost or delayed."""
         weather = self.weather
         draw = self._random.random
         nth = self._count(parcel) if self.traced else 0
@@ -256,7 +256,7 @@ class Network:
             return
         kind, height = self._header(parcel.data)
         if kind not in MESSAGES:
-            return  # what a malicious board made unreadable has no name to be struck by once more
+            return  # a malicious board has garbled it, so no rule could select it again
         at_s = self.engine.now_ns / 1e9
         self.struck.append(Struck(action, MESSAGES[kind][1], height, parcel.source, parcel.target, nth, at_s, for_s))
 
@@ -330,7 +330,7 @@ class Network:
         self._held.append(parcel)
 
     def _release(self, gone: list[str]) -> None:
-        """Let go of what only these rules kept back, in the order in which it came."""
+        """Releases the messages that only these rules held back, in their order of arrival."""
         if not gone:
             return
         for rule in gone:
@@ -345,7 +345,7 @@ class Network:
             else:
                 self.engine.at(self.engine.now_ns, self._judge, parcel)
 
-    # The brokers and bridges. Where no site is named, all brokers are meant.
+    # The brokers and bridges. A site of None means all brokers.
 
     def _named(self, site: str | None) -> list[str]:
         return list(self.brokers) if site is None else [site]
@@ -379,7 +379,7 @@ class Network:
             self.engine.at(self.engine.now_ns, self._come, parcel)
 
     def cut(self, between: Sequence[str]) -> None:
-        """Cut a bridge: what is on it is lost."""
+        """Cuts a bridge. The messages in transit on it are lost."""
         bridge = self.bridge(between)
         bridge.deaths += bridge.up
         bridge.up = False
@@ -398,7 +398,7 @@ class Network:
             self.on_broker(site, up)
 
     def answers(self, site: str | None = None) -> bool:
-        """Whether that broker serves; where none is named, whether any does."""
+        """Whether the site's broker is up and not stalled; without a site, whether any broker is."""
         return any(self.brokers[name].up and not self.brokers[name].stalled for name in self._named(site))
 
     @property
@@ -411,7 +411,7 @@ class Network:
 
 
 def _latencies(spec: SimSpec, random: Random) -> tuple[Callable[[], int], Callable[[], int]]:
-    """Draws of one hop's latency in nanoseconds, and of that of two, one after the other."""
+    """Returns two functions that draw a latency in nanoseconds: for one hop, and for two hops in a row."""
     low_ns, high_ns = (int(bound * 1e6) for bound in spec.latency_ms)
     draw = random.random
     if spec.latency == "constant":

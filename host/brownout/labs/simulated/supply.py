@@ -15,7 +15,7 @@ from ..weak_supply import OWN_V, STRONG, Chip, weakness
 if TYPE_CHECKING:
     from .board import SimBoard
 
-MOST_EFFECTS = 12  # that a board may still carry out while its switch opens
+MOST_EFFECTS = 12  # bounds the effects that a board may still carry out while its switch opens
 
 
 class Fed:
@@ -26,7 +26,7 @@ class Fed:
         self._starved: dict[str, bool] = {}  # board without enough voltage -> whether its switch is on
 
     def on(self, board: str) -> None:
-        """Its switch goes on."""
+        """Closes the board's switch. The board starts only if its voltage is high enough."""
         if board in self._starved or self.boards[board].flash.weakness is not None:
             self._starved[board] = True  # a board cannot boot from a failing flash
         else:
@@ -41,19 +41,19 @@ class Fed:
         return self.boards[board].on
 
     def starve(self, board: str) -> None:
-        """Its voltage is too low for the processor."""
+        """Stops a board whose voltage is too low for its processor."""
         if board not in self._starved:
             self._starved[board] = self.boards[board].on
             self.boards[board].power_off("its supply was too low")
 
     def feed(self, board: str) -> None:
-        """Its voltage is high enough for processor and flash again."""
+        """Restarts a starved board, if its switch is on, once the voltage suffices for processor and flash."""
         if self._starved.pop(board, False):
             self.boards[board].power_on()
 
 
 class SimSupply:
-    """Satisfies contracts.Supply. wait: as long as a switch takes. random: of all switches."""
+    """Implements contracts.Supply. wait: sleeps for the switching time. random: the stream shared by all switches."""
 
     def __init__(self, fed: Fed, chip: Chip, wait: Callable[[], None], random: Random) -> None:
         self._fed = fed
@@ -64,7 +64,7 @@ class SimSupply:
 
     def set(self, boards: Sequence[str], volts: float) -> None:
         weak = weakness(self._chip, volts)
-        if weak is None:  # power goes in the middle of whatever a board does then
+        if weak is None:  # the power fails in the middle of whatever the board is doing
             for board in filter(self._fed.runs, boards):
                 self._fed.boards[board].power_off_within(self._random.randrange(MOST_EFFECTS))
         self._wait()

@@ -1,7 +1,7 @@
-"""Host code that waits, on virtual time: each task is a greenlet that leaves to the engine whenever it would block.
+"""Runs blocking host code in virtual time: each task is a greenlet that yields to the engine instead of blocking.
 
-Satisfies clock.Clock. One task runs at a time and only the engine decides which is next, so a run of many tasks is as
-deterministic as the engine. Code that the engine calls directly (boards, the network) must not wait.
+Implements clock.Clock. Only one task runs at a time and only the engine chooses the next, so a run with many tasks is
+as deterministic as the engine. Code that the engine calls directly (boards, the network) must not wait.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from .engine import Engine
 
 
 class Deadlock(Exception):
-    """Every task waits, and nothing is due that could wake one."""
+    """Every task is waiting, and nothing is scheduled that could wake one."""
 
 
 class _Sleeper:
-    """A parked task. Whoever wakes it first wins; the other comes too late and does nothing."""
+    """A parked task. The first of `wake` and `time_out` resumes it; the other then does nothing."""
 
     __slots__ = ("_engine", "_greenlet", "woken")
 
@@ -53,7 +53,7 @@ class VirtualCondition(nullcontext[None]):
     def wait_for(self, predicate: Callable[[], bool], timeout: float | None = None) -> bool:
         if predicate():
             return True
-        self._waiting = [entry for entry in self._waiting if not entry[1].woken]  # whose time is over
+        self._waiting = [entry for entry in self._waiting if not entry[1].woken]  # drop those that have timed out
         self._clock.park(lambda sleeper: self._waiting.append((predicate, sleeper)), timeout)
         return predicate()
 
@@ -129,7 +129,7 @@ class VirtualTask:
 
 
 class VirtualClock:
-    """Make it in the greenlet that calls `run`: that one is the hub, which drives the engine."""
+    """Create it in the greenlet that calls `run`. That greenlet is the hub, which drives the engine."""
 
     def __init__(self, engine: Engine) -> None:
         self.engine = engine
@@ -141,11 +141,11 @@ class VirtualClock:
         return self.engine.now_ns
 
     def park(self, register: Callable[[_Sleeper], None], timeout_s: float | None) -> None:
-        """Leave to the engine until woken, or until the time is over."""
+        """Yields to the engine until the task is woken or the timeout expires."""
         sleeper = _Sleeper(self.engine)
         register(sleeper)
         if timeout_s is not None:
-            # Rounded up: whoever waits for the rest of a nanosecond has to get past it.
+            # Round up, so that a wait for a fraction of a nanosecond still makes progress.
             self.engine.at(self.engine.now_ns + max(0, int(timeout_s * 1e9)) + 1, sleeper.time_out)
         self.hub.switch()
 
@@ -168,9 +168,9 @@ class VirtualClock:
         return task
 
     def run(self, function: Callable[[], None]) -> None:
-        """Run `function` as a task, and everything else that is due, until it ends; what it raises is raised.
+        """Runs `function` as the main task, along with everything else, until it ends. Re-raises its exception.
 
-        What another task or a call of the engine raises is raised in it, where it waits: it has to put things in order.
+        An exception in another task or an engine call is raised inside the main task, so that it can clean up.
         """
         main = self.start(lambda: self._main(function), "main")
         while main.is_alive():
@@ -194,13 +194,13 @@ class VirtualClock:
             self.engine.stop()
 
     def failed(self, task: VirtualTask) -> None:
-        """A task has raised something."""
+        """Records that a task has raised an exception, and stops the engine."""
         if self._failure is None and not isinstance(task.error, greenlet.GreenletExit):
             self._failure = task
             self.engine.stop()
 
     def close(self) -> None:
-        """End what still waits."""
+        """Ends the tasks that are still waiting."""
         for task in self._tasks:
             if not task.greenlet.dead and task.greenlet.gr_frame is not None:
                 task.greenlet.throw(greenlet.GreenletExit)

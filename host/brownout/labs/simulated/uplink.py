@@ -1,7 +1,7 @@
 """A simulated board's connection to its broker, and its choice of a route if it has several.
 
-Does in virtual time what transport/mqtt.py does on a board; transport/routes.py, which chooses the route, is the
-firmware's own. Must not look into what passes.
+This does in virtual time what transport/mqtt.py does on a board. The route is chosen by the firmware's own
+transport/routes.py. Must not look into the messages.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ from typing import Any
 from brownout_node.core import schema
 from brownout_node.transport.routes import LOOK_MS, REROUTED, Routes
 
-FIRST_RETRY_MS = 100  # transport/mqtt.py: before a new attempt to connect; doubles up to the last
+FIRST_RETRY_MS = 100  # as in transport/mqtt.py: the delay before reconnecting, which doubles up to LAST_RETRY_MS
 LAST_RETRY_MS = 2000
-MOST_UNACKNOWLEDGED = 8  # transport/mqtt.py: messages at QoS 1 under way
-RESEND_NS = 3_000_000_000  # transport/mqtt.py: one without an acknowledgement is sent again
+MOST_UNACKNOWLEDGED = 8  # as in transport/mqtt.py: QoS 1 messages in flight
+RESEND_NS = 3_000_000_000  # as in transport/mqtt.py: when an unacknowledged message is resent
 
 
 class Uplink:
-    """board: see board.py. home: the site of its own broker. random: the board's own."""
+    """board: see board.py. home: the site of its own broker. random: the board's random stream."""
 
     def __init__(self, board: Any, home: str, random: Random) -> None:
         self.connected = False
@@ -32,7 +32,7 @@ class Uplink:
         self._window: dict[int, bytes] = {}
 
     def boot(self) -> None:
-        """The board starts, and knows nothing of its last life."""
+        """Resets the state at boot: nothing is remembered from the previous life."""
         names = self._board.config.routes
         self.routes = None if names is None else Routes([row[0] for row in names])
         self._retry_ms = FIRST_RETRY_MS
@@ -51,7 +51,7 @@ class Uplink:
 
     @property
     def route(self) -> str:
-        """The site whose broker it is connected to, or tries; or the cable."""
+        """The site whose broker it is connected or connecting to, or the cable."""
         return self._home if self.routes is None else self.routes.names[self.routes.at]
 
     # Connecting.
@@ -60,7 +60,7 @@ class Uplink:
         board, routes = self._board, self.routes
         if life != board.life or self.connected or board.halted:
             return
-        if board.node is None:  # it waits for its flash, and will try once that can be read and written
+        if board.node is None:  # it is waiting for its flash to become usable, so try again later
             self._try_after(FIRST_RETRY_MS)
             return
         if routes is not None and routes.by_cable:
@@ -95,7 +95,7 @@ class Uplink:
         board.engine.at(board.engine.now_ns + pause_ms * 1_000_000, self.try_to_connect, board.life)
 
     def disconnect(self) -> None:
-        """The broker went away."""
+        """Called when the connection to the broker is lost."""
         if self.connected:
             self.connected = False
             if self.routes is not None:
@@ -133,7 +133,7 @@ class Uplink:
     # Telemetry.
 
     def publish(self, events: bytes) -> bool:
-        """Events at QoS 1: kept and sent again until the broker has acknowledged them."""
+        """Publishes events at QoS 1: they are kept and resent until the broker acknowledges them."""
         if len(self._window) >= MOST_UNACKNOWLEDGED:
             return False
         self._packets += 1

@@ -1,7 +1,7 @@
-"""The world around simulated boards: who hears whom, cables, clients, and what the host gets to know.
+"""The world around simulated boards: message delivery, cables, clients, and telemetry to the host.
 
-Puts boards, network and telemetry together and hashes everything that boards hear and report, in order: two runs with
-the same hash were the same run. Must not wait, and must not know campaigns.
+It connects boards, network and telemetry, and hashes everything that boards receive and report, in order, so two runs
+with the same hash were the same run. Must not wait, and must not know campaigns.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from .network import Network, Weather
 from .ring import read_batch
 from .transcript import Parts
 
-HOST_SOURCE = 999_999  # the controller's own number as a source of commands
+HOST_SOURCE = 999_999  # the sender number of the host's commands
 BROKER_PORT = 1883
 HEARD = struct.Struct("<QqqI")  # in the trace, before each message: time, source, target, size
 HASHED_AT_ONCE = 1 << 13  # bytes
@@ -54,7 +54,7 @@ def firmware_hashes() -> dict[str, str]:
 
 
 def firmware_hash() -> bytes:
-    """One hash over all of them, as a board makes it."""
+    """One hash over all of these files, computed as on a board."""
     digest = hashlib.sha256()
     for name, value in firmware_hashes().items():
         digest.update(name.encode() + b"\0" + bytes.fromhex(value))
@@ -64,7 +64,7 @@ def firmware_hash() -> bytes:
 class SimWorld:
     """configuration: further keys of every board's config.json. parts: see transcript.Parts.
 
-    make_board: SimBoard, or what takes its place.
+    make_board: SimBoard, or a factory that replaces it.
     """
 
     def __init__(
@@ -91,10 +91,10 @@ class SimWorld:
         self.network.on_broker = self._broker_changed
         self.random = Random(f"{seed} world")
         self.on_power: Callable[[], None] = lambda: None
-        self.ears: list[Callable[[str], None]] = []  # told who speaks to other boards
-        self.traced = True  # False: nobody will ask for the hash
+        self.ears: list[Callable[[str], None]] = []  # called with the name of each board that sends to others
+        self.traced = True  # False if the hash is not needed
         self._trace = hashlib.blake2b(digest_size=16)
-        self._heard = bytearray()  # what is still to be hashed
+        self._heard = bytearray()  # trace data that is not hashed yet
         self._serial_ns = int(spec.serial_ms * 1e6)
         self._acknowledging: set[str] = set()
         self._unacknowledged = dict.fromkeys(names, 0)
@@ -117,7 +117,7 @@ class SimWorld:
         self._targets = self._all_targets({board.name for board in boards if board.weight})
 
     def _all_targets(self, voting: set[str]) -> dict[str, dict[int, list[tuple[str, Callable[[bytes], None]]]]]:
-        """sender -> address -> (receiver, what is called with a message that arrives there)."""
+        """sender -> address -> [(receiver, the function that delivers a message to it)]."""
         targets: dict[str, dict[int, list[tuple[str, Callable[[bytes], None]]]]] = {}
         for sender in self.boards.values():
             others: list[tuple[str, Callable[[bytes], None]]] = [
@@ -131,7 +131,7 @@ class SimWorld:
         return targets
 
     def _ear_of(self, board: SimBoard) -> Callable[[SimBoard, int, bytes], None]:
-        """What is called with a message for it; a board that knows one route hears by the same way all the time."""
+        """The function that delivers messages to this board. It is fixed if the board has only one route."""
         if board.mesh != "mqtt":
             return self._hear_later_by_cable
         routed = self.sites is not None and len(self.sites.routes(board.name)) > 1
@@ -139,7 +139,7 @@ class SimWorld:
 
     @property
     def trace_hash(self) -> str:
-        """Empty where the run was not traced."""
+        """The hash of the trace so far; empty if the run is not traced."""
         self._hash()
         return self._trace.hexdigest() if self.traced else ""
 
@@ -241,13 +241,13 @@ class SimWorld:
             handler(topic, data)
 
     def command(self, name: str, data: bytes) -> None:
-        """A client's message to a board."""
+        """Sends a client's message to a board."""
         board = self.boards[name]
         hear = partial(self._hear, board, schema.HOST)
         self.network.send(HOST, name, data, hear, self.engine.now_ns, via=(self._broker_of(board),))
 
     def control(self, name: str, number: int, kind: int, fields: tuple[Any, ...]) -> None:
-        """The controller's own message, by the board's cable."""
+        """Sends the controller's own message over the board's cable."""
         data = codec.encode_message(self.cluster, HOST_SOURCE, 0, number, kind, fields)
         self.engine.at(self.engine.now_ns + self._serial_ns, self._hear_by_cable, self.boards[name], schema.HOST, data)
 
@@ -306,14 +306,14 @@ class SimWorld:
         return (name, site) not in self.network.parted and self.network.answers(site)
 
     def reset_connections(self) -> None:
-        """End those that a rule says shall end; `broker_answers` refuses new ones while it stands."""
+        """Ends the connections that a `reset` rule matches. `broker_answers` refuses new ones while it applies."""
         for name in sorted(self.network.rules.directions("reset")[0]):
             if self.boards[name].uplink.connected:
                 self.network.rules.count_connection("reset", name, HOST)
                 self.boards[name].uplink.disconnect()
 
     def part(self, site: str, names: Sequence[str]) -> None:
-        """The links of these boards to the broker of that site die."""
+        """Cuts the links of these boards to the site's broker."""
         self.network.parted.update((name, site) for name in names)
         for name in names:
             if self.boards[name].uplink.route == site:
@@ -330,7 +330,7 @@ class SimWorld:
 
 
 class SimConnection:
-    """A client's connection; the host connects again at once whenever the broker is back."""
+    """A client's connection. It is usable again as soon as the broker is back."""
 
     def __init__(self, world: SimWorld, handler: Handler) -> None:
         self._world = world

@@ -31,9 +31,9 @@ QCOW = b"QFI\xfb"
 
 @dataclass(frozen=True)
 class Command:
-    """What each board runs. words: with their placeholders. folder: where it is started.
+    """The command that each board runs. words: its arguments, with placeholders. folder: its working directory.
 
-    flash: the file that each board gets a copy of. erased_bytes: the size of its flash, if that begins empty.
+    flash: the file that each board gets a copy of. erased_bytes: the size of its flash, if that starts out erased.
     """
 
     words: tuple[str, ...]
@@ -47,14 +47,14 @@ class Command:
 
     @property
     def support(self) -> dict[str, Support]:
-        """The faults that need nothing of a board but its process, its console, its flash and its connection."""
+        """Supports the faults that need only a board's process, console, flash and connection."""
         possible = set(FAULTS) - {"sag"} - (set() if self.has_flash else {"cut_mid_write"})
         how = {name: Support.INJECTED if KINDS[name].carried_out_by == LINKS else Support.PHYSICAL for name in possible}
         return {name: how.get(name, Support.ABSENT) for name in KINDS}
 
     @property
     def obstacle(self) -> str | None:
-        """Why it cannot be started; None if it can, as far as files tell."""
+        """Why it cannot be started; None if its files show no obstacle."""
         return None if "{" in self.words[0] else Program(self.words, self.folder).obstacle
 
 

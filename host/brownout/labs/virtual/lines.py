@@ -1,8 +1,8 @@
-"""A testbed of programs that speak JSON lines, in real time: what `--rig sim` runs step by step, with real kills.
+"""A real-time testbed for programs that speak JSON lines: those that `--rig sim` runs step by step, with real kills.
 
-A board's node, journal and telemetry are the simulator's. Its program is a process that lives as long as the board has
-power, and answers when it can: all boards' programs work at the same time, and a cut ends one in the middle of whatever
-it does. What it had stored by then is in the journal; its folder stays as well. Must not judge.
+A board's node, journal and telemetry are the simulator's. Its program is a process that lives while the board has
+power, and answers at its own pace. All programs run concurrently, and a power cut kills one in the middle of whatever
+it is doing. What it had stored by then stays in the journal, and its folder stays too. Must not judge.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from .real_time import RealTime
 
 
 class Answering:
-    """One life of a program. Satisfies programs.children.Answers, and has all answers come later, by on_effect."""
+    """One life of a program. Implements programs.children.Answers, but delivers all answers later, to on_effect."""
 
     ended = False
 
@@ -65,7 +65,7 @@ class Answering:
             self._on_effect(effect)
 
     def _look(self, number: int) -> None:
-        """See whether that input was answered in time."""
+        """Reports an error if the input with this number has not been answered."""
         if not self.ended and self._answered < number:
             self._on_error(self.refuse(f"did not write {DONE.decode()} within {ANSWER_WITHIN_S:g} s"))
 
@@ -79,7 +79,7 @@ class Answering:
         return self._process.pid
 
     def forget_errors(self) -> None:
-        """The log has a bound."""
+        """Does nothing: the log's size is already limited."""
 
     def end(self) -> None:
         if not self.ended:
@@ -122,9 +122,9 @@ class LineBoard(SimBoard):
         super()._forget()
 
     def _do(self, life: int, effect: Effect) -> None:
-        """Carry out what the program wants, as one step."""
+        """Carries out one effect of the program, as one step."""
         if life != self.life or self.halted or not isinstance(self.node, Node):
-            return  # what has no power, or has given up, does nothing any more
+            return  # a board that is off, halted or degraded does nothing
         self.node.now_ms = self.now_ms()
         replica = next(one for one in self.node.protocols if isinstance(one, ProgramReplica))
         try:

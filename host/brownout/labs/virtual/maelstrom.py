@@ -1,8 +1,8 @@
-"""A testbed of Maelstrom's nodes as they are, in real time.
+"""A real-time testbed for unmodified Maelstrom nodes.
 
-A node is a process that a power cut kills, with a folder that stays. It gets `init` first, then whatever others and
-clients tell it. All that nodes say passes the host, whose links cut, lose and delay it by the same rules as on every
-rung. The services that nodes may ask never fail. Must not judge.
+A node is a process that a power cut kills, with a folder that survives. It receives `init` first, then the messages of
+other nodes and clients. All of its messages pass through the host, whose links cut, drop and delay them by the same
+rules as on every rung. The services that nodes can call never fail. Must not judge.
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ from .real_time import RealTime
 PROBE_NS = 200_000_000
 BROADCAST = "broadcast"
 RESTART_NS = 500_000_000  # from a program's end to its next start
-MOST_BLAMED = 100  # times that a board's program did wrong
+MOST_BLAMED = 100  # the most errors recorded for one board's program
 SETUP = "c0"  # the client that sets nodes up
 INIT, TOPOLOGY = 1, 2  # its messages
-SET_UP = [(INIT, "init_ok"), (TOPOLOGY, "topology_ok")]  # and what it is answered
-TOPOLOGY_WITHIN_S = 2.0  # clients wait so long for a node to answer it
+SET_UP = [(INIT, "init_ok"), (TOPOLOGY, "topology_ok")]  # the expected replies
+TOPOLOGY_WITHIN_S = 2.0  # how long clients are held back until nodes answer it
 
 
 def node_of(board: int) -> str:
@@ -46,7 +46,7 @@ def node_of(board: int) -> str:
 
 
 class Uplink:
-    """A board's network: there as long as its program is, unless a fault keeps it away."""
+    """A board's network connection: up while its program runs, unless a fault blocks it."""
 
     route = ""
 
@@ -58,11 +58,11 @@ class Uplink:
         return self._board.on and self._board.world.broker_answers(self.route, self._board.name)
 
     def disconnect(self) -> None:
-        """`connected` asks each time."""
+        """Does nothing: `connected` is computed on each use."""
 
 
 class MaelstromBoard(Powered):
-    """command: the words that start its program. Takes the place of simulated/board.py's board."""
+    """Replaces the board of simulated/board.py. command: the arguments that start its program."""
 
     world: MaelstromWorld
     by_cable = wired = False
@@ -75,13 +75,13 @@ class MaelstromBoard(Powered):
         self.node = node_of(number)
         self.flash = Disk(folder)
         self.uplink = Uplink(self)
-        self.events = 0  # told in this life
-        self.is_set_up = False  # it has answered all that sets it up, at least once
+        self.events = 0  # events reported in this life
+        self.is_set_up = False  # it has answered all setup messages at least once
         self._cause = ""
         self._command = command
         self.log = Log(log)
         self._process: Process | None = None
-        self._early: list[bytes] | None = []  # what has come before the program was set up
+        self._early: list[bytes] | None = []  # messages that arrived before the program was set up
 
     # Power.
 
@@ -111,27 +111,27 @@ class MaelstromBoard(Powered):
         self._end(why)
 
     def power_off_within(self, effects: int) -> None:
-        """Power goes by the clock, in the middle of whatever the program does then."""
+        """Does nothing: the power is cut by time, in the middle of whatever the program is doing."""
 
     def reset(self) -> None:
-        """The reset pin: the supply stays."""
+        """Restarts the program, as a reset pin would."""
         if self.on:
             self.power_off("reset")
             self.power_on("reset")
 
     def wipe(self) -> None:
-        """Lose the disk; to be called without power."""
+        """Erases the disk. Call it only while the power is off."""
         self.flash.wipe()
 
     def _ended(self, why: str) -> None:
-        """The program has ended without a fault: it is started again, as a supervisor does."""
+        """Handles a program that exited without a fault: records that, and restarts it as a supervisor would."""
         self.blame(why)
         self._end(why)
         life = self.life
         self.engine.at(self.engine.now_ns + RESTART_NS, lambda: self.power_on("soft") if self.life == life else None)
 
     def blame(self, what: str) -> None:
-        """Note something that no program may do."""
+        """Records a misbehaviour of the program as a crash."""
         last = self.log.last_words
         told = f"the program {what}" + (f"; its last words: {last}" if last else "")
         if len(self.crashes) < MOST_BLAMED:
@@ -140,14 +140,14 @@ class MaelstromBoard(Powered):
     # Lines.
 
     def receive(self, _source: int, line: bytes) -> None:
-        """A message of another node or a client has arrived: it waits until the program is set up."""
+        """Takes a message from another node or a client. It is queued until the program is set up."""
         if self.on and self._early is not None:
             self._early.append(line)
         else:
             self.take(line)
 
     def take(self, line: bytes) -> None:
-        """The program gets a message at once: what it has asked a service may be part of its setting up."""
+        """Delivers a message at once, even during setup, which may need the reply of a service."""
         if self.on and self._process is not None:
             self._process.write(line)
 
@@ -163,7 +163,7 @@ class MaelstromBoard(Powered):
             self.blame(str(error))
 
     def _set_up(self, message: Message) -> None:
-        """It has answered what sets it up."""
+        """Handles the program's reply to a setup message."""
         number, told = message.body.get("in_reply_to"), message.body.get("type")
         if (number, told) not in SET_UP:
             raise ProgramError(f"answered `init` or `topology` with {shown(message.body)}")
@@ -180,7 +180,7 @@ class MaelstromBoard(Powered):
                 self._process.write(line)
 
     def acknowledge(self, boot: int, sequence: int) -> None:
-        """Nothing that it tells is lost on the way."""
+        """Does nothing: its events cannot be lost."""
 
     @property
     def pid(self) -> int | None:
@@ -192,7 +192,7 @@ class MaelstromBoard(Powered):
 
 
 class MaelstromWorld(SimWorld):
-    """Hands on what nodes, clients and services say to each other."""
+    """Routes the messages between nodes, clients and services."""
 
     engine: RealTime
 
@@ -207,7 +207,7 @@ class MaelstromWorld(SimWorld):
         super().__init__(*arguments)
         self.engine.at(PROBE_NS, self._probe)
 
-    # What nodes say.
+    # Messages from nodes.
 
     def setup(self, board: MaelstromBoard) -> Sequence[Message]:
         nodes = list(self._nodes)
@@ -217,7 +217,7 @@ class MaelstromWorld(SimWorld):
         return [Message(SETUP, board.node, body) for body in told]
 
     def hear(self, board: MaelstromBoard, message: Message, line: bytes) -> None:
-        """A node has written a message, in that line. ProgramError where it is for nobody."""
+        """Routes a message that a node wrote as `line`. Raises ProgramError if its destination is unknown."""
         target, sender, now_ns = message.target, cast(SimBoard, board), self.engine.now_ns
         later_ns = now_ns + self._latency_ns
         if target in self._nodes:
@@ -249,12 +249,12 @@ class MaelstromWorld(SimWorld):
         self.network.send(source, target, line, deliver, self.engine.now_ns)
 
     def command(self, name: str, data: bytes) -> None:
-        """A client's request, as course/clients.py packs those for programs."""
+        """Sends a client's request, given in the format that course/clients.py uses for programs."""
         board = cast(MaelstromBoard, self.boards[name])
         super().command(name, self._asking.ask(board.node, *json.loads(data)).line)
 
     def tell(self, board: MaelstromBoard, kind: int, fields: tuple[Any, ...]) -> None:
-        """An event of a board, which has none of its own."""
+        """Emits an event on behalf of a board, since Maelstrom nodes have no telemetry."""
         board.events += 1
         event = codec.encode_event(board.starts, board.events, 0, 0, kind, fields)
         self.telemetry.ingest(board.name, event, SERIAL, previous=board.events - 1)
@@ -262,7 +262,7 @@ class MaelstromWorld(SimWorld):
     # Links.
 
     def _probe(self) -> None:
-        """Send something of the host's own over links that a fault is about, for which nodes may have no use."""
+        """Sends probes over the links that have a fault, since the nodes themselves may never use those links."""
         for source, target in self.network.rules.whole_pairs():
             if source != HOST and target != HOST and self.boards[source].on:
                 self.network.send(source, target, b"", lambda _data: None, self.engine.now_ns)
@@ -274,7 +274,7 @@ class MaelstromTestbed(ProgramTestbed):
     world: MaelstromWorld
 
     def __enter__(self) -> Self:
-        """A node that handles messages concurrently must have taken its topology before clients ask it."""
+        """Also waits for nodes to answer `topology`, so that a concurrent node has it before any client request."""
         super().__enter__()
         boards = [cast(MaelstromBoard, board) for board in self.world.boards.values()]
         until_ns = self.now_ns() + int(TOPOLOGY_WITHIN_S * 1e9)
@@ -300,4 +300,4 @@ class MaelstromTestbed(ProgramTestbed):
     def _make_board(self, world: Any, name: str, document: dict[str, Any], *_others: object) -> SimBoard:
         folder, log = self.directory / "lab" / name, self.directory / "serial" / f"{name}.log"
         board = MaelstromBoard(world, name, document["board"], self.program.words, folder, log)
-        return cast(SimBoard, board)  # which answers whatever world, testbed and switches ask
+        return cast(SimBoard, board)  # it has everything that the world, testbed and switches use

@@ -1,7 +1,7 @@
-"""One program at work: a process in a group of its own, lines in and out, its standard error in a log.
+"""A running program: a process in its own group, with lines in and out, and its standard error in a log.
 
-Nothing here waits: what the program says comes by the engine, and what it has not read yet is kept for it. Must not
-know what lines mean.
+Nothing here blocks: the engine delivers the program's output, and input that it has not read yet is buffered. Must not
+know what the lines mean.
 """
 
 from __future__ import annotations
@@ -20,20 +20,20 @@ from ...programs.last_words import SEARCHED_BYTES, last_words, told
 from .real_time import RealTime
 
 PIECE_BYTES = 1 << 16
-MOST_WAITING_BYTES = 64 << 20  # that a program has not read, or of a line without an end
+MOST_WAITING_BYTES = 64 << 20  # the limit for unread input, and for an unfinished line of output
 MOST_LOG_BYTES = 16 << 20
 
 
 class Disk:
-    """A folder that outlives the power of its board."""
+    """A folder that survives its board's power cuts."""
 
     way = ""  # no operation is made to fail
-    weakness = None  # its supply is this machine's
-    programs = erases = 0  # nobody counts them
+    weakness = None  # it has no supply that could sag
+    programs = erases = 0  # not counted
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.wiped = False  # since it was last looked at
+        self.wiped = False  # since the last boot
         folder.mkdir(parents=True)
 
     def wipe(self) -> None:
@@ -43,9 +43,9 @@ class Disk:
 
 
 class Log:
-    """What one board's program writes to its standard error, in all its lives; the end of it is remembered.
+    """The standard error of one board's program, over all its lives. The tail is also kept in memory.
 
-    listener: of its standard input and output.
+    listener: is called with each line of its standard input and output.
     """
 
     listener: Listener | None = None
@@ -77,7 +77,7 @@ class Log:
 
 
 class Process:
-    """command: its words; OSError where it does not start. on_line(line); on_end(why): it has ended by itself."""
+    """Starts `command`, or raises OSError. Calls on_line(line) for output, and on_end(why) if it exits or fails."""
 
     def __init__(
         self,
@@ -92,8 +92,8 @@ class Process:
         self._log = log
         self._on_line = on_line
         self._on_end = on_end
-        self._unread = bytearray()  # by the program
-        self._begun = bytearray()  # a line of which the end is still to come
+        self._unread = bytearray()  # input that the program has not read yet
+        self._begun = bytearray()  # an unfinished line of output
         self._process = subprocess.Popen(
             [*ends_with_its_parent(), *command],
             bufsize=0,
@@ -112,7 +112,7 @@ class Process:
 
     @property
     def pid(self) -> int | None:
-        """None once it has ended."""
+        """The process id; None once it has ended."""
         return self._process.pid if self._process.returncode is None else None
 
     def write(self, line: bytes) -> None:
@@ -128,7 +128,7 @@ class Process:
         try:
             with contextlib.suppress(BlockingIOError):
                 del self._unread[: os.write(self._in, self._unread[:PIECE_BYTES])]
-        except BrokenPipeError:  # its end is about to be read
+        except BrokenPipeError:  # it has exited, which `_read` is about to notice
             self._unread.clear()
         self._engine.listen(self._in, EVENT_WRITE if self._unread else 0, self._write)
 
@@ -143,7 +143,7 @@ class Process:
             self._begun.clear()
         self._begun += rest
         for line in lines:
-            if line.strip() and self._process.returncode is None:  # one before it may have led to its end
+            if line.strip() and self._process.returncode is None:  # an earlier line may have ended it
                 if self._log.listener is not None:
                     self._log.listener(line, True)
                 self._on_line(line)
@@ -157,12 +157,12 @@ class Process:
             self._engine.listen(self._errors, 0, self._read_errors)
 
     def _give_up(self, why: str = "") -> None:
-        """It has ended, or has to."""
+        """Cleans up after a process that has exited, or kills one for the reason `why`. Then calls on_end."""
         with contextlib.suppress(BlockingIOError):
             while data := os.read(self._errors, PIECE_BYTES):
                 self._log.write(data)
         with contextlib.suppress(subprocess.TimeoutExpired):
-            if not why:  # closed its output, which is how a process ends
+            if not why:  # it closed its output, so it is probably exiting
                 self._process.wait(0.2)
         code = self._process.returncode
         self.kill()
@@ -171,7 +171,7 @@ class Process:
         self._on_end(why or "closed its output")
 
     def kill(self) -> None:
-        """As a power cut does: at once, with all that it has started, and what it has said is lost."""
+        """Kills it like a power cut: at once, with all its children, and its unread output is lost."""
         with contextlib.suppress(ProcessLookupError):
             os.killpg(self._process.pid, signal.SIGKILL)
         self._process.wait()

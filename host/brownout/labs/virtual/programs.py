@@ -1,7 +1,7 @@
-"""A testbed of boards whose replicas are programs, in real time: the simulator's, driven by this machine's clock.
+"""The simulator's testbed driven by this machine's clock, for boards whose replicas are programs.
 
-Each program is a process with a folder of its own, which loses its power by SIGKILL. Clients, faults and links are the
-simulator's, so they are the same for a program on both rungs. Must not know how programs are spoken to.
+Each program is a process with its own folder, and a power cut is a SIGKILL. Clients, faults and links are the
+simulator's, so a program gets the same ones on both rungs. Must not know the protocol that programs speak.
 """
 
 from __future__ import annotations
@@ -41,13 +41,13 @@ class ProgramTestbed(SimTestbed):
         self.described = {name: {} for name in self.names}
 
     def _spec_of(self, rig: Rig) -> SimSpec:
-        return SimSpec(boot_ms=0, work_ms=0, program_ms=0, erase_ms=0)  # programs take their time by themselves
+        return SimSpec(boot_ms=0, work_ms=0, program_ms=0, erase_ms=0)  # real processes take real time
 
     def _make_engine(self) -> Engine:
         return RealTime()
 
     def _not_connected(self, names: Sequence[str]) -> list[str]:
-        """Waits no longer once a program has ended with an error: in real time that is seconds."""
+        """Stops waiting once a program has crashed, since the full timeout would cost real seconds."""
         missing = list(names)
         for _ in range(int(READY_WITHIN_S)):
             missing = self.watch.wait_for_connections(names, 1.0)
@@ -56,7 +56,7 @@ class ProgramTestbed(SimTestbed):
         return missing
 
     def _look(self) -> None:
-        """See whether programs have to wait for the machine: then they are not to blame for being late."""
+        """Polls whether programs are starved of processor time, in which case they are not to blame for being late."""
         pids = [pid for board in self.world.boards.values() if (pid := board.pid) is not None]
         self.processor.look(self.engine.now_ns, pids)
         self.engine.at(self.engine.now_ns + int(LOOK_EVERY_S * 1e9), self._look)

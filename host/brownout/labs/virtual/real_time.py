@@ -1,10 +1,10 @@
-"""The simulator's engine by this machine's clock: calls come when they are due, and what programs say in between.
+"""The simulator's engine on this machine's clock: calls run when they are due, and pipes are served in between.
 
     engine = RealTime()
-    engine.listen(pipe, EVENT_READ, function)      function() whenever there is something to read
+    engine.listen(pipe, EVENT_READ, function)      calls function() whenever there is something to read
 
-So boards that are processes have the clients, faults and links of simulated ones, in real time. Must not know what it
-calls.
+This gives boards that are processes the same clients, faults and links as simulated ones, in real time. Must not know
+what it calls.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ class RealTime(Engine):
     def __init__(self) -> None:
         super().__init__()
         self._began_ns = time.monotonic_ns()
-        self._selector = selectors.SelectSelector()  # the others round a wait up to whole milliseconds
+        self._selector = selectors.SelectSelector()  # the other selectors round timeouts up to whole milliseconds
 
     def listen(self, pipe: int, events: int, function: Callable[[], None]) -> None:
-        """Call it whenever the pipe is ready; events: of selectors, 0 to end that."""
+        """Calls `function` whenever the pipe is ready. events: a `selectors` mask; 0 stops listening."""
         if pipe in self._selector.get_map():
             self._selector.unregister(pipe)
         if events:
@@ -38,11 +38,11 @@ class RealTime(Engine):
             ready = self._selector.select(wait_s)
             due_ns = self.now_ns = self._passed_ns()
             for key, _events in ready:
-                if key.fileobj in self._selector.get_map():  # one before it may have ended this one
+                if key.fileobj in self._selector.get_map():  # an earlier callback may have unregistered it
                     key.data()
             while heap and heap[0][0] <= due_ns and not self._stopped:
                 _, _, function, arguments = heappop(heap)
-                self.now_ns = self._passed_ns()  # so that one thing after the other has the later time
+                self.now_ns = self._passed_ns()  # so that successive calls see increasing times
                 function(*arguments)
 
     def _passed_ns(self) -> int:

@@ -1,17 +1,17 @@
-"""The switches of a virtual lab: its gateway's one command, `labctl`, and what it can do to boards and around them.
+"""The switches of a virtual lab, operated through its gateway's only command, `labctl`.
 
-labctl power off|on|state BOARD...    labctl power cut-mid-write BOARD OPERATION BYTE    labctl reset BOARD...
-labctl supply set MILLIVOLTS WEAKNESS BOARD...                                       labctl supply state BOARD...
-labctl link apply RULES               labctl link clear [ID...]                          labctl link counts|attempts
-labctl broker kill|stall|start|state [SITE]
-labctl bridge cut|join SITE SITE      labctl uplink cut|join SITE BOARD...
-labctl cable unplug|plug|state BOARD...
-labctl flash wipe-journal BOARD...    labctl flash refuse WAY MASK AFTER BOARD...
-labctl flash headers BOARD            labctl flash flip BITS BOARD                       BITS: position.bit,..
-labctl clock adjust PPM MS BOARD...   labctl clock reset|look BOARD...
-labctl memory press KIB BOARD...      labctl memory release BOARD...
+    labctl power off|on|state BOARD...    labctl power cut-mid-write BOARD OPERATION BYTE    labctl reset BOARD...
+    labctl supply set MILLIVOLTS WEAKNESS BOARD...                                       labctl supply state BOARD...
+    labctl link apply RULES               labctl link clear [ID...]                          labctl link counts|attempts
+    labctl broker kill|stall|start|state [SITE]
+    labctl bridge cut|join SITE SITE      labctl uplink cut|join SITE BOARD...
+    labctl cable unplug|plug|state BOARD...
+    labctl flash wipe-journal BOARD...    labctl flash refuse WAY MASK AFTER BOARD...
+    labctl flash headers BOARD            labctl flash flip BITS BOARD                       BITS: position.bit,..
+    labctl clock adjust PPM MS BOARD...   labctl clock reset|look BOARD...
+    labctl memory press KIB BOARD...      labctl memory release BOARD...
 
-What it answers is JSON, and says what has become of the boards. Must not know why somebody switches.
+It answers in JSON with the resulting state of the boards. This module must not know why anything is switched.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ from ...rig.boards import GatewaySpec
 from ..weak_supply import CHIPS, OWN_V, weakness
 
 TIMEOUT_S = 20.0
-MOST_BITS = 500  # of one command line
+MOST_BITS = 500  # per command line
 
 
 def gateway_spec(document: dict[str, Any]) -> GatewaySpec:
-    """How the gateway of a lab is reached, by its lab.json."""
+    """Reads from a lab's lab.json how to reach its gateway."""
     entry = document["gateway"]
     if entry["transport"] == "local":
         return GatewaySpec("lab", "local")
@@ -44,7 +44,7 @@ def gateway_spec(document: dict[str, Any]) -> GatewaySpec:
 
 
 def lab_switches(document: dict[str, Any]) -> Switches:
-    """The switches of a running virtual lab, by its lab.json."""
+    """Opens the switches of a running virtual lab, given its lab.json."""
     gateway = open_gateway(gateway_spec(document))
     control = LabControl(gateway, str(document["labctl"]))
     return Switches(
@@ -68,7 +68,7 @@ class LabControl:
         self._timeout_s = timeout_s
 
     def ask(self, *words: str) -> Any:
-        """Run one command of the lab; RigError where it is refused or gives no answer."""
+        """Runs one command of the lab, and returns its JSON answer. Raises RigError if it fails or gives none."""
         result = self.gateway.run([self.labctl, *words], timeout_s=self._timeout_s)
         try:
             return json.loads(result.stdout)
@@ -80,7 +80,7 @@ class LabControl:
             ) from None
 
     def ask_by_board(self, boards: list[str], *words: str) -> dict[str, dict[str, Any]]:
-        """The same for a command that answers for each board; every board must be among the answers."""
+        """Like `ask`, for a command that answers per board. Raises RigError if a board is missing from the answer."""
         answer = self.ask(*words, *boards)
         for board in boards:
             if not isinstance(answer, dict) or not isinstance(answer.get(board), dict):
@@ -94,7 +94,7 @@ class _Switch:
 
 
 class VirtualPower(_Switch):
-    """Satisfies contracts.Power."""
+    """Implements contracts.Power."""
 
     def off(self, boards: Sequence[str]) -> None:
         states = self._control.ask_by_board(list(boards), "power", "off")
@@ -102,7 +102,7 @@ class VirtualPower(_Switch):
             raise RigError(f"power off: {', '.join(wrong)} still says it is on", definite=False)
 
     def on(self, boards: Sequence[str]) -> None:
-        """A board may lose power again at once, by an armed cut or a trap: that is no failure to switch."""
+        """Does not check the result, since an armed cut or a trap may switch a board off again at once."""
         self._control.ask_by_board(list(boards), "power", "on")
 
     def state(self, boards: Sequence[str]) -> dict[str, PowerState]:
@@ -120,7 +120,7 @@ class VirtualPower(_Switch):
 
 
 class VirtualSupply(_Switch):
-    """Satisfies contracts.Supply. Virtual boards stand for an ESP32."""
+    """Implements contracts.Supply. Virtual boards behave like an ESP32."""
 
     def set(self, boards: Sequence[str], volts: float) -> None:
         weak = weakness(CHIPS["esp32"], volts)
@@ -140,7 +140,7 @@ class VirtualSupply(_Switch):
 
 
 class VirtualLink(_Switch):
-    """Satisfies contracts.Link. lease: for how long rules stand that nobody renews; empty: for ever."""
+    """Implements contracts.Link. lease: how many seconds rules last unless renewed; empty means for ever."""
 
     def __init__(self, control: LabControl, lease: str = "") -> None:
         super().__init__(control)
@@ -168,7 +168,7 @@ class VirtualLink(_Switch):
         return [count for count in counts if ids is None or count.rule in ids]
 
     def attempts(self) -> list[tuple[str, int]]:
-        """(board, how many ms ago) of each connection to the broker that a board has begun since the last call."""
+        """(board, milliseconds ago) for each attempt to connect to the broker since the last call."""
         return [(str(board), int(ago_ms)) for board, ago_ms in self._control.ask("link", "attempts")]
 
     def silences(self, rules: Sequence[LinkRule]) -> bool:
@@ -183,7 +183,7 @@ class VirtualLink(_Switch):
 
 
 class VirtualBroker(_Switch):
-    """Satisfies contracts.Broker."""
+    """Implements contracts.Broker."""
 
     def kill(self, site: str | None = None) -> None:
         self._control.ask("broker", "kill", *_words(site))
@@ -232,7 +232,7 @@ def _words(site: str | None) -> tuple[str, ...]:
 
 
 class VirtualCable(_Switch):
-    """Satisfies contracts.Cable."""
+    """Implements contracts.Cable."""
 
     def unplug(self, boards: Sequence[str]) -> None:
         self._move("unplug", boards, plugged=False)
@@ -252,20 +252,20 @@ class VirtualCable(_Switch):
 
 
 class VirtualStorage(_Switch):
-    """Satisfies contracts.Storage."""
+    """Implements contracts.Storage."""
 
     def wipe(self, boards: Sequence[str]) -> None:
         self._control.ask_by_board(list(boards), "flash", "wipe-journal")
 
 
 class VirtualConditions(_Switch):
-    """Satisfies contracts.Conditions."""
+    """Implements contracts.Conditions."""
 
     def clock(self, boards: Sequence[str], *, ppm: int, ms: int) -> None:
         self._control.ask_by_board(list(boards), "clock", "adjust", str(ppm), str(ms))
 
     def looks(self, boards: Sequence[str]) -> dict[str, tuple[int, int]]:
-        """Of each board (nanoseconds of this machine's monotonic clock, milliseconds that the board counted then)."""
+        """board -> (this machine's monotonic clock in nanoseconds, the board's clock in milliseconds at that time)."""
         answer = self._control.ask_by_board(list(boards), "clock", "look")
         return {board: (1000 * answer[board]["monotonic_us"], answer[board]["counted_ms"]) for board in boards}
 
