@@ -1,4 +1,4 @@
-"""Lets functions and classes be called with the parameters that they had in the preview."""
+"""Lets functions and classes be called with the parameters that they had in the preview release."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 
 
 def called_as_then(found: Any, name: str, place: int) -> Any:
-    """A function, or a class, that takes a parameter more than it does today, and does not read it."""
+    """Wraps a function or class so that it accepts, and ignores, the removed parameter `name` at position `place`."""
     if inspect.isclass(found):
         return type(found.__name__, (found,), {"__init__": called_as_then(found.__init__, name, place)})
     signature = inspect.signature(found)
@@ -29,7 +29,7 @@ def called_as_then(found: Any, name: str, place: int) -> Any:
 
 
 def named_as_then(found: Any, names: Mapping[str, str]) -> Any:
-    """A function, or a class, whose parameters are given by the names that they had. names: then -> now."""
+    """Wraps a function or class so that it accepts its parameters' former names. names: old name -> new name."""
     if inspect.isclass(found):
         return type(found.__name__, (found,), {"__init__": named_as_then(found.__init__, names)})
     call: Callable[..., Any] = found

@@ -25,7 +25,7 @@ def _tell(self: Any, emit: Callable[..., None]) -> None:
         self.lost = None
 
 
-# What the loop and the simulator use, and the first two releases lack: module or module:class -> name -> its stand-in.
+# What the loop and the simulator need but the first two releases lack: module or module:class -> name -> substitute.
 LACKED: dict[str, dict[str, Any]] = {
     "core": {"const": int},
     "core.config:Config": {"journal_blocks": 32},

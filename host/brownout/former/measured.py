@@ -1,4 +1,4 @@
-"""What measurements of the preview offered besides `measure`, for programs that use it. places.py leads here."""
+"""What the preview's benchmarks offered besides `measure`, kept for programs that use it through places.py."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def delays_figure(delays: Sequence[int]) -> Figure:
 
 
 def ideal_rounds(boards: int, fan_out: int, draw: random.Random) -> int:
-    """Rounds of synchronous push-pull until all know."""
+    """The number of rounds of synchronous push-pull gossip until all boards are informed."""
     knows, rounds = {0}, 0
     while len(knows) < boards:
         before, rounds = frozenset(knows), rounds + 1
@@ -60,7 +60,7 @@ class Batch(NamedTuple):
 
 
 def batches(events: Sequence[BoardEvent]) -> dict[str, list[Batch]]:
-    """Board -> what it sent, in the batches in which it arrived."""
+    """Each board's events, in the batches in which they arrived."""
     found: dict[str, list[Batch]] = {event.board: [] for event in events}
     last: Counter[str] = Counter()
     for board, payload, count in ingest.messages(events):
@@ -150,13 +150,13 @@ NON_BLOCKING = replace(COMMIT, name="commit, non-blocking", loaded=("vote", "com
 
 
 def script_command(self: Workbench, script: str, *words: object, heap: str = "224k") -> list[str]:
-    """MicroPython with a script, which gets the firmware's folder and these words."""
+    """The command that runs a script in MicroPython, with the firmware's folder and `words` as its arguments."""
     command = [find_micropython(), "-X", f"heapsize={heap}", str(ON_BOARD / script), str(firmware_directory())]
     return [*command, *map(str, words)]
 
 
 def run(self: Workbench, script: str, *words: object, heap: str = "224k", within_s: float = 180.0) -> Any:
-    """What the last line that it prints says."""
+    """Runs a script and returns its last line of output, parsed as a Python literal."""
     command = script_command(self, script, *words, heap=heap)
     done = subprocess.run(command, cwd=self.folder, capture_output=True, encoding="utf-8", timeout=within_s, check=True)
     return ast.literal_eval(done.stdout.splitlines()[-1])

@@ -1,4 +1,4 @@
-"""What `Rig` had while it had a field for each kind of lab: of these, one was set. Today that is its `place`."""
+"""Restores the former fields of `Rig`: one per kind of lab, of which only one was set. `place` has replaced them."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import functools
 from importlib import import_module
 from typing import Any
 
-# Field -> where the class of such a place is. The first that somebody gives counts.
+# Field -> (module, class) of that kind of place. If several fields are given, the first one listed here wins.
 FIELDS = {
     "chip": ("labs.emulated", "ChipSpec"),
     "simulated": ("labs.simulated", "SimSpec"),
@@ -30,7 +30,7 @@ def _field(name: str) -> property:
 
 
 def complete(rig: Any) -> None:
-    """Give the class `Rig` these members, and let it be made, and replaced, by these fields."""
+    """Adds the former members to the class `Rig`, and lets its constructor and `replace` accept the former fields."""
     others: dict[str, Any] = {
         "lab": lambda self: self.place.directory if isinstance(self.place, _class_of("lab")) else None,
         "made": lambda self: self.place if self.place.made else None,

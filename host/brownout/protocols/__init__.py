@@ -1,6 +1,6 @@
-"""What the host knows of protocols: their messages, events, operations and votes.
+"""The host's knowledge of protocols: their messages, events, operations and votes.
 
-The check that lies in a protocol's own folder is a module of this package, too: `brownout.protocols.check_work`.
+The check in a protocol's own folder is also a module of this package, such as `brownout.protocols.check_work`.
 """
 
 from .. import resources

@@ -1,4 +1,4 @@
-"""Writes protocols to learn from, as they ship, or with a bug that they are known for. Must not run them."""
+"""Writes out example protocols, either as shipped or with one of their known bugs. Must not run them."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ from .. import resources
 from ..errors import UsageError
 from .skeleton import make_folder
 
-BUGS = "bugs.toml"  # beside an example
+BUGS = "bugs.toml"  # in each example's folder
 
 
 def bugs_of(name: str) -> dict[str, dict[str, Any]]:
-    """Name -> the bug, as its file has it. change: (text, what stands there instead) of each place."""
+    """Returns an example's bugs by name. A bug's `change` is a list of (old text, new text)."""
     document = tomllib.loads((resources.examples()[name] / BUGS).read_text(encoding="utf-8"))
     return {bug["name"]: bug for bug in document["bug"]}
 
 
 def new_example(name: str, folder: Path, bug: str | None = None) -> list[Path]:
-    """Write the files of an example into a new folder; the files. UsageError where there is none, or no such bug."""
+    """Writes an example into a new folder and returns its files. Raises UsageError for an unknown example or bug."""
     if name not in resources.examples():
         raise UsageError(f"{name!r}: no example; allowed: {', '.join(resources.examples())}")
     bugs = bugs_of(name)
@@ -38,7 +38,7 @@ def new_example(name: str, folder: Path, bug: str | None = None) -> list[Path]:
 
 
 def patched(text: str, changes: list[list[str]]) -> str:
-    """The text with each change made; ValueError where one does not fit exactly one place."""
+    """Applies the changes to the text. Raises ValueError unless each old text occurs exactly once."""
     for old, new in changes:
         if text.count(old) != 1:
             raise ValueError(f"stands there {text.count(old)} times: {old!r}")

@@ -1,6 +1,6 @@
-"""What a protocol of one's own imports and asks of rows, against what boards have: the simulator has far more.
+"""Checks that a user's protocol uses only the modules and schema rows that boards have. The simulator has far more.
 
-Refused before a run, on every rung, with the line and what there is instead. Must not run the protocol.
+A violation is refused before the run, on every rung, with its line and an alternative. Must not run the protocol.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ from brownout_node.core import schema
 
 from ..errors import UsageError
 
-MODULES = {  # all that a protocol imports beside the firmware's files: the same everywhere, and without any effect
+MODULES = {  # all that a protocol may import besides the firmware: the same everywhere, and free of side effects
     "binascii": {"a2b_base64", "b2a_base64", "crc32", "hexlify", "unhexlify"},
     "hashlib": {"md5", "sha1", "sha256"},
     "micropython": {"const"},
     "struct": {"calcsize", "pack", "pack_into", "unpack", "unpack_from"},
 }
-INSTEAD = {  # also of single names that lack in a module which is there
+INSTEAD = {  # suggested alternatives to modules, and to single names that an allowed module lacks
     "__future__": "leave it out, with the annotations that need it",
     "abc": "a plain class",
     "array": "a list, or a bytearray",
@@ -47,8 +47,8 @@ INSTEAD = {  # also of single names that lack in a module which is there
     "uuid": "node.random(name)",
 }
 CONTRACT = "struct, hashlib, binascii, micropython.const, and the firmware's files beside core/node.py"
-TABLES = ("MESSAGES", "EVENTS", "OPERATIONS", "STATUSES", "VOTES", "ABOUT")  # rows are for hosts; boards keep a part
-# What schema.py numbers for a protocol that boards may not have loaded: its name there -> the protocol.
+TABLES = ("MESSAGES", "EVENTS", "OPERATIONS", "STATUSES", "VOTES", "ABOUT")  # for the host; boards keep only a part
+# Constants in schema.py that belong to a protocol which boards may not have loaded: name -> that protocol.
 KINDS = {
     name.upper(): protocol
     for first, protocol in ((16, "membership"), (32, "gossip"), (48, "vote"))
@@ -58,7 +58,7 @@ KINDS = {
 
 
 def check_imports(file: str, source: str) -> None:
-    """UsageError where `source`, the text of `file`, imports more than the contract has; what may fail is let be."""
+    """Raises UsageError if `source` has a forbidden import. Imports in a `try` that catches ImportError are allowed."""
     for line, name in _imported(_tree(source)):
         module, _, part = name.partition(".")
         module = module.removeprefix("u") if module.removeprefix("u") in MODULES else module
@@ -69,9 +69,9 @@ def check_imports(file: str, source: str) -> None:
 
 
 def check_rows(file: str, source: str, loaded: Collection[str]) -> None:
-    """UsageError where it asks for what is left out on boards: rows, and kinds of protocols that are not `loaded`.
+    """Raises UsageError if `source` uses what boards lack: tables of rows, or kinds of protocols that are not `loaded`.
 
-    Numbers of schema.py stand in the code itself there, so they have to be asked for as `schema.NAME`.
+    The build inlines the constants of schema.py, so they must be written as `schema.NAME`.
     """
     nodes = list(ast.walk(_tree(source)))
     beside = [node for node in nodes if isinstance(node, ast.ImportFrom) and node.level]
@@ -83,7 +83,7 @@ def check_rows(file: str, source: str, loaded: Collection[str]) -> None:
 
 
 def _missing(node: ast.AST, loaded: Collection[str]) -> str:
-    """What they lack, and what there is instead."""
+    """Describes what boards lack for this node, and the alternative; "" if they lack nothing."""
     if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load) and node.id in TABLES:
         return f"{node.id}, which is for the host; write out its numbers here"
     if isinstance(node, ast.ImportFrom) and node.level:
@@ -102,7 +102,7 @@ def _missing(node: ast.AST, loaded: Collection[str]) -> str:
 
 
 def _tree(source: str) -> ast.Module:
-    """An empty one where it cannot be read: whoever runs it says so."""
+    """Parses `source`. Returns an empty module if that fails, since the error is reported when the file is run."""
     try:
         return ast.parse(source)
     except (SyntaxError, ValueError, RecursionError):
@@ -110,7 +110,7 @@ def _tree(source: str) -> ast.Module:
 
 
 def _imported(node: ast.AST) -> Iterator[tuple[int, str]]:
-    """(line, module or module.name) of all that is imported from outside the firmware."""
+    """Yields (line, module or module.name) for each absolute import whose failure is not caught."""
     if isinstance(node, ast.Import):
         yield from ((node.lineno, alias.name) for alias in node.names)
     elif isinstance(node, ast.ImportFrom) and not node.level:

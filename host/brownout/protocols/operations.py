@@ -1,7 +1,7 @@
-"""What clients ask for: how the key, value and expectation of each operation are drawn.
+"""Client operations: how the key, value and expected value of each one are generated ("drawn").
 
-A protocol's file says it of its own operations, in OPERATIONS. An operation without a row is drawn as a write of a
-value that is unique. Must not know what an answer means for a verdict.
+A protocol describes its own operations in OPERATIONS. An operation without a description is drawn like a write of a
+unique value. Must not know what an answer means for a verdict.
 """
 
 from __future__ import annotations
@@ -12,14 +12,17 @@ from dataclasses import dataclass
 from typing import Any
 
 LOG_OPERATIONS = ("put", "get", "cas")
-GOSSIP_OPERATIONS = ("write", "delete")  # drawn as rumours, at a rate of their own
-UNASKED = ("read",)  # of one board alone: nothing follows from the answer
+GOSSIP_OPERATIONS = ("write", "delete")  # generated as rumours, at their own rate
+UNASKED = ("read",)  # a read of one board's local state, whose answer proves nothing
 
 
 @dataclass(frozen=True)
 class Turn:
-    """What an operation is drawn from. keys: how many; seen: what this client saw last, by key; begun: how often it has
-    been asked for in this run.
+    """The context in which an operation is drawn.
+
+    keys: the number of keys.
+    seen: the value that this client last saw for each key.
+    begun: how many times the operation has been requested in this run.
     """
 
     random: random.Random
@@ -39,7 +42,7 @@ def unique(turn: Turn, _key: str) -> str:
 
 
 def seen(turn: Turn, key: str) -> str | None:
-    """What the client saw last of the key."""
+    """The value that the client last saw for the key."""
     return turn.seen.get(key)
 
 
@@ -49,18 +52,23 @@ def numbered(turn: Turn) -> str:
 
 @dataclass(frozen=True)
 class ClientOperation:
-    """One operation. key, value, expected: how they are drawn; None where it has none.
+    """How clients use one operation.
 
-    again: boards carry a request out once, so it may be asked again; elsewhere: of another board, too. weight: its
-    share where a campaign gives no mix; 0 where it has to be named. closing: whether it reads all keys once more after
-    the run. edges: values at the edges of what it takes, where those of texts (null, empty, longest) mean nothing to
-    it. amounts: whether an answer begins with how much there is, which is an edge as well. takes: whether it lessens
-    what a board holds. mends: whether boards may serve nobody until somebody asks for it. form: a regular expression
-    of its values; empty where boards take any text, and null. further: the value of a read that goes on where that one
-    ended, or of the first one; None at the end. means: the operation of a model that it is; see workloads/. stays: a
-    client always asks the same board. learns: what a client keeps in `seen` of the operation once it has succeeded.
-    after: the operation that a client does instead, as long as it has nothing in `seen` under that name. begins:
-    the values with which the closing reads begin, given the operations so far; then `further` only goes on from them.
+    key, value, expected: the functions that draw them; None if the operation has no such argument.
+    again: boards execute each request only once, so it may be retried. elsewhere: also on another board.
+    weight: its share if a campaign gives no mix; 0 if a campaign has to name it.
+    closing: whether it is used to read all keys after the run.
+    edges: its boundary values, if those of text (null, empty, longest) do not apply.
+    amounts: whether an answer begins with the current amount, which is a boundary value too.
+    takes: whether it reduces an amount that a board holds.
+    mends: whether boards may be unable to serve any client until this operation is requested.
+    form: a regular expression for its values; empty if boards accept any text and null.
+    further: returns the value for a read that continues the given one, or for the first read; None at the end.
+    means: the corresponding operation of a model; see workloads/.
+    stays: whether a client always asks the same board.
+    learns: returns what a client stores in `seen` once the operation has succeeded.
+    after: the operation that a client does instead, until `seen` has an entry under that name.
+    begins: given the operations so far, returns the values of the first closing reads; `further` only continues them.
     """
 
     name: str
@@ -89,7 +97,7 @@ def all_keys(count: int) -> list[str]:
 
 
 def amount(turn: Turn, _key: str) -> str:
-    """What is added to a counter, or taken from it."""
+    """An amount to add to a counter or subtract from it."""
     return str(turn.random.choice((-3, -2, -1, 1, 2, 3, 5, 8)))
 
 
@@ -99,24 +107,24 @@ def element(turn: Turn, _key: str) -> str:
 
 
 def colour(turn: Turn, _key: str) -> str:
-    """One of three, for clients that want different ones."""
+    """One of three colours, so that clients want different values."""
     return turn.random.choice(("red", "green", "blue"))
 
 
 def transfer(turn: Turn, key: str) -> str:
-    """To another account, and how much; now and then more than there is."""
+    """Another account and an amount, which sometimes exceeds the balance."""
     others = [other for other in all_keys(turn.keys) if other != key]
     target = turn.random.choice(others) if others else f"{key}-2"
     return f"{target}:{turn.random.choice((1, 2, 5, 10, 20, 60))}"
 
 
 def voter(turn: Turn) -> str:
-    """A board's number, as bonds name it; where boards are fewer than keys it may be nobody's."""
+    """A board's number, as used in bonds. If there are fewer boards than keys, that board may not exist."""
     return str(1 + turn.random.randrange(turn.keys))
 
 
 def stake(turn: Turn, _key: str) -> str:
-    """How much moves; now and then more than there is."""
+    """An amount of stake to move, which is sometimes more than is available."""
     return str(turn.random.choice((1, 2, 3, 5, 8, 13, 30)))
 
 
@@ -126,7 +134,7 @@ DRAWS: Mapping[str, Callable[..., Any]] = {
 
 
 def row(name: str, told: Mapping[str, Any]) -> ClientOperation:
-    """The row of an operation as a protocol's file has it, where draws stand by their names."""
+    """Builds a ClientOperation from its description in a protocol's file, which names its draws as strings."""
     drawn = {part: DRAWS[told[part]] for part in ("key", "value", "expected") if told.get(part)}
     return ClientOperation(name, **{**told, **drawn})
 

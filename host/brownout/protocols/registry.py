@@ -1,8 +1,8 @@
-"""What the host knows of the firmware's protocols: their rows on the wire, and all that others ask of them.
+"""The host's registry of protocols: their schema rows, and the properties that other tools query.
 
-A protocol is a file with a PROTOCOL: one of the firmware's, which is loaded when somebody first asks for it, or a
-file of your own that a campaign names and `add` takes in. The rows of its module join those of the schema here, so that
-telemetry, proxies and clients know them. Must not know what a protocol promises; checkers do.
+A protocol is a file that defines PROTOCOL. It is either part of the firmware, and loaded on first use, or a user's file
+that a campaign names and `add` registers. Its rows are merged with those of the schema here, so that telemetry, proxies
+and clients know them. Must not know what a protocol guarantees; that is for the checkers.
 """
 
 from __future__ import annotations
@@ -37,13 +37,17 @@ Row = tuple[int, str, str]
 
 @dataclass(frozen=True)
 class Protocol:
-    """All that others ask of a protocol. Whoever wants to know which ones do something asks `protocols_that`.
+    """The properties of a protocol. Use `protocols_that` to find the protocols that have a given property.
 
-    operations: what clients may ask for. messages: numbers of its own kinds. hears: the kinds that it acts on. options:
-    OPTIONS as its module has them. keys: whether it signs messages. acts_as: whose place it takes on a board; it has
-    that one's row, too. source: the text of one of your own; None for those of the firmware. votes: see votes.py.
-
-    What follows stands in its file, as a table ABOUT that hosts read and boards do without.
+    operations: the operations that clients may request.
+    options: its module's OPTIONS.
+    keys: whether it signs messages.
+    source: the source text of a user's protocol; None for those of the firmware.
+    messages: the numbers of its own message kinds.
+    hears: the names of the message kinds that it handles.
+    acts_as: the protocol that it replaces on a board, and whose default properties it inherits.
+    votes: see votes.py.
+    The other fields come from the table ABOUT in its file, which only the host reads.
     """
 
     name: str
@@ -55,24 +59,24 @@ class Protocol:
     hears: tuple[str, ...] = ()
     acts_as: str = ""
     votes: votes.Rows = ()
-    decides: bool = False  # heights, each in rounds of votes: all that clients ask for goes that way
-    changes: str = ""  # events that tell of a change of what all boards come to share
-    holds: str = ""  # the event by which a board tells, soon after each boot, what is on it alone
-    told: str = ""  # events that are worth a line on the live page
-    leads: str = ""  # the event by which a board tells that it leads, where that is not its proposal
-    slow: bool = False  # whether all is well shows seconds after the last fault
-    weighs: bool = False  # its log moves the voters' weights
-    refuses: bool = False  # what boards could do, where something is wrong or they are about to go
-    restores: bool = False  # boards that take back a saved state lose their vote by it
-    malice: bool = False  # boards that have it can turn malicious
-    same: bool = False  # all boards come to hold the same, by their digests
+    decides: bool = False  # it decides heights in rounds of votes, and all client operations go through them
+    changes: str = ""  # events that report a change to the replicated state
+    holds: str = ""  # the event that reports a board's unreplicated state, soon after each boot
+    told: str = ""  # events that get a line on the live page
+    leads: str = ""  # the event that shows that a board leads, if that is not its proposal
+    slow: bool = False  # it takes seconds after the last fault to see whether it has recovered
+    weighs: bool = False  # its log changes the voters' weights
+    refuses: bool = False  # boards refuse work that they could do, if something is wrong or they are leaving
+    restores: bool = False  # boards that restore a saved state lose their right to vote
+    malice: bool = False  # boards that run it can turn malicious
+    same: bool = False  # all boards converge on the same state, judged by their digests
     # For searches.
-    chance: bool = False  # answers wait for luck
-    loud: bool = False  # boards send several times what others do
-    bounded: bool = False  # what it has in the journal is no more than the bounds in config.py allow
-    roomy: bool = False  # it does not work with the least of these bounds
-    hasty: Mapping[str, int] = field(default_factory=dict)  # options with which much happens in a short run
-    small: Mapping[str, int] = field(default_factory=dict)  # options with which its stores are soon full
+    chance: bool = False  # the time to an answer depends on luck
+    loud: bool = False  # it sends several times as much as other protocols
+    bounded: bool = False  # its data in the journal stays within the bounds in config.py
+    roomy: bool = False  # it does not work with the smallest values of these bounds
+    hasty: Mapping[str, int] = field(default_factory=dict)  # options that make a lot happen in a short run
+    small: Mapping[str, int] = field(default_factory=dict)  # options that make its stores fill up quickly
 
     @property
     def proposing(self) -> tuple[str, ...]:
@@ -82,7 +86,7 @@ class Protocol:
 
 _HEADS = ("name", "operations", "options", "keys", "source", "messages", "hears", "acts_as", "votes")
 ABOUT = tuple(row.name for row in fields(Protocol) if row.name not in _HEADS)
-# Of those that every board loads unless a campaign says otherwise; they say no more on boards than these need.
+# The properties of the default protocols. They are kept here so that their files hold only what boards need.
 _OF_DEFAULT: Mapping[str, Mapping[str, Any]] = {
     "membership": {"bounded": True},
     "gossip": {"changes": "written merged", "bounded": True},
@@ -100,7 +104,7 @@ _OF_DEFAULT: Mapping[str, Mapping[str, Any]] = {
 
 
 class _Protocols(UserDict[str, Any]):
-    """Name -> Protocol. One of the firmware's is loaded when somebody first asks for it."""
+    """Name -> Protocol. The firmware's protocols are loaded on first access."""
 
     _loading = threading.RLock()
 
@@ -117,7 +121,7 @@ class _Protocols(UserDict[str, Any]):
 
 
 class _Rows(dict[Any, Any]):
-    """What is not there yet may belong to a protocol that nobody has loaded."""
+    """A table that loads all protocols when a key is missing, since the key may belong to one of them."""
 
     def __missing__(self, key: Any) -> Any:
         PROTOCOLS.load_all()
@@ -126,32 +130,32 @@ class _Rows(dict[Any, Any]):
         raise KeyError(key)
 
 
-# What is known by now. These objects stay and only what is in them changes, so others may hold on to them.
+# The rows registered so far. These objects are only modified in place, so other modules may keep references to them.
 MESSAGES: dict[int, Row] = _Rows()
 EVENTS: dict[int, Row] = _Rows()
 OPERATIONS: dict[int, str] = _Rows()
 MESSAGE_IDS: dict[str, int] = _Rows()
 OPERATION_IDS: dict[str, int] = _Rows()
 PROTOCOLS = _Protocols()
-# Event -> (what it tells whoever watches boards at work, of which protocol): a height's PROPOSAL or DECISION, CHANGE of
-# what all come to share, HOLDS of what a board alone has.
+# Event -> (its meaning for live views, its protocol). The meaning is a height's PROPOSAL or DECISION, a CHANGE to the
+# replicated state, or HOLDS for a board's unreplicated state.
 NEWS: dict[str, tuple[str, str]] = {}
 CHANGE, HOLDS = "change", "holds"
-# Event -> protocol, of those that decide no heights: the board that told it last is whom `proposer` selects.
+# Event -> protocol, for protocols without heights. The selector `proposer` picks the board that emitted it last.
 LEADS: dict[str, str] = {}
 _clients: dict[str, ClientOperation] = {row.name: row for row in operations.OF_DEFAULT}
 HOSTS = (schema.COMMAND, schema.REPLY, schema.TRAP, schema.DESCRIBE, schema.TELEMETRY_ACK)  # the host's messages
-# Table of a protocol's module -> what is known of all by number, and number by name.
+# Name of a table in a protocol's module -> (all registered rows by number, their numbers by name).
 TABLES: dict[str, tuple[dict[int, Any], dict[str, int]]] = {
     "MESSAGES": (MESSAGES, MESSAGE_IDS),
     "EVENTS": (EVENTS, {}),
     "OPERATIONS": (OPERATIONS, OPERATION_IDS),
 }
-_owners: dict[tuple[str, Any], str] = {}  # (table, number or name) -> the file that has it
+_owners: dict[tuple[str, Any], str] = {}  # (table, number or name) -> the file that defines it
 
 
 def _take_rows(place: str, module: Any) -> None:
-    """Put a module's rows into the tables. UsageError where a number or a name is taken, or an event has a list."""
+    """Registers a module's rows. Raises UsageError if a number or name is taken, or an event has a list field."""
     for row in getattr(module, "EVENTS", ()):
         if "[" in row[2]:
             raise UsageError(f"{place}: EVENTS: {row[1]!r} has a list; the host reads flat events, emit one an element")
@@ -207,9 +211,9 @@ def _take(name: str, module: ModuleType, file: str | None = None, source: str | 
 
 
 def _told(place: str, module: ModuleType, source: str | None) -> dict[str, tuple[int, Any]]:
-    """(line, value) of what a protocol's file says for hosts.
+    """Returns {name: (line, value)} for the tables in a protocol's file that are meant for the host.
 
-    Where boards have the firmware of another release, which may say less, today's file counts.
+    If the boards run firmware of another release, whose file may lack some of this, the current file is used instead.
     """
     names = ("ABOUT", "VOTES", "OPERATIONS")
     said = {name: (0, value) for name, value in vars(module).items() if name in names}
@@ -225,7 +229,7 @@ def _take_firmware() -> None:
     _take_rows("schema.py", schema)
     _take_rows("transport/routes.py", routes)
     codec.learn(routes)
-    folders = resources.protocol_folders()  # of which a firmware that somebody copied may lack some
+    folders = resources.protocol_folders()  # a user's copy of the firmware may lack some of these
     core.__path__ += [str(folder) for folder in folders if str(folder) not in core.__path__]
     files = [file for file in Path(core.__path__[0]).glob("*.py") if b"\nPROTOCOL = " in file.read_bytes()]
     files += [file for folder in core.__path__[1:] if (file := Path(folder, f"{Path(folder).name}.py")).exists()]
@@ -235,12 +239,15 @@ def _take_firmware() -> None:
 
 
 def add(file: str, source: str, beside: Collection[str] = ()) -> str:
-    """Take in the protocol in `source`, the text of `file`; its name. The same text again changes nothing.
+    """Registers a user's protocol and returns its name. Registering the same text again changes nothing.
 
-    beside: the files of the same campaign that were taken in before it. It becomes a module beside the firmware's, so
-    that `from . import codec, schema` works as on a board. Protocols that other campaigns brought make way: one process
-    may carry out several, and two versions of one. UsageError where it cannot be imported, is no protocol, or takes a
-    name or a number of the firmware's or of one `beside`.
+    source: the text of `file`.
+    beside: the files of the same campaign that were registered before it.
+
+    The protocol becomes a module in the firmware's package, so that `from . import codec, schema` works as on a board.
+    Conflicting protocols from other campaigns are removed, because one process may run several campaigns, or two
+    versions of a protocol. Raises UsageError if the file cannot be imported, is not a protocol, or uses a name or
+    number that belongs to the firmware or to a file in `beside`.
     """
     name = Path(file).stem
     known = PROTOCOLS.get(name)
@@ -248,7 +255,7 @@ def add(file: str, source: str, beside: Collection[str] = ()) -> str:
         return name
     if known is not None and known.source is not None and file not in beside:
         _forget(name)
-    PROTOCOLS.load_all()  # whose rows must not be its own
+    PROTOCOLS.load_all()  # so that clashes with their rows are detected
     full_name = f"{core.__name__}.{name}"
     if name in PROTOCOLS or importlib.util.find_spec(full_name) is not None:
         raise UsageError(f"{file}: there is a protocol or a file {name} already; call it otherwise")
@@ -269,7 +276,7 @@ def add(file: str, source: str, beside: Collection[str] = ()) -> str:
 
 
 def take_host(name: str, module: ModuleType) -> None:
-    """Take in a protocol of the host's, which boards of this process load as they load the firmware's."""
+    """Registers a protocol defined by the host, so that boards in this process can load it like any other."""
     full_name = f"{core.__name__}.{name}"
     if sys.modules.get(full_name) is module:
         return
@@ -282,7 +289,7 @@ def take_host(name: str, module: ModuleType) -> None:
 
 
 def _in_the_way(module: ModuleType, beside: set[str]) -> list[str]:
-    """The names of other campaigns' own protocols that have a number or a name of this module's rows."""
+    """The user protocols from other campaigns that share a row's number or name with this module."""
     taken = {
         Path(_owners[table, key]).stem
         for table in TABLES
@@ -294,7 +301,7 @@ def _in_the_way(module: ModuleType, beside: set[str]) -> list[str]:
 
 
 def _forget(name: str) -> None:
-    """Make a protocol of one's own unknown again, with its rows; those of the firmware stay for good."""
+    """Unregisters a user's protocol and its rows. The firmware's protocols are never unregistered."""
     module = sys.modules.pop(f"{core.__name__}.{name}")
     del PROTOCOLS[name]
     for event in [event for event, (_, owner) in NEWS.items() if owner == name]:
@@ -308,7 +315,7 @@ def _forget(name: str) -> None:
             _clients.pop(row[1], None)
             for key in row[:2]:
                 del _owners[table, key]
-    # A board never forgets a protocol, so its codec has no function for it that would take heap there.
+    # Boards never unload a protocol, so the codec has no function for this: it would only waste their heap.
     for table, tables, specs in (
         ("MESSAGES", codec._message_tables, codec.messages),
         ("EVENTS", codec._event_tables, codec._events),
@@ -320,7 +327,7 @@ def _forget(name: str) -> None:
 
 
 def run_source(file: str, source: str, module: ModuleType) -> None:
-    """Run a module's text in it; UsageError names the file, and the line where there is one."""
+    """Executes `source` in `module`. On an error, raises UsageError with the file and, if known, the line."""
     try:
         exec(compile(source, file, "exec"), module.__dict__)
     except SyntaxError as error:
@@ -330,15 +337,15 @@ def run_source(file: str, source: str, module: ModuleType) -> None:
 
 
 def line_of(error: Exception, file: str) -> str:
-    """FILE:LINE, the last one of that file that the error came through."""
+    """FILE:LINE of the innermost frame of the error's traceback that is in `file`; just FILE if there is none."""
     lines = [frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.filename == file]
     return f"{file}:{lines[-1]}" if lines else file
 
 
 def blamed(error: BaseException) -> str | None:
-    """FILE:LINE of somebody's own protocol or check that an error came through; None where it is none of theirs.
+    """FILE:LINE of the innermost traceback frame that is in a user's protocol or check, or None.
 
-    Their texts are run under their bare names, and nothing else is.
+    Those files are recognised by their names: only they are compiled without a directory.
     """
     frames = [
         frame for frame in traceback.extract_tb(error.__traceback__) if Path(frame.filename).name == frame.filename
@@ -351,7 +358,7 @@ _take_firmware()
 
 
 def protocols_that(do: Callable[[Protocol], object], names: Iterable[str]) -> tuple[str, ...]:
-    """Those of them that do so. Somebody's own, of a run that is only looked at, are not known to do anything."""
+    """The `names` for which `do` is true. Unregistered ones, such as a user's protocol in a stored run, never match."""
     return tuple(name for name in names if name in PROTOCOLS and do(PROTOCOLS[name]))
 
 
@@ -360,7 +367,7 @@ def own_among(names: Iterable[str]) -> tuple[str, ...]:
 
 
 def steps_of(plan: Mapping[str, Any]) -> dict[str, votes.Step]:
-    """Event -> step, of the protocols that the plan's boards load."""
+    """Returns {event: step} for the protocols that the plan's boards load."""
     sources = {Path(file).stem: (file, text) for file, text in plan.get("sources", {}).items()}
     found: dict[str, votes.Step] = {}
     for name in plan.get("protocols", DEFAULT):
@@ -372,13 +379,13 @@ def steps_of(plan: Mapping[str, Any]) -> dict[str, votes.Step]:
 
 
 def requesting() -> tuple[str, ...]:
-    """The events that name a client's request, of the protocols that are loaded."""
+    """The events of the loaded protocols that identify a client's request."""
     rows = ((event, {field.partition(":")[0] for field in fields.split()}) for _, event, fields in EVENTS.values())
     return tuple(event for event, fields in rows if {"client", "request"} <= fields)
 
 
 def operations_of(protocols: Iterable[str]) -> tuple[str, ...]:
-    """What clients may ask of boards that have loaded these."""
+    """The operations that clients may request from boards that run these protocols."""
     return tuple(dict.fromkeys(operation for name in protocols for operation in PROTOCOLS[name].operations))
 
 
@@ -394,7 +401,7 @@ def _rows_of(name: str, table: str) -> Sequence[Any]:
 
 
 def row_of(name: str) -> ClientOperation:
-    """How clients ask for that operation; a row that knows nothing of it where its protocol has none."""
+    """How clients generate that operation. If its protocol does not say, a default that is never retried."""
     return _clients.get(name) or ClientOperation(name, again=False)
 
 
@@ -417,18 +424,18 @@ def closing_reads(names: Iterable[str], keys: int) -> list[tuple[str, str]]:
 
 
 def messages_of(protocols: Iterable[str]) -> list[str]:
-    """The kinds of messages that boards with these may send each other."""
+    """The message kinds that boards with these protocols may send each other."""
     shared = [name for number, name, _ in schema.MESSAGES if number not in HOSTS]
     return shared + [MESSAGES[number][1] for name in protocols for number in PROTOCOLS[name].messages]
 
 
 def lone_config(settings: Mapping[str, Any]) -> Any:
-    """The configuration of a board by itself: these settings, and else the firmware's defaults."""
+    """The configuration of a one-board cluster, with these settings and otherwise the firmware's defaults."""
     return Config({"cluster": 0, "board": 1, "bed": "bed", "seed": 0, "roster": [[1, "b1", 1]], **settings})
 
 
 def check_options(protocols: Sequence[str], options: Mapping[str, Mapping[str, int]]) -> None:
-    """Raises ConfigError, with the words that a board would use."""
+    """Checks the protocols' names and options. Raises ConfigError with the message that a board would give."""
     config = lone_config(configuration(protocols, options))
     for name in protocols:
         if name not in PROTOCOLS:
@@ -437,21 +444,21 @@ def check_options(protocols: Sequence[str], options: Mapping[str, Mapping[str, i
 
 
 def configuration(protocols: Sequence[str], options: Mapping[str, Mapping[str, int]]) -> dict[str, Any]:
-    """What config.json says of the protocols, besides keys."""
+    """The entries of config.json for the protocols and their options, without the keys."""
     chosen = {name: dict(options[name]) for name in options}
     return {"protocols": list(protocols), **({"options": chosen} if chosen else {})}
 
 
 def keys_of(protocols: Iterable[str], seed: int, board: int, boards: Iterable[int]) -> dict[str, Any]:
-    """What config.json says of keys: those of `board`, where one of the protocols signs what it sends."""
+    """The `keys` entry of `board`'s config.json; empty unless one of the protocols signs its messages."""
     signed = any(name in PROTOCOLS and PROTOCOLS[name].keys for name in protocols)
     return {"keys": pairwise_keys(seed, board, boards)} if signed else {}
 
 
 def pairwise_keys(seed: int, board: int, boards: Iterable[int]) -> list[list[Any]]:
-    """[other board, key in hexadecimal] for each other one; both of a pair get the same, nobody else does.
+    """Returns [peer, key in hexadecimal] for each peer. Only the two boards of a pair share that key.
 
-    They follow from the run's seed: they keep boards apart from each other, not from who reads the plan.
+    The keys are derived from the run's seed, so they are secret from other boards, but not from a reader of the plan.
     """
     rows: list[list[Any]] = []
     for other in sorted(set(boards) - {board}):

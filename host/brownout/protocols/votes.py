@@ -1,12 +1,12 @@
-"""Which events are proposals, votes and decisions: one table for every protocol, which all pictures of a run go by.
+"""Says which events are proposals, votes and decisions. Each protocol has one such table, used by all diagrams.
 
 A row is (event, step, subject, round, value):
-  step     "proposal", "decision", or what a vote is called; "{field}" in it stands for what that field says
-  subject  the fields that together name what is decided; `teller` stands for the number of the board that tells it
+  step     "proposal", "decision", or the name of a vote; "{field}" in it is replaced by that field's value
+  subject  the fields that together identify what is decided; `teller` means the number of the reporting board
   round    the field that counts the attempts at one subject, or ""
-  value    the field that says what for, or "=word" where the event itself does; `teller` for who tells, as who leads
-A protocol of one's own has such rows as VOTES in its file. They are read as text, so that whoever only looks at a run
-runs nothing of it. Must not judge.
+  value    the field with the value, or "=word" if the event implies it; `teller` if it is the reporting board itself
+A user's protocol defines these rows as VOTES. They are parsed from the source text, so that viewing a run executes none
+of the protocol's code. Must not judge a run.
 """
 
 from __future__ import annotations
@@ -24,17 +24,17 @@ PROPOSAL = "proposal"
 DECISION = "decision"
 TELLER = "teller"
 HEIGHT = ("height",)  # the subject of a log, whose heights follow each other
-MOST_VOTES = 6  # different names of votes that pictures have room for
+MOST_VOTES = 6  # the number of distinct vote names that diagrams have room for
 Rows = tuple[tuple[str, str, str, str, str], ...]
 
 NAME = r"[a-z][a-z0-9_]*"
-# Of the five parts. What passes may stand in a query as it is.
+# Patterns for the five parts of a row. Text that matches is safe to put into a query unescaped.
 SHAPES = (NAME, rf"[a-z][a-z0-9_ -]*(\{{{NAME}\}})?", rf"{NAME}( {NAME})*", rf"({NAME})?", rf"=?{NAME}")
 
 
 @dataclass(frozen=True)
 class Step:
-    """What one kind of event says in the decisions of `protocol`."""
+    """The role of one kind of event in the decisions of `protocol`."""
 
     protocol: str
     event: str
@@ -45,7 +45,7 @@ class Step:
 
     @cached_property
     def head(self) -> str:
-        """The step's name up to the field that it ends with."""
+        """The step's name without its trailing "{field}"."""
         return self.name.partition("{")[0]
 
     @cached_property
@@ -60,12 +60,12 @@ class Step:
         return self.name if self.part is None else f"{self.head}{fields.get(self.part)}"
 
     def subject_in(self, fields: Mapping[str, Any], teller: Any) -> tuple[Any, ...]:
-        if len(self.subject) == 1 and self.subject[0] != TELLER:  # nearly always, and of every vote of a run
+        if len(self.subject) == 1 and self.subject[0] != TELLER:  # the fast path: this runs for every vote of a run
             return (fields.get(self.subject[0]),)
         return tuple(teller if name == TELLER else fields.get(name) for name in self.subject)
 
     def value_in(self, fields: Mapping[str, Any], board: str | None = None) -> str | None:
-        """What it was for, as text; None for nothing. board: the name of the one that tells."""
+        """The value voted for, as text; None for a nil vote. board: the name of the reporting board."""
         value = board if self.value == TELLER else fields.get(self.value)
         if value is None:
             return self.value[1:] if self.value[0] == "=" else None
@@ -75,7 +75,7 @@ class Step:
 
 
 def in_queries(steps: Mapping[str, Step]) -> tuple[str, str]:
-    """(the events, the name of an event's step) as SQL on a table with `kind` and `fields`."""
+    """Returns SQL for (the list of events, the name of an event's step), for a table with `kind` and `fields`."""
     cases = [
         f"WHEN '{event}' THEN '{step.head}'" + (f" || (fields->>'{step.part}')" if step.part else "")
         for event, step in steps.items()
@@ -85,7 +85,7 @@ def in_queries(steps: Mapping[str, Step]) -> tuple[str, str]:
 
 
 def in_order(steps: Iterable[Step], seen: Iterable[str]) -> list[str]:
-    """The names of votes, as the rows have them, "vote 2" after "vote 1"; those that hold a field only if `seen`."""
+    """Vote names in the order of the rows, "vote 2" after "vote 1". Names with a "{field}" appear only if `seen`."""
     votes = [step for step in steps if step.is_vote]
     fixed = [step.name for step in votes if step.part is None]
     heads = {step.head: place for place, step in enumerate(votes)}
@@ -98,14 +98,14 @@ def in_order(steps: Iterable[Step], seen: Iterable[str]) -> list[str]:
 
 
 class _Nameless(ast.NodeTransformer):
-    """Numbers stand in rows by their names, and say nothing here."""
+    """Replaces names with None. Rows refer to their numbers by name, and those numbers are not needed here."""
 
     def visit_Name(self, node: ast.Name) -> ast.Constant:
         return ast.Constant(None)
 
 
 def written(file: str, source: str, *names: str) -> dict[str, tuple[int, Any]]:
-    """(line, value) of each of these names that `source`, the text of `file`, gives a value. Nothing of it is run."""
+    """Returns {name: (line, value)} for those `names` that `source` assigns at the top level, without running it."""
     try:
         body = ast.parse(source).body
     except (SyntaxError, ValueError, RecursionError) as error:
@@ -123,12 +123,12 @@ def written(file: str, source: str, *names: str) -> dict[str, tuple[int, Any]]:
 
 
 def read(file: str, source: str) -> Rows:
-    """The rows of VOTES in `source`, the text of `file`. UsageError where they are none."""
+    """Returns the rows of VOTES in `source`, the text of `file`. Raises UsageError if they are malformed."""
     return checked(file, *written(file, source, "VOTES").get("VOTES", (0, ())))
 
 
 def checked(file: str, line: int, rows: Any) -> Rows:
-    """The same rows. UsageError where one is none."""
+    """Returns `rows` as a tuple. Raises UsageError if a row is malformed."""
     for row in rows if isinstance(rows, tuple) else (rows,):
         is_row = isinstance(row, tuple) and len(row) == len(SHAPES) and all(isinstance(text, str) for text in row)
         if not (is_row and all(map(re.fullmatch, SHAPES, row))):
@@ -138,7 +138,7 @@ def checked(file: str, line: int, rows: Any) -> Rows:
 
 
 def check(place: str, rows: Rows, events: Mapping[str, str]) -> None:
-    """UsageError where a row names an event, or a field of it, that there is not. events: name -> fields."""
+    """Raises UsageError if a row names an event or a field that does not exist. events: name -> fields."""
     for event, name, subject, round, value in rows:
         if event not in events:
             raise UsageError(f"{place}: VOTES: there is no event {event!r}; add it to EVENTS")

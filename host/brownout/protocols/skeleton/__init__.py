@@ -1,4 +1,4 @@
-"""The files that `brownout new protocol` begins a protocol with. Must not be imported by what it makes."""
+"""The templates for `brownout new protocol`. The generated files must not import this module."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from string import Template
 from ...errors import UsageError
 from ..registry import MESSAGES, PROTOCOLS
 
-FIRST, COUNT = 200, 50  # numbers kept for protocols that do not ship
+FIRST, COUNT = 200, 50  # message numbers reserved for users' protocols
 LONGEST = 16
 FILES = (("protocol.py.txt", "{}.py"), ("campaign.toml.txt", "{}.toml"), ("check.py.txt", "check_{}.py"))
 REGISTERS = "registers.py.txt"
@@ -18,16 +18,16 @@ PAGE, TEST = ("page.md.txt", "{}.md"), ("test.py.txt", "test_{}.py")
 
 
 def new_protocol(name: str, folder: Path) -> list[Path]:
-    """Write a protocol called `name`, its campaign, check, page and test into a new folder; the files.
+    """Writes a protocol called `name` with its campaign, check, page and test into a new folder; returns the files.
 
-    UsageError where the name cannot be one of a protocol, or the folder is there already.
+    Raises UsageError if the name is not valid for a protocol, or the folder already exists.
     """
     _begin(name, folder)
     return [_write(name, folder / target.format(name), template) for template, target in (*FILES, PAGE, TEST)]
 
 
 def new_registers(name: str, folder: Path) -> Path:
-    """Write a protocol that keeps registers into a new folder; its file. UsageError as above."""
+    """Writes a protocol with registers into a new folder, and returns its file. Raises UsageError as above."""
     _begin(name, folder)
     return _write(name, folder / f"{name}.py", REGISTERS)
 
@@ -53,7 +53,7 @@ def _write(name: str, path: Path, template: str) -> Path:
 
 
 def make_folder(folder: Path) -> None:
-    """Make a new folder. UsageError where it is there already, or cannot be made."""
+    """Creates a folder. Raises UsageError if it already exists or cannot be created."""
     try:
         folder.mkdir(parents=True)
     except FileExistsError:
@@ -63,7 +63,7 @@ def make_folder(folder: Path) -> None:
 
 
 def _number(name: str) -> int:
-    """A number on the wire, by the name, so that two protocols made so can mostly be loaded together."""
+    """A free message number derived from the name, so that two generated protocols can usually be loaded together."""
     number = zlib.crc32(name.encode()) % COUNT
     while FIRST + number in MESSAGES:
         number = (number + 1) % COUNT
