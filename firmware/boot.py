@@ -1,8 +1,8 @@
-"""Runs first on a board: keeps ESP-IDF's own log off the cable, which frames share. Must not fail or take long."""
+"""Runs first on a board. Keeps ESP-IDF's log off the cable, which also carries frames. Must not fail or take long."""
 
 try:
     import esp  # type: ignore[import-not-found,unused-ignore]  # only an ESP32 has it
 
-    esp.osdebug(0, esp.LOG_NONE)  # None would only set what is set already: errors are shown
+    esp.osdebug(0, esp.LOG_NONE)  # osdebug(None) is the default, which still prints errors
 except ImportError:
     pass

@@ -1,16 +1,16 @@
-"""Board entry: config.json -> port -> run. After three failed starts in a row: safe mode.
+"""A board's entry point: reads config.json, loads the port and runs. Enters safe mode after three failed starts.
 
-In safe mode the board says what failed, on the console and as an event on the cable, and stays at its prompt, so that
-it can be flashed; the next reset tries once more. Ctrl-C leads to the prompt at any time. A start has failed if it
-ended with an error in its first seconds; only then something is written. Must not depend on anything of brownout_node
-being whole: that is what may have failed.
+In safe mode the board reports the error, on the console and as an event on the cable, and stays at its prompt so that
+it can be flashed. The next reset tries once more. Ctrl-C leads to the prompt at any time. Each error is logged to a
+file, which is deleted once a start has run for a few seconds; so only failures in a row count, and normal starts write
+nothing. Must not rely on any part of brownout_node being intact, since that may be the cause of the failure.
 """
 
 import sys
 
-FAILURES = "failed_starts.txt"  # one line for each failed start: what was wrong
+FAILURES = "failed_starts.txt"  # one line per failed start, with its error
 MOST_FAILURES = 3
-OWN = "brownout_node_own"  # protocols beside frozen firmware: a folder of the package's name would hide all of it
+OWN = "brownout_node_own"  # extra protocols for frozen firmware; a folder named brownout_node would hide the package
 
 
 def failures():
@@ -27,7 +27,7 @@ def note(lines):
 
 
 def wait_for_power():
-    # On a weak supply a file reads differently each time, and whoever writes one then may lose them all.
+    # On a weak supply a file reads differently each time, and a write in that state can destroy the file system.
     import time
 
     tries = 20
@@ -38,7 +38,7 @@ def wait_for_power():
                     return
         except MemoryError:
             return
-        except OSError:  # it is not there now, or never was
+        except OSError:  # missing, or only unreadable for now
             tries -= 1
         time.sleep_ms(100)
 
@@ -81,7 +81,7 @@ def safe_mode(reason):
 
         event = codec.encode_event(0, 1, 0, 0, schema.SAFE_MODE, (reason[:64],))
         sys.stdout.buffer.write(serial.encode_to_host(serial.events_payload(0, event)))
-    except Exception as error:  # the firmware is not whole; the text above must do
+    except Exception as error:  # the firmware is damaged; the printed text must suffice
         print("brownout: no event:", error)
 
 
@@ -103,7 +103,7 @@ def main():
         start()
     except KeyboardInterrupt:
         print("brownout: interrupted; this is the prompt")
-    except Exception as error:  # of whatever kind: a board that cannot start must come to safe mode
+    except Exception as error:  # of any kind: a board that cannot start must reach safe mode
         sys.print_exception(error)
         wait_for_power()
         note(lines + [("%s: %s" % (type(error).__name__, error)).replace("\n", " ")])

@@ -1,20 +1,20 @@
-"""What stands in for the node of a board whose flash or heap has failed, until the board can start anew.
+"""Replaces the node of a board whose flash or heap has failed, until the board can restart.
 
-The node has gone further than its promises: it must do nothing any more. Clients are refused, definitely; the reason is
-told once; the flash, or the heap, is tried again now and then. Must not vote, answer a board, or persist a promise. Is
-loaded only where it is needed.
+The node's state in memory is ahead of what it has persisted, so the node must not run any more. Its replacement gives
+clients a definite refusal, reports the reason once, and retests the flash or the heap periodically. Must not vote,
+answer another board, or persist a promise. This module is loaded only when it is needed.
 """
 
 from .core import codec, schema
 from .core.errors import JournalError, MessageError
 
 RETRY_MS = 1000
-_ROOM_KIB = 20  # a board at work has some 45 free; this module and the pieces that others left take of that
-_TRIES = 8  # as often; then each time later, up to 8 minutes: a write that fails costs a page of the journal
+_ROOM_KIB = 20  # a running board has about 45 KiB free, less this module and fragments that others left
+_TRIES = 8  # then the interval doubles, up to 8 minutes: each failed write uses up a page of the journal
 
 
 def has_room():
-    """May memory be used again? A new start has all of the heap to itself: what there was beside the node will do."""
+    """Whether memory is available again. A restart frees the whole heap, so the usual headroom is enough."""
     try:
         return len([bytearray(1024) for _ in range(_ROOM_KIB)]) > 0
     except MemoryError:
@@ -22,9 +22,10 @@ def has_room():
 
 
 class Degraded:
-    """node: the one that it replaces. told: the number of the last event that left. has_room: may memory be used again?
+    """A stand-in for `node`. It sets `over` when the board should restart.
 
-    `over`: the board is to start anew.
+    told: the number of the last event that was handed to telemetry.
+    has_room(): whether memory is available again.
     """
 
     def __init__(self, node, journal, error, told, has_room=has_room):
@@ -33,7 +34,7 @@ class Degraded:
         self.board = node.board
         self.boot = node.boot
         self.clock = node.clock
-        self.clock._node = self  # so that the old node's memory is free
+        self.clock._node = self  # so that the old node can be garbage-collected
         self._lower_ceiling(journal)
         self.now_ms = node.now_ms
         self.over = False
@@ -42,7 +43,7 @@ class Degraded:
         self._is_short = isinstance(error, MemoryError)
         self._has_room = has_room
         self._handlers = {}
-        self._sequence = node.now_ms << 8  # of replies: above what the node can have sent
+        self._sequence = node.now_ms << 8  # for replies: above any number that the node can have used
         self._event_sequence = told
         self._messages = []
         self._events = []
@@ -52,8 +53,8 @@ class Degraded:
         self.emit(schema.DEGRADED, (reason[:64],))
 
     def _lower_ceiling(self, journal):
-        # The clock may have raised its ceiling in the very step that could not be written: the next boot knows only
-        # the one in the journal, and must not stamp below what is told here.
+        # The clock may have raised its ceiling in the step that could not be written. The next boot knows only the
+        # ceiling in the journal, and its stamps must not fall below those of the events emitted here.
         try:
             packed = journal.get(schema.JOURNAL_CLOCK)
         except JournalError:
@@ -94,7 +95,7 @@ class Degraded:
             self.over = self._has_room() if self._is_short else self._is_writable()
 
     def _is_writable(self):
-        # A boot's number may be written twice; a journal that is not valid is for the next boot to deal with.
+        # Rewriting the boot number is a harmless test. An invalid journal is left for the next boot to handle.
         try:
             self._journal.open()
             if self._journal.condition == schema.JOURNAL_VALID:
@@ -106,7 +107,7 @@ class Degraded:
         return True
 
     def emit(self, kind, fields):
-        """Report an event, but none of a boot whose number may be given out again."""
+        """Reports an event, unless this boot never reported one: its boot number may then be used again."""
         if self._event_sequence:
             self._event_sequence += 1
             stamp = self.clock.told()

@@ -1,7 +1,7 @@
-"""Names the firmware that a board runs, by its files' names and hashes.
+"""Identifies the firmware that a board runs, by the names and hashes of its files.
 
-Is loaded at the start and when the controller asks, and forgotten each time: its 1 KB of heap serves something else
-meanwhile. Must not write anything.
+This module is loaded at boot and when the controller asks, and unloaded each time to free its 1 KB of heap. Must not
+write anything.
 """
 
 import os
@@ -27,9 +27,9 @@ def _runs_from(place):
 
 
 def files():
-    """boot.py, main.py and everything of brownout_node, beside them, in /lib or in /rom, sorted.
+    """The sorted paths of boot.py, main.py and all of brownout_node, which may be next to them, in /lib or in /rom.
 
-    Of an image that has them frozen in: the protocols that lie beside it.
+    For frozen firmware, only the extra protocols on the file system.
     """
     found = []
     if _runs_from(".frozen"):
@@ -59,7 +59,7 @@ def _collect(folder, found):
 
 
 def _take():
-    # (name, hash) of each file, and the hash of what the image has frozen in, if that is what runs; forgets the module.
+    # Returns each file's (name, hash) and the frozen firmware's hash (b"" if not frozen), and unloads this module.
     frozen = __import__("brownout_frozen").HASH if _runs_from(".frozen") else b""
     found = [(name, _hash(name)) for name in files()]
     del sys.modules["brownout_node"].inventory, sys.modules["brownout_node.inventory"]
@@ -67,8 +67,10 @@ def _take():
 
 
 def firmware_hash():
-    """Of all names and hashes, in order of the names. An image that has them frozen in names its own, with those of the
-    files beside it where there are any."""
+    """A hash of the names and hashes of all files, sorted by name.
+
+    Frozen firmware returns its built-in hash, combined with those of the extra files if there are any.
+    """
     found, frozen = _take()
     if frozen and not found:
         return frozen
@@ -79,7 +81,7 @@ def firmware_hash():
 
 
 def describe(node, request):
-    """Tell of each file as an event, then that these were all that `request` asked for."""
+    """Emits a FILE event for each file, then a DESCRIBED event that completes the answer to `request`."""
     found, frozen = _take()
     if frozen:
         found.append((".frozen/brownout_node", frozen))

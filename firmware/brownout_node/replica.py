@@ -1,31 +1,31 @@
 # mypy: disable-error-code="attr-defined"
-"""What a board does between two waits. The shell and the simulator both run this, each with its own clock and links.
+"""The work of a board between two waits. The shell and the simulator both run it, each with its own clock and links.
 
-All that has arrived is received together, followed by one step. A write that a weak supply has spoilt is tried again.
-Where the flash or the heap has failed, degraded.py takes the node's place. Any other error of a protocol is raised and
-ends the boot: a replica that goes on in an unknown state is worse than none. Must not wait, read a clock or touch a
-socket, and must not look into any message but the controller's trap.
+All messages that have arrived are received together, followed by one step. A write that failed because of a weak supply
+is retried. If the flash or the heap has failed, degraded.py replaces the node. Any other error in a protocol is raised
+and ends the boot: a replica that continues in an unknown state is worse than one that is down. Must not wait, read a
+clock or touch a socket, and must not interpret any message except the controller's TRAP.
 """
 
 from .core import const, schema
 from .core.errors import JournalError
 from .core.step import step
 
-TELEMETRY_DELAY_MS = 3  # so that the events of one decision leave together
-UNSTEADY_MS = 50  # until a flash that read differently each time is read again
+TELEMETRY_DELAY_MS = 3  # so that the events of one decision are sent together
+UNSTEADY_MS = 50  # pause before rereading a flash whose reads were inconsistent
 MAINTAIN_TICKS = 8  # the journal is maintained at least this often, even if no tick is quiet
-_PATIENCE_MS = (50, 200, 800, 2000)  # between attempts to write; each costs a page
+_PATIENCE_MS = (50, 200, 800, 2000)  # pauses between attempts to write; each attempt uses up a page
 _ATTEMPTS = const(4)
 
 
 class Replica:
     """A subclass has `journal` and `telemetry`, calls begin() in each boot, and puts (source, message) into `inbox`.
 
-    It provides now(), append(records) and _send(to, data) as step.py wants them, and:
+    It provides now(), and append(records) and _send(to, data) as step.py expects them. It also provides:
         _pause(job)       runs a generator that yields milliseconds to wait; `node` is None meanwhile
         _stand_in(error)  returns the Degraded that replaces the node
-        _restart()        starts the board anew
-        trapped(action)   halts the board, or takes its power
+        _restart()        restarts the board
+        trapped(action)   halts the board, or cuts its power
     """
 
     def begin(self, node, waited_ms):
@@ -35,9 +35,9 @@ class Replica:
         self.is_degraded = False
         self.received = self._received_before = 0
         self._quiet = 0  # ticks since the journal was maintained
-        self._after = None  # of the trap that is set
+        self._after = None  # the callback of the trap, if one is set
         self._ready = None  # the effects of the step under way
-        self._tries = 0  # to write them again
+        self._tries = 0  # retries of the current write
         self._waited_ms = waited_ms
         if waited_ms:
             self._wrote()
@@ -56,7 +56,7 @@ class Replica:
 
     # native
     def work(self, tick=False):
-        """Receives all that waits, then takes one step. Returns whether it had effects, or None if it failed."""
+        """Receives all queued messages, then takes a step. Returns whether it had effects, or None if it failed."""
         node = self.node
         inbox = self.inbox
         try:
@@ -113,8 +113,8 @@ class Replica:
             self._pause(self._recover(error, True))
 
     def _recover(self, error, may_repeat):
-        # Nothing of the step has left, and half a write counts for nothing: so it can be repeated, as if the flash had
-        # been slow. First the flash has to read the same twice, for neither the journal nor code can be loaded before.
+        # Nothing of the step has been sent, and a partial write has no effect. So the step can be repeated, as if the
+        # flash had only been slow. First wait until reads are consistent: before that, neither journal nor code loads.
         wait_ms = 0
         if may_repeat and self._tries < _ATTEMPTS and "weak" in str(error):
             wait_ms = _PATIENCE_MS[self._tries]
@@ -146,7 +146,7 @@ class Replica:
         self._tries = self._waited_ms = 0
 
     def degrade(self, error):
-        """Replaces the node. The events of its last step never leave, and later ones take their numbers."""
+        """Replaces the node. The events of its last step are never sent, and later events reuse their numbers."""
         if self.is_degraded:
             raise error
         self.is_degraded = True

@@ -1,13 +1,13 @@
-"""A trap that the controller has set: the n-th time that a step has written, or sent, the board halts or loses power.
+"""A trap, set by the controller: the n-th time that a step has persisted or sent, the board halts or loses power.
 
-For boards, which load this once there is one, and for the simulator. Must not end the board itself.
+Boards load this module when the first trap is set; the simulator uses it too. Must not stop the board by itself.
 """
 
 from .core import codec, schema
 
 
 class Trap:
-    """order: the fields of TRAP. board: has `node` and `telemetry`, and is told trapped(action). now(): `now_ms`."""
+    """order: the fields of TRAP. board: has `node`, `telemetry` and trapped(action). now(): returns `now_ms`."""
 
     def __init__(self, order, board, now):
         self._order = order
@@ -16,14 +16,14 @@ class Trap:
         self._now = now
 
     def after(self, point):
-        """A step has come to that point; see step.py."""
+        """Called when a step reaches `point`; see step.py."""
         if point == self._order[0]:
             self._left -= 1
             if self._left == 0:
                 self._spring()
 
     def _spring(self):
-        # The events of the interrupted step never leave; this one takes the number of the first of them, so no gap.
+        # The interrupted step's events are never sent. This event takes the first one's number, so there is no gap.
         node, telemetry = self._board.node, self._board.telemetry
         now_ms = self._now()
         stamp = node.clock.told()

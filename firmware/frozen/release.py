@@ -1,7 +1,7 @@
-"""The module that tells a board which firmware its image has frozen in: its version, and the hash of its sources.
+"""Generates the module that identifies frozen firmware on a board: its version and the hash of its sources.
 
-MicroPython's build runs this through manifest.py; the host makes the same hash of the firmware that it has, and
-compares. Must need nothing but Python's own library, and depend on nothing but the sources.
+MicroPython's build runs this through manifest.py. The host computes the same hash of its own firmware and compares the
+two. Must use only Python's standard library, and the result must depend only on the sources.
 """
 
 import atexit
@@ -19,9 +19,10 @@ TEXT = '"""What this image has frozen in; made by the build."""\nVERSION = %r\nH
 
 
 def modules(package):
-    """name on the board -> path of every module: those of the folder `package`, and those of protocols.
+    """Returns {name on the board: path} for the modules in the folder `package` and those of the protocols.
 
-    A protocol has a folder of its own, with much that no board needs. They lie beside the package, or beside this file.
+    Each protocol has its own folder, which also holds files that boards do not need. The `protocols` folder is next to
+    the package, or next to this file's folder.
     """
     found = {}
     for folder, _folders, names in os.walk(package):
@@ -38,12 +39,12 @@ def modules(package):
 
 
 def sources(entry, package):
-    """The same with boot.py and main.py, which lie in the folder `entry`."""
+    """Like modules(), plus boot.py and main.py from the folder `entry`."""
     return dict(modules(package), **{name: os.path.join(entry, name) for name in ENTRY})
 
 
 def fingerprint(entry, package):
-    """8 bytes: of all sources' names and contents, in order of the names."""
+    """An 8-byte hash of the names and contents of all sources, sorted by name."""
     digest = hashlib.sha256()
     for name, path in sorted(sources(entry, package).items()):
         with open(path, "rb") as file:
@@ -52,16 +53,16 @@ def fingerprint(entry, package):
 
 
 def version(folder):
-    """As package.json has it."""
+    """The version in package.json."""
     with open(os.path.join(folder, "package.json"), encoding="utf-8") as file:
         return json.load(file)["version"]
 
 
 def write_module(folder, package):
-    """Write the module into a folder that lasts as long as the build's process, and return that folder.
+    """Writes the module into a temporary folder that lasts until the build process exits, and returns that folder.
 
-    Beside it lie the protocols' modules, below brownout_node as boards have them.
-    It is as old as the newest source, so that a build compiles it again when, and only when, something has changed.
+    The protocols' modules are copied there too, under brownout_node as on a board. The module gets the modification
+    time of the newest source, so that a build recompiles it exactly when a source has changed.
     """
     place = tempfile.mkdtemp(prefix="brownout-frozen-")
     atexit.register(shutil.rmtree, place, ignore_errors=True)

@@ -1,43 +1,43 @@
-"""How a replica that was away learns what was decided: FETCH and ENTRIES, or a copy of the whole state in pages.
+"""Lets a replica catch up on decisions that it missed, with FETCH and ENTRIES or by copying the state in pages.
 
-Entries come from the last config.log_entries decisions in a peer's journal; a board that is further behind fetches
-the peer's frozen state. Learners, and voters that may not vote, poll all the time; voters poll at boot, when they hear
-of a later height, and now and then, since a voter that was cut off while nobody proposed hears of nothing. Peers answer
-only when they have news. A voter that lost its journal asks through the log to be admitted again, once it has caught
-up. Nothing here decides: it hands decided values to vote.py.
+A peer serves entries from the last config.log_entries decisions in its journal. A board that is further behind fetches
+a snapshot of the peer's state (its "frozen" state). Learners, and voters that may not vote, poll continuously. Voters
+poll at boot, when they hear of a later height, and occasionally otherwise, because a voter that missed decisions hears
+nothing while the cluster is idle. Peers answer only if they have newer decisions. A voter that lost its journal first
+catches up, then asks through the log to be readmitted. This module decides nothing: it passes values to vote.py.
 """
 
 from . import codec, const, schema
 from .register import page_of
 from .schema import ENTRIES, FETCH, STATE_FETCH, STATE_PAGE
 
-ENTRY = "ub"  # journal record of one decided value, with its height: the ring's slots are used again
-_MAX_VALUES_BYTES = const(420)  # of one ENTRIES message: a value of 384 bytes fits, and the message stays within 512
-_EAGER_POLLS = const(4)  # of a voter after boot
-_IDLE_FACTOR = const(8)  # a voter that knows of nothing newer polls that much more seldom
-_FROZEN_MS = const(5000)  # a frozen copy that nobody asks for is dropped
+ENTRY = "ub"  # journal record of a decided value. It includes the height, because the ring's slots are reused
+_MAX_VALUES_BYTES = const(420)  # per ENTRIES message: a 384-byte value fits, and the message stays within 512
+_EAGER_POLLS = const(4)  # polls at the normal rate by a voter that has booted or caught up
+_IDLE_FACTOR = const(8)  # after those, a voter that knows of nothing newer polls this many times less often
+_FROZEN_MS = const(5000)  # a snapshot is dropped after this long without a request for it
 
 
 def has_standing(config, stored, next_height):
-    """Whether the promises that this board has made so far are in its journal, so that it may make more."""
+    """Whether this board may vote, which requires that all its earlier promises are still in its journal."""
     if not config.is_voter:
         return False
     packed = stored.get(schema.JOURNAL_STANDING)
     if packed is not None:
         may_vote, height = codec.unpack("ou", packed)
         return may_vote and next_height >= height
-    # A cluster that began with a saved state has no votes below it; see recovery.py.
+    # A cluster that was restored from a saved state has no votes below that state's height; see recovery.py.
     return next_height >= config.options.get("recovery", {}).get("from_height", 0) and is_own_genesis(config, stored)
 
 
 def is_own_genesis(config, stored):
-    """Whether the flasher wrote this journal's genesis: without it nobody knows what this board has promised."""
+    """Whether the journal has this board's genesis record, written by the flasher. If not, promises may be lost."""
     packed = stored.get(schema.JOURNAL_GENESIS)
     return packed is not None and codec.unpack("uu", packed) == (config.cluster, config.board)
 
 
 class CatchUp:
-    """`vote` is the Vote that decides."""
+    """Both sides of catching up. vote: the Vote that receives the fetched values."""
 
     def __init__(self, vote, stored):
         self.vote = vote
@@ -46,12 +46,12 @@ class CatchUp:
         self._stored = stored
         self.entries = vote.node.config.log_entries
         self._random = vote.node.random("catchup")
-        self.known = 0  # a next height that somebody has reached, and who
+        self.known = 0  # the highest next height seen on another board, and that board
         self._known_by = 0
         self._polls = 0
         self._frozen = None
         self._frozen_ms = 0
-        self._state_from = 0  # the peer whose state is being copied, 0: none
+        self._state_from = 0  # the peer whose state is being copied, or 0
         self._state_height = 0
         self._state_page = 0
         self._state_tries = 0
@@ -59,7 +59,7 @@ class CatchUp:
         self._polled_ms = -self._random.below(vote.node.config.fetch_period_ms)
 
     def hint(self, height, source):
-        """`source` has decided everything below `height`."""
+        """Notes that `source` has decided all heights below `height`."""
         if height > self.known:
             self.known = height
             self._known_by = source
@@ -96,13 +96,13 @@ class CatchUp:
             self.node.send(self._state_from, STATE_FETCH, (self._state_height, self._state_page))
             return
         self._state_from = 0
-        # The one who is known to be ahead may be gone: ask somebody else every other time.
+        # The peer that is known to be ahead may be down, so every other poll goes to a random peer.
         peer = self._known_by if behind and self._polls & 1 else self._peer()
         if peer:
             self._fetch(peer)
 
     def _ask_admission(self):
-        # Only once it has more or less caught up: then it is of use as soon as it is admitted.
+        # Wait until the board has nearly caught up, so that it can vote as soon as it is admitted.
         node = self.node
         if node.now_ms >= 2 * node.config.fetch_period_ms and self.known <= self.register.next_height + 8:
             command = (node.board, node.boot, schema.ADMIT, str(node.board), str(node.boot), None)
@@ -114,21 +114,21 @@ class CatchUp:
         self.node.send(peer, FETCH, (self.register.next_height,))
 
     def _peer(self):
-        # A voter mostly, anybody sometimes: cut off from every voter, a learner still has other learners.
-        # 0 where the draw is of no use: the next tick draws again.
+        # Picks a voter mostly, but sometimes any board: a learner that is cut off from all voters can still ask other
+        # learners. Returns 0 if it picked itself or a dead board; the next tick then tries again.
         config = self.node.config
         boards = config.voters if self._random.below(4) else config.roster
         board = boards[self._random.below(len(boards))][0]
         return 0 if board == self.node.board or self.vote.is_dead(board) else board
 
     def offer(self, peer, height):
-        """Send the decided values from `height` on, if there are any."""
+        """Sends the decided values from `height` on, if there are any."""
         next_height = self.register.next_height
         if height >= next_height:
             return
         values = []
         if height < max(self.register.base, next_height - self.entries):
-            height = next_height  # too far behind for the log: an empty list from here says so
+            height = next_height  # the log no longer reaches back that far; an empty list signals this
         else:
             room = _MAX_VALUES_BYTES
             while height + len(values) < next_height and len(values) < 8:
@@ -138,7 +138,7 @@ class CatchUp:
                 room -= len(value) + 4
                 values.append((value,))
             if not values:
-                return  # decided in this very step, not in the journal yet
+                return  # decided in the current step, so not in the journal yet
         self.node.send(peer, ENTRIES, (height, next_height, values))
 
     def _entry(self, height):
@@ -177,7 +177,7 @@ class CatchUp:
     def _serve_state(self, source, height, page):
         next_height = self.register.next_height
         frozen = self._frozen
-        # An older frozen copy is replaced: what follows it must still be in the log when it has arrived.
+        # Replace an old snapshot: the decisions after it must still be in the log when the copy is complete.
         oldest = max(self.register.base, next_height - self.entries // 2)
         if frozen is None or (frozen[0] != height and frozen[0] < oldest):
             frozen = self._frozen = self.register.freeze()

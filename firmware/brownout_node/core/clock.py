@@ -1,15 +1,15 @@
-"""The hybrid logical clock: stamps that grow on each board, over reboots too, and follow what was heard.
+"""A hybrid logical clock. Its timestamps increase on each board, even across reboots, and exceed those it received.
 
-A stamp is physical_ms << 16 | counter. Boards know no time of day: the physical part is what the clock stood at when
-the board booted, plus the milliseconds since, and it moves up to the highest that was heard. A ceiling is made durable
-ahead of use, seldom, and a boot starts above it: so no stamp is given out twice, and a write after a reboot outranks
-everything that was seen before it. Must not read a clock: time is node.now_ms.
+A timestamp ("stamp") is physical_ms << 16 | counter. Boards have no wall clock: the physical part is the clock's value
+at boot plus the uptime, and it jumps forward to the highest value received. The clock occasionally persists a ceiling
+that is well ahead of its stamps, and the next boot starts above that. So no stamp is issued twice, and a write after a
+reboot outranks everything that the board saw before. Must not read a hardware clock: the time is node.now_ms.
 """
 
 from . import codec, schema
 
-_AHEAD = 1 << 32  # the ceiling is set this far ahead: 2**16 ms, so a board at work writes it about once a minute
-_FARTHEST_MS = 1 << 38  # 8.7 years: nobody's clock gets that far ahead of ours by running, only by lying or bit errors
+_AHEAD = 1 << 32  # the ceiling is set 2**16 ms ahead, so a busy board writes it about once a minute
+_FARTHEST_MS = 1 << 38  # 8.7 years: only a lie or a bit error puts another clock that far ahead of this one
 
 
 class Clock:
@@ -25,22 +25,22 @@ class Clock:
 
     # native
     def now(self):
-        """A stamp above every stamp that this board gave out or accepted before."""
+        """Returns a stamp above all stamps that this board has issued or accepted."""
         physical = (self._base_ms + self._node.now_ms) << 16
         self._raise(physical if physical > self._last else self._last + 1)
         return self._last
 
     def told(self):
-        """As now(), for what leaves outside of any step: nothing could be made durable, so never above the ceiling."""
+        """Like now(), for events sent outside a step. It cannot persist anything, so it never exceeds the ceiling."""
         physical = (self._base_ms + self._node.now_ms) << 16
         self._last = min(physical if physical > self._last else self._last + 1, self._ceiling)
         return self._last
 
     def observe(self, stamp):
-        """Take note of a stamp heard, so that later ones of this board are above it.
+        """Advances the clock past a received stamp.
 
-        False for a stamp so far ahead that it must be wrong: it is counted and ignored, and whoever asks must not
-        take over what it stamps, or that could never be overwritten.
+        Returns False if the stamp is implausibly far ahead. It is then counted and ignored, and the caller must discard
+        the update that carries it, because no later write could overwrite that update.
         """
         ahead_ms = (stamp >> 16) - self._base_ms - self._node.now_ms
         if ahead_ms > _FARTHEST_MS:

@@ -1,10 +1,10 @@
-"""Bytes <-> messages, events and journal values: CBOR (RFC 8949) in core deterministic encoding, by schema.py's rows.
+"""Encodes and decodes messages, events and journal values as deterministic CBOR (RFC 8949), following schema.py.
 
-Every value has exactly one encoding here: shortest heads, definite lengths, nothing after the end. Whatever else comes
-from outside is refused with MessageError, and nothing else escapes; but fields that a later release may have added to a
-message are left out, so that boards with different firmware get on. Encoding checks as strictly as decoding, so that a
-board never sends or stores what it would refuse to read. A `[...]n` list is a list of tuples, of one element too:
-`[b]8` is [(b"..",), ..]. This file must not know what a message means.
+Every value has exactly one encoding (the RFC's "core deterministic" one): shortest heads, definite lengths, no trailing
+bytes. Any other input raises MessageError, and never another exception. However, fields that a later release has
+appended to a message are skipped, so that boards with different firmware can work together. Encoding is as strict as
+decoding, so a board never sends or stores data that it would refuse to read. A `[...]n` list is always a list of
+tuples, even with one type: `[b]8` is [(b"..",), ..]. This file must not know what a message means.
 """
 
 import struct
@@ -24,23 +24,23 @@ _VALUE = const(0x76)
 _DIGEST = const(0x64)
 _BYTES = const(0x62)
 
-# Least and most bytes of each type of string: k, t, v, d, b.
+# Minimum and maximum size in bytes of each string type: k, t, v, d, b.
 _SIZES = {0x6B: (1, 32), 0x74: (0, 64), 0x76: (0, 64), 0x64: (8, 8), 0x62: (0, 400)}
 
 _HEADER_FIELDS = const(6)
-_MORE_FIELDS = const(4)  # that a later release may add to a message
+_MORE_FIELDS = const(4)  # the most fields that a later release may append to a message
 _EVENT_HEADER_FIELDS = const(5)
-_HEADER = b"uuuuuu"  # what a message begins with
+_HEADER = b"uuuuuu"  # the types of a message's header fields
 
 _specs = {}
-messages = {}  # kind -> spec; with the rows that they come from
+messages = {}  # kind -> spec, cached from the tables below
 _events = {}
 _message_tables = [schema.MESSAGES]
 _event_tables = [schema.EVENTS]
 
 
 def learn(module):
-    """Take in the rows MESSAGES and EVENTS of a protocol's module, so that boards hold only those they use."""
+    """Registers the MESSAGES and EVENTS of a protocol's module. This way a board holds only the rows that it uses."""
     for name, tables in (("MESSAGES", _message_tables), ("EVENTS", _event_tables)):
         rows = getattr(module, name, None)
         if rows is not None and rows not in tables:
@@ -49,19 +49,19 @@ def learn(module):
 
 # native
 def pack(spec, fields):
-    """Encode `fields` as an array by a bare type spec such as "uu[kv]8"."""
+    """Encodes `fields` as an array, given a spec without field names, such as "uu[kv]8"."""
     return pack_fields(_spec(spec), fields)
 
 
 def unpack(spec, data):
-    """Decode what pack() made; a tuple."""
+    """Decodes the output of pack() into a tuple."""
     items = _spec(spec)
     return _finish(items, data, _start(data, len(items)), [])
 
 
 # native
 def encode_message(cluster, source, boot, sequence, kind, fields):
-    """Encode a protocol message of the schema's row `kind`."""
+    """Encodes a protocol message of the given kind."""
     items = _row(messages, _message_tables, schema.HEADER, kind)
     data = pack_fields(items, (schema.VERSION, cluster, source, boot, sequence, kind) + tuple(fields))
     if len(data) > schema.MAX_MESSAGE:
@@ -71,7 +71,7 @@ def encode_message(cluster, source, boot, sequence, kind, fields):
 
 # native
 def decode_message(data):
-    """(cluster, source, boot, sequence, kind, fields) of one message; fields that a later release adds are left out."""
+    """Returns (cluster, source, boot, sequence, kind, fields), without the fields that a later release has added."""
     if not 0 < len(data) <= schema.MAX_MESSAGE:
         raise MessageError("%d bytes, 1 to %d are allowed" % (len(data), schema.MAX_MESSAGE))
     header = []
@@ -90,18 +90,18 @@ def decode_message(data):
 
 
 def more_fields(data, fields):
-    """How many fields a message that was decoded has beyond those that are known here."""
+    """Returns how many fields a decoded message has beyond those that this release knows."""
     return (data[0] & 31) - _HEADER_FIELDS - len(fields)
 
 
 # native
 def encode_event(boot, sequence, now_ms, stamp, kind, fields):
-    """Encode one telemetry event of the schema's row `kind`."""
+    """Encodes a telemetry event of the given kind."""
     items = _row(_events, _event_tables, schema.EVENT_HEADER, kind)
     return pack_fields(items, (boot, sequence, now_ms, stamp, kind) + tuple(fields))
 
 
-# Specs, made when first used: for each field the code of its type letter, or (limit, spec) for a list.
+# Specs are built on first use. For each field a spec has the code of its type letter, or (limit, spec) for a list.
 
 
 # native
@@ -126,7 +126,7 @@ def _row(cache, tables, header, kind):
 
 
 def _types(rows, kind):
-    # Of the row `kind`, without names: "uk[uu]4". On boards all rows are one text, " 16:uk[uu]4 17:.. "; see slim.py.
+    # Returns a row's types, such as "uk[uu]4". On boards a table is one string, " 16:uk[uu]4 17:.. "; see slim.py.
     if isinstance(rows, str):
         found = rows.partition(" %d:" % kind)
         return found[2].split(" ")[0] if found[1] else None
@@ -155,14 +155,14 @@ def _parse(text, at):
             spec.append(ord(text[at]))
             plain += 1
         at += 1
-    return (bytes(spec) if plain == len(spec) else tuple(spec)), at  # half of the heap for those without lists
+    return (bytes(spec) if plain == len(spec) else tuple(spec)), at  # bytes take half the heap of a tuple
 
 
 # Encoding.
 
 
 def pack_fields(items, fields):
-    # This and read() are public for ports/quick.py, which does the same quicker.
+    # This and read() are public so that ports/quick.py can replace them with faster versions.
     out = bytearray()
     _write(items, fields, out)
     return bytes(out)
@@ -187,8 +187,8 @@ def _head(out, major, number):
 
 # native
 def _write(items, fields, out):
-    # A board at work spends most of its time here and in read, so what is common comes first, and what is built in has
-    # a local name: to find `type` and `int` takes longer than the rest of a small number.
+    # A busy board spends most of its time here and in read(). So common cases come first, and built-ins get local
+    # names: looking up `type` and `int` takes longer than the rest of encoding a small number.
     type_of = type
     whole = int
     if not isinstance(fields, (tuple, list)) or len(fields) != len(items):
@@ -201,7 +201,7 @@ def _write(items, fields, out):
         if item == _UNSIGNED or item == _SIGNED:
             if type_of(value) is not whole:
                 raise MessageError("field %d: not an integer in range" % index)
-            if 0 <= value < 24:  # most are: their head is all
+            if 0 <= value < 24:  # the common case: the value fits into the head byte
                 out.append(value)
             elif 0 < value < 0x10000:
                 _head(out, 0, value)
@@ -249,7 +249,7 @@ def _write_text(item, value, out, index):
 
 
 def _check_text(text, size, at):
-    # MicroPython takes surrogates, overlong forms and codes past the end of Unicode for text; CPython does not.
+    # MicroPython accepts surrogates, overlong forms and code points beyond Unicode as text; CPython does not.
     if len(text) == size:
         return  # ASCII
     for character in text:
@@ -284,7 +284,7 @@ def _finish(items, data, at, out, more=0):
 
 
 def _skip(data, at, left):
-    # Past so many items; of later releases only what is as plain as this one's own: no maps, tags or floats.
+    # Skips `left` items. Later releases may add only simple types like the current ones: no maps, tags or floats.
     while left:
         left -= 1
         major = data[at] >> 5
@@ -307,11 +307,11 @@ def _skip(data, at, left):
 
 # native
 def read(items, data, at, out):
-    # Append one value for each item to `out`, return where the next begins. IndexError: the data end before that.
+    # Appends one value per item to `out`, and returns the offset after them. Raises IndexError if `data` is truncated.
     for item in items:
         first = data[at]
         at += 1
-        if first < 24 and item == _UNSIGNED:  # most are
+        if first < 24 and item == _UNSIGNED:  # the common case
             out.append(first)
             continue
         number = first & 31

@@ -1,4 +1,4 @@
-"""Errors of the firmware, each saying what was wrong; none of them may escape `Node.receive`."""
+"""The firmware's exceptions. None of them may escape from `Node.receive`."""
 
 
 class BrownoutError(Exception):
@@ -6,12 +6,12 @@ class BrownoutError(Exception):
 
 
 class MessageError(BrownoutError):
-    """Bytes from outside that are not a message of the schema. The text names the field or offset."""
+    """Received bytes are not a valid message of the schema. The text names the field or offset."""
 
 
 class ConfigError(BrownoutError):
-    """A board's configuration that cannot be used. The text names the key and what is allowed."""
+    """A board's configuration is invalid. The text names the key and the allowed values."""
 
 
 class JournalError(BrownoutError):
-    """The journal region cannot hold what was asked: full, worn, or a record that is too large."""
+    """The journal cannot be read or written: its region is full or damaged, or the supply is too weak."""

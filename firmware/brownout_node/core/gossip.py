@@ -323,7 +323,7 @@ class Gossip:
     # Called by repair.py.
 
     def complete(self, vector, keys, is_copy=True):
-        """A repair has fetched all that `vector` covers. keys: key -> fetched update. is_copy: the peer sent all."""
+        """Finishes a repair that fetched all that `vector` covers. keys: key -> update. is_copy: it was a full copy."""
         store = False
         for key in sorted(self.items) if is_copy else ():
             if key not in keys:  # if the peer has seen it and no longer holds it, it was deleted

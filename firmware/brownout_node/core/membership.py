@@ -1,16 +1,16 @@
-"""Who is alive: SWIM (Das, Gupta, Motivala 2002) over the roster, which is fixed.
+"""Failure detection with SWIM (Das, Gupta, Motivala 2002), over a fixed roster.
 
-Each probe period a board pings the next target of a shuffled lap over the whole roster; without an answer in time it
-asks three others to ping for it; without any by the end of the period it suspects the target, and after the suspicion
-time holds it for dead. What changed travels on the messages of probing. Refinements, each for a reason:
-- every message carries the sender's own record and what the sender holds about the receiver, so that whoever is
-  suspected or was forgotten hears of it at the first contact, and refutes by a higher incarnation;
-- while somebody is suspected, one suspect a period is pinged besides, so that it hears in time to refute;
-- hearsay of a death only makes a board suspected, and our own suspicion decides: after a partition, the deaths that
-  one side believed in do not spread over the other;
-- the dead stay in the lap, so that whoever comes back, or is on the other side of a healed partition, is found.
-At boot every board counts as alive until found otherwise. Incarnations are durable before use and never fall; a board
-that lost its journal learns its old one from others. Must not decide anything for the other protocols.
+In each probe period a board pings the next target in a shuffled pass (a "lap") over the roster. If no answer comes in
+time, it asks three other boards to ping the target. If none has come by the end of the period, it suspects the target,
+and declares it dead after the suspicion time. State changes are piggybacked on the probe messages. Refinements:
+- Every message carries the sender's own record and its record of the receiver. A board that is suspected or believed
+  dead therefore finds out at the first contact, and refutes it with a higher incarnation.
+- While there are suspects, one of them is also pinged in each period, so that it can refute in time.
+- A death reported by another board only raises a suspicion, and the local timeout decides. So after a partition, the
+  deaths that one side believed in do not spread to the other side.
+- Dead boards stay in the lap, so that a board is found again after it restarts or a partition heals.
+At boot all boards count as alive. Incarnations are persisted before use and never decrease; a board that lost its
+journal learns its old incarnation from the others. Must not make decisions for the other protocols.
 """
 
 import hashlib
@@ -21,15 +21,15 @@ _ALIVE = const(0)
 _SUSPECT = const(1)
 _DEAD = const(2)
 _HELPERS = const(3)
-_UPDATES = const(8)  # in one message, as in the schema
-_RELAYS = const(8)  # pings for others whose answers are awaited; the oldest gives way
-_MOST = const(0x3FFFFFFF)  # no board boots or refutes that often: a higher incarnation is rubbish
+_UPDATES = const(8)  # per message, as in the schema
+_RELAYS = const(8)  # outstanding pings on behalf of other boards; beyond that, the oldest is dropped
+_MOST = const(0x3FFFFFFF)  # no board boots or refutes that often, so a higher incarnation is ignored
 
 
 class Membership:
     kinds = (schema.PING, schema.PING_REQUEST, schema.ACK)
     operations = ()
-    health = 0  # lifeguard.py's: how many times longer everything takes
+    health = 0  # set by lifeguard.py: the probe period and timeout are multiplied by health + 1
 
     def __init__(self, node, stored):
         self.node = node
@@ -43,13 +43,13 @@ class Membership:
         self._others = [index for index in range(count) if index != self._me]
         self._states = bytearray(count)
         self._incarnations = [0] * count
-        self._left = bytearray(count)  # how often the record of a board is still to be passed on
+        self._left = bytearray(count)  # how many more times each board's record is to be piggybacked
         self._copies = 0  # the least c with 2**c >= (n + 1)**3, which is 3 log2(n + 1) rounded up
         while 1 << self._copies < (count + 1) ** 3:
             self._copies += 1
-        self._deadlines = {}  # suspected board's index -> when it will be held for dead
+        self._deadlines = {}  # index of a suspect -> when it will be declared dead
         self._lap = []
-        self._relays = []  # (number of our ping, who asked, its number, target)
+        self._relays = []  # (number of our ping, requester, requester's probe number, target)
         self._alive = None
         self._number = self._random.below(1 << 20)  # an answer to an earlier boot's ping must not count
         self._target = None
@@ -59,15 +59,15 @@ class Membership:
         packed = stored.get(schema.JOURNAL_INCARNATION)
         self._incarnate(1 if packed is None else codec.unpack("u", packed)[0] + 1)
 
-    # What others ask.
+    # Queries from other protocols and the node.
 
     def state_of(self, board):
-        """schema.ALIVE, SUSPECT or DEAD; a board that is not of the roster is dead."""
+        """Returns schema.ALIVE, SUSPECT or DEAD. A board that is not in the roster counts as dead."""
         index = self._index.get(board)
         return _DEAD if index is None else self._states[index]
 
     def alive(self):
-        """The other boards that are not held for dead, sorted. Not to be changed by the caller."""
+        """The sorted ids of the other boards that are not considered dead. The caller must not modify the list."""
         if self._alive is None:
             self._alive = [self._boards[index] for index in self._others if self._states[index] != _DEAD]
         return self._alive
@@ -119,7 +119,7 @@ class Membership:
             self._ping(suspects[self._random.below(len(suspects))])
 
     def next_target(self):
-        """The index of the next board to probe, or None. Shuffled laps: nobody waits longer than 2n - 1 periods."""
+        """The index of the next board to probe, or None. Shuffled laps probe each board within 2n - 1 periods."""
         if self.node.config.random_order:
             self._lap = self._random.sample(self._others, 1)
         elif not self._lap:
@@ -164,7 +164,7 @@ class Membership:
     def _send(self, peer, kind, fields):
         chosen = [self._me, peer]
         if any(self._left):
-            # What was passed on least often goes first; 1023 - index breaks ties alike on every interpreter.
+            # The records sent least often go first; 1023 - index breaks ties the same way on every interpreter.
             left = self._left
             waiting = [left[i] << 10 | (1023 - i) for i in self._others if left[i] and i != peer]
             waiting.sort(reverse=True)
@@ -173,7 +173,7 @@ class Membership:
                 left[chosen[-1]] -= 1
         self.node.send(self._boards[peer], kind, fields + (self._records(chosen),))
 
-    # What lifeguard.py does otherwise.
+    # Hooks that lifeguard.py overrides.
 
     def _records(self, chosen):
         return [(self._boards[i], self._states[i], self._incarnations[i]) for i in chosen]

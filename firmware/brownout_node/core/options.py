@@ -1,6 +1,6 @@
-"""What stays of a board's configuration once config.py has checked it: attributes, and the options of protocols.
+"""The configuration object that remains after config.py is unloaded, and the validation of protocol options.
 
-Protocols are loaded after that check, each with rows of its own. This file must not know any option.
+Protocols are loaded later, and each declares its own options. This file must not know about any particular option.
 """
 
 from .errors import ConfigError
@@ -11,14 +11,14 @@ def fail(key, value, allowed):
 
 
 def number(key, value, least, most):
-    """`value`, an integer within bounds."""
+    """Returns `value` if it is an integer within the bounds, and raises ConfigError otherwise."""
     if type(value) is not int or not least <= value <= most:
         fail(key, value, "integer, %d to %d" % (least, most))
     return value
 
 
 def numbers(place, rows, table):
-    """[(key, checked value), ..] of rows "key:default:least:most"; a row without a default has to be in `table`."""
+    """Returns [(key, checked value), ..] for rows "key:default:least:most". Keys with no default must be given."""
     checked = []
     for row in rows.split():
         key, default, least, most = row.split(":")
@@ -27,12 +27,12 @@ def numbers(place, rows, table):
 
 
 class Options:
-    """The checked configuration, as attributes. options: {protocol: {option: integer}}, not yet held to any rows."""
+    """The configuration as attributes. `options` is {protocol: {option: integer}}, not yet validated."""
 
     options = {}
 
     def options_of(self, name, rows):
-        """The options of protocol `name` as a dict; rows: its module's OPTIONS. ConfigError names what is wrong."""
+        """Returns protocol `name`'s options as a dict, or raises ConfigError. rows: its module's OPTIONS."""
         table = self.options.get(name, {})
         checked = dict(numbers("options." + name + ".", rows, table))
         for key in table:

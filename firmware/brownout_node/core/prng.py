@@ -1,6 +1,6 @@
 """Seeded random numbers, the same on every interpreter: sfc16 (C. Doty-Humphrey's PractRand) seeded by SHA-256.
 
-Each use has a stream of its own, named; a stream depends on nothing but (seed, board, boot, name), so that a run can be
+Each purpose has its own named stream. A stream depends only on (seed, board, boot, name), so that a run can be
 replayed. All arithmetic stays within 30 bits, the small integers of 32-bit boards. Must not be used for secrets.
 """
 
@@ -49,13 +49,13 @@ class Prng:
         return self.below(denominator) < numerator
 
     def shuffle(self, items):
-        """Put a list into random order, in place."""
+        """Shuffles a list in place."""
         for last in range(len(items) - 1, 0, -1):
             other = self.below(last + 1)
             items[last], items[other] = items[other], items[last]
 
     def sample(self, items, k):
-        """k different elements of a list, in random order; all of them where there are fewer."""
+        """Returns k different elements of a list in random order, or all of them if there are fewer."""
         rest = list(items)
         chosen = []
         while rest and len(chosen) < k:

@@ -1,15 +1,15 @@
-"""The replicated store behind vote.py, durable item by item, and the pool of commands that wait to be put to the vote.
+"""The replicated store behind vote.py, persisted item by item, and the pool of commands that await a decision.
 
-Every board applies the same decided commands in the same order and comes to the same state: whatever is done here must
-follow from that state and the command alone, never from time, board or chance. An absent register and one that holds
-null are the same, so putting null removes it. Must not send anything.
+Every board applies the same decided commands in the same order and reaches the same state. So each result must depend
+only on that state and the command, never on the time, the board or random numbers. An absent register is the same as
+one that holds null, so putting null removes it. The store must not send anything.
 
-Sessions make a retry harmless: (client, request) is applied once and the last answer of each client is kept. Of at most
-config.sessions the lowest client id is evicted; a client up to that floor without a session is expired for good.
+Sessions make retries safe: each (client, request) is applied once, and each client's last answer is kept. Beyond
+config.sessions, the lowest client id is evicted. A client with no session and an id up to that "floor" has expired.
 
-Two banks of journal keys hold the state. A copy fetched from a peer is written into the other bank page by page; the
-JOURNAL_HEIGHT record then turns to that bank in one write, so that a cut leaves the old state or the new one. Records
-carry the height that their bank was installed at, so that leftovers of an unfinished copy are not taken for state.
+The state lives in one of two banks of journal keys. A copy fetched from a peer is written to the other bank page by
+page. One write of the JOURNAL_HEIGHT record then switches banks, so a power cut leaves either the old or the new state.
+Each record carries the height at which its bank was installed, so that leftovers of an unfinished copy are ignored.
 """
 
 from hashlib import sha256
@@ -26,14 +26,14 @@ _SESSION = "uuuuvu"  # base, client, request, status, value, height
 # A pending command is a list: the command's six fields, then these.
 _MINE = const(6)  # a client of this board waits for the answer
 _SOURCE = const(7)  # the board that sent it
-_RESEND_MS = const(8)  # when it is sent again
+_RESEND_MS = const(8)  # when to resend it
 _INTERVAL_MS = const(9)
 
 
 class Register:
-    """next_height: first undecided height; base: where the last copy was installed, the log holds no entry below it."""
+    """next_height: the first undecided height. base: the height of the last installed copy, where the log begins."""
 
-    operations = (schema.PUT, GET, CAS)  # of clients
+    operations = (schema.PUT, GET, CAS)  # available to clients
 
     def __init__(self, node, stored):
         self._persist = node.persist
@@ -43,7 +43,7 @@ class Register:
         self.next_height, self.base, self.floor, self._bank = state
         self.values = {}  # key -> (slot, value)
         self.sessions = {}  # client -> (slot, request, status, value, height)
-        self._dirty = {}  # journal key -> record, of the decision being applied
+        self._dirty = {}  # journal key -> record, changed by the decision being applied
         self.copy = None  # [height, next page, values, sessions] of a state being fetched
         for slot in range(MAX_KEYS):
             packed = stored.get(self._register_key(self._bank, slot))
@@ -66,11 +66,11 @@ class Register:
 
     @property
     def is_copy(self):
-        # Whether the state is a peer's, as installed: then a session may have come and gone unseen.
+        # Whether the state was just copied from a peer. If so, a session may have been created and evicted unseen.
         return self.base == self.next_height > 1
 
     def outcome(self, client, request):
-        """(status, value, height) if that is settled, () if a later request replaced it, None if it is yet to come."""
+        """Returns (status, value, height) if the request is settled, () if a later one replaced it, otherwise None."""
         session = self.sessions.get(client)
         if session is None:
             return (schema.EXPIRED, None, 0) if client <= self.floor else None
@@ -79,7 +79,7 @@ class Register:
         return session[2:] if request == session[1] else ()
 
     def apply(self, height, command):
-        """Apply one decided command; (status, result), or None where it is a repetition or its session has expired."""
+        """Applies a decided command. Returns (status, result), or None for a duplicate or an expired session."""
         client, request, operation, key, value, expected = command
         if self.outcome(client, request) is not None:
             return None
@@ -94,7 +94,7 @@ class Register:
     def _session_slot(self, height):
         if len(self.sessions) < self.config.sessions:
             return self._free(self.sessions)
-        # Not one of this very decision, whose clients still have to be answered.
+        # Never evict a session that this decision has used: its client still has to be answered.
         evicted = min([client for client in self.sessions if self.sessions[client][4] < height])
         self.floor = max(self.floor, evicted)
         return self.sessions.pop(evicted)[0]
@@ -131,7 +131,7 @@ class Register:
         return OK, None
 
     def finish(self, height):
-        """Every command of `height` is applied: make what changed durable, together with the next height."""
+        """Persists the changes and the next height, once all commands of `height` have been applied."""
         self.next_height = height + 1
         for key in sorted(self._dirty):
             self._persist(key, self._dirty[key])
@@ -143,17 +143,17 @@ class Register:
         self._persist(schema.JOURNAL_HEIGHT, codec.pack(_HEIGHT, state))
 
     def freeze(self):
-        """(next height, floor, registers, sessions): the whole state, in the same order on every board."""
+        """Returns a snapshot, (next height, floor, registers, sessions), in the same order on every board."""
         values = [(key, self.values[key][1]) for key in sorted(self.values)]
         sessions = [(client,) + self.sessions[client][1:] for client in sorted(self.sessions)]
         return self.next_height, self.floor, values, sessions
 
     def digest(self):
-        """8 bytes, the same on two boards if, and only if, height and state are the same."""
+        """An 8-byte hash of the height and the state, for comparing boards."""
         return digest(self.freeze())
 
     def take_page(self, height, page, pages, data):
-        """Take one page of a peer's frozen state; the next page wanted, `pages` once it is installed, None if unfit."""
+        """Stores a page of a peer's snapshot. Returns the next page to fetch (`pages` when done), None if unusable."""
         copy = self.copy
         if copy is None or copy[0] != height:
             copy = [height, 0, {}, {}]
@@ -183,7 +183,7 @@ class Register:
 
 
 def digest(frozen):
-    """Register.digest(), of what freeze() returned."""
+    """The digest of a snapshot from Register.freeze()."""
     height, floor, values, sessions = frozen
     state = sha256(codec.pack("uu", (height, floor)))
     for row in values:
@@ -194,14 +194,14 @@ def digest(frozen):
 
 
 def page_of(frozen, page):
-    """(pages, data): one page of what freeze() returned."""
+    """Returns (number of pages, data of that page) for a snapshot from Register.freeze()."""
     _height, floor, values, sessions = frozen
     pages = max((len(values) + 1) // 2, len(sessions), 1)
     return pages, codec.pack(PAGE, (floor, values[2 * page : 2 * page + 2], sessions[page : page + 1]))
 
 
 class Pool:
-    """Commands that wait to be decided: `entries`, oldest first; of this board's clients at most half of them."""
+    """Commands that await a decision, oldest first in `entries`. Those submitted here may fill half of the pool."""
 
     def __init__(self, node, register):
         self._node = node
@@ -215,7 +215,7 @@ class Pool:
         return None
 
     def submit(self, command):
-        """Take a command of this board's own or of a client; False: too many wait, None: it waits already."""
+        """Adds a command of this board or its client. Returns False if too many are pending, None if it already is."""
         entry = self._find(command)
         if entry is None:
             entry = list(command) + [False, self._node.board, 0, 0]
@@ -232,7 +232,7 @@ class Pool:
         return True
 
     def take(self, source, command):
-        """Take a command that another board sent. Without room it is dropped: it will come again."""
+        """Adds a command from another board. If the pool is full it is dropped; that board will resend it."""
         client, request, operation = command[:3]
         if operation == ADMIT:
             if client != source:
@@ -245,7 +245,7 @@ class Pool:
             self.entries.append(list(command) + [False, source, 0, 0])
 
     def on_tick(self):
-        """Send again what clients of this board wait for, ever more seldom."""
+        """Resends the commands submitted on this board, with exponential backoff."""
         now_ms = self._node.now_ms
         for entry in self.entries:
             if entry[_MINE] and now_ms >= entry[_RESEND_MS]:
@@ -254,7 +254,7 @@ class Pool:
                 entry[_RESEND_MS] = now_ms + entry[_INTERVAL_MS]
 
     def batch(self):
-        """The oldest commands, as many as a proposal holds."""
+        """The oldest commands, as many as fit into a proposal."""
         commands = []
         room = schema.MAX_BATCH_BYTES - 2
         for entry in self.entries:
@@ -273,14 +273,14 @@ class Pool:
         self.entries = [entry for entry in self.entries if entry[0] != command[0] or entry[1] != command[1]]
 
     def settle(self):
-        """Answer and forget what the state has settled."""
+        """Removes the commands whose outcome is settled, and answers their clients."""
         rest = []
         for entry in self.entries:
             outcome = None if entry[2] == ADMIT else self._register.outcome(entry[0], entry[1])
             if outcome is None:
                 rest.append(entry)
             elif not outcome or not entry[_MINE] or schema.FIRST_OWN <= entry[0] <= schema.LAST_OWN:
-                pass  # nobody waits for it here
+                pass  # no client of this board waits for it
             elif outcome[0] != schema.EXPIRED or not self._register.is_copy:
                 self._node.reply(entry[0], entry[1], *outcome)
         self.entries = rest

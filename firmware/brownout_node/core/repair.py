@@ -1,24 +1,25 @@
-"""Anti-entropy of the gossip store: version vectors, and the repair of whatever rumours missed.
+"""Anti-entropy for the gossip store: version vectors, and the repair of updates that rumours did not deliver.
 
-A version vector says up to which number a board has seen each line of updates: a writer's numbers since its journal was
-made (a lost journal begins a new lineage, in the high bits of the number). What a vector covers is held on that board,
-or replaced there by what it covers, too. Each sync period a board sends its vector, in pages, to one other (SYNC),
-which answers with one page of what is missing (REPAIR): items, and up to where they complete each line. The board that
-pulls asks on, with the vector as it would become, until the last page; only then it takes that vector for its own. The
-other board pulls in turn where it lacks something. Who answers keeps nothing between messages but the pages of one
-vector. Items behind a gap, which no vector covers, are sent along by fours while two boards' states differ.
+A "line" is the sequence of one writer's updates since its journal was created; a lost journal starts a new lineage, in
+the high bits of the number. A version vector says up to which number a board has seen each line. The board holds every
+update that its vector covers, or a replacement that the vector also covers.
 
-Must not decide what an update does to the state: that is gossip.py.
+In each sync period a board sends its vector, in pages, to one peer (SYNC). The peer answers with one page of missing
+items, and says how far they complete each line (REPAIR). The puller asks again with a tentative vector, which it adopts
+only after the last page. If the peer lacks updates, it pulls in turn. Between messages, the answering side keeps only
+the pages of one vector. Items after a gap, which no vector covers, are added four at a time while the states differ.
+
+Must not decide how an update changes the state: gossip.py does that.
 """
 
 from . import codec, const, schema
 
 _ITEM = "kvuuu"
-_ITEMS = const(4)  # in one message, as in the schema
+_ITEMS = const(4)  # per message, as in the schema
 _CLAIMS = const(12)
 _ENTRIES = const(40)
-_BYTES = const(280)  # of items: what MAX_MESSAGE leaves beside the longest header and 12 of the longest entries
-_MOST_ENTRIES = const(280)  # of a vector: one for each writer and each journal that it lost
+_BYTES = const(280)  # room for items: MAX_MESSAGE less the longest header and 12 of the longest entries
+_MOST_ENTRIES = const(280)  # per vector: one for each writer, and one for each journal that a writer lost
 _MOST_PAGES = const(14)
 _TRIES = const(4)
 _LINEAGE = const(24)  # bits of a number below its lineage
@@ -26,7 +27,7 @@ _COUNT = const(0xFFFFFF)
 
 
 def line_of(writer, number):
-    """The key of a vector: writer and lineage."""
+    """The key of an update's line in a vector. It combines the writer and the lineage."""
     return (number >> _LINEAGE) << 10 | writer
 
 
@@ -40,7 +41,7 @@ def entries_of(vector):
 
 
 def advance(vector, entries, names):
-    """Move `vector` up to `entries`, of writers in `names`; whether all found room and something moved."""
+    """Advances `vector` to the `entries` of writers in `names`. Returns True if it changed and all entries fit."""
     moved = False
     for writer, number in entries:
         line = line_of(writer, number)
@@ -53,7 +54,7 @@ def advance(vector, entries, names):
 
 
 def pages_of(vector):
-    """Its entries in pages of at most 40; of 20 where lineages make entries long."""
+    """Splits a vector's entries into pages of at most 40, or of 20 if lineages make the entries long."""
     entries = entries_of(vector)
     size = _ENTRIES
     for entry in entries:
@@ -79,7 +80,7 @@ def store_vector(node, vector):
 
 
 def add_within(batch, wire, most):
-    """Append an item to the batch of a message if there is room; whether there was."""
+    """Appends an item to a message's batch if it fits, and returns whether it did."""
     size = 0
     for other in batch:
         size += len(codec.pack(_ITEM, other))
@@ -104,10 +105,10 @@ class Repair:
         self._doubts = 0
         # The repair that this board pulls, one at a time.
         self._peer = None
-        self._vector = None  # what will be covered here once it is complete
-        self.items = {}  # key -> what came to be covered: later updates may hide or replace it until then
-        self.is_copy = False  # whether the peer tells all that it has
-        self.boot = 0  # of the peer, once it has answered
+        self._vector = None  # the tentative vector: what this board will cover once the repair is complete
+        self.items = {}  # key -> fetched update that it covers; newer ones may hide or replace it meanwhile
+        self.is_copy = False  # whether the peer sends its whole state
+        self.boot = 0  # the peer's boot number, once it has answered
         self._reply = False  # the peer need not pull from us in turn
         self._tries = 0
         self._fresh = False
@@ -115,7 +116,7 @@ class Repair:
     # The side that pulls.
 
     def begin(self, peers, alive):
-        """Start a repair with the next of a shuffled lap over `peers`."""
+        """Starts a repair with the next peer in a shuffled lap over `peers`."""
         if not self._idle():
             return
         for _peer in peers:
@@ -126,12 +127,12 @@ class Repair:
                 self._random.shuffle(self._lap)
                 self._laps += 1
             peer = self._lap.pop()
-            if peer in alive or not self._laps & 3:  # now and then also who is held for dead: that may be a mistake
+            if peer in alive or not self._laps & 3:  # every 4th lap includes dead peers, in case they are alive
                 self._pull(peer, False, False)
                 break
 
     def on_period(self):
-        """Once a gossip period: ask again if the answer is late."""
+        """Called once per gossip period. Repeats the request if the answer is late."""
         if self._peer is not None:
             if self._fresh:
                 self._fresh = False
@@ -170,10 +171,10 @@ class Repair:
             return
         boot = self._node.heard_boot
         if self.boot and self.boot != boot:
-            self._peer = None  # it covers less after a reboot, and may have had more to tell
+            self._peer = None  # after a reboot the peer covers less, so its earlier answers may be incomplete
             return
         self.boot = boot
-        self._node.clock.observe(stamp)  # so that what is written here later is above all that the peer has forgotten
+        self._node.clock.observe(stamp)  # later writes here must outrank all that the peer has forgotten
         room = True
         moved = advance(self._vector, versions, self._names)
         for wire in items:
@@ -209,7 +210,7 @@ class Repair:
         if gossip.ready:
             self._answer(source, exchange, vector, differ)
         if reply:
-            return  # the vector of a repair under way says what will be covered, not what is
+            return  # the vector of a repair in progress is only tentative
         if gossip.ready:
             gossip.note_seen(source, vector)
         idle = self._idle()

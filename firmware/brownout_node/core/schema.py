@@ -1,8 +1,8 @@
-"""THE wire, event and journal schema: one table, append-only.
+"""The schema of all messages, events and journal records. It is append-only.
 
-Everything that crosses a wire, a serial cable or a power cut is named here once. Ids are never reused:
-a retired row keeps its id and says so. The reference page in docs/ is generated from these rows.
-This file must not import anything but its siblings' constants; it holds no behaviour.
+Everything that is sent over a network or cable, or must survive a power cut, is defined here once. Ids are never
+reused: a retired row keeps its id and is marked as retired. The reference page in docs/ is generated from these rows.
+This file must not import anything but constants from its sibling modules, and contains no logic.
 
 A row is (id, name, fields); fields are `name:type` separated by spaces. Types:
   u  unsigned integer below 2**63        i  signed integer, magnitude below 2**63
@@ -13,9 +13,9 @@ A row is (id, name, fields); fields are `name:type` separated by spaces. Types:
 """
 
 VERSION = 1  # first element of every protocol message
-MAX_MESSAGE = 512  # bytes, header included; a transport may promise less (250)
+MAX_MESSAGE = 512  # bytes, header included; a transport may guarantee less (250)
 
-# Addresses that are not one board.
+# Addresses other than a single board.
 ALL = 0  # every board of the bed; board ids start at 1
 VOTERS = -1  # the boards with weight above zero
 HOST = -2  # the controller: clients and telemetry
@@ -55,8 +55,8 @@ MESSAGES = (
     (RUMOUR, "rumour", "items:[kvuuu]4"),
     (SYNC, "sync", "exchange:u page:u pages:u reply:o versions:[uu]40 digest:d"),
     (REPAIR, "repair", "exchange:u last:o items:[kvuuu]4 versions:[uu]12 stamp:u"),
-    (NEWS, "news", "updates:[ku]4"),  # (key, stamp) of what was new in a rumour; only with gossip_feedback
-    # vote. value is an encoded BATCH; value_id its first 8 bytes of SHA-256, null votes for nothing.
+    (NEWS, "news", "updates:[ku]4"),  # (key, stamp) of a rumour's new updates; only with gossip_feedback
+    # vote. value is an encoded BATCH, and value_id the first 8 bytes of its SHA-256. A null value_id is a nil vote.
     (REQUEST, "request", "client:u request:u operation:u key:k value:v expected:v"),
     (PROPOSAL, "proposal", "height:u round:u valid_round:i value:b"),
     (PREVOTE, "prevote", "height:u round:u value_id:d"),
@@ -70,18 +70,18 @@ MESSAGES = (
     (REPLY, "reply", "client:u request:u status:u value:v height:u"),
     (TRAP, "trap", "point:u count:u action:u"),
     (DESCRIBE, "describe", "request:u"),
-    (TELEMETRY_ACK, "telemetry_ack", "boot:u sequence:u"),  # every event up to that one arrived; 0: send all again
+    (TELEMETRY_ACK, "telemetry_ack", "boot:u sequence:u"),  # acknowledges all events up to this one; 0: resend all
 )
 
 FIRST_CLIENT = 1000
-FIRST_OWN = 0x20000000  # + board, up to LAST_OWN: what a board itself asks of the log; nobody waits for the answer
+FIRST_OWN = 0x20000000  # + board, up to LAST_OWN: the client id of a board's own commands, which get no reply
 LAST_OWN = 0x200003E7
 
 # One decided value: the commands of a batch, in order. A batch that fits a proposal is at most 384 bytes.
 BATCH = "[uuukvv]8"  # (client, request, operation, key, value, expected)
 MAX_BATCH_BYTES = 384
 
-# Operations. Those of the log are linearizable; those of gossip are eventually the same everywhere.
+# Operations. Those on the log are linearizable; those on the gossip store are eventually consistent.
 PUT = 1
 GET = 2
 CAS = 3
@@ -103,10 +103,10 @@ OPERATIONS = (
 OK = 0
 MISMATCH = 1  # cas: the key did not hold `expected`
 BUSY = 2  # the board's bounded queue of pending requests is full
-FULL = 3  # the store's bounded number of keys is reached
+FULL = 3  # the store has reached its maximum number of keys
 EXPIRED = 4  # the client's session was evicted; take a new client id
 REFUSED = 5  # the board cannot serve this operation (unknown, or it is still catching up)
-STALE = 6  # the answer to a read is the board's own state, which may be behind
+STALE = 6  # the read was answered from the board's local state, which may be behind
 STATUSES = (
     (OK, "ok"),
     (MISMATCH, "mismatch"),
@@ -128,7 +128,7 @@ AFTER_SEND = 2
 HALT = 1
 POWER_OFF = 2
 
-# What a journal was found to be at boot.
+# The journal's condition at boot.
 JOURNAL_VALID = 0
 JOURNAL_MISSING = 1
 JOURNAL_INVALID = 2
@@ -177,7 +177,7 @@ EVENTS = (
     (FILE, "file", "name:t hash:d"),  # one firmware file and its first 8 bytes of SHA-256
     (CONNECTED, "connected", "transport:k"),
     (REJECTED, "rejected", "source:i reason:t"),  # a message that was malformed, foreign or forged
-    # system_least: bytes that an ESP32's system had left for Wi-Fi when it had least, 0 on other boards
+    # system_least: on an ESP32, the least free memory in bytes that the system has had for Wi-Fi; 0 on other boards
     (
         METRICS,
         "metrics",
@@ -186,22 +186,22 @@ EVENTS = (
     ),
     (TRAPPED, "trapped", "point:u count:u action:u"),
     (SAFE_MODE, "safe_mode", "reason:t"),
-    (LOST_EVENTS, "lost_events", "first:u last:u"),  # fell out of the bounded ring before they could leave
+    (LOST_EVENTS, "lost_events", "first:u last:u"),  # dropped from the full ring before they were delivered
     (DESCRIBED, "described", "request:u files:u"),  # the answer to DESCRIBE is complete
     (DIGEST, "digest", "protocol:k height:u digest:d count:u"),  # state of one protocol, at a height where it has one
-    (FLIGHT, "flight", "at:u data:b"),  # a piece of the boot's recording, see recorder.py; at: bytes before it
-    # fields of a later release were left out, of so many messages by now; told at the 1st, 2nd, 4th, 8th, ..
+    (FLIGHT, "flight", "at:u data:b"),  # a piece of this boot's recording (recorder.py); at: its offset
+    # count: messages so far that had fields of a later release; emitted at the 1st, 2nd, 4th, 8th, ..
     (NEWER, "newer", "source:i kind:u count:u"),
-    # the flash or the heap has failed, or sockets find no memory: the board takes no part until it can start anew
+    # the flash or the heap has failed, or sockets are out of memory: the board sits out until it can restart
     (DEGRADED, "degraded", "reason:t"),
-    # never entered the ring, as there was little room and no verdict rests on them; three bytes for each: the last two
-    # of its number, and its kind
+    # events that were kept out of the ring because it was filling up and no verdict depends on them; three bytes each:
+    # the low two bytes of its number, and its kind
     (LEFT_OUT, "left_out", "events:b"),
-    (WAITED, "waited", "ms:u"),  # for good power: until then the flash did not read, or write, as it should
+    (WAITED, "waited", "ms:u"),  # time spent waiting for a steady supply, while flash reads or writes failed
     (MEMBER, "member", "board:u state:u incarnation:u"),
     (WRITTEN, "written", "key:k value:v stamp:u number:u"),  # a local multi-writer write or delete, durable
-    (MERGED, "merged", "key:k value:v stamp:u writer:u number:u repair:o"),  # somebody's update became the state here
-    # a tombstone that every board is known to have seen, or an item that a peer deleted and forgot: no trace is kept
+    (MERGED, "merged", "key:k value:v stamp:u writer:u number:u repair:o"),  # another board's update was applied here
+    # dropped without trace: a tombstone that every board has seen, or an item that a peer has deleted and forgotten
     (FORGOTTEN, "forgotten", "key:k stamp:u writer:u"),
     (PROPOSED, "proposed", "height:u round:u value_id:d valid_round:i"),
     (PREVOTED, "prevoted", "height:u round:u value_id:d valid_round:i"),  # valid_round: of the proposal voted for
@@ -214,7 +214,7 @@ EVENTS = (
     (SUBMITTED, "submitted", "client:u request:u operation:u"),  # a client's command was accepted for the log
 )
 
-# Journal keys. A record value is what codec.pack() makes of the given fields.
+# Journal keys. A record's value is the given fields, encoded with codec.pack().
 JOURNAL_GENESIS = 1  # cluster:u board:u ; written by the flasher, never by a board
 JOURNAL_BOOT = 2  # boot:u
 JOURNAL_CLOCK = 3  # ceiling:u ; upper limit of all timestamps issued so far

@@ -1,8 +1,8 @@
-"""ESP32 boards: where the journal lies in their flash, and deep sleep as the nearest thing to no power.
+"""The port for ESP32 boards. It locates the journal in the flash, and uses deep sleep as the closest thing to no power.
 
-The journal lives on the data partition labelled "journal" (128 KiB). Stock images have none; there it lies in files of
-the partition "vfs" (storage/files.py), where the firmware is. Must not touch "romfs", which is somebody's read-only
-file system.
+The journal is on the data partition labelled "journal" (128 KiB). Stock images have no such partition; there it is kept
+in files (storage/files.py) on the partition "vfs", next to the firmware. Must not touch "romfs", which holds a
+read-only file system.
 """
 
 import esp32
@@ -16,7 +16,7 @@ class Port(chip.Port):
     memory = esp_memory
 
     def join(self, config):
-        """As of any chip; and OSError where the system has no memory: packets are then lost without a word."""
+        """Like chip.Port.join, but also raises OSError if the system is out of memory and so drops packets silently."""
         yield from super().join(config)
         if esp_memory.is_short():
             raise OSError(12)
@@ -31,10 +31,10 @@ class Port(chip.Port):
         raise OSError("no journal: the partition table has neither `journal` nor `vfs`, and FAT keeps no promises")
 
     def console(self):
-        return chip.Console(64, 64)  # a UART's driver waits for its line: 64 bytes take 6 ms at 115,200 baud
+        return chip.Console(64, 64)  # a UART's driver blocks while it sends: 64 bytes take 6 ms at 115,200 baud
 
     def forget_console(self):
-        """Free the code that a board without a cable never runs: each KB counts here."""
+        """Frees the console classes, which a board without a cable never uses. Every KB counts on an ESP32."""
         del chip.Console, common.Console
 
     def power_off(self):

@@ -1,8 +1,8 @@
-"""What an ESP32's system has left for Wi-Fi, sockets and threads, and Python's heap does not take from it.
+"""Measures the memory that an ESP32's system has for Wi-Fi, sockets and threads, and protects it from Python's heap.
 
-Where that heap is full it grows by its own size, or by the system's largest free piece if that is smaller, and gives
-back what becomes empty (MicroPython's py/gc.c). The third time that would be all there is, and no packet would come or
-go any more. So what is left is cut into pieces, of which the heap then takes one at a time. Must not keep any itself.
+When the heap is full it doubles, or takes the system's largest free block if that is smaller, and it returns areas that
+become empty (MicroPython's py/gc.c). The third expansion would take everything, and no packet could be sent or
+received. So the free memory is split into pieces, which the heap can take only one at a time. Must not keep a piece.
 """
 
 import _thread
@@ -13,10 +13,10 @@ import esp32
 
 from ..core import const
 
-_PACKET = const(2048)  # what the largest takes; with less than that, packets are lost without a word
-_PIECE = const(6144)  # holds three packets, and is more than the smallest stack that a thread can have
+_PACKET = const(2048)  # size of the largest packet; with less free memory, packets are dropped silently
+_PIECE = const(6144)  # holds three packets, and exceeds the minimum stack size of a thread
 _MOST = const(5)
-_KEPT_SOCKETS = const(2)  # for the broker, and for a look at another one
+_KEPT_SOCKETS = const(2)  # left available for the broker connection and for probing another broker
 
 
 def _sum(column):
@@ -24,12 +24,12 @@ def _sum(column):
 
 
 def left():
-    """Bytes that are free."""
+    """The number of free bytes."""
     return _sum(1)
 
 
 def least():
-    """Bytes that were free when fewest were."""
+    """The lowest number of free bytes since boot."""
     return _sum(3)
 
 
@@ -38,15 +38,15 @@ def _largest():
 
 
 def is_short():
-    """Whether a packet would find no place."""
+    """Whether no free block is large enough for a packet."""
     return _largest() < _PACKET
 
 
 def divide():
-    """Cuts the free memory into pieces of 6 KB. Returns the sockets that separate them, to be kept and never used.
+    """Splits the free memory into 6 KB pieces. Returns the sockets that separate them: keep these, but never use them.
 
-    Each piece is the stack of a thread, with a socket allocated behind it. All threads live until the last socket is
-    there: the allocator would put a socket into a piece that is already free, and it would then separate nothing.
+    Each piece is the stack of a thread, with a socket allocated after it. All threads run until the last socket exists.
+    Otherwise the allocator would put a socket into a piece that is already free, where it would separate nothing.
     """
     sockets = []
     lock = _thread.allocate_lock()

@@ -1,7 +1,7 @@
-"""The codec's inner loops in machine code, for chips where a look at one byte takes Python 8 us.
+"""The codec's inner loops in machine code, for chips on which Python takes 8 us to examine one byte.
 
-They do what is plain: whole numbers, bytes, short texts of ASCII. All else goes to the codec's own functions: lists,
-errors, what is long. Must not take or make anything that the codec would not.
+They handle the simple cases: integers, bytes and short ASCII text. Everything else falls back to the codec's own
+functions: lists, errors and long values. Must not accept or produce anything that the codec would not.
 """
 
 from struct import unpack_from
@@ -9,21 +9,21 @@ from struct import unpack_from
 from ..core import codec, const
 
 _ROOM = const(512)
-_room = bytearray(_ROOM)  # for what is encoded
+_room = bytearray(_ROOM)  # output buffer for encoding
 _forms = ["%ds" % size for size in range(129)]  # machine code has no slices
-_none = None  # which is no object in machine code
-_samples = (None, b"12345678", 0x123456789ABC)  # how they lie in memory
+_none = None  # in machine code, a literal None is not an object
+_samples = (None, b"12345678", 0x123456789ABC)  # samples of the memory layout of these types
 _pack_any = codec.pack_fields
 _read_any = codec.read
 _decode_any = codec.decode_message
-_fields = {}  # kind of message -> the types of its own fields
+_fields = {}  # message kind -> the types of its fields after the header
 
 
-def ptr8(data):  # what machine code (NATIVE in the host's build.py) calls the address of bytes, or of a text's
+def ptr8(data):  # stands in for viper's byte pointer unless this is compiled (NATIVE in the host's build.py)
     return data.encode() if isinstance(data, str) else data
 
 
-ptr32 = int  # the same of words, which lie like that on chips alone
+ptr32 = int  # likewise for 32-bit words; the layouts assumed here hold only on chips
 
 
 # viper
@@ -137,15 +137,15 @@ def decode_message(data):
 
 
 def _learn(kind):
-    # The codec knows a kind once it has decoded one.
+    # The codec caches a kind's spec when it first decodes such a message.
     _fields[kind] = codec.messages[kind][6:]
 
 
 # viper
 def pack_fields(items, fields):
-    """codec.pack_fields(). It looks at the tuple's words in memory, since asking what each value is takes long.
+    """codec.pack_fields(). It reads the tuple's words directly from memory, because calling type() on values is slow.
 
-    A word is a small number, as 2 * number + 1, or where an object lies; see `_agrees`.
+    A word is either a small integer, stored as 2 * number + 1, or the address of an object; see `_agrees`.
     """
     if type(items) is not bytes or type(fields) is not tuple or len(items) != len(fields):
         return _pack_any(items, fields)
@@ -250,10 +250,10 @@ def _long(size):
 
 # viper
 def _agrees(words: ptr32) -> int:
-    """Whether objects, such as the tuple of samples at that address, lie in memory as pack_fields takes them to.
+    """Whether objects have the memory layout that pack_fields assumes. words: the address of `_samples`.
 
-    A tuple is its type, its length and its words; bytes are their type, a hash, their length and where they are; a long
-    number is its type, whether it is negative, how many pairs of bytes it has, and where they are, the lowest first.
+    A tuple is (type, length, items...). A bytes object is (type, hash, length, address of the data). A long integer is
+    (type, sign, number of 16-bit digits, address of the digits), with the lowest digit first.
     """
     if words[1] != 3 or words[3] & 3 or words[4] & 3:
         return 0
@@ -266,7 +266,7 @@ def _agrees(words: ptr32) -> int:
 
 
 def install():
-    """Put them in the places of the codec's own; returns whether this is machine code, else they would be slower."""
+    """Replaces the codec's functions with these. Returns False, and does not, if they are uncompiled and so slower."""
     try:
         agrees = _agrees(id(_samples))
     except TypeError:

@@ -1,7 +1,7 @@
-"""The journal's common write in machine code, for chips: a transaction that fits into one frame of a page.
+"""The journal's most common write in machine code, for chips: a transaction that fits into one frame.
 
-It leaves what Journal.append() would, in half the time. All else is left to that function: what is long, forgets a key
-or begins a block. Must not write anything that the journal would not read.
+It has the same result as Journal.append(), in half the time. That method still handles all other transactions: long
+ones, and those that delete a key or begin a block. Must not write anything that the journal could not read.
 """
 
 from ..core import const
@@ -11,19 +11,19 @@ _PAGE = const(256)
 _FRAME = const(6)
 _LEAST = const(8)
 _SPARE = const(80)
-_MOST = const(230)  # bytes of a frame: it fits into any page, with the head of another entry
-_WHOLE = const(3)  # the first and the last frame of its transaction
-_none = None  # which is no object in machine code
+_MOST = const(230)  # maximum frame size: it fits into any page, with room for the header of another entry
+_WHOLE = const(3)  # flags: both the first and the last frame of its transaction
+_none = None  # in machine code, a literal None is not an object
 _append = Journal.append
 
 
-def ptr8(data):  # what machine code (NATIVE in the host's build.py) calls the address of bytes
+def ptr8(data):  # stands in for viper's byte pointer unless this is compiled (NATIVE in the host's build.py)
     return data
 
 
 # viper
 def lay(page, records) -> int:
-    """Write the entries of records behind a frame's head; returns where they end, 0 where that is none of this."""
+    """Writes the records' entries after a frame header. Returns their end offset, or 0 if they need the slow path."""
     to = ptr8(page)
     at = _FRAME
     count = int(len(records))
@@ -61,7 +61,7 @@ def lay(page, records) -> int:
 
 
 class QuickJournal(Journal):
-    """Only to lend its method: an object's own fields have names that such a class alone knows."""
+    """Only provides the method for install(). It is a subclass because the build renames Journal's private fields."""
 
     # native
     def append(self, records):
@@ -77,7 +77,7 @@ class QuickJournal(Journal):
         self._offset = offset
         self._fill = fill
         moved = []
-        if lag > -self._pages:  # near its own tail: copy along what is alive there
+        if lag > -self._pages:  # the head is near the tail: also copy live records from there
             self._collect(dict(records), moved, self._most_lag - (self._pages if self._room() < _SPARE else 0))
         place = self._block(self._sequence) * self._size + offset + _FRAME
         self._end(_WHOLE)
@@ -98,5 +98,5 @@ class QuickJournal(Journal):
 
 
 def install():
-    """Let every journal write so."""
+    """Makes all journals use the fast append."""
     Journal.append = QuickJournal.append

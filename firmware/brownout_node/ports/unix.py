@@ -1,8 +1,8 @@
-"""MicroPython's unix port: a virtual board on its boot ROM, or a Raspberry Pi and the like.
+"""MicroPython's unix port: a virtual board with its boot ROM, or a Linux computer such as a Raspberry Pi.
 
-Whoever started the interpreter left the module `brownout_rom` (reset_cause, power_off, ticks_ms; on a virtual board
-flash). Without a flash, the journal is a file beside the firmware; without the module, power_off ends the process. Must
-not touch anything else of the host.
+The program that starts the interpreter provides the module `brownout_rom` (reset_cause, power_off, ticks_ms and, on a
+virtual board, flash). Without `flash`, the journal is a file next to the firmware. Without the module, power_off ends
+the process. Must not touch anything else on the computer.
 """
 
 import os
@@ -18,14 +18,14 @@ except ImportError:
 
 _JOURNAL = "journal.bin"
 _BLOCK = 4096
-_BLANK = b"\xff" * 256  # in pieces: a whole block may find no place on a board's heap
-_BREAKING = 1, 10  # places of the quit and the suspend character in termios' list: bytes of frames must not end us
+_BLANK = b"\xff" * 256  # written in pieces, since a whole block may not fit into a board's heap
+_BREAKING = 1, 10  # termios indexes of the quit and suspend characters, which frame bytes must not trigger
 
 
 class FileRegion:
-    """A journal region in a file: all its room is taken when it is made, and a write is on the disk when it returns.
+    """A journal region in a file. The file is allocated in full when created, and each write is synced to the disk.
 
-    The file may be a link to a partition. A flush is an fsync here.
+    The file may be a link to a partition. In MicroPython's unix port, flush() calls fsync.
     """
 
     def __init__(self, name, blocks):
@@ -34,7 +34,7 @@ class FileRegion:
             self._file = open(name, "r+b")
         except OSError:
             self._file = open(name, "w+b")
-        there = self._file.seek(0, 2) // 256  # whole, unless power went while it was made
+        there = self._file.seek(0, 2) // 256  # complete, unless the power was cut while it was being created
         self._file.seek(there * 256)
         for _ in range(there, blocks * 16):
             self._file.write(_BLANK)
@@ -63,7 +63,7 @@ class FileRegion:
 
 
 class Terminal(common.Console):
-    """A terminal, set so that a read takes what there is: no echo, no line editing, only Ctrl-C keeps its meaning."""
+    """A terminal in raw, non-blocking mode: no echo and no line editing; only Ctrl-C keeps its meaning."""
 
     def __init__(self, settings):
         super().__init__(1024, 8192)
@@ -75,7 +75,7 @@ class Terminal(common.Console):
         changed[6] = list(settings[6])
         for place in _BREAKING:
             changed[6][place] = b"\0"
-        for place in (6, 5) if sys.platform == "linux" else (16, 17):  # a read waits for no byte, and no time
+        for place in (6, 5) if sys.platform == "linux" else (16, 17):  # VMIN and VTIME: reads return at once
             changed[6][place] = 0
         self._set(changed)
 
@@ -118,10 +118,10 @@ class Port:
         return int.from_bytes(os.urandom(3), "big")
 
     def prepare(self, document):
-        """Nothing of it takes from the heap."""
+        """Does nothing: no driver here competes with the heap."""
 
     def join(self, config):
-        """The host's network is there already."""
+        """The computer's network is already up, so this only checks an emulated ESP32's memory."""
         if self.memory is not None and self.memory.is_short():
             raise OSError(12)
         return ()

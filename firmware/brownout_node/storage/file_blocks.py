@@ -1,8 +1,8 @@
-"""Finds the blocks of the journal's files on a board whose file system covers its flash, and makes missing files.
+"""Locates the journal's files on a board whose file system covers the whole flash, and creates missing files.
 
-LittleFS does not tell where a file lies; so it is mounted a second time, read only, by way of a witness of what it
-reads. Needed for a moment at the start of a board: files.py forgets this module. Must not write to the flash except
-through the file system that is mounted at the root.
+LittleFS does not reveal which blocks a file occupies. So it is mounted a second time, read-only, through a wrapper that
+records its reads. This module is needed only briefly at boot, and files.py then unloads it. Must not write to the flash
+except through the file system that is mounted at the root.
 """
 
 import os
@@ -10,12 +10,12 @@ import os
 import vfs
 
 FOLDER = "journal"
-_SPARE = 8  # blocks that stay free: for the folder, and for a file system that has to go on working
+_SPARE = 8  # blocks to leave free, for the folder and so that the file system keeps working
 _PIECE = b"\xff" * 256
 
 
 class _Witness:
-    # The device as LittleFS reads it, and the block that it read last. It cannot be written to.
+    # A read-only wrapper of the block device that records the last block read.
 
     def __init__(self, device):
         self._read = device.readblocks
@@ -28,7 +28,7 @@ class _Witness:
 
 
 def _find(device, blocks):
-    # Where the journal's files lie; -1 for one that is missing, or was not whole when power went.
+    # Returns the block number of each journal file; -1 if the file is missing, or a power cut left it incomplete.
     witness = _Witness(device)
     try:
         volume = vfs.VfsLfs2(witness, readsize=128)  # type: ignore[abstract]
@@ -52,7 +52,7 @@ def _find(device, blocks):
 
 
 def _make(device, places):
-    # Blank files in place of those that are missing.
+    # Creates a blank file for each missing one.
     size = device.ioctl(5, 0)
     files = os.statvfs("/")
     if files[1] * files[2] != device.ioctl(4, 0) * size:
@@ -64,7 +64,7 @@ def _make(device, places):
     try:
         os.mkdir("/" + FOLDER)
     except OSError:
-        pass  # it is there
+        pass  # it already exists
     for number, place in enumerate(places):
         if place < 0:
             with open("/%s/%02d" % (FOLDER, number), "wb") as file:
@@ -73,7 +73,7 @@ def _make(device, places):
 
 
 def places(device, blocks):
-    """The numbers of the files' blocks, blank ones where files were missing. OSError: why there can be none."""
+    """Returns the block numbers of the journal's files, creating missing files blank. Raises OSError if it cannot."""
     found = _find(device, blocks)
     if -1 in found:
         _make(device, found)

@@ -1,11 +1,11 @@
-"""A journal region for boards whose file system covers all of their flash: files that are one block each.
+"""A journal region for boards whose file system covers the whole flash. It consists of files of one block each.
 
-A LittleFS file of exactly one block is that block and nothing else: it holds no pointers and no checksum, and LittleFS
-neither reads nor moves it until somebody writes the file. So the journal programs and erases these blocks itself. An
-append costs what it costs on a region of its own, and the file system nothing. Which blocks they are is found anew at
-each boot; so the folder may be deleted, copied or brought back between two boots.
+A LittleFS file of exactly one block occupies just that block, with no pointers or checksum in it, and LittleFS neither
+reads nor moves the block until the file is written. So the journal can program and erase these blocks directly. An
+append costs the same as on a dedicated region, and does not involve the file system. The blocks are located again at
+each boot, so the folder may be deleted, copied or restored between two boots.
 
-Must not program a block that no file of the journal owns, and must not be used while somebody writes these files.
+Must not program a block outside the journal's files, and must not be used while other code writes these files.
 """
 
 import sys
@@ -13,7 +13,7 @@ from array import array
 
 
 class FileRegion:
-    """Blocks that lie anywhere on a device, as one region."""
+    """Presents scattered blocks of a device as one region."""
 
     def __init__(self, device, places):
         self._device = device
@@ -34,12 +34,12 @@ class FileRegion:
 
 
 def region(device, blocks):
-    """So many blocks of the LittleFS that covers `device`; blank where files were missing. OSError says why not."""
+    """Returns a region of `blocks` files in the LittleFS on `device`, creating missing ones. May raise OSError."""
     from brownout_node import storage
 
     from . import file_blocks
 
     try:
         return FileRegion(device, array("H", file_blocks.places(device, blocks)))
-    finally:  # its 2 KB of heap are worth more than the next import
+    finally:  # unload it: 2 KB of heap matter more than the cost of importing it again
         del storage.file_blocks, sys.modules["brownout_node.storage.file_blocks"]

@@ -1,17 +1,17 @@
-"""A board's promises: the latest value of each key, in a ring of checksummed records on a flash region of its own.
+"""A board's durable key-value store: a circular log of checksummed records, in a flash region of its own.
 
-The log runs through erased blocks, oldest to newest, and wraps. One append is one transaction: all of its records or
-none are there after a cut at any byte. A transaction is cut into frames, a frame never leaves its page (256 bytes), and
-one page program writes it; a short one costs exactly that. Where the log nears its own tail, what is still alive in the
-oldest block is copied along in frames that are written anyway, so that whole blocks come free without programs of
-their own. Must not interpret values, and must not trust what it did not see being written: an erase counts only if this
-boot saw it end, and anything unexpected inside the log makes all of it invalid.
+The log is written to erased blocks in order, and wraps around. Each append is a transaction: after a power cut at any
+byte, either all of its records exist or none. A transaction is split into frames. A frame never crosses a page (256
+bytes) and is written by one page program, so a short transaction costs exactly one. When the head nears the tail, the
+live records of the oldest block are copied into frames that are being written anyway, so blocks become free without
+extra programs. Must not interpret values, and must not trust flash that it did not see being written: an erase counts
+only if it finished during this boot, and any unexpected data inside the log makes the whole log invalid.
 
     block   magic, sequence, tail (the oldest block that still counts), CRC-32 | frames
     frame   flags, length, CRC-32 seeded with the block's sequence | entries; six zero bytes: torn, go to the next page
-    entry   key, length + 1 (0: forgotten), value; both numbers in base 128, low digits first; key 0 is padding
-A frame that is not its transaction's last fills its page. The next page's frame goes on, and its first two bytes say
-how much of a cut value follows: so a walk may start there.
+    entry   key, length + 1 (0: deleted), value; both numbers in base 128, low digits first; key 0 is padding
+Every frame but the last of a transaction fills its page. The frame on the next page continues it, and its first two
+bytes give the remaining length of a value that was split, so that a scan can start at that page.
 """
 
 import struct
@@ -21,20 +21,20 @@ from ..core import codec, const, schema
 from ..core.errors import JournalError
 
 _PAGE = const(256)
-_HEADER = const(16)  # of a block
-_FRAME = const(6)  # header of a frame
-_REST = const(2)  # in a frame that goes on: bytes of the value that was cut
+_HEADER = const(16)  # size of a block's header
+_FRAME = const(6)  # size of a frame's header
+_REST = const(2)  # size of a continuation frame's first field, the remaining length of a split value
 _LEAST = const(8)  # no frame is shorter
 _MAGIC = const(0x314C4A42)  # "BJL1"
 _FLAGS = const(0x58)
-_FIRST = const(1)  # of its transaction
+_FIRST = const(1)  # flag: the first frame of its transaction
 _LAST = const(2)
-_LARGEST = const(1000)  # bytes of a value
+_LARGEST = const(1000)  # maximum size of a value
 
 _CLEAN_AHEAD = const(2)  # blocks kept erased ahead of the head
-_SPARE = const(80)  # room in a page that the next append may not be able to use: copy into it
+_SPARE = const(80)  # less room than this in a page may be too little for the next append, so copies fill it
 
-# What _walk() yields in place of a key.
+# Markers that _walk() yields in place of a key.
 _PAGE_END = const(0)
 _BEGIN = const(-1)
 _COMMIT = const(-2)
@@ -42,7 +42,7 @@ _BAD = const(-3)
 
 
 def format_genesis(device, cluster, board):
-    """Erase the region and write the record without which a board does not vote. For the flasher, never for a board."""
+    """Erases the region and writes the genesis record, which a board needs to vote. A board must never call this."""
     journal = Journal(device)
     for block in range(device.ioctl(4, 0)):
         device.ioctl(6, block)
@@ -51,7 +51,7 @@ def format_genesis(device, cluster, board):
 
 
 def _entry(key, size):
-    # The head of an entry; size -1: forgotten.
+    # Encodes an entry's header. Size -1 marks a deleted key.
     if key < 128 and size < 127:
         return bytes((key, size + 1))
     head = bytearray()
@@ -64,10 +64,10 @@ def _entry(key, size):
 
 
 class Journal:
-    """The store over a MicroPython block device (readblocks and writeblocks with offsets, ioctl 4, 5 and 6).
+    """The store, on a MicroPython block device (readblocks and writeblocks with offsets; ioctl 4, 5 and 6).
 
-    blocks: it uses at most so many, the same at each boot. `condition` is what open() found; `programs`, `erases` and
-    `appends` count since then.
+    blocks: the maximum number of blocks to use, which must be the same at each boot.
+    `condition` is the result of open(); `programs`, `erases` and `appends` count operations since then.
     """
 
     def __init__(self, device, blocks=0xFFFF):
@@ -77,13 +77,14 @@ class Journal:
         self._size = device.ioctl(5, 0)
         if self._blocks < 6 or self._size % _PAGE or self._size < 2 * _PAGE:
             raise JournalError("the region needs 6 blocks of whole pages")
-        # The log leaves some blocks free: two to write to, the others because every cut while it is being collected
-        # costs a page and gains none; only as many such cuts in a row as they have pages could fill it.
+        # The log leaves some blocks free. Two are for writing. The others are a reserve, because each power cut during
+        # garbage collection wastes a page and frees none; it takes as many such cuts in a row as they have pages to
+        # fill the region.
         full = self._blocks - max(4, self._blocks // 5)
         self._pages = self._size // _PAGE
-        self._most_lag = full * self._pages  # pages from the tail to the head
-        self._capacity = full * self._size // 2  # bytes alive, and in a transaction
-        self._page = bytearray(_PAGE)  # the frame being made
+        self._most_lag = full * self._pages  # maximum distance from the tail to the head, in pages
+        self._capacity = full * self._size // 2  # maximum bytes of live data plus one transaction
+        self._page = bytearray(_PAGE)  # the frame being built
         self._scan = bytearray(_PAGE)  # the page being read by _walk()
         self.condition = schema.JOURNAL_MISSING
         self.programs = self.erases = self.appends = 0
@@ -91,19 +92,19 @@ class Journal:
     # Reading.
 
     def get(self, key):
-        """The value of a key, or None. JournalError where the flash does not hold any more what was written."""
+        """Returns a key's value, or None. Raises JournalError if the flash no longer holds what was written."""
         location = self._index.get(key)
         if location is None:
             return None
         size = location & 1023
         position = location >> 10
         out = bytearray(size)
-        scan = self._scan  # the walker may be in the middle of it
+        scan = self._scan  # saved, because _walk() may be in the middle of this page
         done = 0
         while done < size:
             begin = position % _PAGE
             count = min(size - done, _PAGE - begin)
-            # The page is read once: on a weak supply it may read differently the next time.
+            # Verify and copy from the same read: on a weak supply, a second read may differ.
             page = self._scan = bytearray(_PAGE)
             block = position // self._size
             offset = position % self._size - begin
@@ -129,7 +130,7 @@ class Journal:
         return sorted([key for key in self._index if low <= key < high])
 
     def recent(self, pages):
-        """The keys of the values in the last so many pages that were written."""
+        """The keys whose values are in the most recently written `pages` pages."""
         end = self._block(self._sequence) * self._pages + (self._offset - 1) // _PAGE
         total = self._blocks * self._pages
         found = []
@@ -142,7 +143,7 @@ class Journal:
         return (sequence + self._shift) % self._blocks
 
     def _block_header(self, block):
-        # (sequence, tail), or (0, 0) where there is no header.
+        # Returns (sequence, tail), or (0, 0) if the block has no valid header.
         header = memoryview(self._scan)[:_HEADER]
         self._read(block, header, 0)
         magic, sequence, tail, check = struct.unpack("<IIII", header)
@@ -151,7 +152,7 @@ class Journal:
         return 0, 0
 
     def _frame_size(self, at, sequence):
-        # Of the frame at `at` of the scanned page; 0 where there is none.
+        # Returns the size of the frame at offset `at` of the scanned page, or 0 if there is no valid frame.
         scan = self._scan
         if at + _LEAST > _PAGE or scan[at] & 0xFC != _FLAGS or at + _FRAME + scan[at + 1] > _PAGE:
             return 0
@@ -161,7 +162,7 @@ class Journal:
         return end - at if struct.unpack_from("<I", scan, at + 2)[0] == check else 0
 
     def _number(self, at):
-        # Decode a number of the scanned page; self._at is where it ends.
+        # Decodes a number in the scanned page, and sets self._at to the offset after it.
         value = shift = 0
         while True:
             byte = self._scan[at]
@@ -173,8 +174,8 @@ class Journal:
             shift += 7
 
     def _walk(self, sequence):
-        # Yield (key, place in the scanned page, size or -1, location) of each record from the block `sequence` on, and
-        # the marks above; for _PAGE_END and _BAD the place is where the data end. It is for the caller to stop.
+        # Yields (key, offset in the scanned page, size or -1, location) for each record from block `sequence` on, and
+        # the markers above. For _PAGE_END and _BAD, the offset is where the data ends. The caller must stop the loop.
         erased = b"\xff" * _PAGE
         while True:
             block = self._block(sequence)
@@ -216,12 +217,12 @@ class Journal:
     # Opening.
 
     def open(self, is_sure=False):
-        """Read the whole log and say in `condition` what it was. If it is not valid, the journal starts anew, empty.
+        """Reads the whole log and sets `condition`. If the log is not valid, the journal starts again, empty.
 
-        JournalError, and nothing is lost, where the flash reads differently each time, as it does on a weak supply.
-        is_sure: for itself, when it looks once more.
+        Raises JournalError, and discards nothing, if reads of the flash are inconsistent, as they are on a weak supply.
+        is_sure: internal; set for the second pass, which confirms that the log is torn or damaged.
         """
-        self._index = {}  # key -> location: place of the value << 10 | size
+        self._index = {}  # key -> location, which is the value's offset in the region << 10 | size
         self._live = 0
         self._clean = 0  # blocks ahead of the head that this boot has erased
         self._failed = False
@@ -246,21 +247,21 @@ class Journal:
                     return self.open(True)
             self._index = {}
             self._live = 0
-            # Number far above what damaged blocks may still carry, and leave the block after the head alone: to erase
-            # it, and be cut before the new log has begun, could make the old one look whole.
+            # Continue with sequence numbers far above any that damaged blocks may carry, and skip the block after the
+            # head: erasing it, followed by a power cut before the new log begins, could make the old log look valid.
             head += 32 * self._blocks + 1
             self._restart(head, head + 1)
         self.programs = self.erases = self.appends = 0
 
     def _restart(self, head, tail):
-        self._sequence = head  # of the block that is written to
-        self._offset = self._size  # in it, where the next frame goes
-        self._recorded = tail  # as the head's header has it: what is older may be erased
-        self._tail = tail  # what is older holds nothing alive
-        self._collected = 0  # pages of the tail block of which that is true
+        self._sequence = head  # sequence number of the head, the block being written
+        self._offset = self._size  # offset of the next frame in that block
+        self._recorded = tail  # the tail according to the head's header; older blocks may be erased
+        self._tail = tail  # older blocks hold no live records
+        self._collected = 0  # leading pages of the tail block that hold no live records either
         self._walker = None
         self._found = None
-        self._fill = 0  # bytes of the frame being made, a block's header included
+        self._fill = 0  # size of the frame being built, including the block header if there is one
 
     def _load(self, head, tail, is_sure):
         if head - tail > self._blocks - 2:
@@ -287,17 +288,17 @@ class Journal:
             elif pages > self._pages or self._is_followed(head, location, at) or not is_sure:
                 return False
             else:
-                # Torn at the head by a cut: say so, then go on in the next page.
+                # A power cut tore the last frame. Mark it as torn, and continue in the next page.
                 self._page[:_FRAME] = bytes(_FRAME)
                 try:
                     self._program(head, location + at, _FRAME)
                 except JournalError:
-                    self._failed = True  # what is there can be read; the first append will say so
-        # A block's first frame is programmed with its header: where only that is torn, the frame is no damage.
+                    self._failed = True  # the log is still readable; the first append will raise the error
+        # A block's header is programmed with its first frame, so a valid first frame after a torn header is no damage.
         return not self._is_followed(head + 1, 0, _HEADER + 1)
 
     def _is_followed(self, sequence, offset, at):
-        # Is there a good frame behind this place of the block? Then what is bad here is no cut, but damage.
+        # Whether a valid frame follows this position in the block. If so, bad data here is damage, not a torn write.
         for page in range(offset, self._size, _PAGE):
             self._read(self._block(sequence), self._scan, page)
             for place in range(at, _PAGE):
@@ -307,11 +308,11 @@ class Journal:
         return False
 
     def is_steady(self):
-        """Does all of the flash read the same twice? On a weak supply it does not."""
+        """Whether two reads of the whole region agree. On a weak supply they do not."""
         return self._sum() == self._sum()
 
     def _sum(self, first=0, count=0xFFFF):
-        # A CRC-32 over what so many blocks hold; 0: nothing.
+        # Returns a CRC-32 of the pages in these blocks that are not erased, or 0 if all are erased.
         page = bytearray(_PAGE)
         erased = b"\xff" * _PAGE
         found = 0
@@ -325,10 +326,10 @@ class Journal:
 
     # native
     def append(self, records):
-        """Make records, a list of (key, bytes or None), durable: all of them or, on JournalError, none.
+        """Persists records, a list of (key, bytes or None): all of them or, on JournalError, none.
 
-        Of several records of one key the last counts. None forgets the key. ValueError: a value is too long, which is
-        a protocol's fault and not the flash's.
+        If a key occurs several times, its last record wins. None deletes the key. Raises ValueError if a key is out of
+        range or a value is too long, since that is a bug in a protocol and not a flash failure.
         """
         if self._failed:
             raise JournalError("a write failed, or weak supply")
@@ -344,7 +345,7 @@ class Journal:
                 need += len(latest[key]) + _LEAST
             elif key not in self._index:
                 del latest[key]
-        if need and self._live + need > self._capacity:  # what is replaced must stay until the new is whole
+        if need and self._live + need > self._capacity:  # old values must stay until the new ones are committed
             raise JournalError("full: %d bytes alive" % self._live)
         if latest:
             self._make_room(need)
@@ -352,7 +353,7 @@ class Journal:
             self.appends += 1
 
     def maintain(self):
-        """For idle moments: erase one block ahead of need, so that append() does not have to. False: nothing to do."""
+        """Erases a block in advance, when idle, so that append() need not. Returns False if none needs erasing."""
         free = self._blocks - (self._sequence - self._recorded + 1)
         if self._failed or self._clean >= min(_CLEAN_AHEAD, free):
             return False
@@ -374,14 +375,14 @@ class Journal:
         return (self._sequence - self._tail) * self._pages + self._offset // _PAGE - self._collected
 
     def _make_room(self, need):
-        # Collecting goes along with appends; here it catches up where that was not enough.
+        # Garbage collection normally piggybacks on appends. This catches up if that was not enough.
         limit = self._most_lag + self._pages // 4 - need // 200
         tries = 2 * self._blocks * self._pages
         while self._lag() > limit:
             tries -= 1
             if limit < 2 * self._pages or tries == 0:
                 raise JournalError("full")
-            self._collect((), None, limit)  # what is dead costs nothing; after a boot that may be much
+            self._collect((), None, limit)  # skipping dead records needs no write; after a boot there may be many
             if self._room() < _SPARE:
                 self._advance()
             moved = []
@@ -395,8 +396,8 @@ class Journal:
                 self._write({key: self.get(key)})
 
     def _collect(self, skip, moved, limit):
-        # Copy what is alive at the tail into the frame being made, until it is full or the lag is down to `limit`;
-        # without a frame (moved is None) go as far as nothing is alive.
+        # Copies live records from the tail into the frame being built, until it is full or the lag is down to `limit`.
+        # Without a frame (moved is None), it only advances the tail to the first live record.
         while self._lag() > limit:
             if self._walker is None:
                 self._walker = self._walk(self._tail)
@@ -421,7 +422,7 @@ class Journal:
 
     # native
     def _write(self, records):
-        # One transaction.
+        # Writes one transaction.
         need = _FRAME
         rows = []
         for key in sorted(records):
@@ -459,7 +460,7 @@ class Journal:
 
     # native
     def _put_all(self, rows, moved):
-        # As most transactions are: all of it fits into the frame.
+        # The fast path: most transactions fit into one frame.
         page = self._page
         fill = self._fill
         start = self._block(self._sequence) * self._size + self._offset
@@ -476,7 +477,7 @@ class Journal:
         self._fill = fill
 
     def _next(self, flags, rest):
-        # The frame has filled its page: go on in the next one.
+        # Ends a frame that has filled its page, and continues in the next page.
         self._end(flags)
         self._advance()
         self._begin()
@@ -525,7 +526,7 @@ class Journal:
         found = bytearray(size)
         self._do(self._device.writeblocks, block, view, offset)
         self.programs += 1
-        for _ in range(2):  # what a weak supply reads wrong may once look right
+        for _ in range(2):  # on a weak supply, a single read may look right by chance
             self._read(block, found, offset)
             if found != view:
                 self._spoilt(block)
@@ -542,7 +543,7 @@ class Journal:
             raise JournalError("flash: %s" % error)
 
     def _advance(self):
-        # To the start of the next page; after the last page of a block, into an erased one.
+        # Moves to the start of the next page or, after a block's last page, to an erased block.
         self._fill = 0
         self._offset += -self._offset % _PAGE
         if self._offset == self._size:
@@ -560,5 +561,5 @@ class Journal:
         block = self._block(sequence)
         self._do(self._device.ioctl, 6, block)
         self.erases += 1
-        if self._sum(block, 1):  # a bit that is left would make the log invalid, much later
+        if self._sum(block, 1):  # a bit that was not erased would invalidate the log much later
             self._spoilt(block)

@@ -1,11 +1,11 @@
-"""An MQTT 3.1.1 client for boards that never waits: QoS 0 and 1 both ways, last will, keep-alive, reconnects, TLS.
+"""A non-blocking MQTT 3.1.1 client for boards: QoS 0 and 1 both ways, last will, keep-alive, reconnects and TLS.
 
-Ours, because umqtt.simple writes a packet in several pieces (44 ms for a QoS-1 publish, Nagle against delayed ACK), and
-blocks. Here a packet is one write, made at once by `publish`: what the socket does not take is
-kept up to a bound, then QoS-0 messages are dropped and counted. QoS-1 messages are kept, a window of them, until they
-are acknowledged, over reconnects too; they may arrive twice. Bytes from the broker that are not MQTT cost the
-connection, never more; so does a broker without a certificate of the bench's own authority, and it hears no password.
-This file must not know what a topic or a payload means.
+umqtt.simple is not used because it blocks, and writes a packet in several pieces (a QoS-1 publish takes 44 ms, as
+Nagle's algorithm meets delayed ACKs). Here `publish` writes each packet at once, in one call. Bytes that the socket
+does not accept are buffered up to a limit; beyond it, QoS-0 messages are dropped and counted. A window of QoS-1
+messages is kept until they are acknowledged, even across reconnects, so they may arrive twice. Invalid data from the
+broker only ends the connection. So does a certificate that the bench's own authority did not sign, and that broker
+never receives the password. This file must not know what a topic or a payload means.
 """
 
 import select
@@ -17,15 +17,15 @@ from errno import EINPROGRESS
 from ..core import const
 from ..core.errors import MessageError
 
-_RECEIVE = const(768)  # bytes of a packet from the broker: a message, its topic and some room. A longer one is skipped
-_MOST_PENDING = const(4096)  # bytes that wait for the socket
-_WINDOW = const(8)  # QoS-1 messages without an acknowledgement
-_RESEND_MS = const(3000)  # an unacknowledged one is sent again: something between here and the broker may drop it
+_RECEIVE = const(768)  # receive buffer, for a message and its topic with room to spare. Longer packets are skipped
+_MOST_PENDING = const(4096)  # maximum bytes buffered for the socket
+_WINDOW = const(8)  # maximum number of unacknowledged QoS-1 messages
+_RESEND_MS = const(3000)  # these are resent after this time, in case they were dropped on the way to the broker
 _CONNECT_MS = const(5000)
-_FIRST_DELAY_MS = const(100)  # before a new attempt; doubles up to the last, and a random part of it is taken
+_FIRST_DELAY_MS = const(100)  # reconnect delay; it doubles up to _LAST_DELAY_MS, and its second half is random
 _LAST_DELAY_MS = const(2000)
-_LASTED_MS = const(1000)  # a connection that lasted so long was a good one: the next attempt follows soon
-_WATCH_MS = const(250)  # between two looks at the keep-alive and at what was not acknowledged
+_LASTED_MS = const(1000)  # a connection that lasted this long resets the reconnect delay
+_WATCH_MS = const(250)  # interval for checking the keep-alive and the unacknowledged messages
 
 
 def _text(data):
@@ -43,7 +43,7 @@ def _packet(head, *parts):
 
 
 def pause(wait_ms):
-    """A job that lasts so long, however often it is resumed."""
+    """A job that lasts `wait_ms`, however often it is resumed."""
     end = time.ticks_add(time.ticks_ms(), wait_ms)
     while wait_ms > 0:
         yield wait_ms
@@ -51,16 +51,16 @@ def pause(wait_ms):
 
 
 def _dial(options):
-    # A socket that has begun to connect.
+    # Returns a non-blocking socket that has started to connect.
     address = socket.getaddrinfo(options["host"], options["port"], 0, socket.SOCK_STREAM)[0]
     plain = socket.socket(address[0], address[1])
     plain.setblocking(False)
     try:
-        # IPPROTO_TCP, TCP_NODELAY (64 on a Pico): without it a message waits for the ACK of the last. Before
-        # connecting, for lwIP writes through a null pointer where the other side has refused meanwhile.
+        # IPPROTO_TCP, TCP_NODELAY (64 on a Pico): without it, each message waits for the ACK of the previous one. Set
+        # it before connecting, because lwIP writes through a null pointer if the peer has already refused.
         plain.setsockopt(6, getattr(socket, "TCP_NODELAY", 1), 1)
     except OSError:
-        pass  # some ports have no such option; then it is slower, not wrong
+        pass  # some ports lack this option, which only makes them slower
     try:
         plain.connect(address[-1])
     except OSError as error:
@@ -73,9 +73,10 @@ def _dial(options):
 class MqttClient:
     """options: config.mqtt; name: client id; will: (topic, payload), retained; subscriptions: (topic, qos), at most 8.
 
-    on_message(topic, payload) takes each message, on_batch() is called when all that had arrived was handed on, and
-    on_connected() after each (re)connect, when the subscriptions stand. below(n): a random number below n.
-    Only on_batch may raise.
+    on_message(topic, payload): called for each message.
+    on_batch(): called after all received messages were passed on. It is the only callback that may raise.
+    on_connected(): called after each (re)connect, once the subscriptions are confirmed.
+    below(n): returns a random number below n.
     """
 
     def __init__(self, options, name, will, subscriptions, on_message, on_batch, on_connected, below):
@@ -91,9 +92,9 @@ class MqttClient:
         self.dropped = 0  # QoS-0 messages that could not be sent
         self.skipped = 0  # packets from the broker that were too long
         self.attempts = 0
-        self.error = None  # why the last connection ended or did not come about
-        self._socket = self._plain = None  # with TLS, what the latter is wrapped in
-        self._context = None  # of TLS: kept, since each costs some KB until it is collected
+        self.error = None  # why the last connection ended or could not be made
+        self._socket = self._plain = None  # with TLS, _socket wraps _plain; otherwise they are the same
+        self._context = None  # the TLS context; reused, since each one takes several KB until it is collected
         self._buffer = bytearray(_RECEIVE)
         self._window = []  # [identifier, packet, when sent]
         self._identifier = 0
@@ -103,14 +104,14 @@ class MqttClient:
         self._filled = 0
         self._skip = 0
         self._pending = []
-        self.unsent = 0  # bytes of those
+        self.unsent = 0  # total size of the pending packets
         self._stage = 0  # 1: connected, 2: subscribed
         self._over = False
 
     # Sending.
 
     def publish(self, topic, payload, qos=0, retain=False):
-        """Send one message. False if it was dropped: no connection or no room (QoS 0), the window is full (QoS 1)."""
+        """Sends a message. Returns False if it was dropped: no connection or room (QoS 0), or a full window (QoS 1)."""
         head = 0x30 | qos << 1 | retain
         if qos == 0:
             if self.connected and self._send(_packet(head, _text(topic), payload)):
@@ -156,9 +157,9 @@ class MqttClient:
             try:
                 packet = packet[taken:]
             except MemoryError as error:
-                self._end(error)  # the broker would take the next packet for the rest of this one
+                self._end(error)  # the broker would mistake the next packet for the rest of this one
                 return False
-        # Whole packets, not one buffer: TLS wants a write that it did not take repeated with the same bytes.
+        # Keep separate packets, not one buffer: TLS requires that a refused write is retried with the same bytes.
         self._pending.append(packet)
         self.unsent += len(packet)
         return True
@@ -184,7 +185,7 @@ class MqttClient:
     # Receiving.
 
     def _read(self):
-        # Whether bytes came.
+        # Returns the number of bytes read, or None if none were available.
         view = memoryview(self._buffer)
         count = self._socket.readinto(view[self._filled :])
         if count == 0:
@@ -199,7 +200,7 @@ class MqttClient:
         return count
 
     def _take(self, view):
-        # Handle the whole packets of the buffer; return how many bytes they were.
+        # Handles the complete packets in the buffer, and returns the number of bytes consumed.
         at = 0
         end = self._filled
         while True:
@@ -224,7 +225,7 @@ class MqttClient:
             if body + size > end:
                 if body - at + size <= _RECEIVE:
                     return at
-                if view[at] & 0xF2 == 0x32:  # at QoS 1: brokers fall silent after 20 without an acknowledgement
+                if view[at] & 0xF2 == 0x32:  # QoS 1: brokers stop sending after 20 unacknowledged messages
                     identifier = body + 2
                     if end >= identifier:
                         identifier += view[body] << 8 | view[body + 1]
@@ -283,10 +284,10 @@ class MqttClient:
             await sleep_ms(min(wait_ms, 5))
 
     def keep(self, poll):
-        """A job that stays connected for ever: it yields the milliseconds after which it has to be resumed.
+        """A job that keeps the client connected for ever. It yields the milliseconds after which it must be resumed.
 
-        It registers its socket with `poll`, a select.poll(), and has to be resumed sooner when that is ready, and
-        every few milliseconds while bytes are `unsent`.
+        It registers its socket with `poll`, a select.poll(). It must be resumed earlier if the socket is ready, and
+        every few milliseconds while there are `unsent` bytes.
         """
         self._poll = poll
         delay_ms = _FIRST_DELAY_MS
@@ -299,23 +300,23 @@ class MqttClient:
             delay_ms = min(2 * delay_ms, _LAST_DELAY_MS)
 
     def close(self):
-        """Leave without a word: the broker publishes the will."""
+        """Closes the socket without sending DISCONNECT, so the broker publishes the will."""
         self.connected = False
         if self._socket is not None:
             self._poll.unregister(self._plain)
             self._socket.close()
             if self._plain is not self._socket:
-                self._plain.close()  # TLS that refused a certificate has let go of it, and left it open
+                self._plain.close()  # after rejecting a certificate, TLS drops the plain socket without closing it
             self._socket = self._plain = None
 
     def _end(self, error):
-        if not self._over:  # what comes after the cause says less: TLS repeats a refusal as a number
+        if not self._over:  # keep the first error, which says most: TLS repeats a refusal as a bare number
             self.error = _refusal(error) if isinstance(error, ValueError) else error
         self.connected = False
         self._over = True
 
     def _connect(self):
-        # The poll waits for the plain socket: MicroPython would ask a TLS object every millisecond.
+        # Poll the plain socket: with a TLS object, MicroPython would check every millisecond.
         self._socket = self._plain = plain = _dial(self._options)
         self._poll.register(plain, select.POLLOUT)
         for wait_ms in pause(_CONNECT_MS):
@@ -328,14 +329,14 @@ class MqttClient:
         tls = self._options["tls"]
         if tls is not None:
             if self._context is None:
-                from .trust import context  # 1 KB that others need not load
+                from .trust import context  # 1 KB that boards without TLS need not load
 
                 self._context = context(tls)
             name = tls.get("server_name", self._options["host"])
             self._socket = self._context.wrap_socket(plain, server_hostname=name, do_handshake_on_connect=False)
 
     def _converse(self):
-        # One connection, from the attempt to its end.
+        # Runs one connection, from the attempt to its end.
         self.attempts += 1
         self._reset()
         try:
@@ -355,7 +356,7 @@ class MqttClient:
                 self._on_batch()
             if not self._over:
                 self._watch(time.ticks_ms(), self._options["keep_alive_s"] * 1000)
-                yield 0 if count and self._socket is not self._plain else _WATCH_MS  # TLS may hold more than it gave
+                yield 0 if count and self._socket is not self._plain else _WATCH_MS  # TLS may have buffered more
         self.close()
 
     def _watch(self, now, keep_alive_ms):
@@ -386,5 +387,5 @@ class MqttClient:
 
 
 def _refusal(error):
-    # MicroPython's TLS raises ValueError with a line for each thing that is wrong.
+    # MicroPython's TLS raises ValueError with one line per problem.
     return OSError("TLS: " + str(error).strip().replace("\n", "; "))

@@ -1,14 +1,14 @@
-"""A second way to the others: which route a board takes when its broker or link dies, and the client that takes it.
+"""Failover: chooses another route when a board's broker or link fails, and provides the client that uses it.
 
-Loaded only where the configuration names further routes. `Routes` decides and does nothing else, so that the simulator
-runs it as it is; `RoutedClient` is the MQTT client that obeys, with the cable as a last route where one is named. What
-was sent by a route that has just died may be lost or come twice: protocols stand both. This file must not know what a
-message means.
+Loaded only if the configuration lists several routes. `Routes` only makes decisions, so the simulator can run it
+unchanged. `RoutedClient` is the MQTT client that follows them, with the cable as the last route if it is listed.
+Messages sent over a route that has just failed may be lost or duplicated; protocols tolerate both. This file must not
+know what a message means.
 
-Hysteresis: a connection that ended is tried once more before it is given up, since most ends are short. A board goes
-back to an earlier route, its own broker first, because that one is nearer and was meant to bear the load; but only
-when it has answered three times in a row, a second apart: every change of route costs a gap, and a broker that comes
-and goes would cost one each time.
+Hysteresis: a lost connection is retried once before its route is abandoned, since most outages are short. A board
+returns to an earlier route, its own broker first, because that one is nearer and is meant to carry the load. But it
+does so only after three successful probes in a row, a second apart: each change of route causes a gap in traffic, and a
+flapping broker would cause one every time.
 """
 
 import select
@@ -18,48 +18,48 @@ from ..core import codec, const
 from .mqtt import MqttClient, _dial, _packet, _text, pause
 from .serial import MESH, mesh_payload
 
-CABLE = "serial"  # the name of the route by the host's bridge
+CABLE = "serial"  # the name of the route through the host's bridge
 TRIES = const(2)  # failures in a row after which the next route is tried
-LOOK_MS = const(1000)  # between two looks at an earlier route
-STEADY = const(3)  # looks in a row that it has to answer
-_FIRST_PAUSE_MS = const(100)  # before an attempt; doubles with every round of all routes, and half of it is drawn
+LOOK_MS = const(1000)  # interval between probes of an earlier route
+STEADY = const(3)  # probes in a row that it must answer
+_FIRST_PAUSE_MS = const(100)  # before an attempt; doubles with each round of all routes, and half of it is random
 _LAST_PAUSE_MS = const(2000)
-_LASTED_MS = const(1000)  # a connection that lasted so long was a good one
-_ANSWER_MS = const(1000)  # what a look waits
-_GLANCE_MS = const(20)  # how often it sees whether the answer has come
+_LASTED_MS = const(1000)  # a connection that lasted this long resets the pause
+_ANSWER_MS = const(1000)  # timeout of a probe
+_GLANCE_MS = const(20)  # how often a probe checks for the answer
 
 REROUTED = 184
-# The first message that came by another route than the last one did, and the time since that one was lost.
+# Emitted at the first message received over a new route. gap_ms: the time since the previous route was lost.
 EVENTS = ((REROUTED, "rerouted", "from:k to:k gap_ms:u"),)
 
 
 class Routes:
-    """names: of the routes in order of preference, the board's own broker first; at least two. Times are `now_ms`."""
+    """names: at least two route names, in order of preference, the board's own broker first. Times are `now_ms`."""
 
     def __init__(self, names):
         self.names = names
-        self.at = 0  # the route that is taken, or tried next
-        self.target = 0  # the earlier route that is looked at
-        self.taken_ms = None  # since when messages may go by it
+        self.at = 0  # the route in use, or the next one to try
+        self.target = 0  # the earlier route that is being probed
+        self.taken_ms = None  # when the current route became usable
         self._tries = 0
         self._rounds = 0
         self._steady = 0
-        self._last = 0  # the route by which messages last came
-        self._lost_ms = None  # since when none do
+        self._last = 0  # the route of the last message received
+        self._lost_ms = None  # when the route was lost; None again once a message arrives
 
     @property
     def by_cable(self):
         return self.names[self.at] == CABLE
 
     def taken(self, now_ms):
-        """The route stands."""
+        """Called when the current route is up."""
         self.taken_ms = now_ms
         self._tries = 0
         self._steady = 0
         self.target = 0
 
     def failed(self, now_ms):
-        """The connection has ended, or an attempt came to nothing."""
+        """Called when the connection has ended or an attempt has failed."""
         self._leave(now_ms)
         self._tries += 1
         if self._tries >= TRIES:
@@ -70,7 +70,7 @@ class Routes:
                 self._rounds += 1
 
     def heard(self, now_ms):
-        """A message came. (from, to, milliseconds without) where it is the first by another route, else None."""
+        """Called for each message. Returns (from, to, gap_ms) for the first one over a new route, otherwise None."""
         if self._lost_ms is None or self.taken_ms is None:
             return None
         gap_ms = now_ms - self._lost_ms
@@ -80,7 +80,7 @@ class Routes:
         return None if last == self.at else (self.names[last], self.names[self.at], gap_ms)
 
     def looked(self, answers, now_ms):
-        """The earlier route `target` has answered, or not. True: leave this one, and try that one next."""
+        """Takes the result of probing `target`. Returns True if the board should now switch to that route."""
         if not answers:
             self._steady = 0
             self.target = (self.target + 1) % self.at
@@ -107,7 +107,7 @@ class Routes:
 
 
 def client(shell, arguments):
-    """What shell.py has in place of a MqttClient; arguments: those of one."""
+    """Creates the client that shell.py uses in place of an MqttClient. arguments: those of MqttClient."""
     codec.learn(RoutedClient)
     return RoutedClient(
         shell.config.routes, shell.link, shell.now, lambda kind, fields: shell.node.emit(kind, fields), *arguments
@@ -115,7 +115,7 @@ def client(shell, arguments):
 
 
 class RoutedClient(MqttClient):
-    """rows: config.routes. link: the board's end of the cable. clock(): `now_ms`. emit(kind, fields): tell an event."""
+    """rows: config.routes. link: the board's SerialLink. clock(): returns `now_ms`. emit(kind, fields): as Node's."""
 
     EVENTS = EVENTS
 
@@ -136,7 +136,7 @@ class RoutedClient(MqttClient):
         self._left = False  # this connection was given up for a better one
 
     def publish(self, topic, payload, qos=0, retain=False):
-        """As MqttClient's; while the cable is the route, messages to boards go by the cable."""
+        """Like MqttClient.publish, but QoS-0 messages go over the cable while that is the route."""
         if not qos and self.routes.taken_ms is not None and self.routes.by_cable:
             return self._link.send(mesh_payload(topic[topic.rfind("/") + 1 :], payload))
         return MqttClient.publish(self, topic, payload, qos, retain)
@@ -147,7 +147,7 @@ class RoutedClient(MqttClient):
         self._take_frame(payload)
 
     def _take_one(self, topic, payload):
-        if topic.split("/")[-2] != self._name:  # what it told all comes back, and says nothing of the others
+        if topic.split("/")[-2] != self._name:  # its own broadcasts come back, and do not show that peers are reachable
             self._heard()
         self._take_message(topic, payload)
 
@@ -161,7 +161,7 @@ class RoutedClient(MqttClient):
         self._tell_connected()
 
     def keep(self, poll):
-        """A job that has a route for ever; see MqttClient's."""
+        """A job that keeps a route up for ever; see MqttClient.keep."""
         self._poll = poll
         routes = self.routes
         while True:
@@ -193,7 +193,7 @@ class RoutedClient(MqttClient):
         return options
 
     def _look(self):
-        # A better route that serves again, steadily, ends this one.
+        # A job that probes the preferred routes, and ends the current connection once one of them answers steadily.
         routes = self.routes
         while not self._left:
             yield from pause(LOOK_MS)
@@ -204,8 +204,8 @@ class RoutedClient(MqttClient):
                     self._end(OSError("a better route serves again"))
 
     def _answers(self, options):
-        # Whether a broker accepts a connection beside ours: a stalled one's kernel takes it, and then nothing comes.
-        # Behind TLS only that much is asked, for a second TLS session would cost 20 KB and more.
+        # Whether a broker answers an MQTT CONNECT on a second connection; a stalled broker's kernel still accepts TCP.
+        # With TLS only the TCP connection is tested, because a second TLS session would take 20 KB or more.
         plain = None
         try:
             plain = _dial(options)
@@ -229,7 +229,7 @@ class RoutedClient(MqttClient):
 
 
 def _ready(plain, event):
-    # A job that returns whether the socket became ready for that in time, and without an error.
+    # A job that returns whether the socket became ready for `event` in time and without an error.
     poll = select.poll()
     poll.register(plain, event)
     for _ in pause(_ANSWER_MS):

@@ -1,16 +1,16 @@
-"""The certificates by which a board knows its broker, and perhaps shows who it is itself.
+"""Loads the certificates with which a board verifies its broker and, optionally, identifies itself.
 
-Is loaded only where a broker speaks TLS. Must not open a connection.
+Loaded only if the broker uses TLS. Must not open a connection.
 """
 
 import ssl
 
 
 def context(tls):
-    """What wraps a socket. tls: files, as config.py has them.
+    """Returns the SSLContext for the broker connection. tls: the file names, as described in config.py.
 
-    MicroPython's own checks nothing unless it is told to. The name in the certificate is compared because the socket is
-    wrapped with one.
+    By default MicroPython verifies nothing. The name in the certificate is checked because mqtt.py passes a server name
+    when it wraps the socket.
     """
     if "ca" not in tls:
         raise ValueError("mqtt.tls names no ca, so no broker can be trusted")

@@ -24,7 +24,7 @@ from brownout_node import telemetry
 from brownout_node.core import codec, schema
 from brownout_node.storage import journal
 
-COMPARED_WITH = "1c888c50bc572ee4"  # the codec's hash when the tests last compared the two implementations
+COMPARED_WITH = "068a988661145e13"  # the codec's hash when the tests last compared the two implementations
 IS_COMPARED = sha256(Path(codec.__file__).read_bytes()).hexdigest().startswith(COMPARED_WITH)
 MOST_VALUES = 1 << 14  # cached encodings per type: enough for a few runs
 MOST_TOLD = 4096  # cached events: more than the rings of all boards hold together
