@@ -1,10 +1,10 @@
-"""A board that turns malicious when the controller says so: it changes what leaves the board, whoever sends it.
+"""Makes a board malicious on the controller's command, by tampering with the messages that all its protocols send.
 
-Named first in `protocols`, it stands between the node and the wire (node.take_ready) and there withholds, delays,
-repeats or forges messages; replies to clients too. The protocols behind it stay as they are and notice nothing. Forged
-messages are sealed anew, by the protocol's own seal: it can lie to everybody, but speak for nobody else. Several boards
-told the same `split` act as one coalition, since all derive the same forgeries. It forgets all of it when it loses
-power. Must not touch durable state or events.
+Listed first in `protocols`, it sits between the node and the network (node.take_ready), where it withholds, delays,
+repeats or forges messages, including replies to clients. The other protocols are unchanged and unaware of it. Forged
+messages are resealed with the protocol's own seal, so the board can lie to anyone but cannot impersonate another board.
+Boards that are given the same `split` act as a coalition, because they all derive the same forgeries. A power cut makes
+the board honest again. It must not touch durable state or events.
 """
 
 from hashlib import sha256
@@ -17,28 +17,28 @@ TURNED = 112
 
 HONEST = 0
 SILENT = 1  # sends nothing
-EQUIVOCATE = 2  # tells the boards in `split` another value than the others, as proposer and as voter
-LIE = 3  # every digest, value's id and text of a client, and every decided value that it passes on is another one
-REPLAY_OLD = 4  # sends what it sent before once more
-DELAY_VOTES = 5  # every message that names a value leaves late
-CORRUPT = 6  # bytes after the header are flipped
+EQUIVOCATE = 2  # as proposer and voter, sends the boards in `split` a different value from the rest
+LIE = 3  # alters every digest, value id, client text and decided value that it sends
+REPLAY_OLD = 4  # resends earlier messages
+DELAY_VOTES = 5  # delays every message that names a value
+CORRUPT = 6  # flips bits after the header
 
 MESSAGES = ((TURN, "adversary_turn", "behaviour:u split:u"),)  # from the controller; split: a bit for each board id
-# acted: how many messages it withheld, changed, held back or sent once more since it was told before.
+# acted: the number of messages withheld, changed, delayed or replayed since the previous command.
 EVENTS = ((TURNED, "adversary", "behaviour:u split:u acted:u"),)
 
 OPTIONS = "delay_ms:400:10:60000"
 ABOUT = {"told": "adversary", "malice": True}
 
-FIELD_NAMES = "value value_id values origin mac"  # that it looks for in others' rows; the build leaves out all others
+FIELD_NAMES = "value value_id values origin mac"  # looked up in other protocols' rows; the build strips all other names
 
-_MAX_KEPT = const(8)  # messages kept to be sent again
-_MAX_HELD = const(24)  # messages held back; above it they are lost
-_BATCHES = ("[uuuukv]8", schema.BATCH)  # how values of the known protocols are encoded
+_MAX_KEPT = const(8)  # messages kept for replay
+_MAX_HELD = const(24)  # delayed messages; any more are dropped
+_BATCHES = ("[uuuukv]8", schema.BATCH)  # the encodings of values in the known protocols
 
 
 def variant(value):
-    """Another value that is as well-formed: a batch that lacks a command or has one twice, or None."""
+    """Returns a different but well-formed value: the batch with a command removed or doubled. None if impossible."""
     for spec in _BATCHES:
         try:
             commands = codec.unpack(spec, value)[0]
@@ -51,7 +51,7 @@ def variant(value):
 
 
 class Adversary:
-    """`behaviour`: what it does at present. `split`: whom it tells another story."""
+    """`behaviour`: the current misbehaviour. `split`: a bit mask of the boards that get the forged value."""
 
     kinds = (TURN,)
     operations = ()
@@ -66,7 +66,7 @@ class Adversary:
         node.take_ready = self.take_ready
         self._random = node.random("adversary")
         self._kept = []
-        self._held = []  # (when it leaves, to, data)
+        self._held = []  # (time to send, to, data)
 
     def on_message(self, source, kind, fields):
         if source < schema.FIRST_CLIENT or fields[0] > CORRUPT:
@@ -78,7 +78,7 @@ class Adversary:
         self._acted = 0
 
     def _fields_of(self, kind):
-        # (names and types of the fields of that kind, the seal that it bears or None)
+        # Returns the names and types of this message kind's fields, and its protocol's seal or None.
         for protocol in self.node.protocols:
             if kind in protocol.kinds:
                 module = __import__("brownout_node.core." + protocol.name, None, None, ("PROTOCOL",))
@@ -88,7 +88,7 @@ class Adversary:
         return [], None
 
     def on_tick(self):
-        pass  # what is held back leaves with take_ready, which follows every tick
+        pass  # take_ready, which follows every tick, releases delayed messages
 
     def on_command(self, client, request, operation, key, value, expected):
         pass  # it serves no operation
@@ -96,10 +96,10 @@ class Adversary:
     def digest(self):
         return bytes(8)
 
-    # The wire.
+    # Outgoing messages.
 
     def take_ready(self):
-        """What leaves the board instead of what its protocols have made ready."""
+        """Replaces node.take_ready: returns the protocols' effects after tampering with the messages."""
         ready = self._honest_take_ready()
         if self.behaviour == HONEST and not self._held:
             return ready
@@ -187,7 +187,7 @@ class Adversary:
             if letter == "v":
                 return "lie"
             if name == "origin":
-                return value % len(self.node.config.roster) + 1  # somebody else's client
+                return value % len(self.node.config.roster) + 1  # attribute it to another board's client
             if name == "values":
                 return [(variant(row[0]) or row[0],) for row in value]
         elif name == "value" and letter == "b":

@@ -1,7 +1,7 @@
-"""A circuit breaker before the voted log: a board that cannot serve says so at once, and why (Nygard, Release It!).
+"""A circuit breaker for the voted log: a board that cannot serve requests fails fast (Nygard, Release It!).
 
-Loaded after vote or stake, whose client operations it takes. breaker.md has its states, and what opens and closes it.
-Must not change what the log decides.
+It is loaded after vote or stake, and intercepts their client operations. breaker.md describes its states and what opens
+and closes it. It must not change what the log decides.
 """
 
 from hashlib import sha256
@@ -10,14 +10,14 @@ from . import codec, const, schema
 from .errors import ConfigError
 
 MESSAGES = ((160, "breaker_digest", "height:u digest:d"),)
-EVENTS = ((160, "breaker", "state:u cause:u height:u"),)  # CLOSED, OPEN, HALF_OPEN; why: 0 or one of the causes
-OPERATIONS = (  # an operator's, one now and then where a mix names them
+EVENTS = ((160, "breaker", "state:u cause:u height:u"),)  # state: CLOSED, OPEN or HALF_OPEN; cause: 0 or see below
+OPERATIONS = (  # for operators; sent only occasionally if a load's mix names them
     (160, "trip", {"value": None, "weight": 0, "again": False}),
     (161, "reset", {"value": None, "weight": 0, "again": False, "mends": True}),
 )
 OPTIONS = (
     "quorum_ms:600:10:60000 answer_ms:2500:10:600000 window:12:1:64 errors_percent:50:1:100 cooldown_ms:1000:10:600000"
-    " least:1:-1000000000:1000000000 most:0:-1000000000:1000000000"  # of every register; least above most: anything
+    " least:1:-1000000000:1000000000 most:0:-1000000000:1000000000"  # register range; off if least > most
 )
 ABOUT = {"told": "breaker", "refuses": True}
 
@@ -33,7 +33,7 @@ RANGE = const(5)
 _DIGEST = const(160)
 _TRIP = const(160)
 _RESET = const(161)
-_JOURNAL = const(0x25000)  # cause:u ; of a breaker that stays open until it is reset
+_JOURNAL = const(0x25000)  # cause:u ; present while the breaker stays open until a reset
 _COMPARED_EVERY = const(16)  # heights
 _REMEMBERED = const(4)  # digests
 _MOST_WAITING = const(32)
@@ -48,18 +48,18 @@ class Breaker:
         self.guarded = node.protocol("vote")
         if self.guarded is None:
             raise ConfigError("protocols: breaker; allowed: after vote or stake, which it guards")
-        self.operations = tuple(self.guarded.operations) + (_TRIP, _RESET)  # those of stake too
+        self.operations = tuple(self.guarded.operations) + (_TRIP, _RESET)  # including those of stake
         self.options = node.config.options_of("breaker", OPTIONS)
         packed = stored.get(_JOURNAL)
         self.cause = 0 if packed is None else codec.unpack("u", packed)[0]
         self.state = OPEN if self.cause else CLOSED
-        self._since_ms = 0  # of the state
-        self._short_ms = None  # since when voters have been too few
+        self._since_ms = 0  # when the current state began
+        self._short_ms = None  # when the quorum was lost, or None
         self._waiting = {}  # (client, request) -> when it counts as unanswered
-        self._failed = []  # of the last operations, whether they did
+        self._failed = []  # for each recent operation, whether it failed
         self._digests = []  # (height, digest), newest last
         self._ranged = self.options["least"] <= self.options["most"]
-        self._out = self._out_of_range()  # keys; those that were before it could be seen are nobody's news
+        self._out = self._out_of_range()  # keys that are already out of range; they do not open the breaker
         self._reply = node.reply
         node.reply = self._answered
         self._finish = self.guarded.register.finish
@@ -89,7 +89,7 @@ class Breaker:
             row = register.values.get(key)
             self._reply(client, request, schema.STALE, None if row is None else row[1], register.next_height - 1)
             return
-        # What was taken before is not refused when it is asked again: it has happened, or may still happen.
+        # A retry of an accepted request must not be refused: it has taken effect, or still may.
         outcome = register.outcome(client, request)
         if outcome is None:
             for entry in self.guarded.pool.entries:
@@ -112,7 +112,7 @@ class Breaker:
         self._reply(client, request, status, value, height)
 
     def _note(self, failed):
-        # One more operation has ended, well or not.
+        # Records the success or failure of an operation.
         if self.state == HALF_OPEN:
             if failed:
                 self._open(ERRORS)
@@ -131,7 +131,7 @@ class Breaker:
     def on_tick(self):
         now_ms = self.node.now_ms
         for operation in sorted(self._waiting):
-            if now_ms >= self._waiting.get(operation, now_ms + 1):  # one that opens the breaker ends them all
+            if now_ms >= self._waiting.get(operation, now_ms + 1):  # opening the breaker clears _waiting
                 del self._waiting[operation]
                 self._note(True)
         if self._has_quorum():
@@ -150,7 +150,7 @@ class Breaker:
         if membership is None:
             return True
         weight = 0
-        for board, share in self.guarded.voters:  # as they weigh at this board's height
+        for board, share in self.guarded.voters:  # the weights at this board's height
             if board == self.node.board or membership.state_of(board) == schema.ALIVE:
                 weight += share
         return self.guarded.quorum(weight)
@@ -176,7 +176,7 @@ class Breaker:
         return frozenset([key for key in values if not self._is_allowed(values[key][1])])
 
     def _is_allowed(self, value):
-        # What is no number is not within any range.
+        # A value that is not a number is out of range.
         if value is None:
             return True
         digits = value[1:] if value[:1] == "-" else value

@@ -1,6 +1,6 @@
-"""What breaker.py promises: while it is open nothing enters the log through that board, and it opens when it should.
+"""Checks breaker.py: a breaker opens when it should, and nothing enters the log through that board while it is open.
 
-Must not ask for an opening of a board that may not have noticed, such as one without power.
+It must not expect a board to open its breaker if the board may not have noticed the cause, for example while off.
 """
 
 from itertools import pairwise
@@ -17,9 +17,9 @@ from . import check_breaker_answers
 PLACE = 100
 CLOSED, OPEN, HALF_OPEN = range(3)
 CAUSES = {0: "none", 1: "loss of quorum", 2: "divergence", 3: "errors", 4: "an operator", 5: "a register out of range"}
-LASTING = (2, 4, 5)  # causes that only a reset ends
-FIRST_EVENTS = 2  # of a boot: boot, and the breaker that is open from the start
-REPORTED_WITHIN_NS = 2_000_000_000  # an event may come later than the answer to what followed it
+LASTING = (2, 4, 5)  # causes that last until a reset
+FIRST_EVENTS = 2  # a boot begins with `boot`, then `breaker` if the breaker is still open
+REPORTED_WITHIN_NS = 2_000_000_000  # an event can arrive this long after the reply to a later request
 SEPARATING = frozenset(kinds_that(lambda kind: kind.separates))
 
 
@@ -41,7 +41,7 @@ def check(run: Run) -> Check:
 
 
 def _order(boot: Boot, findings: Findings, openings: dict[str, int]) -> None:
-    """The order of a board's own events, which a gap may hide but not change."""
+    """Checks the order of the events within one boot. Gaps can hide events but cannot reorder them."""
     state: BoardEvent | None = None
     probe: BoardEvent | None = None
     for event in boot.events:
@@ -61,7 +61,7 @@ def _order(boot: Boot, findings: Findings, openings: dict[str, int]) -> None:
 
 
 def _kept(run: Run, before: Boot, after: Boot, findings: Findings) -> None:
-    """What holds until it is reset holds over a reboot too."""
+    """Checks that a breaker that must stay open until a reset is still open after a reboot."""
     told = [event for event in before.events if event.kind == "breaker"]
     if not told or told[-1].fields["state"] != OPEN or told[-1].fields["cause"] not in LASTING or after.lost_journal:
         return
@@ -84,8 +84,8 @@ def _kept(run: Run, before: Boot, after: Boot, findings: Findings) -> None:
 
 
 def _noticed(run: Run, findings: Findings) -> int:
-    """Boards that were cut off from every majority for long enough have to have opened; how many were asked."""
-    within_ns = bound_ns(run) + run.option("breaker", "quorum_ms") * 1_000_000  # until found out, and then until open
+    """Checks that boards cut off from every majority for long enough opened. Returns the number of cases checked."""
+    within_ns = bound_ns(run) + run.option("breaker", "quorum_ms") * 1_000_000  # time to detect, then to open
     asked = 0
     for outage in run.outages:
         if outage.kind not in SEPARATING or outage.until_ns is None:
@@ -104,7 +104,7 @@ def _noticed(run: Run, findings: Findings) -> int:
 
 
 def _cut_off(run: Run, outage: Outage, board: str) -> bool:
-    """Whether the proof shows that too little weight was left within its reach."""
+    """Whether the fault's proof shows that the board could not reach a majority of the weight."""
     if board in outage.silenced:
         return 2 * run.weights[board] <= run.total_weight
     reached = [
@@ -112,7 +112,7 @@ def _cut_off(run: Run, outage: Outage, board: str) -> bool:
         for other in run.voters
         if other != board and (board, other) not in outage.cut_pairs and (other, board) not in outage.cut_pairs
     ]
-    # The log may move weights; a board goes by those of its own height, which an answer in flight may still change.
+    # The log can change weights. A board uses those of its own height, which a message in flight can still advance.
     assert outage.until_ns is not None
     for until_ns in (outage.from_ns, outage.until_ns):
         weights = run.weights_at(run.reached(board, until_ns) or 1)
@@ -122,7 +122,7 @@ def _cut_off(run: Run, outage: Outage, board: str) -> bool:
 
 
 def _lived_through(run: Run, board: str, outage: Outage) -> bool:
-    """One life from before the outage to after it, without a hole in what is known of it."""
+    """Whether one boot spans the whole outage, with no gap in its events."""
     assert outage.until_ns is not None
     for boot in run.boots.get(board, ()):
         if boot.began_ns < outage.from_ns and boot.events[-1].received_ns > outage.until_ns:

@@ -1,8 +1,8 @@
-"""What a board answers while its breaker is open: a write that it refused did not happen, and a read that it marked as
-stale shows what the log held at the height that it names.
+"""Checks a board's answers while its breaker is open.
 
-The log is the witness, as far as some life's record of a height is whole. Must not ask whether the breaker should have
-been open.
+A refused write must not take effect, and a stale read must return what the log held at the height that it names. The
+log is rebuilt from the heights that some boot reported completely. Whether the breaker should have been open is not
+checked here.
 """
 
 from collections.abc import Iterator
@@ -23,7 +23,7 @@ def judge(run: Run, findings: Findings) -> None:
 
 
 def _refused(run: Run, findings: Findings) -> None:
-    """Clients record `fail` only where the one board that they asked has refused."""
+    """Checks that no refused write was applied. Clients record `fail` only if the only board they asked refused."""
     refused = {
         (item.client, item.request): item
         for item in run.history.operations
@@ -40,7 +40,7 @@ def _refused(run: Run, findings: Findings) -> None:
 
 
 def _stale(run: Run, findings: Findings) -> int:
-    """How many were compared: those up to whose height every decision is in the record."""
+    """Compares stale reads with the log, as far as it is recorded without gaps. Returns the number compared."""
     reads = [
         item
         for item in run.history.operations
@@ -49,7 +49,7 @@ def _stale(run: Run, findings: Findings) -> int:
     if not reads:
         return 0
     told = _log(run)
-    values: dict[str, BoardEvent] = {}  # the write that stands
+    values: dict[str, BoardEvent] = {}  # key -> its latest write
     compared = height = 0
     for item in sorted(reads, key=_height):
         while height < _height(item) and height + 1 in told:
@@ -72,7 +72,7 @@ def _height(item: Operation) -> int:
 
 
 def _log(run: Run) -> dict[int, list[BoardEvent]]:
-    """Height -> what was applied there, of each height that some life told all of."""
+    """Returns height -> the commands applied there, for each height that some boot reported completely."""
     told: dict[int, list[BoardEvent]] = {}
     for boots in run.boots.values():
         for boot in boots:
@@ -82,7 +82,7 @@ def _log(run: Run) -> dict[int, list[BoardEvent]]:
 
 
 def _heights(boot: Boot) -> Iterator[tuple[int, list[BoardEvent]]]:
-    """A decision and what was applied by it are told one after the other; whatever comes next ends them."""
+    """Yields (height, applied commands). They directly follow the decision; any other event ends the list."""
     height = expected = 0
     applied: list[BoardEvent] = []
     for event in boot.events:

@@ -1,14 +1,14 @@
 """One height of TetraBFT (Yu, Losa, Wang, arXiv 2405.02615): views, four phases of votes, and which values are safe.
 
-A view has a leader, who proposes; a quorum (more than 2/3 of all weight) of votes in one phase lets a board vote in the
-next, and a quorum of phase 4 decides. Entering a later view, a board reports its highest votes to everybody (proof) and
-to the leader (suggestion); from those, the rules below tell which values no earlier view can have contradicted. The
-rules are those of the specification nano-o/tetrabft-tla (ShowsSafeAt, ClaimsSafeAt). Nobody's word counts alone: what
-is believed comes from a blocking set, more than 1/3 of all weight, so from one honest board at least.
+The leader of a view proposes. A quorum (more than 2/3 of all weight) of votes in one phase lets a board vote in the
+next, and a quorum in phase 4 decides. On entering a later view, a board reports its highest votes to all voters (proof)
+and to the leader (suggestion). From these reports, the rules of the specification nano-o/tetrabft-tla (ShowsSafeAt,
+ClaimsSafeAt) determine which values cannot conflict with an earlier view. No single board is trusted: a claim counts
+only if it comes from a blocking set (more than 1/3 of all weight), which includes at least one honest board.
 
-Votes are for the SHA-256 of a value, and a board votes for no value that it does not hold; it asks for one it lacks.
-Whatever a vote says is durable before it is sent. Must not apply values, and must not decide anything by time but when
-to ask for the next view.
+Votes name a value by its SHA-256. A board votes only for a value that it holds, and fetches any that it lacks. Each
+vote is persisted before it is sent. This module must not apply values, and may use time only to resend messages and to
+decide when to ask for the next view.
 """
 
 from hashlib import sha256
@@ -16,32 +16,32 @@ from hashlib import sha256
 from . import codec, const
 from .errors import MessageError
 
-PROPOSAL = 97  # kinds of messages; see byzantine.py
+PROPOSAL = 97  # message kinds; see byzantine.py
 VOTE = 98
 ASK = 99
 PROOF = 100
 SUGGESTION = 101
 VALUE_FETCH = 102
-_PROPOSED_EVENT = const(96)  # kinds of events
+_PROPOSED_EVENT = const(96)  # event kinds
 _VOTED_EVENT = const(97)
 
-_NONE = (-1, b"")  # no vote: the view is below every view
-_SLOTS = const(8)  # stored values: at most seven are referred to
+_NONE = (-1, b"")  # no vote; -1 is below every view
+_SLOTS = const(8)  # journal slots for values; at most seven are in use
 _BALLOT = const(0x20400)  # + 16 for odd heights
 _RECORD = "uu[iu]7"  # height, view, (view, slot) of each of `marks`
-_MAX_VALUES = const(12)  # values in memory; above it those that nothing refers to are forgotten
-_MAX_WANTED = const(32)  # of one view; malicious boards can name three values each that do not exist
-_MAX_TIMEOUT_STEPS = const(10)  # time-outs stop growing there
+_MAX_VALUES = const(12)  # values in memory, plus one per voter; beyond that, unreferenced ones are dropped
+_MAX_WANTED = const(32)  # per view; each malicious board can name three values that do not exist
+_MAX_TIMEOUT_STEPS = const(10)  # time-outs stop growing at this view
 _MAX_VIEW = const(1 << 24)
 
-# Places in `marks`: the highest vote of each phase; the highest of phases 1 and 2 for any other value; own proposal.
+# Indexes into `marks`: each phase's highest vote; the highest for another value in phases 1 and 2; own proposal.
 _HIGHEST = const(0)  # + phase - 1
 _OTHER = const(4)  # + phase - 1
 _PROPOSED = const(6)
 
 
 class Ballot:
-    """owner: the Byzantine whose height this is. `decided` ballots go on, for boards that have not decided yet."""
+    """The vote on one height. owner: its Byzantine. A `decided` ballot keeps voting, to help boards that lag."""
 
     def __init__(self, owner, height, stored=None):
         self.owner = owner
@@ -54,11 +54,11 @@ class Ballot:
         self.decided = False
         self.values = {}  # value id -> value
         self.wanted = []  # ids of values to ask for
-        self.assist_ms = 0  # until when a decided ballot sends again
-        self._votes = ({}, {}, {}, {})  # by phase: board -> (view, value id) of its latest
-        self._quorums = [None] * 4  # the latest quorum of each phase; None: votes have come since it was counted
+        self.assist_ms = 0  # a decided ballot resends until this time
+        self._votes = ({}, {}, {}, {})  # by phase: board -> (view, value id) of its latest vote
+        self._quorums = [None] * 4  # the latest quorum of each phase; None: must be recounted
         self._asks = {}  # board -> highest view that it asked for
-        self._proposals = {}  # board -> (view, value id) of its latest
+        self._proposals = {}  # board -> (view, value id) of its latest proposal
         self._suggestions = {}  # leader only: board -> (view, highest vote-2, other vote-2, highest vote-3)
         self._proofs = {}  # board -> (view, highest vote-1, other vote-1, highest vote-4)
         self._slots = [b""] * _SLOTS
@@ -81,7 +81,7 @@ class Ballot:
                 slot = marks[place][1]
                 packed = stored.get(bank + 1 + slot)
                 if packed is None:
-                    self.owner.lose_standing()  # it no longer knows what it has promised
+                    self.owner.lose_standing()  # the board no longer knows what it promised
                     continue
                 value_id = self._hold(codec.unpack("b", packed)[0])
                 self._slots[slot] = value_id
@@ -92,11 +92,11 @@ class Ballot:
         if self.marks[_PROPOSED][0] >= 0:
             self._proposals[board] = self.marks[_PROPOSED]
         if view and max([mark[0] for mark in self.marks[:_PROPOSED]]) < view:
-            self._take_own_reports()  # else they were sent before, and what they said is no longer known
+            self._take_own_reports()  # otherwise they were already sent, and cannot be reconstructed
 
     @property
     def begun(self):
-        """Whether this board has promised anything, or more than the malicious boards alone speak of this height."""
+        """Whether this board has taken part in this height, or has heard of it from a blocking set."""
         if self.view or self.asked or self.marks[0][0] >= 0 or self.marks[_PROPOSED][0] >= 0:
             return True
         heard = set(self._proposals) | set(self._asks)
@@ -105,13 +105,13 @@ class Ballot:
         return self.owner.blocks(self.owner.weight_of(heard))
 
     def promised(self, value_id):
-        """Whether one of this board's own votes is for that value: it was found valid then."""
+        """Whether this board voted for or proposed the value, and so has already found it valid."""
         for view, marked in self.marks:
             if view >= 0 and marked == value_id:
                 return True
         return False
 
-    # Messages. Each only takes note, and returns whether there may be something to conclude from it: run() does that.
+    # Messages. Each handler only records its message, and returns whether run() may now be able to make progress.
 
     def take_proposal(self, source, view, value):
         if source != self.owner.leader(self.height, view) or view > _MAX_VIEW:
@@ -183,7 +183,7 @@ class Ballot:
         return value_id
 
     def _has(self, value_id):
-        # What a quorum voted for, at least one honest board holds.
+        # Fetches the value if it is missing. If a quorum voted for it, at least one honest board holds it.
         if value_id in self.values:
             return True
         if value_id not in self.wanted and len(self.wanted) < _MAX_WANTED:
@@ -191,10 +191,10 @@ class Ballot:
             self.owner.broadcast(VALUE_FETCH, (self.height, value_id))
         return False
 
-    # The state machine. Each transition is made as soon as what was heard allows it.
+    # The state machine. Each transition is made as soon as the received messages allow it.
 
     def run(self):
-        """Make transitions until there is none to make, or the ballot is replaced."""
+        """Makes transitions until none is possible or the ballot is replaced."""
         while self.owner.ballots.get(self.height) is self and self._transition():
             pass
 
@@ -221,7 +221,7 @@ class Ballot:
         return self._try_first_vote()
 
     def _tell_strays(self, view, decided):
-        # Whoever said something else to this board than to most others shows here.
+        # Reports messages of the deciding view for other values, which can expose an equivocating board.
         tables = (self._proposals,) + self._votes
         for phase in range(5):
             for board in sorted(tables[phase]):
@@ -233,7 +233,7 @@ class Ballot:
         return self.begun or self.owner.has_pending(self)
 
     def _quorum(self, phase, least):
-        # (view, value, weight) of the latest quorum of votes in a phase, at `least` or later; view -1: there is none.
+        # Returns (view, value id, weight) of the phase's latest quorum in view `least` or later; view -1 if none.
         best = self._quorums[phase - 1]
         if best is None:
             best = (-1, b"", 0)
@@ -246,7 +246,7 @@ class Ballot:
         return best if best[0] >= least else (-1, b"", 0)
 
     def _change_view(self):
-        # A blocking set that asks for a later view has an honest board in it: join. A quorum that asks: enter.
+        # Joins a request for a later view once a blocking set (so an honest board) asks. Enters it once a quorum asks.
         asks = self._asks
         joined = entered = 0
         for view in set(asks.values()):
@@ -275,7 +275,7 @@ class Ballot:
         self.asked = max(self.asked, view)
         self._asks[self.node.board] = self.asked
         self._set_deadline()
-        self._save()  # votes reported now must stay the last ones of the views before
+        self._save()  # after reporting, the board must never vote in an earlier view
         self._take_own_reports()
         self.owner.entered(self.height, view)
         self._send_reports()
@@ -292,7 +292,7 @@ class Ballot:
         self._suggestions[self.node.board] = (self.view, marks[1], marks[5], marks[2])
 
     def _send_reports(self):
-        # What was reported on entering: votes of this view are no part of it.
+        # Sends the reports as they were on entering the view, without this view's votes.
         proof = self._proofs.get(self.node.board)
         if proof is not None and proof[0] == self.view:
             self.owner.broadcast(PROOF, (self.height, self.view) + proof[1] + proof[2] + proof[3])
@@ -319,7 +319,7 @@ class Ballot:
         return True
 
     def _choose(self):
-        # The value of somebody's late vote where that is safe, a new one where any is.
+        # Prefers a reported value that is safe and valid; otherwise picks a new value, if that is safe.
         for board in sorted(self._suggestions):
             report = self._suggestions[board]
             if report[0] != self.view:
@@ -344,7 +344,7 @@ class Ballot:
         return True
 
     def _is_valid(self, value_id):
-        # Known to come from those whom it names; or voted for by an honest board, which found it so.
+        # A value is valid if its commands are known to come from their origins, or if an honest board voted for it.
         claims = [
             board
             for board in self._proofs
@@ -358,11 +358,12 @@ class Ballot:
         return self.owner.weight_of([board for board in reports if reports[board][0] == self.view])
 
     def is_safe(self, value_id, reports):
-        """Whether no view before this one can decide another value, by suggestions (rule 1) or by proofs (rule 3).
+        """Whether no earlier view can decide a different value, judging by suggestions (rule 1) or proofs (rule 3).
 
-        There must be an earlier view r such that a quorum cast no late vote (phase 3 or 4) after r, and in r for this
-        value only, and that a blocking set claims the value safe at r: by an early vote (phase 2 or 1) for it at r or
-        later, or by two for different values, since of those at least the later one was safe whatever came before.
+        There must be an earlier view r for which both of these hold:
+        - A quorum cast no late vote (phase 3 or 4) after r, and none in r for another value.
+        - A blocking set claims that the value is safe at r. A board claims this by an early vote (phase 2 or 1) for the
+          value at r or later, or by two for different values, since the later one was safe regardless of earlier views.
         """
         rows = [(board, reports[board]) for board in reports if reports[board][0] == self.view]
         weight_of = self.owner.weight_of
@@ -397,7 +398,7 @@ class Ballot:
         self.node.emit(_VOTED_EVENT, (self.height, self.view, phase, value_id[:8]))
 
     def _save(self):
-        # Values that a mark refers to keep their slots; the record says which slot each mark means.
+        # Each value that a mark refers to keeps its journal slot, and the record stores the slot of each mark.
         bank = self._bank
         used = [mark[1] for mark in self.marks if mark[0] >= 0]
         for value_id in used:
@@ -413,7 +414,7 @@ class Ballot:
     # Time.
 
     def on_tick(self):
-        """Returns whether there may be something to conclude; there always may where memory was short before."""
+        """Returns whether run() is needed. That includes every resend, in case an earlier step ran out of memory."""
         now_ms = self.node.now_ms
         news = False
         if self._deadline_ms is not None and now_ms >= self._deadline_ms and not self.decided:
@@ -421,7 +422,7 @@ class Ballot:
                 self._ask(self.view + 1)
                 news = True
             else:
-                self._deadline_ms = None  # what was pending came to nothing, and nobody has begun
+                self._deadline_ms = None  # nothing is pending any more, and the height has not begun
         if now_ms >= self._resend_ms and (now_ms < self.assist_ms if self.decided else self.begun_or_pending()):
             self._resend_ms = now_ms + self.node.config.resend_ms
             self._resend()
@@ -429,7 +430,7 @@ class Ballot:
         return news
 
     def _resend(self):
-        # Everything of the current view, until something later takes its place.
+        # Resends all messages of the current view, until later ones supersede them.
         if self.asked:
             self.owner.broadcast(ASK, (self.height, self.asked))
         if self.view:

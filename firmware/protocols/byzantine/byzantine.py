@@ -1,12 +1,12 @@
-"""A replicated log that f malicious boards of n >= 3f+1 (by weight) neither split nor stop: TetraBFT, height by height.
+"""A replicated log that tolerates f malicious boards out of n >= 3f+1 (by weight), using TetraBFT for each height.
 
-Heights follow each other; ballot.py decides one. The ballot of the height decided last goes on beside the current one,
-since boards that have not decided may need this board's votes; it can go once the current one is decided, because then
-a blocking set knows the decision and answers for it. Nothing happens at a height until a command is pending or more
-boards than can be malicious speak of it. Every message between boards is sealed for its recipient (seal.py).
+ballot.py decides one height at a time. The previous height's ballot stays active, because boards that have not decided
+may need this board's votes. It is dropped once the current height is decided, because a blocking set then knows the
+earlier decision and can serve it. A height stays idle until a command is pending or a blocking set sends messages about
+it. Every message between boards is sealed for its recipient (seal.py).
 
-Must not take one board's word for anything but what that board's own clients asked, and must not answer a client before
-the decision is in the effects of the same step.
+It must not trust a single board, except about what that board's own clients requested. It must not answer a client
+before the decision is among the effects of the same step.
 """
 
 from hashlib import sha256
@@ -26,18 +26,18 @@ _REPORT = (
     "height:u view:u highest_view:i highest:b other_view:i other:b late_view:i late:b mac:b"  # view -1: no such vote
 )
 
-# value is an encoded batch of commands (origin, client, request, operation, key, value), value_id its SHA-256, origin
-# the board that the client asked. Every message is for one recipient and ends with its seal.
+# value: an encoded batch of commands (origin, client, request, operation, key, value). value_id: its SHA-256. origin:
+# the board that the client asked. Every message has one recipient and ends with its seal.
 MESSAGES = (
     (REQUEST, "byzantine_request", "origin:u client:u request:u operation:u key:k value:v mac:b"),
     (PROPOSAL, "byzantine_proposal", "height:u view:u value:b mac:b"),
     (VOTE, "byzantine_vote", "height:u view:u phase:u value_id:b mac:b"),
-    (ASK, "byzantine_ask", "height:u view:u mac:b"),  # "let us enter this view"
+    (ASK, "byzantine_ask", "height:u view:u mac:b"),  # asks to enter this view
     (PROOF, "byzantine_proof", _REPORT),  # highest vote-1, highest vote-1 for another value, highest vote-4
     (SUGGESTION, "byzantine_suggestion", _REPORT),  # highest vote-2, highest vote-2 for another value, highest vote-3
     (VALUE_FETCH, "byzantine_value_fetch", "height:u value_id:b mac:b"),
     (VALUE, "byzantine_value", "height:u value:b mac:b"),
-    (FETCH, "byzantine_fetch", "height:u mac:b"),  # "my next undecided height"
+    (FETCH, "byzantine_fetch", "height:u mac:b"),  # the sender's next undecided height
     (ENTRIES, "byzantine_entries", "first:u next:u values:[b]8 mac:b"),
     (STATE_FETCH, "byzantine_state_fetch", "height:u page:u mac:b"),
     (STATE_PAGE, "byzantine_state_page", "height:u digest:d page:u pages:u data:b mac:b"),
@@ -64,14 +64,14 @@ EVENTS = (
     (_DECIDED, "byzantine_decided", "height:u view:u value_id:d weight:u caught_up:o"),
     (_APPLIED, "byzantine_applied", "height:u origin:u client:u request:u operation:u key:k value:v status:u result:v"),
     (_VIEW, "byzantine_view", "height:u view:u leader:u"),  # entered a view above 0
-    # Two messages of one board that exclude each other; phase 0: proposals, else votes.
+    # Two conflicting messages from one board. Phase 0 means proposals, other phases votes.
     (_CONTRADICTION, "contradiction", "board:u height:u view:u phase:u first:d second:d"),
-    # What a board said that was not for the value decided in that view; phase 0: as its leader.
+    # A board's message for a value other than the one decided in that view. Phase 0 means its proposal.
     (_HEARD, "byzantine_heard", "board:u height:u view:u phase:u value_id:d"),
     (102, "byzantine_caught_up", "first:u next:u copied:o"),
     (_ADMITTED, "byzantine_admitted", "board:u height:u"),  # may vote from this height on
     (_SUBMITTED, "byzantine_submitted", "client:u request:u operation:u"),
-    (_STANDING, "byzantine_standing", "may_vote:o next_height:u"),  # with the first tick of a boot
+    (_STANDING, "byzantine_standing", "may_vote:o next_height:u"),  # on the first tick of a boot
 )
 
 OPTIONS = "view_timeout_ms:1000:50:60000 view_step_ms:300:0:60000"
@@ -87,15 +87,15 @@ ABOUT = {
     "hasty": {"view_timeout_ms": 80, "view_step_ms": 20},
 }
 
-_JOURNAL = const(0x20000)  # the register's keys lie at the same distances as in schema.py
+_JOURNAL = const(0x20000)  # the register's keys are at the same offsets as in schema.py
 _LOG = const(0x20800)  # + height modulo config.log_entries
 _ENTRY = "ub"
-_MAX_HEARD = const(64)  # what others said wrong, told per boot
+_MAX_HEARD = const(64)  # per boot: events that report other boards' conflicting messages
 _DIGEST_HEIGHTS = const(16)
 
 
 class Shelf:
-    """The journal as register.py sees it: its own keys are another protocol's."""
+    """The journal for register.py, with keys offset by _JOURNAL, because its usual keys belong to vote."""
 
     def __init__(self, node, stored):
         self.config = node.config
@@ -110,7 +110,7 @@ class Shelf:
 
 
 class Byzantine:
-    """`voting`: whether this board may vote. `ballots`: by height, from the one decided last to the one to come."""
+    """`voting`: whether this board may vote. `ballots`: by height, from the last decided one to the one after next."""
 
     kinds = tuple([row[0] for row in MESSAGES])
     operations = (BPUT, BGET)
@@ -126,7 +126,7 @@ class Byzantine:
         self.persist = node.persist
         self.voting = has_standing(node.config, stored, self.shelf, self.register.next_height)
         packed = self.shelf.get(schema.JOURNAL_STANDING)
-        self.since = 1 if packed is None else codec.unpack("ou", packed)[1]  # below it, promises may be lost
+        self.since = 1 if packed is None else codec.unpack("ou", packed)[1]  # promises below it may be lost
         self.pool = Pool(self)
         self.catchup = CatchUp(self)
         self.ballots = {}
@@ -138,13 +138,13 @@ class Byzantine:
         self._digested = 0
         self._digest_ms = 0
         self.decided_ms = 0
-        self._stood = False  # the event that says where this boot starts from comes after the boot event
+        self._stood = False  # the standing event waits for the first tick, to follow the boot event
 
     def digest(self):
         return self.register.digest()
 
     def value_of(self, value_id):
-        """The value of that id among the proposals at hand, or None."""
+        """Returns the value with this id from any ballot in memory, or None."""
         for ballot in self.ballots.values():
             if value_id in ballot.values:
                 return ballot.values[value_id]
@@ -159,11 +159,11 @@ class Byzantine:
         return 3 * weight > 2 * self.node.config.total_weight
 
     def blocks(self, weight):
-        """Whether boards of that weight include an honest one, as long as the malicious ones are few enough."""
+        """Whether this weight is a blocking set: it includes an honest board unless too many are malicious."""
         return 3 * weight > self.node.config.total_weight
 
     def leader(self, height, view):
-        """Heights go round by weight; the views of one height go through every voter."""
+        """Leaders rotate by weight from height to height, and through all voters from view to view."""
         voters = self.node.config.voters
         place = height % self.node.config.total_weight
         index = 0
@@ -193,7 +193,7 @@ class Byzantine:
             self.run(height)
 
     def _take(self, source, kind, fields):
-        # Whether there may be something to conclude from it.
+        # Passes a message to its ballot. Returns whether the ballot may now be able to make progress.
         height = fields[0]
         self.catchup.hint(source, height)
         next_height = self.register.next_height
@@ -253,7 +253,7 @@ class Byzantine:
             self._emit_digest()
 
     def run(self, height=None):
-        """Draw the conclusions of what came in about `height`; about every height that is kept where left out."""
+        """Advances the ballots after input about `height`, or all ballots if it is None."""
         next_height = self.register.next_height
         if not self.voting or (height is not None and height > next_height):
             return
@@ -272,16 +272,16 @@ class Byzantine:
             self._digested = height
             self.node.emit(schema.DIGEST, ("byzantine", height, self.digest(), len(self.register.values)))
 
-    # What a ballot asks of its log.
+    # Called by ballots.
 
     def has_pending(self, ballot):
         return ballot.height == self.register.next_height and self.pool.has_known()
 
     def fresh_value(self, view):
-        """A new batch, or None where view 0 has nothing to propose.
+        """Returns a new batch, or None if there is nothing to propose in view 0.
 
-        In later views it holds only this board's own commands, which every board comes to know from it: a command that
-        a malicious board sent to this one alone would make nobody vote.
+        In later views the batch holds only this board's own commands, which it sends to every voter itself. If it held
+        a command that a malicious board had sent to this board alone, no other board would vote for it.
         """
         commands = self.pool.batch(view > 0)
         if self.register.next_height == 1 and (commands or view):
@@ -306,7 +306,7 @@ class Byzantine:
         self.pool.relay(commands)
 
     def heard(self, board, height, view, phase, value_id, before):
-        """`board` said what most others did not hear, or, with `before`, two things."""
+        """Reports that `board` backed a value that was not decided or, if `before` is given, two different values."""
         self._heard += 1
         if self._heard > _MAX_HEARD:
             return
@@ -326,7 +326,7 @@ class Byzantine:
     # Decisions.
 
     def decide(self, height, value, view, weight, caught_up):
-        """`value` is the decision of the next height: apply it, make all of it durable at once, answer who waits."""
+        """Applies `value` as the next height's decision, persists it atomically and answers waiting clients."""
         node = self.node
         node.persist(_LOG + height % node.config.log_entries, codec.pack(_ENTRY, (height, value)))
         node.emit(_DECIDED, (height, view, sha256(value).digest()[:8], weight, caught_up))
@@ -350,7 +350,7 @@ class Byzantine:
             self._emit_digest()
 
     def entry(self, height):
-        """The decided value of that height, or None where it is no longer or not yet in the journal."""
+        """Returns the value decided at this height, or None if it is no longer or not yet in the journal."""
         packed = self.stored.get(_LOG + height % self.node.config.log_entries)
         if packed is None:
             return None
@@ -358,8 +358,8 @@ class Byzantine:
         return value if found == height else None
 
     def _admit(self, height, board, boot):
-        # Void unless it was asked for in this very boot: only then is it sure to be younger than the loss of the
-        # journal, and this board to have voted at no height above it.
+        # An admission counts only if it was requested in the current boot. Only then is it certain to be newer than the
+        # loss of the journal, so that this board cannot have voted at a later height.
         node = self.node
         self.pool.forget_admission(board, boot)
         if board == node.board and boot == node.boot and not self.voting:
@@ -370,12 +370,12 @@ class Byzantine:
             node.emit(_ADMITTED, (board, height + 1))
 
     def lose_standing(self):
-        """This board's promises are not all in its journal: it votes no more until the log admits it."""
+        """Stops voting until the log admits this board again, because its journal lacks some of its promises."""
         self.voting = False
         self.shelf.persist(schema.JOURNAL_STANDING, codec.pack("ou", (False, 0)))
 
     def superseded(self):
-        """The next height is a new one: keep its ballot and the last one's."""
+        """Moves on to a new next height, and drops the ballots that are older than the last decided one."""
         next_height = self.register.next_height
         self.ballots = {height: self.ballots[height] for height in self.ballots if height >= next_height - 1}
         if next_height - 1 in self.ballots:

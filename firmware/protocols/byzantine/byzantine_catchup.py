@@ -1,10 +1,10 @@
-"""How a replica of byzantine.py that was away learns what was decided, believing nobody alone.
+"""Catch-up for byzantine.py: a board that is behind learns what was decided, without trusting any single board.
 
-It asks every voter for the decided values from its next height on (FETCH, ENTRIES) and takes those that a blocking set
-answers alike. Values come from the last config.log_entries decisions; a board that is further behind copies a state
-whose digest a blocking set names alike, page by page from one of them, and installs it only if it has that digest.
-Voters freeze a state at heights that half of log_entries divides, so that they name the same one. A voter that lost its
-journal asks through the log to be admitted again. Nothing here decides: it hands decided values to byzantine.py.
+It asks every voter for the decided values from its next height on (FETCH, ENTRIES), and accepts those on which a
+blocking set agrees. Voters serve only the last config.log_entries decisions. A board that is further behind copies a
+state on whose digest a blocking set agrees, page by page from one of those boards, and installs it only if the digest
+matches. Voters freeze their state at multiples of half of log_entries, so that they offer the same one. A voter that
+lost its journal asks through the log to be admitted again. This module only passes decided values to byzantine.py.
 """
 
 from . import codec, const, schema
@@ -16,44 +16,44 @@ FETCH = 104
 ENTRIES = 105
 STATE_FETCH = 106
 STATE_PAGE = 107
-_CAUGHT_UP = const(102)  # a kind of event
-LOG_ENTRIES = schema.LOG_ENTRIES  # for whoever imported it from here
+_CAUGHT_UP = const(102)  # an event kind
+LOG_ENTRIES = schema.LOG_ENTRIES  # kept for code that imports it from this module
 
-_MAX_VALUES_BYTES = const(400)  # of one ENTRIES message: a value of 384 bytes fits, and the message stays within 512
-_EAGER_POLLS = const(4)  # of a voter after boot
-_IDLE_FACTOR = const(8)  # a voter that knows of nothing newer polls that much more seldom
-_MAX_TRIES = const(8)  # for a page, before another state is asked for
-_PATIENCE = const(3)  # tries with one board, before others are asked for the page
+_MAX_VALUES_BYTES = const(400)  # per ENTRIES message: a value of 384 bytes fits, and the message stays within 512
+_EAGER_POLLS = const(4)  # polls at the full rate after a voter boots or catches up
+_IDLE_FACTOR = const(8)  # a voter that knows of nothing newer polls this many times less often
+_MAX_TRIES = const(8)  # per page, before asking for another state
+_PATIENCE = const(3)  # tries with one board, before asking others for the page
 
 
 def has_standing(config, stored, shelf, next_height):
-    """Whether the promises that this board has made so far are in its journal, so that it may make more."""
+    """Whether the journal holds all promises that this board has made, so that it may keep voting."""
     if not config.is_voter:
         return False
     packed = shelf.get(schema.JOURNAL_STANDING)
     if packed is not None:
         may_vote, height = codec.unpack("ou", packed)
         return may_vote and next_height >= height
-    # Without the genesis that the flasher wrote nobody knows what this board has promised.
+    # Without the genesis record that the flasher wrote, this board's earlier promises are unknown.
     packed = stored.get(schema.JOURNAL_GENESIS)
     return packed is not None and codec.unpack("uu", packed) == (config.cluster, config.board)
 
 
 class CatchUp:
-    """`log` is the Byzantine that decides."""
+    """log: the Byzantine that this catches up."""
 
     def __init__(self, log):
         self.log = log
         self.node = log.node
         self.register = log.register
         self._random = log.node.random("byzantine")
-        self._heights = {}  # board -> a next height that it has reached, as it says itself
+        self._heights = {}  # board -> the highest next height that it has claimed
         self._answers = {}  # board -> (first, values) of its last ENTRIES
-        self._helped = {}  # board -> when it was last sent decided values unasked
-        self._behind = {}  # board -> first height that its log can still answer, where that is above ours
+        self._helped = {}  # board -> when it was last sent decided values without asking
+        self._behind = {}  # board -> its next height, if its log no longer reaches back to this board's
         self._states = {}  # board -> (height, digest) of the state that it offers
         self._copy = None  # (height, digest, next page)
-        self._source = 0  # whose pages they are: one wrong page spoils all, so it is not drawn for each anew
+        self._source = 0  # the board that serves the pages; kept throughout, since one wrong page spoils the copy
         self._tries = 0
         self._frozen = None
         self._polls = 0
@@ -61,12 +61,12 @@ class CatchUp:
         self._polled_ms = -self._random.below(self.node.config.fetch_period_ms)
 
     def hint(self, source, height):
-        """`source` says that it has decided everything below `height`."""
+        """Records that `source` claims to have decided everything below `height`."""
         if height > self._heights.get(source, 0):
             self._heights[source] = height
 
     def _reached(self):
-        # The highest next height that an honest board is sure to have reached.
+        # Returns the highest next height that an honest board has certainly reached.
         best = 0
         heights = self._heights
         for height in heights.values():
@@ -77,12 +77,12 @@ class CatchUp:
         return best
 
     def help(self, source, height):
-        """`source` works on `height`, which is decided here: tell it so, and go on voting where it may need that."""
+        """Helps `source`, which is still at a decided `height`: sends it the decision and keeps resending votes."""
         if self._heights.get(source, 0) > height:
             return
         now_ms = self.node.now_ms
         resend_ms = self.node.config.resend_ms
-        # Messages that cross the decision on their way are no sign that somebody is behind; those sent again are.
+        # A message that crossed the decision in flight does not mean that its sender is behind, but a resent one does.
         if height + 1 == self.register.next_height and now_ms - self.log.decided_ms < resend_ms:
             return
         ballot = self.log.ballots.get(height)
@@ -137,13 +137,13 @@ class CatchUp:
         self.log.broadcast(FETCH, (self.register.next_height,))
 
     def _offer(self, peer, height):
-        # The decided values from `height` on, if there are any.
+        # Sends the decided values from `height` on, if there are any.
         next_height = self.register.next_height
         if height >= next_height or not height:
             return
         values = []
         if height < max(self.register.base, next_height - self.node.config.log_entries):
-            height = next_height  # too far behind for the log: an empty list from here says so
+            height = next_height  # the log does not reach back that far, which an empty list signals
         else:
             room = _MAX_VALUES_BYTES
             while height + len(values) < next_height and len(values) < 8:
@@ -153,7 +153,7 @@ class CatchUp:
                 room -= len(value) + 4
                 values.append((value,))
             if not values:
-                return  # decided in this very step, not in the journal yet
+                return  # decided in this step, and not in the journal yet
         self.log.send(peer, ENTRIES, (height, next_height, values))
 
     def _take_entries(self, source, first, next_height, values):
@@ -188,7 +188,7 @@ class CatchUp:
             self.log.decide(height, agreed[0], 0, tally[agreed[0]], True)
 
     def decided(self, register):
-        """The next height has grown: forget what was answered about lower ones, freeze a state where one is due."""
+        """Called when the next height grows: drops answers about lower heights, and freezes a state if one is due."""
         height = register.next_height
         for board in sorted(self._answers):
             first, values = self._answers[board]
@@ -197,7 +197,7 @@ class CatchUp:
         for board in sorted(self._behind):
             if self._behind[board] <= height:
                 del self._behind[board]
-        if height % (self.node.config.log_entries // 2) == 0:  # what follows it is still in the log
+        if height % (self.node.config.log_entries // 2) == 0:  # so the log still holds all later decisions
             self._freeze()
 
     # Copies of the state.
@@ -211,7 +211,7 @@ class CatchUp:
             self._freeze()
         frozen, digest = self._frozen
         if not height:
-            pages = 0  # only asks which state there is
+            pages = 0  # the sender only asks which state is on offer
             data = b""
         elif frozen[0] != height:
             return
@@ -244,7 +244,7 @@ class CatchUp:
             return
         before = self.register.next_height
         if page + 1 >= pages and not self._is_whole(height, digest, data):
-            self._copy = self.register.copy = None  # somebody's page was wrong: begin again
+            self._copy = self.register.copy = None  # a page was wrong: start over
             return
         wanted = self.register.take_page(height, page, pages, data)
         if wanted is None:
@@ -264,7 +264,7 @@ class CatchUp:
         self._fetch()
 
     def _is_whole(self, height, digest, data):
-        # Whether the pages so far and this last one make the state that was named.
+        # Whether the pages so far and this last one add up to a state with the agreed digest.
         floor, values, sessions = codec.unpack(PAGE, data)
         copy = self.register.copy
         if copy is not None:

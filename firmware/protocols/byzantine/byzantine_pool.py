@@ -1,33 +1,33 @@
-"""Commands that wait to be decided by byzantine.py, who says that a client asked for them, and what is settled.
+"""The pending commands of byzantine.py, the boards that vouch for each, and the clients' sessions.
 
-A board votes for a command only if it knows it: its own client asked, the board whose client asked told it, or a
-blocking set passed it on. So malicious boards can invent requests of their own clients, never of an honest board's.
-Must not decide an order: any leader takes the oldest that it knows.
+A board votes only for a command that it "knows": the command came from its own client, from the board that the client
+asked (its origin), or from a blocking set. So malicious boards can forge requests from their own clients, but never
+from an honest board's. The pool must not decide an order: each leader takes the oldest commands that it knows.
 """
 
 from . import codec, const, schema
 from .errors import MessageError
 from .register import Register
 
-REQUEST = 96  # a kind of message; see byzantine.py
+REQUEST = 96  # a message kind; see byzantine.py
 BPUT = 96  # operations
 BGET = 97
 ADMIT = 98  # client: board id, request: its boot; made by boards, never by clients
 
 BATCH = "[uuuukv]8"  # (origin, client, request, operation, key, value)
 _COMMAND = "uuuukv"
-BEGIN = (0, 0, 0, ADMIT, "s", None)  # a command: an admission of nobody
+BEGIN = (0, 0, 0, ADMIT, "s", None)  # a command that admits no board; see Sessions
 
-_MAX_OWN = const(12)  # pending commands of this board's clients; above it they are told that it is busy
-_MAX_ORIGIN = const(12)  # as many of another board's: what an honest one has pending finds room at every board
-_MAX_RUMOURS = const(12)  # commands that only others than the origin told of, for each board that told of them
-_STALE_MS = const(10000)  # a command that nobody has sent for so long is dropped
+_MAX_OWN = const(12)  # pending commands from this board's clients; any more are answered with `busy`
+_MAX_ORIGIN = const(12)  # the same for each other origin, so that an honest board's commands fit on every board
+_MAX_RUMOURS = const(12)  # per relaying board: commands that this board does not "know" yet
+_STALE_MS = const(10000)  # a command that has not been received for this long is dropped
 _MAX_RELAY = const(16)
 
 # A pending command is a list: the command's six fields, then these.
 _MINE = const(6)  # a client of this board waits for the answer
 _VOUCHERS = const(7)  # the boards that sent it, this one included where it did
-_RESEND_MS = const(8)  # when it is sent again
+_RESEND_MS = const(8)  # when to resend it
 _INTERVAL_MS = const(9)
 _SEEN_MS = const(10)
 _TRIED = const(11)  # this board has proposed it
@@ -48,7 +48,7 @@ class Pool:
         return None
 
     def submit(self, command):
-        """Take a command of this board's own or of a client; False: too many wait, None: it waits already."""
+        """Adds a command from this board or its client. Returns False if the pool is full, None if it is in it."""
         if self._find(command) is not None:
             return None
         if len([row for row in self.entries if row[_MINE]]) >= _MAX_OWN:
@@ -61,9 +61,9 @@ class Pool:
         return True
 
     def take(self, source, command):
-        """Take a command that another board sent: its own client's, or one that it knows of and passes on.
+        """Adds a command that another board sent, either from its own client or relayed.
 
-        Returns whether it is new, or that board's word for it.
+        Returns whether that board vouches for the command for the first time.
         """
         origin, client, _request, operation, _key, value = command
         if operation == ADMIT:
@@ -74,7 +74,7 @@ class Pool:
         elif self._log.register.settled(command) is not None:
             return False
         if origin == self._node.board or not origin:
-            return False  # this board knows best what its clients asked, and nobody asks for BEGIN
+            return False  # this board knows its own clients' commands, and BEGIN is never requested
         entry = self._find(command)
         if entry is None:
             if source == origin:
@@ -93,7 +93,7 @@ class Pool:
         return True
 
     def _make_room(self, origin):
-        # What its origin has not sent for the longest time goes: it may have forgotten it with its power.
+        # Drops the origin's least recently sent command, which the origin may have lost in a power cut.
         rows = [row for row in self.entries if row[0] == origin and origin in row[_VOUCHERS]]
         if len(rows) >= _MAX_ORIGIN:
             oldest = min([row[_SEEN_MS] for row in rows])
@@ -104,7 +104,7 @@ class Pool:
         return entry[_MINE] or entry[0] in vouchers or self._log.blocks(self._log.weight_of(vouchers))
 
     def knows(self, command):
-        """Whether a client asked for it, as far as this board can tell; what is settled already changes nothing."""
+        """Whether a client requested the command, as far as this board can tell. Settled ones are harmless and pass."""
         if command[3] != ADMIT and self._log.register.settled(command) is not None:
             return True
         entry = self._find(command)
@@ -117,9 +117,9 @@ class Pool:
         return False
 
     def batch(self, only_own):
-        """The oldest commands that are known, as many as a proposal holds.
+        """Returns the oldest known commands, as many as fit into a proposal.
 
-        One that was proposed before and not decided may be known here alone: it waits until others pass it on.
+        A command that was proposed before but not decided may be known only here, so it waits until others relay it.
         """
         commands = []
         room = schema.MAX_BATCH_BYTES - 2
@@ -137,7 +137,7 @@ class Pool:
         return commands
 
     def relay(self, commands):
-        """Tell everybody which commands this board knows, of clients of other boards too, and those given."""
+        """Broadcasts `commands` and the known pending commands, including those of other boards' clients."""
         known = [tuple(entry[:6]) for entry in self.entries if self._is_known(entry)]
         for command in commands:
             if command not in known:
@@ -146,7 +146,7 @@ class Pool:
             self._log.broadcast(REQUEST, command)
 
     def on_tick(self):
-        """Send again what clients of this board wait for, ever more seldom; forget what nobody sends any more."""
+        """Resends this board's pending commands with exponential backoff, and drops those no longer being sent."""
         now_ms = self._node.now_ms
         stale = False
         for entry in self.entries:
@@ -163,7 +163,7 @@ class Pool:
         self.entries = [row for row in self.entries if row[3] != ADMIT or row[1] != board or row[2] != boot]
 
     def settle(self):
-        """Answer and forget what the state has settled."""
+        """Answers and removes the commands that are settled."""
         rest = []
         register = self._log.register
         for entry in self.entries:
@@ -176,15 +176,15 @@ class Pool:
 
 
 class Sessions(Register):
-    """The store, whose sessions are those of (board that was asked, client), since clients have no keys.
+    """The store, with a session for each pair (board that was asked, client), because clients have no keys.
 
-    A decision adds up to 8 sessions. Before the next one, down to config.sessions - 8, the boards that have most
-    let go of their lowest clients; from then on such a board's clients below the lowest that it has left are expired.
-    It always has one left. Boards whose numbers differ by a multiple of that bound share their sessions.
+    A decision adds up to 8 sessions. Before the next one, sessions are evicted until config.sessions - 8 remain: the
+    board with the most sessions loses its lowest client. From then on, that board's clients below its lowest remaining
+    one are expired; a board always keeps one. Boards whose ids are equal modulo config.sessions - 8 share sessions.
 
-    That holds from height 1 on if its value holds BEGIN, which an older release takes for an admission that is void. A
-    log that such a release began goes on by client alone, since all boards must judge alike. `sessions` is by
-    name_of(); from 2**62 on `floor` says by its low bits who let go of sessions.
+    This scheme applies only if the value at height 1 holds BEGIN, which older releases treat as a void admission. A log
+    begun by such a release keeps one session per client, because all boards must behave alike. `sessions` is keyed by
+    name_of(). A `floor` of 2**62 or more selects this scheme, and its low bits mark the boards that had evictions.
     """
 
     def name_of(self, origin, client):
@@ -193,7 +193,7 @@ class Sessions(Register):
         return origin % (self.config.sessions - 8) << 56 | client % (1 << 56)
 
     def settled(self, command):
-        """What became of a command of byzantine.py, or of an entry of its pool: as outcome() says it."""
+        """Returns outcome() for a command of byzantine.py or an entry of its pool."""
         return self.outcome(self.name_of(command[0], command[1]), command[2])
 
     def outcome(self, client, request):
@@ -208,7 +208,7 @@ class Sessions(Register):
         return sorted([name for name in self.sessions if name >> 56 == place])
 
     def let_go(self):
-        """Make room for the sessions of one decision."""
+        """Evicts sessions to make room for those of one decision."""
         kept = self.config.sessions - 8
         while self.floor >> 62 and len(self.sessions) > kept:
             most = []

@@ -1,9 +1,9 @@
-"""What byzantine.py promises among honest boards: one log, of what clients asked; and who contradicted whom.
+"""Checks byzantine.py: honest boards agree on one log of commands that clients requested. Also lists contradictions.
 
-A board counts as malicious for the whole run once it says that it turned, or a fault turned it; what it tells of itself
-then counts for nothing but evidence against it. Every accusation of an honest board is a failed check: it was framed,
-or it is not honest. Must not ask whether the malicious boards were few enough: with too many of them a violation is
-what this check is there to find.
+A board counts as malicious for the whole run if it reports that it turned malicious, or if a fault turned it. Its own
+events then count only as evidence against it. Any accusation of an honest board fails the check, because the board was
+either framed or is not honest. The check must not depend on the malicious boards being few enough: if there are too
+many, it should find the resulting violation.
 """
 
 from collections import Counter, defaultdict
@@ -22,7 +22,7 @@ from brownout.protocols.registry import OPERATIONS
 from . import check_byzantine_answers, check_byzantine_steps
 
 PLACE = 90
-EVIDENCE_AT_MOST = 8  # of contradictions by malicious boards
+EVIDENCE_AT_MOST = 8  # contradictions by malicious boards
 VOTED = "byzantine_voted"
 CONTENT = ("origin", "client", "request", "operation", "key", "value", "status", "result")
 Place = tuple[str, int, int, int]  # board, height, view, phase
@@ -64,7 +64,7 @@ def check(run: Run) -> Check:
 
 
 def turned(run: Run) -> frozenset[str]:
-    """The boards that were malicious at any time, by their own word or because a fault made them so."""
+    """Returns the boards that were ever malicious, according to their own events or to the faults."""
     said = {event.board for event in run.of("adversary") if event.fields["behaviour"]}
     made = {
         board
@@ -76,7 +76,7 @@ def turned(run: Run) -> frozenset[str]:
 
 
 def _acted(run: Run) -> dict[str, int]:
-    """How many messages malicious boards tampered with, by kind of malice, by their own word when they turned again."""
+    """Counts tampered messages by kind of malice. Boards report the count when their behaviour next changes."""
     acted: Counter[str] = Counter()
     behaves: dict[tuple[str, int], int] = {}
     for event in run.of("adversary"):
@@ -94,7 +94,7 @@ def _told(run: Run, kind: str, boards: Iterable[str]) -> list[BoardEvent]:
 
 
 def _asked_for(run: Run, honest: list[str], findings: Findings) -> None:
-    """What is applied in the name of an honest board's client, that client asked for; and it is applied once."""
+    """Checks that each command applied for an honest board's client was requested by it, and applied only once."""
     asked = {(item.client, item.request): item for item in run.history.operations}
     first: dict[tuple[Any, ...], BoardEvent] = {}
     invented = 0
@@ -111,7 +111,7 @@ def _asked_for(run: Run, honest: list[str], findings: Findings) -> None:
             what = f"what no client asked of {origin}: client {name[0]}'s request {name[1]}"
             findings.wrong(f"{event.board} applied at height {fields['height']} {what}", item, event)
         invented += not same
-        # A read that is asked of several boards is one of each of them, and so is what malicious ones say was asked.
+        # Reads sent to several boards, and commands from malicious origins, may be applied once for each origin.
         of = origin if origin not in honest or OPERATIONS.get(fields["operation"]) == "bget" else None
         earlier = first.setdefault((event.board, of, *name), event)
         if earlier is not event and (earlier.fields["height"] != fields["height"] or earlier.boot == event.boot):
@@ -120,7 +120,7 @@ def _asked_for(run: Run, honest: list[str], findings: Findings) -> None:
 
 
 def _contradictions(run: Run, malicious: frozenset[str], findings: Findings) -> list[Mapping[str, Any]]:
-    """Who said two things that exclude each other: to one board, to two, or to a board and in its own record."""
+    """Finds boards that made two conflicting statements, according to honest recipients or their own events."""
     said: dict[Place, dict[Any, dict[str, Any]]] = defaultdict(dict)
     for kind, own_phase in (("byzantine_voted", None), ("byzantine_proposed", 0)):
         for event in run.of(kind):
@@ -149,7 +149,7 @@ def _contradictions(run: Run, malicious: frozenset[str], findings: Findings) -> 
 
 
 def _caught_up(run: Run, honest: list[str], findings: Findings) -> None:
-    """What an honest board decided a bound ago, or by the last heal, every honest voter that runs has by the end."""
+    """Checks that running honest voters end with all decisions up to the last heal or one bound before the end."""
     mark_ns = max(run.healed_ns, run.ended_ns - run.progress_ns)
     kinds = ("byzantine_decided", "byzantine_standing", "byzantine_caught_up")
     told = [event for kind in kinds for event in _told(run, kind, honest)]

@@ -1,9 +1,9 @@
-"""What honest boards answer under byzantine.py: what was applied, in the order in which clients asked and got answers.
+"""Checks that honest boards' answers under byzantine.py match what was applied, and respect real-time order.
 
-The log is the witness: where heights keep the order of time, and each read has what was put before it in the log, the
-answers are linearizable. An answer counts as the board's that it names as its sender; clients have no keys, so a
-malicious board could sign another's name, which the testbed's own never does. Must not judge boards that are malicious,
-nor the order of what one of them brought into the log: it may have invented the request before the client asked.
+The answers are linearizable if heights follow real-time order and each read returns the preceding put in the log. An
+answer is attributed to the sender that it names. Clients have no keys, so a malicious board could use another board's
+name, but Brownout's adversary never does. The check must not judge malicious boards, or the order of the commands that
+they brought into the log: such a board may have forged a request before the client sent it.
 """
 
 from collections.abc import Iterator
@@ -19,8 +19,8 @@ NAMES = ("bput", "bget")
 
 
 def judge(run: Run, honest: list[str], lives: AppliedByHeight, findings: Findings) -> None:
-    """lives: of the honest boards."""
-    applied: dict[tuple[int, int], dict[str | None, BoardEvent]] = {}  # (client, request) -> by the board it came from
+    """lives: the commands that honest boards applied, by height and boot."""
+    applied: dict[tuple[int, int], dict[str | None, BoardEvent]] = {}  # (client, request) -> origin -> event
     for height in sorted(lives):
         for _boot, events in lives[height]:
             for told in events:
@@ -29,7 +29,7 @@ def judge(run: Run, honest: list[str], lives: AppliedByHeight, findings: Finding
     done = []
     compared = 0
     for item in run.history.operations:
-        board = item.answered or item.board  # a record that does not say who answered says whom it asked
+        board = item.answered or item.board  # if the responder was not recorded, use the board that was asked
         if item.operation not in NAMES or item.outcome is not Outcome.OK or item.finished_ns is None:
             continue
         if board not in honest or (item.answered is None and len(honest) < len(run.boards)):
@@ -39,7 +39,7 @@ def judge(run: Run, honest: list[str], lives: AppliedByHeight, findings: Finding
         if by_board is None:
             _nowhere(item, board, lives, findings)
             continue
-        # Boards may share a session (byzantine_pool.py): then the answer is what another's command came to.
+        # Boards can share a session (byzantine_pool.py), so the answer may be the result of another board's command.
         events = [by_board[board]] if board in by_board else list(by_board.values())
         event = next((event for event in events if _told(item) == _applied(item, event)), events[0])
         _compare(item, board, event, findings)
@@ -51,12 +51,12 @@ def judge(run: Run, honest: list[str], lives: AppliedByHeight, findings: Finding
 
 
 def _told(item: Operation) -> tuple[Any, ...]:
-    """What the client was told: status, what it read, height."""
+    """Returns the answer that the client got: (status, value read, height)."""
     return item.status, item.result if item.operation == "bget" else None, item.height
 
 
 def _applied(item: Operation, event: BoardEvent) -> tuple[Any, ...]:
-    """The same as it was applied."""
+    """Returns the same fields as _told, from the event of the board that applied the command."""
     fields = event.fields
     return STATUS_NAMES.get(fields["status"]), fields["result"] if item.operation == "bget" else None, fields["height"]
 
@@ -76,7 +76,7 @@ def _answered(item: Operation, board: str) -> str:
 
 
 def _nowhere(item: Operation, board: str, lives: AppliedByHeight, findings: Findings) -> None:
-    """Nobody told that it applied this. A board whose record of that height is whole says that it is not there."""
+    """Handles an answer for which no board applied a command. It is a violation if a boot reported its whole height."""
     for boot, events in lives.get(item.height or 0, ()):
         if boot.whole_after(events[-1].sequence):
             where = f"at height {item.height}, where {boot.board} applied no such thing"
@@ -85,7 +85,7 @@ def _nowhere(item: Operation, board: str, lives: AppliedByHeight, findings: Find
 
 
 def _order(done: list[tuple[Operation, int]], findings: Findings) -> None:
-    """What was asked after another's end stands no lower in the log."""
+    """Checks that an operation that began after another one ended is not at a lower height."""
     by_end = sorted(done, key=lambda row: row[0].finished_ns or 0)
     at, highest = 0, None
     for item, height in sorted(done, key=lambda row: row[0].invoked_ns):
@@ -100,13 +100,13 @@ def _order(done: list[tuple[Operation, int]], findings: Findings) -> None:
 
 
 def _reads(run: Run, honest: list[str], lives: AppliedByHeight, findings: Findings) -> None:
-    """Each read that was applied has what the log put last under its key."""
-    values: dict[str, BoardEvent] = {}  # the put that stands
-    complete = True  # whether a key that is not there was never put
+    """Checks that each applied read returns the last value put under its key in the log."""
+    values: dict[str, BoardEvent] = {}  # key -> its latest put
+    complete = True  # whether a key missing from `values` is known never to have been put
     compared = 0
     for events in _log(run, honest, lives):
         if events is None:
-            values.clear()  # what that height did is not in the record
+            values.clear()  # the effects of this height were not recorded
             complete = False
             continue
         for event in events:
@@ -128,7 +128,7 @@ def _reads(run: Run, honest: list[str], lives: AppliedByHeight, findings: Findin
 
 
 def _log(run: Run, honest: list[str], lives: AppliedByHeight) -> Iterator[list[BoardEvent] | None]:
-    """Height by height what a life with a whole record of it applied; None where there is no such life."""
+    """Yields the commands applied at each height, or None if no boot reported that height completely."""
     decided: dict[int, list[BoardEvent]] = {}
     for board in honest:
         for boot in run.boots.get(board, ()):

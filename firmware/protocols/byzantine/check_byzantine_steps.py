@@ -1,9 +1,9 @@
-"""byzantine.py as a model: each step of an honest board is held to the rule of the specification that allows it.
+"""Checks each step of an honest board under byzantine.py against the rule of the specification that allows it.
 
-Rules have the names that TetraBFT.tla of nano-o/tetrabft-tla gives them (arXiv 2405.02615); its rounds are views here.
-Some speak of what the board did before, over all its lives, the others of what all boards can have said by then, as
-said.py has it. Nobody knows what malicious boards told whom, so they can have said anything. Must not ask why a board
-entered a view: boards do not tell what they ask for.
+Rules are named as in TetraBFT.tla of nano-o/tetrabft-tla (arXiv 2405.02615), whose rounds are called views here. Some
+rules concern the board's own earlier steps, across all its boots. The others concern what all boards could have sent by
+then, as computed by said.py. A malicious board is assumed to have sent anything, because its messages are unknown. The
+check must not ask why a board entered a view, because boards do not report their requests for views.
 """
 
 from collections import defaultdict
@@ -20,8 +20,8 @@ VOTED, DECIDED = "byzantine_voted", "byzantine_decided"
 STEPS = frozenset(("byzantine_proposed", VOTED, DECIDED))
 OWN_STEPS = frozenset(("byzantine_view", VOTED))
 HEIGHTS = frozenset((DECIDED, "byzantine_standing", "byzantine_caught_up"))
-ASKED = frozenset(("byzantine_submitted",))  # what is applied a malicious board can have invented
-PROPOSAL, DECISION, CAUGHT_UP = 0, 5, 6  # beside the phases of votes, 1 to 4
+ASKED = frozenset(("byzantine_submitted",))  # not `applied`: a malicious board can forge applied commands
+PROPOSAL, DECISION, CAUGHT_UP = 0, 5, 6  # pseudo-phases; votes have phases 1 to 4
 EVIDENCE_AT_MOST = 24  # votes of one height
 
 
@@ -43,7 +43,7 @@ def judge(run: Run, honest: list[str], findings: Findings) -> None:
 
 
 def height_after(event: BoardEvent) -> int:
-    """The first height that the board has not decided, by this event; 0 if it does not say."""
+    """Returns the board's first undecided height according to this event, or 0 if the event does not show it."""
     if event.kind == DECIDED:
         return int(event.fields["height"]) + 1
     if event.kind == "byzantine_standing":
@@ -72,7 +72,7 @@ def _own_steps(run: Run, board: str, findings: Findings) -> None:
 
 
 class Model:
-    """A rule takes a step, as the first board told it that can have taken it, and when that was at the latest."""
+    """The rules. Each gets a step, as reported by the first board that could have taken it, and its latest time."""
 
     def __init__(self, run: Run, honest: list[str], findings: Findings) -> None:
         self.run = run
@@ -88,7 +88,7 @@ class Model:
             self._cast[phase, height][view] = votes
 
     def tallies(self) -> None:
-        """Whoever decides says what weight it saw."""
+        """Checks the weight that each honest board reports for its decisions."""
         total = self.run.total_weight
         for event in self.run.of(DECIDED):
             fields = event.fields
@@ -97,21 +97,21 @@ class Model:
                 self._wrong(event, f"{what}; it takes more than two thirds to bear malicious boards")
 
     def propose(self, event: BoardEvent, place: Place, value: Any) -> None:
-        """Propose: the value is safe by the last votes of phase 3, and claims of phase 2."""
+        """Propose: the value must be safe according to the last votes of phase 3 and the claims of phase 2."""
         if not self._shows_safe(place, value, 3, 2):
             self._wrong(event, f"proposed {value} in {_named(event)}, where it was not safe")
 
     def vote_1(self, event: BoardEvent, place: Place, value: Any, by_ns: float) -> None:
-        """Vote1: the leader proposed the value, and it is safe by the last votes of phase 4, and claims of phase 1."""
+        """Vote1: the leader proposed the value, and it is safe by the last votes of phase 4 and claims of phase 1."""
         proposal = (PROPOSAL, *place[1:])
-        told = self.said.votes.get(proposal)  # a view has one
+        told = self.said.votes.get(proposal)  # a view has only one proposer
         if not any(told is None or board in told for board in self.said.who(proposal, value, by_ns)):
             self._wrong(event, f"voted for {value} in {_named(event)}, which nobody had proposed")
         elif not self._shows_safe(place, value, 4, 1):
             self._wrong(event, f"voted for {value} in {_named(event)}, where it was not safe")
 
     def accept(self, event: BoardEvent, place: Place, value: Any, by_ns: float) -> None:
-        """Accepted: a vote of the phases 2 to 4, and a decision, takes a quorum of the phase before."""
+        """Accepted: a vote in phases 2 to 4, or a decision, needs a quorum in the previous phase."""
         phase, height, view = place
         boards = self.said.who((phase - 1, height, view), value, by_ns)
         if not self._is_quorum(boards):
@@ -120,20 +120,20 @@ class Model:
             self._wrong(event, f"{what} {value} in view {view} of height {height}, {why}")
 
     def catch_up(self, event: BoardEvent, place: Place, value: Any) -> None:
-        """What a board takes over without the votes for it, an honest one has decided by them."""
+        """A value that a board adopts by catching up must have been decided by an honest board from votes."""
         height = place[1]
         if (height, value) not in self._decided and all(self._is_whole(board, height) for board in self._honest):
             self._wrong(event, f"took over {value} at height {height}, which no honest board had decided")
 
     def _shows_safe(self, place: Place, value: Any, late: int, early: int) -> bool:
-        """ShowsSafeAt: there is an earlier view since which a quorum cast no late vote, and in it for this value only.
+        """ShowsSafeAt: for some earlier view, a quorum cast no late vote after it, and none in it for another value.
 
-        And a blocking set claims (ClaimsSafeAt) that the value was safe there: by an early vote for it since, or by
-        two for different values.
+        A blocking set must also claim (ClaimsSafeAt) that the value was safe in that view: by an early vote for it
+        since then, or by two early votes for different values.
         """
         _, height, view = place
         lasts, claims = (self._cast[phase, height] for phase in (late, early))
-        # Between two views with late votes the first is the one since which most boards can have claimed something.
+        # Of the views between two late votes, only the first needs to be tried: it has the most claims after it.
         for since in sorted({0, *lasts, *(at + 1 for at in lasts)}):
             if since >= view:
                 break
@@ -163,11 +163,11 @@ class Model:
         return sum(self.run.weights[board] for board in boards)
 
     def _is_whole(self, board: str, height: int) -> bool:
-        """Whether the record has every vote of the board at that height."""
+        """Whether every vote of the board at this height was recorded."""
         return any(first <= height <= last for first, last in self._spans.get(board, ()))
 
     def _wrong(self, event: BoardEvent, detail: str) -> None:
-        """One finding a height for each kind of step."""
+        """Reports a violation, at most once per height and kind of event."""
         height = event.fields["height"]
         if (event.kind, height) not in self._found:
             self._found.add((event.kind, height))
@@ -185,9 +185,9 @@ def _read(event: BoardEvent) -> tuple[Place, Any]:
 
 
 def _spans(boots: list[Boot]) -> list[tuple[int, int]]:
-    """Heights (first, last), life by life, of which every vote of the board was told.
+    """Returns, for each boot, the range of heights (first, last) for which all of the board's votes were reported.
 
-    It votes at a height until it has decided the next one. So those of its last two heights may be an earlier life's.
+    A board votes at a height until it has decided the next one, so votes at the edges may belong to another boot.
     """
     spans = []
     for boot in boots:

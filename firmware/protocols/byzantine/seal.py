@@ -1,8 +1,8 @@
-"""HMAC-SHA256 (RFC 2104, RFC 4231) per recipient: who sent a message, to whom, and that nothing in it was changed.
+"""Seals a message for one recipient with HMAC-SHA256 (RFC 2104, RFC 4231), which authenticates sender and content.
 
-Two boards share each key, so a seal convinces its recipient and nobody else: no board can show a third one what it was
-sent. A seal covers recipient, sender, cluster, kind and every field; replays are for the protocol to make harmless. The
-row of a sealed kind ends with `mac:b`. This file must not send, and must not know what a message means.
+Each key is shared by two boards, so a seal convinces only its recipient: no board can prove to a third what it
+received. A seal covers recipient, sender, cluster, kind and every field; the protocol must make replays harmless. The
+schema row of a sealed kind ends with `mac:b`. This module must not send messages or interpret them.
 """
 
 from hashlib import sha256
@@ -10,23 +10,23 @@ from hashlib import sha256
 from . import codec, const, schema
 from .errors import ConfigError, MessageError
 
-_MAC_BYTES = const(16)  # of the 32 that HMAC-SHA256 gives, as RFC 2104 allows
+_MAC_BYTES = const(16)  # truncated from 32, as RFC 2104 allows
 _BLOCK_BYTES = const(64)  # of SHA-256
-_RECENT = const(2)  # texts that are kept,
-_LONGEST = const(128)  # of votes, not of proposals: they are many, and their fields no lists that others may change
+_RECENT = const(2)  # cached encodings
+_LONGEST = const(128)  # bytes; caches votes, which are frequent and have no mutable lists, but not proposals
 
 
 class Seal:
-    """What `config.keys` can seal and open.
+    """Seals and verifies messages with `config.keys`.
 
-    Boards say the same things to each other: of a text, only sender and recipient are put in anew. MicroPython's hashes
-    cannot be copied, so the block of the key is hashed each time.
+    Boards send each other the same content, so encodings are cached and only sender and recipient are filled in.
+    MicroPython's hash objects cannot be copied, so the key block is hashed each time.
     """
 
     def __init__(self, config):
         self._config = config
-        self._pads = {}  # board -> what goes before the text and before its hash
-        self._texts = []  # the latest: (kind, fields, what comes before the sender, what comes after)
+        self._pads = {}  # board -> HMAC's inner and outer padded key
+        self._texts = []  # recent encodings: (kind, fields, bytes before the sender, bytes after it)
         self._before = len(codec.pack("uu", (schema.VERSION, config.cluster)))
         for row in config.roster:
             if row[0] != config.board and row[0] not in config.keys:
@@ -38,19 +38,19 @@ class Seal:
             self._pads[board] = (bytes([byte ^ 0x36 for byte in key]), bytes([byte ^ 0x5C for byte in key]))
 
     def close(self, to, kind, fields):
-        """`fields` (those before the seal) with the seal for board `to`."""
+        """Returns `fields` with the seal for board `to` appended."""
         fields = tuple(fields)
         return fields + (self._mac(to, self._config.board, to, kind, fields),)
 
     def open(self, source, kind, fields):
-        """The fields before the seal, if `source` sent them to this board."""
+        """Returns `fields` without the seal. Raises MessageError unless `source` sealed them for this board."""
         said = fields[:-1]
         if source not in self._pads or fields[-1] != self._mac(source, source, self._config.board, kind, said):
             raise MessageError("kind %d: the seal is not board %d's" % (kind, source))
         return said
 
     def _mac(self, peer, source, to, kind, fields):
-        # Over the recipient and the message as it would be without boot, sequence and seal.
+        # The MAC covers the recipient and the message, encoded without boot, sequence and seal.
         before, after = self._text(kind, fields)
         inner, outer = self._pads[peer]
         text = self._numbers[to] + before + self._numbers[source][1:] + after

@@ -1,8 +1,8 @@
-"""Atomic commit: a transfer is done on both boards or on none, once, and the money of all accounts stays the same.
+"""Checks atomic commit: a transfer takes effect once on both boards or not at all, and the total money is constant.
 
-Judged from what shards told of their accounts, from what coordinators and the log decided, and from clients' answers
-and reads. An account counts its changes: what power took along of the record leaves a gap in that count, and then the
-transfers that nobody told of have to fill it exactly. What hangs on a board that lost its journal is not judged.
+The evidence is the shards' events about their accounts, the decisions of coordinators and the log, and the clients'
+answers and reads. Each change increments an account's version. Events lost in a power cut leave a gap in the versions,
+which the unreported transfers must fill exactly. Anything that depends on a board that lost its journal is not judged.
 """
 
 from collections import Counter, defaultdict
@@ -24,7 +24,7 @@ Request = tuple[int, int]  # client and request
 
 @dataclass
 class Transaction:
-    """What the record says of one transaction."""
+    """The recorded events of one transaction."""
 
     commits: list[BoardEvent] = field(default_factory=list)
     aborts: list[BoardEvent] = field(default_factory=list)
@@ -34,11 +34,11 @@ class Transaction:
 
 @dataclass
 class Transfer:
-    """A client's operation, with what the record says of it. parts: account -> change."""
+    """A client's transfer and what was recorded about it. parts: account -> change."""
 
     asked: Operation
     parts: dict[str, int]
-    committed_ns: int | None = None  # by then at the latest
+    committed_ns: int | None = None  # an upper bound on when it was committed
     names: set[Name] = field(default_factory=set)
     versions: dict[str, int] = field(default_factory=dict)
 
@@ -49,11 +49,11 @@ class Transfer:
 
 @dataclass
 class Account:
-    """balances: by version, each with who says so; changes: those that were told."""
+    """balances: version -> (balance, evidence). changes: version -> the event that reported it."""
 
     balances: dict[int, tuple[int, dict[str, Any]]] = field(default_factory=dict)
     changes: dict[int, BoardEvent] = field(default_factory=dict)
-    last_read: Operation | None = None  # that was begun last
+    last_read: Operation | None = None  # the read that began last
 
 
 def check(run: Run) -> Check:
@@ -85,11 +85,11 @@ def check(run: Run) -> Check:
 
 
 def initial_of(run: Run) -> int:
-    """What every account holds at first."""
+    """Returns the opening balance of every account."""
     return run.option("commit", "initial")
 
 
-# What the record says.
+# Collecting the evidence.
 
 
 def _transactions(run: Run) -> dict[Name, Transaction]:
@@ -129,7 +129,7 @@ def _transfers(run: Run) -> dict[Request, Transfer]:
 
 
 def _atomic(run: Run, transactions: dict[Name, Transaction], findings: Findings) -> None:
-    """One outcome on every board, in the log too; and nothing is done twice."""
+    """Checks that all boards and the log agree on each outcome, and that no transaction is applied twice."""
     for (coordinator, number), row in sorted(transactions.items()):
         which = f"transaction {number} of {run.names.get(coordinator, coordinator)}"
         if row.commits and row.aborts:
@@ -143,7 +143,7 @@ def _atomic(run: Run, transactions: dict[Name, Transaction], findings: Findings)
 
 
 def _as_asked(transactions: dict[Name, Transaction], transfers: dict[Request, Transfer], findings: Findings) -> None:
-    """What was done is what a client asked for, and no request was done by two transactions."""
+    """Checks that each commit matches a client's request, and that no request was committed by two transactions."""
     for name, row in sorted(transactions.items()):
         if row.request is None or not row.commits:
             continue
@@ -167,7 +167,7 @@ def _as_asked(transactions: dict[Name, Transaction], transfers: dict[Request, Tr
 
 
 def _answers(transfers: dict[Request, Transfer], findings: Findings) -> None:
-    """Ok: it is committed. Anything else that is definite: it is not."""
+    """Treats a transfer answered `ok` as committed, and checks that one with a definite failure was not."""
     for transfer in transfers.values():
         asked = transfer.asked
         if asked.outcome is Outcome.FAIL and transfer.sure:
@@ -214,7 +214,7 @@ def _accounts(run: Run, transfers: dict[Request, Transfer], findings: Findings) 
 
 
 def _answered(transfers: dict[Request, Transfer]) -> dict[str, Reached]:
-    """By account: the change that a read has to hold, from the answer to its transfer on."""
+    """Returns, for each account, the lowest version that a read may see, given the transfers answered by then."""
     told: dict[str, list[tuple[int, int]]] = defaultdict(list)
     for transfer in transfers.values():
         if transfer.asked.outcome is Outcome.OK and transfer.asked.finished_ns is not None:
@@ -224,7 +224,7 @@ def _answered(transfers: dict[Request, Transfer]) -> dict[str, Reached]:
 
 
 def _stale(item: Operation, version: int, transfers: dict[Request, Transfer], findings: Findings) -> None:
-    """A read holds what was answered before it was asked for: names the first that this one does not."""
+    """Reports the first transfer that this read missed, although it was answered before the read began."""
     for transfer in transfers.values():
         asked = transfer.asked
         answered = asked.outcome is Outcome.OK and asked.finished_ns is not None and asked.finished_ns < item.invoked_ns
@@ -234,7 +234,7 @@ def _stale(item: Operation, version: int, transfers: dict[Request, Transfer], fi
 
 
 def _derived(run: Run, key: str, account: Account, transfers: dict[Request, Transfer], findings: Findings) -> None:
-    """Every balance is the one before and the change; gaps are filled by transfers that no board told of here."""
+    """Checks that each balance is the previous one plus the change, and that unreported transfers fill any gaps."""
     missing = money = 0
     points = sorted(account.balances)
     for before, after in pairwise(points):
@@ -267,7 +267,7 @@ def _derived(run: Run, key: str, account: Account, transfers: dict[Request, Tran
 
 
 def _sums(sure: Iterable[Transfer], doubtful: Iterable[Transfer], key: str) -> set[tuple[int, int]]:
-    """(how many, by how much) they can have changed an account: the sure ones all, of the others any."""
+    """Returns each possible (count, total change) for an account, from all `sure` and any `doubtful` transfers."""
     parts = [transfer.parts[key] for transfer in sure]
     sums = {(len(parts), sum(parts))}
     for transfer in doubtful:
@@ -275,11 +275,11 @@ def _sums(sure: Iterable[Transfer], doubtful: Iterable[Transfer], key: str) -> s
     return sums
 
 
-# All together.
+# All accounts together.
 
 
 def _total(run: Run, findings: Findings) -> None:
-    """At the end all boards hold together what the accounts held at first."""
+    """Checks that the final balances on all boards add up to the opening balances."""
     initial = initial_of(run)
     total = accounts = 0
     told = []
@@ -292,7 +292,7 @@ def _total(run: Run, findings: Findings) -> None:
         fields = said[-1].fields
         after = [event for event in boot.events if event.sequence > said[-1].sequence]
         if _in_doubt(said[-1], after):
-            return  # half of a transfer may be done; whether that is wrong, the blocked ones say
+            return  # a transfer may be half applied; _blocked decides whether that is a violation
         later = [event for event in after if event.kind == "commit_applied"]
         total += fields["total"] + sum(event.fields["change"] for event in later)
         new = sum(event.fields["version"] == 1 for event in later)
@@ -307,7 +307,7 @@ def _total(run: Run, findings: Findings) -> None:
 
 
 def _in_doubt(told: BoardEvent, later: Iterable[BoardEvent]) -> bool:
-    """Whether the board held accounts for transactions at the end, as far as it told."""
+    """Whether the board's events show that it still had prepared transactions at the end."""
     left = set()
     for event in later:
         name = (event.fields.get("coordinator"), event.fields.get("number"))
@@ -319,7 +319,7 @@ def _in_doubt(told: BoardEvent, later: Iterable[BoardEvent]) -> bool:
 
 
 def _blocked(run: Run, lost: list[str], findings: Findings) -> None:
-    """How long shards did not know what became of a transaction; none is left by a bound after the faults."""
+    """Measures how long shards were in doubt, and checks that none still is once the bound after the faults is over."""
     lengths: Counter[tuple[str, Name]] = Counter()
     for board, boots in run.boots.items():
         for boot in boots:

@@ -1,9 +1,11 @@
-"""Atomic commit: transfers between accounts on different boards, done on both or on none.
+"""Atomic commit: a transfer between accounts on different boards takes effect on both or on neither.
 
-Every account belongs to one board, its shard; the board that a client asks coordinates. commit.md tells the two ways:
-two-phase commit with presumed abort, and `non_blocking`, where the first decision in the voted log counts
-(commit_log.py). An account that is held is not waited for: whoever comes second is told busy.
-Must not answer ok before the outcome is durable, and must not let go of an account that it said yes for by time.
+Each account belongs to one board, its shard. The board that the client asks is the coordinator. commit.md describes the
+two modes: two-phase commit with presumed abort, and `non_blocking`, in which the first decision in the voted log is the
+outcome (commit_log.py). A transaction never waits for a locked account; it is answered `busy`.
+
+A board must not answer `ok` before the outcome is durable, and must not unlock an account on a time-out after voting
+yes.
 """
 
 from . import codec, const, schema
@@ -21,20 +23,20 @@ BALANCE = 121
 
 MESSAGES = (
     (PREPARE, "commit_prepare", "number:u slot:u client:u request:u source:k target:k amount:u"),
-    (VOTE, "commit_vote", "number:u yes:o status:u"),  # status: why not; ok where another board has done it
+    (VOTE, "commit_vote", "number:u yes:o status:u"),  # status: the reason for a no; ok if the request was already done
     (DECISION, "commit_decision", "number:u commit:o"),
-    (ACK, "commit_ack", "number:u"),  # the shard has done what was committed, and needs the coordinator no more
+    (ACK, "commit_ack", "number:u"),  # the shard has applied the commit and no longer needs the coordinator
     (INQUIRE, "commit_inquire", "number:u"),
-    (FORWARD, "commit_forward", "client:u request:u operation:u key:k value:v"),  # for one shard alone: it answers
+    (FORWARD, "commit_forward", "client:u request:u operation:u key:k value:v"),  # for a single shard, which replies
 )
 EVENTS = (
     (120, "commit_prepared", "coordinator:u number:u client:u request:u source:k target:k amount:u"),
-    # durable on its shard: change of an account, its balance after that, and how often it has changed by now
+    # A change to an account is durable on its shard. balance: after the change. version: the number of changes so far.
     (121, "commit_applied", "coordinator:u number:u client:u request:u key:k change:i balance:u version:u"),
-    (122, "commit_aborted", "coordinator:u number:u"),  # on a shard that was prepared
-    (123, "commit_decided", "number:u commit:o client:u request:u"),  # by the coordinator; client 0: not known any more
+    (122, "commit_aborted", "coordinator:u number:u"),  # from a shard that had prepared
+    (123, "commit_decided", "number:u commit:o client:u request:u"),  # from the coordinator; client 0: no longer known
     (124, "commit_blocked", "coordinator:u number:u blocked_ms:u"),  # in doubt for longer than the time-out
-    (125, "commit_resolved", "coordinator:u number:u commit:o blocked_ms:u"),  # it was blocked, in this life so long
+    (125, "commit_resolved", "coordinator:u number:u commit:o blocked_ms:u"),  # blocked_ms: counted in this boot only
     (126, "commit_shard", "total:u accounts:u prepared:u"),  # what this board holds
 )
 OPERATIONS = (
@@ -56,11 +58,11 @@ _DECIDED = const(123)
 _BLOCKED = const(124)
 _RESOLVED = const(125)
 _SHARD = const(126)
-_COMMITTED_KEY = const(0x21240)  # + slot: a transaction that this board has committed, until both shards have done it
+_COMMITTED_KEY = const(0x21240)  # + slot: a transaction that this board committed, until both shards have applied it
 
-# What this board coordinates is a list, by slot.
+# Each transaction that this board coordinates is a list with these indexes, kept in `active` by slot.
 _NUMBER = const(0)
-_TRANSACTION = const(1)  # None: committed in an earlier life, and only the log knows of it
+_TRANSACTION = const(1)  # None: committed in an earlier boot, and known only from the log
 _WAITING = const(2)  # shards whose vote, then whose acknowledgement, is awaited
 _STATE = const(3)
 _DEADLINE_MS = const(4)
@@ -68,12 +70,12 @@ _RESEND_MS = const(5)
 _INTERVAL_MS = const(6)
 
 _COLLECTING = const(0)
-_DECIDING = const(1)  # the log has been asked
+_DECIDING = const(1)  # the commit has been proposed to the log
 _COMMITTED = const(2)
 
 
 def parsed(value):
-    """(account, amount) of "account:amount"; None where it is something else."""
+    """Parses "account:amount" into (account, amount). Returns None if the value is malformed."""
     target, _, amount = (value or "").rpartition(":")
     if not 0 < len(target.encode()) <= 32 or not 0 < len(amount) <= 9:
         return None
@@ -94,12 +96,12 @@ class Commit:
         self._vote_timeout_ms = options["vote_timeout_ms"]
         self._doubt_timeout_ms = options["doubt_timeout_ms"]
         self._boards = [entry[0] for entry in node.config.roster]
-        self._number = node.boot << 24  # ascends, over lives too
+        self._number = node.boot << 24  # increases across reboots too
         self.shard = Shard(node, stored, options["initial"], self._doubt_timeout_ms)
         self.active = {}  # slot -> list
         self.log = None
         self._recovered = False
-        self._told = None  # what was emitted last of what this board holds
+        self._told = None  # the fields of the last commit_shard event
         self._digest_ms = 0
         if options["non_blocking"]:
             from .commit_log import Decisions
@@ -109,7 +111,7 @@ class Commit:
             self._restore(stored)
 
     def _restore(self, stored):
-        """Go on with what was committed; what this board prepared for itself and did not commit is aborted."""
+        """Resumes committed transactions, and aborts this board's own that were prepared but never committed."""
         for slot in range(MAX_SLOTS):
             packed = stored.get(_COMMITTED_KEY + slot)
             if packed is not None:
@@ -144,7 +146,7 @@ class Commit:
             self._begin(client, request, key, target)
 
     def _serve(self, client, request, key, target, source):
-        """What concerns this shard alone. source: the board that passed it on."""
+        """Serves an operation that involves only this shard. source: the board that forwarded it, or None."""
         if target is None:
             self.node.reply(client, request, *self.shard.balance(key))
             return
@@ -183,12 +185,12 @@ class Commit:
             self._ask(row)
 
     def _ask(self, row):
-        """Ask the shards whose vote is missing to prepare."""
+        """Sends PREPARE to the shards that have not voted yet."""
         for shard in row[_WAITING]:
             self.node.send(shard, PREPARE, row[_TRANSACTION][1:])
 
     def _take_vote(self, slot, shard, yes, status):
-        """Whether the transaction is still open."""
+        """Records a shard's vote. Returns whether the transaction is still collecting votes."""
         row = self.active[slot]
         if row[_STATE] != _COLLECTING or shard not in row[_WAITING]:
             return False
@@ -208,7 +210,7 @@ class Commit:
         return False
 
     def _commit(self, slot, shards):
-        """It is committed, durably: answer, and tell the shards."""
+        """Answers the client and notifies the shards, once the commit is durable."""
         number, txn = self.active[slot][:2]
         client, request = txn[3:5] if txn is not None else (0, 0)
         self.node.emit(_DECIDED, (number, True, client, request))
@@ -240,7 +242,7 @@ class Commit:
                     self.shard.forget(_COMMITTED_KEY + slot)
 
     def _abort(self, slot, status):
-        """Nobody writes that down. Shards that do not hear of it ask, or ask the log."""
+        """Aborts without a journal record. Shards that miss the message ask the coordinator or the log."""
         row = self.active.pop(slot)
         number, txn = row[:2]
         row[_WAITING] = self._shards_of(txn)
@@ -288,14 +290,14 @@ class Commit:
         self._serve(client, request, key, target, source)
 
     def _on_shard(self, source, kind, fields):
-        """A shard answers its coordinator, or asks."""
+        """Handles a shard's vote, acknowledgement or inquiry, as its coordinator."""
         slot = None
         for other in self.active:
             if self.active[other][_NUMBER] == fields[0]:
                 slot = other
         if kind == INQUIRE:
-            # Presumed abort: what is not known was not committed, or both shards have done it. Whoever lost its
-            # journal does not know what it has committed.
+            # Presumed abort: an unknown transaction was either not committed or already applied by both shards. A board
+            # that lost its journal does not know what it committed, so it stays silent.
             if slot is None and self.log is None and not self.shard.lost:
                 self.node.send(source, DECISION, (fields[0], False))
             elif slot is not None and self.active[slot][_STATE] == _COMMITTED:
@@ -316,19 +318,19 @@ class Commit:
             self.node.emit(_RESOLVED, name + (commit, self.node.now_ms - row[SINCE_MS]))
 
     def _coordinates(self, name):
-        """Whether this board still coordinates that transaction, in this life."""
+        """Whether this board is still coordinating the transaction in the current boot."""
         for row in self.active.values():
             if name == (self.node.board, row[_NUMBER]):
                 return True
         return False
 
     def _on_log(self):
-        """Whatever the log has decided is done."""
+        """Carries out the log's decisions."""
         look = self.log.look
         for name in sorted(self.shard.prepared):
             if not self._coordinates(name):
                 number, shards = look(name[0], self.shard.prepared[name][TXN][2])
-                if number >= name[1]:  # above it: no commit, or this shard would have been waited for
+                if number >= name[1]:  # if higher, it was not committed: a commit would have waited for this shard
                     self._finish(name, number == name[1] and shards is not None)
         if not self.log.ready:
             return
@@ -368,7 +370,7 @@ class Commit:
                 else:
                     self._tell(row, True)
         if self.log is not None:
-            self._on_log()  # it may have decided before a shard that a message reached late said yes
+            self._on_log()  # the log may have decided before this shard voted yes on a delayed PREPARE
             self.log.on_tick()
         for name in sorted(self.shard.prepared):
             self._doubt(name, now_ms)
@@ -377,7 +379,7 @@ class Commit:
             self._emit_shard()
 
     def _doubt(self, name, now_ms):
-        """What this shard has said yes to, and knows no outcome of."""
+        """Pursues the outcome of a transaction for which this shard voted yes, and reports if it is blocked."""
         row = self.shard.prepared[name]
         waited_ms = now_ms - row[SINCE_MS]
         if waited_ms >= self._doubt_timeout_ms and not row[BLOCKED]:

@@ -1,13 +1,14 @@
-"""Decisions of commit.py as entries of the voted log: the first that the log has for a transaction is its outcome.
+"""Stores commit.py's decisions in the voted log. The log's first decision for a transaction is its outcome.
 
-A coordinator has `slots` registers of the vote's store, txn/<coordinator>/<slot>; a decision is a compare-and-set of
-one from what it held before to "<number> commit <shards>" or "<number> abort". Numbers ascend in a slot, and no
-coordinator uses a slot again before all shards have done what was committed there. So a compare-and-set that comes
-late finds another value and changes nothing; who finds a higher number than its own knows that its was not committed.
+Each coordinator has `slots` registers in the vote's store, txn/<coordinator>/<slot>. A decision is a compare-and-set
+from the register's previous value to "<number> commit <shards>" or "<number> abort". Numbers increase within a slot,
+and a coordinator reuses a slot only after all shards have applied its last commit. So a late compare-and-set changes
+nothing, and a shard that finds a number higher than its own knows that its transaction was not committed.
 
-A board has one session of the log, FIRST_OWN + board, and asks for one thing at a time: what is decided later can never
-be an older request of an earlier life. Its first one is a read; the board's registers are up to date once that is done.
-Must not decide anything itself, and must not say an outcome that this board's copy of the log does not hold.
+A board has one session in the log, FIRST_OWN + board, with one request at a time, so a request from an earlier boot can
+never be decided after a newer one. Its first request is a read, after which its registers are up to date.
+
+This module must not decide anything itself, or report an outcome that is not in this board's copy of the log.
 """
 
 from . import schema
@@ -15,7 +16,7 @@ from .errors import ConfigError
 
 
 class Decisions:
-    """changed(): called when the log has grown. ready: this board's registers hold all that it asked for before."""
+    """changed(): called when the log grows. ready: the registers reflect all requests from earlier boots."""
 
     def __init__(self, node, slots, changed):
         self.node = node
@@ -30,7 +31,7 @@ class Decisions:
         self._changed = changed
         self._client = schema.FIRST_OWN + node.board
         self._request = node.boot << 24
-        self._current = None  # the command that the log has to settle
+        self._current = None  # the command that is waiting for the log's decision
         self._jobs = [None]  # (coordinator, slot, number, value), in order; None: read
         self.vote.watch = self._on_log
 
@@ -39,7 +40,7 @@ class Decisions:
         return None if row is None else row[1]
 
     def look(self, coordinator, slot):
-        """(number, shards) of what the log decided last in that slot, shards None for an abort; (0, None): nothing."""
+        """Returns the slot's last decision as (number, shards). shards is None for an abort; (0, None) if empty."""
         value = self._register(coordinator, slot)
         if value is None:
             return 0, None
@@ -47,7 +48,7 @@ class Decisions:
         return int(words[0]), None if words[1] == "abort" else [int(word) for word in words[2:]]
 
     def propose(self, coordinator, slot, number, shards):
-        """Ask the log for an outcome: commit on these shards, or abort where that is None."""
+        """Proposes an outcome to the log: commit on these shards, or abort if `shards` is None."""
         words = [str(number), "abort" if shards is None else "commit"]
         job = (coordinator, slot, number, " ".join(words + [str(shard) for shard in shards or ()]))
         if job not in self._jobs:
@@ -56,10 +57,10 @@ class Decisions:
 
     def on_tick(self):
         if self._current is None and self._next() and self.vote.propose(self._current) is False:
-            self._current = None  # no room: again later
+            self._current = None  # the pool is full: retry later
 
     def _next(self):
-        """Make the next command of what is still open."""
+        """Builds the command for the next unfinished job. Returns whether there is one."""
         while self._jobs:
             job = self._jobs[0]
             if job is None:
@@ -76,7 +77,7 @@ class Decisions:
         return False
 
     def _on_log(self):
-        # The vote is in the middle of a decision: what follows from it is only put in line there.
+        # This runs while vote is applying a decision, so the next command is only added to its pool.
         current = self._current
         if current is not None and self.vote.register.outcome(current[0], current[1]) is not None:
             self._current = None

@@ -1,15 +1,15 @@
-"""One board's accounts, as commit.py uses them: balances, locks, prepared transactions, answers; all durable.
+"""One board's durable state for commit.py: balances, locks, prepared transactions and answers to clients.
 
-A transaction is the tuple (coordinator, number, slot, client, request, source, target, amount): `amount` goes from the
-account `source` to `target`. What this board said yes to is in the journal, and its account stays locked, until the
-outcome is known; balance, answer to the client and end of the transaction then become durable in one append. An abort
-is not written by itself (it is presumed): its record goes with the next append.
+A transaction is the tuple (coordinator, number, slot, client, request, source, target, amount), which moves `amount`
+from the account `source` to `target`. After a yes vote, it stays in the journal and its account stays locked until the
+outcome is known. The balance, the client's answer and the end of the transaction are then persisted in one append. An
+abort is presumed, so it needs no append of its own: its record is written with the next one.
 
-Sessions make a retry harmless: the shard of the source account keeps the last answer to each client. Of at most
-MAX_SESSIONS the lowest client id is evicted; a client at or below that floor without a session has expired. In a slot
-of a coordinator numbers ascend, and `marks` has the last that was committed here: what comes later of it is stale.
+Sessions make retries harmless: the source account's shard keeps the last answer to each client. Beyond MAX_SESSIONS,
+the lowest client id is evicted; a client at or below that floor without a session has expired. Numbers increase within
+a coordinator's slot, and `marks` holds the last one committed here, so that late messages are recognised as stale.
 
-Must not send anything, and must not create an account on a board whose journal is lost: that would make money.
+This module must not send anything. It must not create an account after losing its journal, which would create money.
 """
 
 from hashlib import sha256
@@ -17,7 +17,7 @@ from hashlib import sha256
 from . import codec, const, schema
 
 MAX_ACCOUNTS = 64
-MAX_SLOTS = 8  # transactions of one coordinator at a time
+MAX_SLOTS = 8  # concurrent transactions per coordinator
 MAX_PREPARED = const(16)
 MAX_SESSIONS = const(32)
 
@@ -40,15 +40,15 @@ _ABORTED = const(122)
 # A prepared transaction is a list.
 TXN = 0
 PLACE = 1
-SINCE_MS = 2  # in doubt since then, in this life
-ASK_MS = 3  # when the outcome is asked for
-BLOCKED = 4  # whether that was told
+SINCE_MS = 2  # when the doubt began in this boot
+ASK_MS = 3  # when to ask for the outcome
+BLOCKED = 4  # whether commit_blocked was emitted
 
 _NEVER = (0,) * MAX_SLOTS
 
 
 def _free(rows, field):
-    """The lowest number that none of the rows has there."""
+    """Returns the lowest number that no row has at index `field`."""
     used = [row[field] for row in rows]
     number = 0
     while number in used:
@@ -61,16 +61,16 @@ class Shard:
 
     def __init__(self, node, stored, initial, patience_ms):
         self.node = node
-        self._patience_ms = patience_ms  # how long the coordinator is waited for before it is asked
+        self._patience_ms = patience_ms  # how long to wait for the coordinator before asking it
         self.initial = initial
         self.lost = stored.get(schema.JOURNAL_GENESIS) is None
         self.accounts = {}
         self.sessions = {}  # client -> (slot, request, status)
         self.prepared = {}  # (coordinator, number) -> list as above
         self.locks = {}  # key -> (coordinator, number)
-        self._lazy = []  # journal keys of what is over; deleted with the next append
+        self._lazy = []  # obsolete journal keys, deleted with the next append
         self._marks = {}  # coordinator -> list
-        self._refused = {}  # coordinator -> (boot, sequence) of the last message with a transfer that was told busy
+        self._refused = {}  # coordinator -> (boot, sequence) of its last forwarded transfer that got busy or full
         packed = stored.get(_FLOOR_KEY)
         self._floor = 0 if packed is None else codec.unpack("u", packed)[0]
         self._boards = [entry[0] for entry in node.config.roster]
@@ -97,24 +97,24 @@ class Shard:
                 self._hold(codec.unpack(TRANSACTION, packed), place, 0)
 
     def owner(self, key):
-        """The board that has an account: the same on every board, whoever is asked."""
+        """Returns the board that owns an account. Every board computes the same result."""
         return self._boards[int.from_bytes(sha256(key.encode()).digest()[:4], "big") % len(self._boards)]
 
     def persist(self, key, value):
-        """Durable before anything of this step is sent; what is over goes with it."""
+        """Persists a record before this step's messages are sent, and deletes obsolete records in the same append."""
         for old in self._lazy:
             self.node.persist(old, None)
         self._lazy = []
         self.node.persist(key, value)
 
     def forget(self, key):
-        """Delete a record that says nothing any more, without an append of its own."""
+        """Marks an obsolete record for deletion with the next append."""
         self._lazy.append(key)
 
     # Answers.
 
     def outcome(self, client, request):
-        """The status that was given for good; None if it is yet to come, BUSY if a later request replaced it."""
+        """Returns the request's final status: None if it has none yet, BUSY if a later request replaced it."""
         session = self.sessions.get(client)
         if session is None:
             return schema.EXPIRED if client <= self._floor else None
@@ -139,7 +139,7 @@ class Shard:
     # Accounts.
 
     def balance(self, key):
-        """(status, balance as text, version); busy while a transaction holds the account."""
+        """Returns (status, balance as text, version). The status is BUSY while the account is locked."""
         if self.lost:
             return schema.REFUSED, None, 0
         if key in self.locks:
@@ -157,29 +157,29 @@ class Shard:
         self.node.emit(_APPLIED, (txn[0], txn[1], txn[3], txn[4], key, change, row[1], row[2]))
 
     def _refusal(self, txn, keys):
-        """The status with which a transaction on these accounts of ours cannot be done; OK if it can."""
+        """Returns the status that refuses a transaction on these local accounts, or OK if it can go ahead."""
         if self.lost:
             return schema.REFUSED
         source, amount = txn[5], txn[7]
         if source in keys:
             for other in self.prepared.values():
                 if other[TXN][3] == txn[3] and other[TXN][4] == txn[4]:
-                    return schema.BUSY  # under another number, by another board
+                    return schema.BUSY  # the same request, under another number or from another coordinator
         for key in keys:
             if key in self.locks:
                 return schema.BUSY
-        # Room is needed for what is prepared as well, whatever becomes of it.
+        # Prepared transactions need room too, whatever their outcome.
         new = [key for key in list(self.locks) + list(keys) if key not in self.accounts]
         if len(self.accounts) + len(new) > MAX_ACCOUNTS:
             return schema.FULL
         if source in keys and self.accounts.get(source, (0, self.initial))[1] < amount:
-            # For good: another board may be asked the same, and must not be told otherwise.
+            # This is final: the client may retry at another board, and must get the same answer.
             self._remember(txn[3], txn[4], schema.MISMATCH)
             return schema.MISMATCH
         return schema.OK
 
     def move(self, txn):
-        """A transfer between two accounts of this board, at once: its status, or None where nobody waits for it."""
+        """Applies a transfer between two accounts of this board at once, and returns its status."""
         settled = self.outcome(txn[3], txn[4])
         if settled is not None:
             return settled
@@ -191,7 +191,7 @@ class Shard:
         return status
 
     def pass_on(self, source, sent, txn):
-        """move() for another board, which sent that message; None where it may be one that was refused, come again."""
+        """move() for a forwarded transfer. Returns None if message `sent` may be a duplicate of a refused one."""
         if sent <= self._refused.get(source, (0, 0)):
             return None
         status = self.move(txn)
@@ -200,14 +200,14 @@ class Shard:
             self.persist(_REFUSED_KEY + source, codec.pack("uu", sent))
         return status
 
-    # Transactions of several boards.
+    # Transactions across boards.
 
     def key_of(self, txn):
-        """The account of a transaction that is on this board."""
+        """Returns the transaction's account that this board owns."""
         return txn[5] if self.owner(txn[5]) == self.node.board else txn[6]
 
     def prepare(self, txn):
-        """This board's vote, (yes, status); None where the transaction was committed here. A yes is durable."""
+        """Returns this board's vote (yes, status), or None if it already committed. A yes is persisted."""
         if txn[:2] in self.prepared:
             return True, schema.OK
         if txn[1] <= self._marks.get(txn[0], _NEVER)[txn[2]]:
@@ -216,7 +216,7 @@ class Shard:
         if key == txn[5]:
             settled = self.outcome(txn[3], txn[4])
             if settled is not None:
-                return False, settled  # OK: another board has done it
+                return False, settled  # OK: already done through another coordinator
         status = schema.BUSY if len(self.prepared) >= MAX_PREPARED else self._refusal(txn, (key,))
         if status != schema.OK:
             return False, status
@@ -232,7 +232,7 @@ class Shard:
         self.locks[self.key_of(txn)] = txn[:2]
 
     def finish(self, name, commit):
-        """The outcome of a transaction: done at once, durable; nothing where it is not prepared here."""
+        """Applies a transaction's outcome; a commit is persisted at once. Does nothing if it is not prepared here."""
         row = self.prepared.pop(name, None)
         if row is None:
             return
@@ -252,7 +252,7 @@ class Shard:
         self.persist(_MARKS_KEY + txn[0], codec.pack(_MARKS, ([(number,) for number in marks],)))
 
     def total(self):
-        """(sum of all balances, accounts)"""
+        """Returns (sum of all balances, number of accounts)."""
         return sum([row[1] for row in self.accounts.values()]), len(self.accounts)
 
     def digest(self):

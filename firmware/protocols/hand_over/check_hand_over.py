@@ -1,8 +1,8 @@
-"""What hand_over.py promises: who has passed on its turns does not propose, and says so only when others have them,
-its clients have their answers, and those who go on proposing are a quorum.
+"""Checks hand_over.py: a board that gave up its turns stops proposing, and reports completion only when it is safe.
 
-A board's own events have an order, and so does what it was told: those who promised had said so before it could know.
-Must not ask for a hand-over: without a quorum, or a successor that is up to date, there is none.
+It is safe once a quorum has promised to skip the board, its clients have their answers, and the remaining proposers
+form a quorum. The check relies on the order of a board's own events, and on promises being made before the board learns
+of them. It must not require a hand-over to succeed, which needs a quorum and an up-to-date successor.
 """
 
 from dataclasses import dataclass, field
@@ -14,16 +14,16 @@ from brownout.faults.kinds import OFF, SPRUNG, kinds_that
 from brownout.history.types import BoardEvent, Check, FaultStage, Operation
 
 PLACE = 160
-TOLD_WITHIN_NS = 2_000_000_000  # what a board tells later than this it did not do before
-SLACK_NS = 500_000_000  # how far off the time may be at which a board did what it tells
-LATE_MS = 2000  # after its time, a board that has much to do may take its turns back
-ASKED_ONCE_NS = 1_000_000_000  # clients turn to another board only after a longer wait (course/clients.py)
+TOLD_WITHIN_NS = 2_000_000_000  # a board reports each action within this time
+SLACK_NS = 500_000_000  # the uncertainty of the time at which an event happened
+LATE_MS = 2000  # how late a busy board may be in taking its turns back
+ASKED_ONCE_NS = 1_000_000_000  # clients wait longer than this before trying another board (course/clients.py)
 DARK_WHEN_PROVEN = frozenset(kinds_that(lambda kind: kind.darkens in (OFF, SPRUNG) and kind.group == "power"))
 
 
 @dataclass
 class Life:
-    """What one life of a board did: how many hand-overs it began, and each that it said was done, with how it began."""
+    """The hand-overs of one boot. done: the (passing, handed_over) events of each that was completed."""
 
     begun: int = 0
     done: list[tuple[BoardEvent | None, BoardEvent]] = field(default_factory=list)
@@ -57,10 +57,10 @@ def check(run: Run) -> Check:
 
 
 def _order(boot: Boot, asked: dict[tuple[int, int], Operation], findings: Findings) -> Life:
-    """The order of a board's own events, which a gap may hide but not change."""
+    """Checks the order of the events within one boot. Gaps can hide events but cannot reorder them."""
     life = Life()
     passing: BoardEvent | None = None
-    waiting: dict[tuple[int, int], BoardEvent] = {}  # what was taken from clients and is not applied yet
+    waiting: dict[tuple[int, int], BoardEvent] = {}  # requests that were accepted but not yet applied
     for event in boot.events:
         if event.kind == "passing":
             passing = event
@@ -87,8 +87,9 @@ def _order(boot: Boot, asked: dict[tuple[int, int], Operation], findings: Findin
 
 
 def _back_in_time(run: Run, boot: Boot, findings: Findings) -> None:
-    """A board that cannot hand over, or whose power nobody takes, proposes again: by its own clock, which has to be
-    right for that.
+    """Checks that a board resumes proposing if its hand-over fails or its power is never cut.
+
+    This uses the board's own clock, so it is skipped if clocks are unreliable.
     """
     if run.is_time_unsure:
         return
@@ -108,9 +109,10 @@ def _back_in_time(run: Run, boot: Boot, findings: Findings) -> None:
 
 
 def _is_new(item: Operation | None, passing: BoardEvent, taken: BoardEvent) -> bool:
-    """Whether the client asked this board first, and after the board had told that it passes on its turns.
+    """Whether the client asked this board first, and did so after the board reported giving up its turns.
 
-    What another board has taken as well is known to this one, perhaps, and then it is not refused: no `item`.
+    `item` is None if another board accepted the request too: this board may then know it already, and does not refuse
+    it.
     """
     return (
         item is not None
@@ -121,11 +123,11 @@ def _is_new(item: Operation | None, passing: BoardEvent, taken: BoardEvent) -> b
 
 
 def _quorum_left(run: Run, done: list[tuple[BoardEvent, BoardEvent]], findings: Findings) -> int:
-    """Those who were not told that their power may go are a quorum at any time; the most that were told so at once."""
+    """Checks that the boards that have not handed over always form a quorum. Returns the most away at once."""
     most = 0
     reported = False
     for _, last in done:
-        now_ns = last.received_ns  # by then it had happened
+        now_ns = last.received_ns  # the latest time at which it can have happened
         away = {
             event.board: (passing, event)
             for passing, event in done
@@ -150,7 +152,7 @@ def _quorum_left(run: Run, done: list[tuple[BoardEvent, BoardEvent]], findings: 
 
 
 def _away_until(run: Run, event: BoardEvent) -> int:
-    """Up to when the board certainly proposed nothing: it does again after `hold_ms`, or in its next life."""
+    """Returns the time until which the board certainly did not propose. It resumes after `hold_ms` or a reboot."""
     boot = run.life_of(event)
     hold_ms = run.option("hand_over", "hold_ms")
     until_ns = boot.began_ns + (event.now_ms + hold_ms) * 1_000_000 - SLACK_NS
@@ -169,7 +171,7 @@ def _away_until(run: Run, event: BoardEvent) -> int:
 
 
 def _forgot(run: Run, from_ns: int, until_ns: int) -> bool:
-    """Whether a voter may have forgotten meanwhile whom it had promised, or nobody can tell when that was."""
+    """Whether a voter may have rebooted in this period and so forgotten its promises, or times are unreliable."""
     begun = (began_ns for board in run.voters for began_ns in run.begun(board, from_ns))
     return run.is_time_unsure or any(began_ns <= until_ns for began_ns in begun)
 
@@ -177,7 +179,7 @@ def _forgot(run: Run, from_ns: int, until_ns: int) -> bool:
 def _promised(
     run: Run, passing: BoardEvent, event: BoardEvent, made: dict[str, BoardEvent], findings: Findings
 ) -> None:
-    """A quorum's promises stand behind it, the successor's with everything before that height decided."""
+    """Checks that a quorum promised, and that the successor had decided everything below the first height given up."""
     fields = event.fields
     if fields["height"] < fields["from_height"]:
         successor = f"a board that had decided only what is below {fields['height']}"
@@ -185,7 +187,7 @@ def _promised(
     weights = run.weights_at(fields["from_height"])
     if weights is None:
         return
-    # Whoever was not heard in full meanwhile may have promised.
+    # A voter whose events for this period are incomplete may have promised.
     unheard = {
         board for board in run.voters if not any(_heard(run, boot, passing, event) for boot in run.boots.get(board, ()))
     }
@@ -195,7 +197,7 @@ def _promised(
 
 
 def _heard(run: Run, boot: Boot, first: BoardEvent, last: BoardEvent) -> bool:
-    """Whether all is known of what this life did from before the first to the last."""
+    """Whether all events of this boot are known, from before `first` until `last`."""
     end = boot.events[-1]
     told = run.seen_ns(last.received_ns, end.received_ns) >= TOLD_WITHIN_NS
     return boot.is_whole and told and boot.began_ns <= first.received_ns

@@ -1,43 +1,43 @@
-"""Planned hand-over of a voter's turns, so that its restart costs no time-out (as Raft's leadership transfer, Ongaro
-2014, section 3.10, for a log whose heights go round).
+"""Planned hand-over of a voter's turns as proposer, so that restarting it causes no time-out.
 
-Loaded last: after vote or stake, and whatever else serves the log's operations. Told to `hand_over`, a board proposes
-nothing from a height on and tells the voters, who promise to begin its heights with the round after. It is done, and
-says so, once a quorum has promised, the successor (who proposes in that round) has decided everything before that
-height, and no client of this board waits any more; meanwhile it refuses new operations on the log. Votes go on as ever.
+This is Raft's leadership transfer (Ongaro 2014, section 3.10), adapted to rotating proposers. It is loaded last: after
+vote or stake, and after any other protocol that serves the log's operations. On `hand_over`, a board stops proposing
+from some height on and notifies the voters, who promise to skip its rounds. It reports completion once a quorum has
+promised, its successor (the proposer of the next round) has decided everything below that height, and none of its
+clients is waiting. Meanwhile it refuses new operations on the log, but keeps voting.
 
-A round that its proposer has passed on may be left out whatever others do, as after any time-out, so nothing here can
-endanger what vote.py promises and nothing has to be durable: who forgets a promise waits, or follows the votes of the
-others. Must not pass on so many turns that those left are no quorum.
+Skipping a round is always safe, just as after a time-out, so this cannot break the promises of vote.py and needs no
+durable state: a board that forgets its promise waits for the time-out or follows the others' votes. It must not give up
+so many turns that the remaining proposers are not a quorum.
 """
 
 from . import const, schema
 from .errors import ConfigError
 
 MESSAGES = (
-    # that board, in that boot, proposes nothing from from_height on; 0: it does again. number counts in the boot.
-    (192, "pass", "board:u boot:u number:u from_height:u height:u"),  # height: the sender's next undecided one
+    # `board`, in `boot`, proposes nothing from from_height on; 0: it proposes again. number increases within a boot.
+    (192, "pass", "board:u boot:u number:u from_height:u height:u"),  # height: the sender's next height
     (193, "promise", "boot:u number:u height:u"),
 )
 EVENTS = (
     (192, "passing", "number:u from_height:u successor:u"),  # proposes nothing from that height on
-    (193, "promised", "board:u boot:u number:u from_height:u height:u"),  # to begin its heights with the round after
-    (194, "handed_over", "number:u from_height:u successor:u height:u weight:u"),  # height: promised by the successor
-    (195, "resumed", "number:u handed_over:o"),  # proposes again: not done in time, or nobody took its power away
+    (193, "promised", "board:u boot:u number:u from_height:u height:u"),  # to skip that board's rounds
+    (194, "handed_over", "number:u from_height:u successor:u height:u weight:u"),  # height: the successor's next one
+    (195, "resumed", "number:u handed_over:o"),  # proposes again: the hand-over timed out, or power was never cut
 )
-OPERATIONS = ((192, "hand_over", {"value": None, "weight": 0, "again": False}),)  # an operator's
+OPERATIONS = ((192, "hand_over", {"value": None, "weight": 0, "again": False}),)  # for operators
 OPTIONS = "patience_ms:3000:10:600000 hold_ms:10000:10:600000"
 ABOUT = {"told": "handed_over", "bounded": True, "refuses": True, "hasty": {"patience_ms": 300, "hold_ms": 1200}}
 
 _PASS = const(192)
 _PROMISE = const(193)
 _HAND_OVER = const(192)
-_MINE = const(6)  # of an entry of the pool: a client of this board waits for it
-_REMIND = const(8)  # times resend_ms
+_MINE = const(6)  # index into a pool entry: whether a client of this board waits for it
+_REMIND = const(8)  # the interval between reminders, in multiples of resend_ms
 
 
 class HandOver:
-    """from_height: this board proposes nothing from there on, 0: it does."""
+    """from_height: this board proposes nothing from this height on; 0 if it is proposing as usual."""
 
     kinds = (_PASS, _PROMISE)
     operations = (_HAND_OVER,)
@@ -51,29 +51,29 @@ class HandOver:
         self._patience_ms = options["patience_ms"]
         self._hold_ms = options["hold_ms"]
         self.operations = vote.operations + (_HAND_OVER,)
-        self._servers = dict(node._servers)  # of the operations, but for this: the log, or what stands before it
+        self._servers = dict(node._servers)  # each operation's previous server: the log, or a protocol in front of it
         vote.skips = self.skips
         self._watch = vote.watch
         vote.watch = self._grown
-        self.away = {}  # board -> (boot, number, from_height) that it passed last, this board's own too
+        self.away = {}  # board -> (boot, number, from_height) of its last pass message; includes this board
         self.from_height = 0
         self.number = 0
         self.successor = 0
         self.done = False
         self._promises = {}  # board -> its next height
-        self._operator = None  # (client, request) of who waits for the answer
+        self._operator = None  # (client, request) of the waiting hand_over operation
         self._until_ms = 0  # when this board takes its turns back
         self._resend_ms = 0
-        self._home = False  # whether this boot has said that its turns are its own, and was up to date by then
+        self._home = False  # whether this boot has announced that it is back, while up to date
         self._greeted = False
 
     def digest(self):
-        return b"\0" * 8  # nothing that boards could differ in
+        return b"\0" * 8  # there is no state to compare between boards
 
-    # Whose turns are left out.
+    # Skipping turns.
 
     def skips(self, round):
-        """Whether the proposer of this round of the current height has passed it on; if this board has, it has."""
+        """Whether to skip this round of the current height. A board always skips the rounds that it gave up itself."""
         proposer = self.vote.proposer(round)
         return self._has_passed(proposer) and (proposer == self.node.board or self._leaves_quorum(0))
 
@@ -82,7 +82,7 @@ class HandOver:
         return row is not None and 0 < row[2] <= self.vote.register.next_height
 
     def _leaves_quorum(self, more):
-        # Whether those who propose are a quorum, without the board `more` as well.
+        # Whether the remaining proposers form a quorum, even without the board `more`.
         weight = 0
         for board, share in self.vote.voters:
             if board != more and not (board in self.away and self.away[board][2]):
@@ -90,8 +90,8 @@ class HandOver:
         return self.vote.quorum(weight)
 
     def _is_enough(self, weight):
-        # Whether so much promised that no other choice of boards that ask at once can be done and leave no quorum. Each
-        # voter refuses one of them at least, so together they would miss the promises of all the weight.
+        # Whether enough weight has promised to rule out concurrent hand-overs that together leave no quorum. Each voter
+        # refuses at least one board of such a group, so the promises that the group misses add up to the total weight.
         vote = self.vote
         left = vote.total_weight
         boards = 0
@@ -102,7 +102,7 @@ class HandOver:
         return vote.quorum(weight) and boards * (vote.total_weight - weight) < vote.total_weight
 
     def _next_in_turn(self, board):
-        # Who proposes in the round after that board's; 0: nobody, or the board has no turns.
+        # Returns the next proposer after `board`, or 0 if there is none or `board` has no turns.
         ring = [other for other, weight in self.vote.voters if weight]
         if board not in ring:
             return 0
@@ -123,7 +123,7 @@ class HandOver:
             self._servers[operation].on_command(client, request, operation, key, value, expected)
 
     def _is_known(self, client, request):
-        # What was taken before is not refused when it is asked again: it may still happen.
+        # A retry of an accepted request must not be refused, because it may still take effect.
         if self.vote.register.outcome(client, request) is not None:
             return True
         for entry in self.vote.pool.entries:
@@ -141,7 +141,7 @@ class HandOver:
                 return
             height = vote.register.next_height
             if vote.active and vote.proposal is not None and vote.proposer(vote.round) == node.board:
-                height += 1  # what is proposed stays proposed
+                height += 1  # an open proposal is not withdrawn
             self.number += 1
             self.from_height = height
             self.away[node.board] = (node.boot, self.number, height)
@@ -161,7 +161,7 @@ class HandOver:
         self.node.send(to, _PASS, (board,) + row + (self.vote.register.next_height,))
 
     def _check(self):
-        # Whether all is as it has to be before this board may lose its power.
+        # Completes the hand-over once it is safe to cut this board's power.
         vote = self.vote
         if not self.done:
             weight = 0
@@ -201,7 +201,7 @@ class HandOver:
             self.vote.catchup.offer(source, height)
         self._check()
 
-    # The others.
+    # The other voters.
 
     def on_message(self, source, kind, fields):
         if kind == _PROMISE:
@@ -210,16 +210,16 @@ class HandOver:
         board, boot, number, from_height, height = fields
         if board == self.node.board:
             if (boot, number) != (self.node.boot, self.number):
-                self._pass(source)  # somebody goes by what is over
+                self._pass(source)  # the sender's information is out of date
             return
         if board not in self.vote.weights:
             self.node._reject(source, "board %d has no turns to pass" % board)
             return
         known = self.away.get(board)
         if known is not None and known[2] and not from_height and height + 1 < self.vote.register.next_height:
-            return  # it is back and does not know what it would propose; it will say so again
+            return  # it is back but too far behind to propose; it will announce itself again
         if from_height and not self._leaves_quorum(board):
-            return  # too many have passed on their turns already
+            return  # too many boards have already given up their turns
         if known is None or (boot, number) > known[:2]:
             self.away[board] = (boot, number, from_height)
             if from_height:
@@ -229,7 +229,7 @@ class HandOver:
         self.vote.run()
 
     def _grown(self):
-        # The log has grown: promises may have come true.
+        # Called when the log grows. Promises again with the new height, which a hand-over may be waiting for.
         if self._watch is not None:
             self._watch()
         height = self.vote.register.next_height
@@ -250,7 +250,7 @@ class HandOver:
         if self.from_height and not self.done:
             self._pass(schema.VOTERS)
             return
-        # Whoever is back without being heard, and a successor that has forgotten, are reminded.
+        # Remind each absent board, in case its return went unheard, and its successor, in case it has forgotten.
         self._resend_ms = now_ms + _REMIND * self.node.config.resend_ms
         for board in sorted(self.away):
             row = self.away[board]
@@ -260,8 +260,8 @@ class HandOver:
                         self._send(to, board, row)
 
     def _greet(self):
-        # Whatever an earlier boot has passed on is over: said at once, since nothing may have been decided meanwhile,
-        # and again by a board that was behind and no longer is.
+        # Cancels any hand-over by an earlier boot. This is announced at once, since the log may not have grown
+        # meanwhile, and again once the board has caught up.
         known = self.vote.catchup.known
         if not self._home and (not self._greeted or 0 < known <= self.vote.register.next_height):
             self._home = self._greeted

@@ -1,22 +1,22 @@
 """Membership with local health: Lifeguard (Dadgar, Phillips, Currey, arXiv 1707.00788, 2018) on top of membership.py.
 
-A board that is slow misses answers that came in time, and plain SWIM then suspects the healthy. Here a board doubts
-itself first: lifeguard.md tells how. Named in `protocols` in place of membership, on all boards.
+A slow board misses answers that arrived in time, and with plain SWIM it then suspects healthy boards. With Lifeguard it
+doubts itself first; see lifeguard.md. List it in `protocols` instead of membership, on all boards.
 """
 
 from . import const, schema
 from .membership import Membership
 
-NAME = "membership"  # what others ask for
+NAME = "membership"  # the name by which other protocols look it up
 MESSAGES = ((184, "nack", "probe:u target:u updates:[uuu]8"),)
 OPTIONS = "suspicion_most:6:1:20 health_most:8:1:16"
 
 _NACK = const(184)
 _SUSPECT = const(1)
-_SUSPECTED_BY_ME = const(3)  # as a state in an update: the sender's own probe found nobody
+_SUSPECTED_BY_ME = const(3)  # a state in updates: suspected because the sender's own probe failed
 _CONFIRMATIONS = const(3)
-_SHARE = (0, 500, 792, 1000)  # log(c + 1) / log(4) in thousandths: how far c confirmations bring the time-out down
-_MOST_NACKS = const(8)  # owed to others; the oldest gives way
+_SHARE = (0, 500, 792, 1000)  # log(c + 1) / log(4) in thousandths: how far c confirmations shorten the time-out
+_MOST_NACKS = const(8)  # pending NACKs; beyond that, the oldest is dropped
 
 
 class Lifeguard(Membership):
@@ -26,9 +26,9 @@ class Lifeguard(Membership):
         options = node.config.options_of("lifeguard", OPTIONS)
         self._suspicion_most = options["suspicion_most"]
         self._health_most = options["health_most"]
-        self._own = {}  # suspected board's index -> [since when, boards that confirmed it, whether our own probe did]
-        self._owed = []  # (when, who asked, its number, target, our ping): helpers' NACKs
-        self._asked = 0  # helpers of the probe that is going on
+        self._own = {}  # suspect's index -> [since when, boards that confirmed it, whether this board's probe did]
+        self._owed = []  # NACKs to send as a helper: (when, requester, its probe number, target, own ping)
+        self._asked = 0  # helpers asked in the current probe
         self._nacks = 0
         super().__init__(node, stored)
 
@@ -42,7 +42,7 @@ class Lifeguard(Membership):
             if self._answered:
                 self._feel(-1)
             elif self._asked:
-                self._feel(self._asked - self._nacks)  # whoever could say that it is not us
+                self._feel(self._asked - self._nacks)  # a missing NACK suggests that the problem is local
             else:
                 self._feel(1)
         before = self._states[self._target] if self._target is not None else None
@@ -58,7 +58,7 @@ class Lifeguard(Membership):
 
     def _incarnate(self, incarnation):
         if self._incarnations[self._me]:
-            self._feel(1)  # somebody suspects us, and we refute it
+            self._feel(1)  # this board is refuting a suspicion of itself
         super()._incarnate(incarnation)
 
     # Suspicion.
@@ -99,7 +99,7 @@ class Lifeguard(Membership):
         if peer in confirmed or len(confirmed) >= _CONFIRMATIONS:
             return
         confirmed.append(peer)
-        self._left[index] = self._copies  # worth passing on again
+        self._left[index] = self._copies  # gossip it again
         self._deadlines[index] = since + self._suspicion_ms(index)
         self._due = min(self._due, self._deadlines[index])
 
@@ -125,7 +125,7 @@ class Lifeguard(Membership):
         now = self.node.now_ms
         for owed in [owed for owed in self._owed if now >= owed[0]]:
             self._owed.remove(owed)
-            if [relay for relay in self._relays if relay[0] == owed[4]]:  # its answer has not come
+            if [relay for relay in self._relays if relay[0] == owed[4]]:  # the target has not answered
                 self._send(owed[1], _NACK, (owed[2], owed[3]))
         super().on_tick()
         for owed in self._owed:

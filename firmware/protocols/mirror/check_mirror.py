@@ -1,8 +1,8 @@
-"""The mirror: all boards come to hold the same, it is what all updates make together, and no increment is lost.
+"""Checks mirror.py: all boards converge to the merge of all updates, and no increment is lost.
 
-Judged from what boards told of their own updates and of those they merged, from the answers that clients got, and from
-the last reads. An update that was in flight when power went may count or not; one that only a board had whose journal
-a fault took is not held against anybody.
+The evidence is the boards' events about their own and merged updates, the clients' answers, and the final reads. An
+update that was in flight during a power cut may or may not count. Losing an update is not a violation if its only copy
+was in a journal that a fault destroyed.
 """
 
 import hashlib
@@ -18,7 +18,7 @@ from brownout_node.core import codec
 from brownout_node.core.mirror import COUNTER, ELEMENT, REGISTER
 
 PLACE = 110
-FRESH_NS = 2_000_000_000  # a read right after an update may come before it
+FRESH_NS = 2_000_000_000  # a read this soon after an update may miss it
 Dot = tuple[int, int]
 OWN = {"incremented": COUNTER, "added": ELEMENT, "assigned": REGISTER}
 WRITES = ("increment", "add", "remove", "assign")
@@ -26,7 +26,7 @@ WRITES = ("increment", "add", "remove", "assign")
 
 @dataclass
 class Updates:
-    """What the record says was written. rows: by dot; told: operations, by client and request, that left a trace."""
+    """The recorded updates. rows: by dot. told: (client, request) -> the first event of that request."""
 
     rows: dict[Dot, tuple[Any, ...]] = field(default_factory=dict)
     own: dict[Dot, BoardEvent] = field(default_factory=dict)
@@ -78,7 +78,7 @@ def _updates(run: Run, findings: Findings) -> Updates:
 
 
 def _once(updates: Updates, event: BoardEvent, findings: Findings) -> None:
-    """A request leaves its trace once; an add or a remove may drop several rows."""
+    """Checks that no increment is applied twice. An add or a remove can have several events, one per dropped row."""
     request = (event.fields["client"], event.fields["request"])
     earlier = updates.told.setdefault(request, event)
     if event.kind == "incremented" and earlier is not event:
@@ -86,7 +86,7 @@ def _once(updates: Updates, event: BoardEvent, findings: Findings) -> None:
 
 
 def _row(event: BoardEvent, dot: Dot) -> tuple[Any, ...]:
-    """The row as the board holds it."""
+    """Returns the row as the board stores it."""
     fields = event.fields
     if event.kind == "incremented":
         return (*dot, COUNTER, fields["key"], None, fields["added"], fields["taken"])
@@ -96,7 +96,7 @@ def _row(event: BoardEvent, dot: Dot) -> tuple[Any, ...]:
 
 
 def _overfull(run: Run) -> list[str]:
-    """Boards that hold twice their bound of rows, where boards differ: more than that they take from nobody."""
+    """If boards differ, returns those with twice their limit of rows, which accept no more from others."""
     last = {board: digests_of(run, board, "mirror")[-1:] for board in run.live_boards()}
     if len({event.fields["digest"] for told in last.values() for event in told}) < 2:
         return []
@@ -105,7 +105,7 @@ def _overfull(run: Run) -> list[str]:
 
 
 def _lost(run: Run, updates: Updates, dot: Dot) -> bool:
-    """Whether only a board had it whose journal was gone afterwards: later dots of its line count as well."""
+    """Whether only a board that later lost its journal had the update. A merged later dot of its line is a copy."""
     event = updates.own.get(dot)
     if event is None or any(line == dot[0] and number >= dot[1] for line, number in updates.elsewhere):
         return False
@@ -113,19 +113,19 @@ def _lost(run: Run, updates: Updates, dot: Dot) -> bool:
 
 
 def _wiped_after(run: Run, event: BoardEvent) -> bool:
-    """Whether the board that told it lost its journal later."""
+    """Whether the board that reported the event later lost its journal."""
     boots = run.boots[event.board]
     return any(boot.lost_journal for boot in boots[run.life_of(event).order + 1 :])
 
 
 def _may_be_back(run: Run, updates: Updates, dot: Dot) -> bool:
-    """Whether a row was dropped by a board that lost its journal later: who else knew of that is not recorded."""
+    """Whether the row was dropped by a board that later lost its journal. Others may not have seen the removal."""
     event = updates.dropped.get(dot)
     return event is not None and _wiped_after(run, event)
 
 
 def _untold(run: Run, updates: Updates) -> list[Operation]:
-    """Writes that may have left something behind, of which no board's record tells."""
+    """Returns the writes that may have taken effect but that no board reported."""
     return [
         item
         for item in run.history.operations
@@ -135,11 +135,11 @@ def _untold(run: Run, updates: Updates) -> list[Operation]:
     ]
 
 
-# What all updates make together.
+# The merge of all updates.
 
 
 def _adds_up(run: Run, updates: Updates, digest: object, findings: Findings) -> None:
-    """Compute the state that all updates make, and compare; only where every update is known."""
+    """Compares the boards' digest with that of the merge of all updates, if every update is known."""
     untold = _untold(run, updates)
     lost = [dot for dot in updates.rows if _lost(run, updates, dot) or _may_be_back(run, updates, dot)]
     findings.metrics["updates_untold"] = len(untold)
@@ -157,7 +157,7 @@ def _adds_up(run: Run, updates: Updates, digest: object, findings: Findings) -> 
 
 
 def _changed_since(run: Run) -> bool:
-    """Whether a board that runs told of a change after its last digest, and had no time yet to tell another."""
+    """Whether a running board reported a change after its last digest, too late to report a new digest."""
     last = {board: digests_of(run, board, "mirror")[-1] for board in run.live_boards()}
     return any(
         event.board in last
@@ -168,7 +168,7 @@ def _changed_since(run: Run) -> bool:
 
 
 def _merged(updates: Updates) -> list[tuple[Any, ...]]:
-    """The rows that remain of all updates: the rules of the types, and nothing of how boards exchange them."""
+    """Returns the rows that remain after all updates, using only the rules of the types and not the sync protocol."""
     counters: dict[tuple[int, str], tuple[Any, ...]] = {}
     registers: dict[str, tuple[Any, ...]] = {}
     elements = []
@@ -184,11 +184,11 @@ def _merged(updates: Updates) -> list[tuple[Any, ...]]:
     return [*counters.values(), *registers.values(), *elements]
 
 
-# Last reads.
+# Final reads.
 
 
 def _last_reads(run: Run, name: str) -> dict[str, Operation]:
-    """The last answered read of each key that began after the last heal."""
+    """Returns each key's last successful read that began after the last heal."""
     reads: dict[str, Operation] = {}
     for item in run.history.operations:
         if item.operation == name and item.outcome is Outcome.OK and item.invoked_ns >= run.healed_ns:
@@ -197,9 +197,9 @@ def _last_reads(run: Run, name: str) -> dict[str, Operation]:
 
 
 def _settled(run: Run, since_ns: int | None, read: Operation) -> bool:
-    """Whether what was done then had the time to come to every board before the read.
+    """Whether an update made at `since_ns` had time to reach every board before the read.
 
-    What a cut kept from some boards comes to them as they ask each other, from the last heal on.
+    Updates that a fault kept from some boards reach them by periodic sync, so the time counts from the last heal.
     """
     if since_ns is None:
         return False
@@ -208,7 +208,7 @@ def _settled(run: Run, since_ns: int | None, read: Operation) -> bool:
 
 
 def _counts(run: Run, updates: Updates, findings: Findings) -> int:
-    """Acknowledged increments count; those in doubt may. Returns how many counters were read at the end."""
+    """Checks that counters include all acknowledged increments, and any of those in doubt. Returns the number read."""
     by_key: dict[str, list[Operation]] = defaultdict(list)
     for item in run.history.operations:
         if item.operation == "increment" and item.outcome is not Outcome.FAIL:
@@ -232,7 +232,7 @@ def _counts(run: Run, updates: Updates, findings: Findings) -> int:
 
 
 def _members(run: Run, updates: Updates, findings: Findings) -> None:
-    """An element whose add nobody removed is in; one whose every add was removed is not."""
+    """Checks that a set holds an element exactly if at least one add of it was not removed."""
     doubtful = {(item.key, item.value) for item in _untold(run, updates)}
     adds: dict[tuple[str, str], list[Dot]] = defaultdict(list)
     for dot, row in updates.rows.items():
@@ -241,7 +241,7 @@ def _members(run: Run, updates: Updates, findings: Findings) -> None:
     for key, read in _last_reads(run, "members").items():
         members = (read.result or "").split()
         if read.height != len(members):
-            continue  # the answer had no room for all
+            continue  # the answer was truncated
         for (of, element), dots in sorted(adds.items()):
             steps = [updates.own[dot] for dot in dots if dot in updates.own]
             steps += [updates.dropped[dot] for dot in dots if dot in updates.dropped]
@@ -259,7 +259,7 @@ def _members(run: Run, updates: Updates, findings: Findings) -> None:
 
 
 def _recalled(run: Run, updates: Updates, findings: Findings) -> None:
-    """A register holds what was assigned with the latest stamp."""
+    """Checks that each register holds the value with the latest stamp."""
     doubtful = {item.key for item in _untold(run, updates) if item.operation == "assign"}
     assigned: dict[str, list[Dot]] = defaultdict(list)
     for dot, row in updates.rows.items():

@@ -1,22 +1,26 @@
-"""Active-active: every board writes counters, sets and registers at any time, without a vote; all come to be the same.
+"""Active-active replication: every board writes counters, sets and registers without a vote, and all boards converge.
 
-The types are convergent (Shapiro, Preguica, Baquero, Zawirski 2011) and rest on one store of dots. A dot (line, number)
-names one update of one writer, and a row is what that update left behind:
-- a counter has one row for each writer, with all that it ever added and took away; a later row replaces an earlier one;
-- a set has a row for each add. An add replaces the rows of its element that it saw, a remove drops them: so an add wins
-  over a remove that did not see it. There are no tombstones (Bieniusa et al. 2012): a dot that a version vector covers
-  and that has no row is gone;
-- a register has one row; of two the one with the higher (stamp, line) stays.
-Updates are sent to all at once, and taken in unbroken order of each writer. Whatever was missed is pulled: each sync
-period a board asks another one, with its vector, and is answered in pages of spans: (line, up to where, the numbers
-that have rows), with the rows that are new to it. A row of ours within a span that is not listed there goes.
-Of what the vector covers, a row is held unless it was removed, or replaced by what the vector covers, too: others take
-our word for that. So nothing of an exchange counts before all of it is here, and then all at once. Pages of different
-moments are read again until nothing is new in them: then what replaced a row that one of them left out has come.
-A board that lost its journal writes under a new line, so that no dot comes twice, and refuses writes until it has read
-a whole store once. Bounds: a client's new row is refused at `rows`; writes at the same time may pass that, so merges
-stop at twice as many, and what finds no room does not count as seen.
-Must not answer a client before the write is durable, and must not order updates of different boards.
+The types are CRDTs (Shapiro, Preguica, Baquero, Zawirski 2011) built on one store of dots. A dot (line, number)
+identifies one update by one writer, and a row stores the result of that update:
+- A counter has one row per writer, with the sums that it has added and subtracted. A later row replaces an earlier one.
+- A set has one row per add. An add replaces the element's rows that it saw, and a remove drops them, so an add wins
+  over a concurrent remove. There are no tombstones (Bieniusa et al. 2012): a dot that the version vector covers but
+  that has no row was removed.
+- A register has one row. The higher (stamp, line) wins.
+
+Updates are broadcast at once, and applied in each writer's order without gaps. Missed updates are pulled: every sync
+period a board sends its vector to a peer, which answers in pages. A page lists spans (line, last number covered, the
+numbers that have rows) and the rows that are new to the asker. A local row that a span covers but omits is dropped.
+
+Peers rely on this invariant: a board holds every row that its vector covers, unless the row was removed, or replaced by
+one that the vector also covers. So an exchange is applied atomically, once it is complete. Because the peer's store can
+change between pages, they are reread until they bring nothing new; any omitted row's replacement has then arrived.
+
+A board that lost its journal writes on a new line, so that no dot is reused, and refuses writes until it has read a
+complete store. A client's new row is refused once there are `rows` rows. Concurrent writes can exceed that limit, so
+merges go up to twice as many, and a row that does not fit is not marked as seen.
+
+It must not answer a client before the write is durable, and must not order the updates of different boards.
 """
 
 import hashlib
@@ -34,25 +38,26 @@ COUNT = 156
 MEMBERS = 157
 RECALL = 158
 
-# A row is (line, number, kind, key, value, a, b): a counter's added and taken sums, an element, a value and its stamp.
-# A line is a writer and, in the bits above 10, the boot in which it began to count anew. stamp is the sender's clock.
+# A row is (line, number, kind, key, value, a, b). In a counter, a and b are the sums added and subtracted; in a
+# register, a is the stamp. A line is the writer's id in the low 10 bits and, above them, the boot in which it restarted
+# its numbering. stamp is the sender's clock.
 MESSAGES = (
-    # "after this position, up to that line: my lines are these"; digest: of all that is held, null in a return visit
+    # Asks for all after (line, number) up to line `until`. lines: the asker's vector. digest: null when pulling back.
     (SYNC, "mirror_sync", "exchange:u line:u number:u until:u lines:[uu]40 digest:d"),
-    # covers all up to line `reach`; where that is 0, up to the end of the last span
+    # Covers everything up to line `reach` or, if that is 0, up to the end of the last span.
     (PAGE, "mirror_page", "exchange:u reach:u ready:o stamp:u rows:[uuukvuu]8 spans:[uu[u]64]16"),
     (UPDATE, "mirror_update", "rows:[uuukvuu]1 dropped:[uu]16"),
 )
 EVENTS = (
     (152, "incremented", "client:u request:u key:k amount:i line:u number:u added:u taken:u"),
     (153, "added", "client:u request:u key:k value:v line:u number:u"),
-    # one row of a set that was seen and dropped, by a remove or, replaced, by an add of the same element
+    # A set's row was dropped: by a remove or, if `replaced`, by an add of the same element.
     (154, "removed", "client:u request:u key:k value:v line:u number:u replaced:o"),
     (155, "assigned", "client:u request:u key:k value:v stamp:u line:u number:u"),
-    (156, "mirrored", "type:u key:k value:v line:u number:u a:u b:u"),  # another board's update is held here
+    (156, "mirrored", "type:u key:k value:v line:u number:u a:u b:u"),  # another board's update was merged
 )
 OPERATIONS = (
-    # value: decimal, may be negative; answered with the sum known here
+    # value: a decimal integer, which may be negative. The answer is the local total.
     (
         INCREMENT,
         "increment",
@@ -67,7 +72,7 @@ OPERATIONS = (
     (REMOVE, "remove", {"value": "element", "again": False, "takes": True}),
     (ASSIGN, "assign", {"again": False}),
     (COUNT, "count", {"value": None, "closing": True}),
-    # those that fit into the answer; height: how many there are
+    # Answers with as many elements as fit; height is the total number.
     (MEMBERS, "members", {"value": None, "closing": True}),
     (RECALL, "recall", {"value": None, "closing": True}),
 )
@@ -78,22 +83,22 @@ COUNTER = 0
 ELEMENT = 1
 REGISTER = 2
 
-_KEY = 0x24000  # own line, and whether a whole store was read since the journal was lost
-_LINES = 0x24100  # + slot: (line, number up to which all is seen)
+_KEY = 0x24000  # own line, and whether a complete store has been read since the journal was lost
+_LINES = 0x24100  # + slot: (line, number up to which all updates are seen)
 _ROWS = 0x24200  # + slot: a row
 _ROW = "uuukvuu"
 _MOST_LINES = const(128)
-_BYTES = const(400)  # of what a message lists; MAX_MESSAGE leaves more beside the longest header
+_BYTES = const(400)  # for the lists in a message; MAX_MESSAGE leaves more than this after the longest header
 _END = 1 << 60
-_LARGEST = 1 << 60  # of a sum
+_LARGEST = 1 << 60  # the limit of a counter's sums
 _TRIES = const(4)
-_READINGS = const(8)  # of one store: who writes without a pause must not keep others from ever ending
-_CLIENTS = const(16)  # whose last request is remembered, so that one that is delivered twice is done once
+_READINGS = const(8)  # rereads per exchange, so that a peer that writes constantly cannot keep it from ending
+_CLIENTS = const(16)  # clients whose last request is remembered, so that a duplicate is applied only once
 _KINDS = {INCREMENT: COUNTER, ADD: ELEMENT, ASSIGN: REGISTER}
 
 
 def amount_of(text):
-    """The integer that a client means, of at most 9 digits; None where it is none."""
+    """Parses an integer of at most 9 digits. Returns None for anything else."""
     digits = text[1:] if text is not None and text[:1] == "-" else text
     if not digits or len(digits) > 9:
         return None
@@ -118,8 +123,8 @@ class Mirror:
         self._requests = []  # (client, request, status, value, height), latest last
         self._reported = None
         self._load(stored)
-        # The exchange that this board pulls, one at a time.
-        self._exchange = self._random.below(1 << 28)  # an answer to an earlier boot must not count
+        # The state of the current pull. Only one runs at a time.
+        self._exchange = self._random.below(1 << 28)  # random, so that answers to an earlier boot do not match
         self._peer = None
         self._after = (0, 0)
         self._until = _END
@@ -156,7 +161,7 @@ class Mirror:
                 self.rows[row[:2]] = [row, slot]
                 self._mix ^= _hash(row)
 
-    # What others ask.
+    # Queries.
 
     def digest(self):
         return self._mix.to_bytes(8, "big")
@@ -166,7 +171,7 @@ class Mirror:
         return 0 if entry is None else entry[0]
 
     def total(self, key):
-        """The counter's value, as far as it is known here."""
+        """Returns the counter's local value."""
         return sum([row[5] - row[6] for row in self._of(COUNTER, key)])
 
     def members(self, key):
@@ -174,7 +179,7 @@ class Mirror:
         return sorted({row[4] for row in self._of(ELEMENT, key)})
 
     def recall(self, key):
-        """The register's value; None where it was never assigned."""
+        """Returns the register's value, or None if it was never assigned."""
         rows = self._of(REGISTER, key)
         return rows[0][4] if rows else None
 
@@ -291,14 +296,14 @@ class Mirror:
 
     def _on_update(self, rows, dropped):
         for row in rows:
-            if row[0] in self._ahead:  # it follows what the exchange has told, and counts with that
+            if row[0] in self._ahead:  # the current pull has news on this line, so apply the update with it
                 if row[1] == self._ahead[row[0]] + 1 and len(self._came) < 2 * self._most:
                     self._ahead[row[0]] = row[1]
                     self._came[row[:2]] = row
                     self._dead.extend(dropped)
                 return
             if row[1] != self.seen(row[0]) + 1 or not self._take(row) or not self._advance(row[0], row[1]):
-                return  # what it replaces has to stay, too
+                return  # keep the rows that it would have replaced
         self._drop(dropped)
 
     # The side that pulls.
@@ -312,7 +317,7 @@ class Mirror:
                 self._random.shuffle(self._lap)
                 self._laps += 1
             peer = self._lap.pop()
-            if peer in alive or not self._laps & 3:  # now and then also who is held for dead: that may be a mistake
+            if peer in alive or not self._laps & 3:  # every fourth lap includes peers that may be wrongly thought dead
                 self._pull(peer, False)
                 return
 
@@ -326,12 +331,12 @@ class Mirror:
     def _begin_reading(self):
         self._after = (0, 0)
         self._readings = 0
-        self._pages = 0  # of this reading
-        self._news = False  # whether it told of updates that no earlier one did
-        self._missed = []  # rows of ours that it left out
-        self._dead = []  # and those that earlier ones left out
-        self._came = {}  # (line, number) -> row, until all is here
-        self._ahead = {}  # line -> number up to which all is here then
+        self._pages = 0  # in this pass over the peer's store
+        self._news = False  # whether this pass found updates that earlier ones did not
+        self._missed = []  # local rows that this pass omitted
+        self._dead = []  # local rows that earlier passes omitted
+        self._came = {}  # (line, number) -> row, buffered until the pull is complete
+        self._ahead = {}  # line -> the number that the vector will then reach
 
     def _ask(self):
         self._tries += 1
@@ -372,7 +377,7 @@ class Mirror:
         if reach < _END and (reach or spans):
             self._ask()
             return
-        if self._pages == 1:  # all of one moment
+        if self._pages == 1:  # a single page is a consistent snapshot
             self._dead.extend(self._missed)
         elif (self._news or (self._missed and not self._dead)) and self._readings < _READINGS:
             self._readings += 1
@@ -384,7 +389,7 @@ class Mirror:
             self._ask()
             return
         self._finish()
-        if not self.ready and (ready or self._laps > 3):  # none of the others may have one to read
+        if not self.ready and (ready or self._laps > 3):  # after three laps, perhaps no peer has a complete store
             self.ready = True
             self.node.persist(_KEY, codec.pack("uo", (self._own, True)))
 
@@ -392,7 +397,7 @@ class Mirror:
         return self._ahead.get(line) or self.seen(line)
 
     def _cover(self, line, start, covered, live, rows):
-        """Note what one span says of a line's numbers above `start`; whether there was sense in it."""
+        """Records one span: a line's numbers above `start`, up to `covered`. Returns False if it is inconsistent."""
         told = self._told(line)
         for dot in sorted(self.rows):
             if dot[0] == line and start < dot[1] <= min(covered, self.seen(line)) and dot[1] not in live:
@@ -413,11 +418,11 @@ class Mirror:
         return True
 
     def _finish(self):
-        """All is here: from now on it counts."""
+        """Applies the completed pull."""
         self._drop(self._dead)
         for dot in sorted(self._came):
             if dot[1] <= self._told(dot[0]) and not self._take(self._came[dot]):
-                self._ahead[dot[0]] = dot[1] - 1  # what finds no room is not seen
+                self._ahead[dot[0]] = dot[1] - 1  # a row that does not fit is not marked as seen
         for line in sorted(self._ahead):
             self._advance(line, self._ahead[line])
         self._peer = None
@@ -442,7 +447,7 @@ class Mirror:
             self._pull(source, True)
 
     def _fill(self, rows, spans, after, until, lines):
-        """Put what follows the position into a page; whether all did fit."""
+        """Fills a page with everything after the position `after`. Returns whether it all fit."""
         theirs = dict(lines)
         numbers = {}
         for dot in self.rows:
@@ -475,7 +480,7 @@ class Mirror:
     # Rows.
 
     def _take(self, row):
-        """Hold another board's row. False where there is no room for it, or no sense in it."""
+        """Merges another board's row. Returns False if it is invalid or there is no room."""
         line, number, kind, key, value, a, b = row
         if row[:2] in self.rows:
             return True
@@ -503,7 +508,7 @@ class Mirror:
         self._replace([dot for dot in sorted(set(dots)) if dot in self.rows], None)
 
     def _replace(self, dots, row):
-        """Drop those rows and hold `row`, where one is given, in the place of the first of them."""
+        """Drops the rows of `dots`, and stores `row`, if given, in the slot of the first."""
         slots = []
         for dot in dots:
             old, slot = self.rows.pop(dot)
@@ -518,7 +523,7 @@ class Mirror:
             self.node.persist(_ROWS + slot, None)
 
     def _advance(self, line, number):
-        """All of that line up to `number` is seen. False where there is no room for the line."""
+        """Marks the line as seen up to `number`. Returns False if there is no room for the line."""
         entry = self.vector.get(line)
         if entry is None:
             if len(self.vector) >= _MOST_LINES:

@@ -1,10 +1,10 @@
-"""A board takes back a state that the host saved, page by page; beside vote.py, which serves such pages to whom asks.
+"""Restores a state that the host saved, page by page. It runs beside vote.py, which serves the pages for backups.
 
-Only a board that does not vote takes one: a saved state lacks what the board promised since, so nothing here lets it
-vote. It is admitted through the log, as any board that lost its journal. The exception is a whole cluster that begins
-anew from one saved state, under another cluster number, so that no old promise or message counts: `from_height` and
-`from_check` name that state in every board's configuration, and a board with the genesis of the new cluster votes once
-it has reached that height, not before. Must not touch the state of a board that votes.
+Only a board that is not voting accepts a state. A saved state lacks the board's later promises, so restoring does not
+let it vote: it must be admitted through the log, like any board that lost its journal. The exception is a whole cluster
+that restarts from one saved state under a new cluster number, so that no old promise or message counts. `from_height`
+and `from_check` then identify that state in every board's configuration, and a board with the new cluster's genesis
+votes once it has reached that height. This module must not touch the state of a voting board.
 """
 
 from hashlib import sha256
@@ -21,25 +21,25 @@ RESTORE_REFUSED = 169
 MESSAGES = (
     # check: the first 8 bytes of SHA-256 over the data of all pages, the same in each message.
     (RESTORE, "restore", "height:u page:u pages:u check:d data:b"),
-    # next: the board's next undecided height; page: the one that it wants now. refused: it will not take that state.
+    # next: the board's next undecided height. page: the page that it wants next. refused: it rejects this state.
     (RESTORE_ANSWER, "restore_answer", "next:u page:u refused:o reason:t"),
 )
 EVENTS = (
-    (RESTORED, "restored", "height:u check:d digest:d votes:o"),  # votes: it may, since the whole cluster begins there
+    (RESTORED, "restored", "height:u check:d digest:d votes:o"),  # votes: true if the cluster restarts from it
     (RESTORE_REFUSED, "restore_refused", "height:u reason:t"),
 )
-# Of the state that the whole cluster began with, 0: from nothing. from_check: its check's first 62 bits.
+# from_height: the height of the cluster's initial state, or 0 if empty. from_check: the first 62 bits of its check.
 OPTIONS = "from_height:0:0:4611686018427387903 from_check:0:0:4611686018427387903"
 ABOUT = {"restores": True}
 
 
 def check_number(check):
-    """`check` as the option names it."""
+    """Converts `check` to the form of the option from_check."""
     return int.from_bytes(check, "big") >> 2
 
 
 class Recovery:
-    """Where a restore stands: `_page` is the next one of the state `_wanted` (height, check)."""
+    """The progress of a restore: `_wanted` is the state's (height, check), and `_page` the next page needed."""
 
     kinds = (RESTORE,)
     operations = ()
@@ -51,7 +51,7 @@ class Recovery:
             raise ConfigError("protocols: recovery stands without vote; name vote before it")
         options = node.config.options_of("recovery", OPTIONS)
         self._from = (options["from_height"], options["from_check"])
-        # Below that height it never voted in this cluster, so its vote is free once the height is reached.
+        # The board cannot have voted in this cluster below from_height, so it may vote on reaching that height.
         self._waits = (
             node.config.is_voter
             and self.vote.register.next_height < self._from[0]
@@ -93,12 +93,12 @@ class Recovery:
         return None
 
     def _take(self, height, page, pages, check, data):
-        # The reason why the state is not taken, or None.
+        # Takes one page. Returns the reason for rejecting the state, or None.
         register = self.vote.register
         if self._wanted != (height, check):
             self._begin((height, check))
         if page != self._page:
-            return None  # a repetition: the answer says which page is wanted
+            return None  # a duplicate; the answer names the page that is needed
         self._seen.update(data)
         if page + 1 >= pages and self._seen.digest()[:8] != check:
             self._begin(None)
@@ -110,13 +110,13 @@ class Recovery:
             self._begin(None)
             return str(error)[:64]
         if wanted is None:
-            self._begin(None)  # a copy from a peer came between
+            self._begin(None)  # a copy from a peer intervened
             return None
         self._page = wanted
         if wanted >= pages:
             self.vote.superseded()
             self._let_vote()
-            self.node.emit(schema.CAUGHT_UP, (before, height, 0))  # from no board
+            self.node.emit(schema.CAUGHT_UP, (before, height, 0))  # 0: not from a peer
             self.node.emit(RESTORED, (height, check, register.digest(), self.vote.voting))
         return None
 

@@ -1,9 +1,9 @@
-"""Sampling: no two boards accept different values of one key, and a value that is accepted was asked for.
+"""Checks sampling.py: no two boards accept different values for a key, and each accepted value was requested.
 
-Agreement is probable only, and as probable as `beta` polls in a row make it, so a board that accepts after fewer breaks
-a promise whatever the others accept. The check says how probable an error was: no board polls more often than it told,
-and one poll finds `alpha` of `k` boards of one mind with a hypergeometric chance, so the union over all polls of `beta`
-such outcomes in a row bounds the chance that any board accepts what at most `minority` of the others prefer.
+Agreement is only probabilistic and rests on `beta` polls in a row, so accepting after fewer is a violation even if all
+boards agree. The check also bounds the chance that any board accepts a value that at most `minority` of the others
+prefer. The chance that one poll finds `alpha` of `k` boards with that value is hypergeometric, and the bound is the
+union bound for `beta` such results in a row, over all polls that the boards reported.
 """
 
 import math
@@ -33,13 +33,13 @@ def check(run: Run) -> Check:
 
 
 def tail(population: int, holders: int, k: int, alpha: int) -> float:
-    """The chance that at least alpha of k, drawn without replacement, are among the holders."""
+    """Returns the chance that at least `alpha` of `k` draws without replacement are among the holders."""
     ways = sum(math.comb(holders, hits) * math.comb(population - holders, k - hits) for hits in range(alpha, k + 1))
     return ways / math.comb(population, k)
 
 
 def options(run: Run) -> dict[str, int]:
-    """The campaign's, and the protocol's own where it sets none."""
+    """Returns the campaign's options, or the protocol's defaults for those that it does not set."""
     return {name: run.option("sampling", name) for name in ("k", "alpha", "beta")}
 
 
@@ -58,11 +58,11 @@ def _bound(run: Run, findings: Findings) -> float:
 
 
 def _accepted(run: Run, findings: Findings) -> dict[str, list[BoardEvent]]:
-    """By key; a board that lost its journal accepts again, and has to accept the same."""
+    """Checks the `accepted` events and returns them by key. After losing its journal, a board must accept the same."""
     accepted: dict[str, list[BoardEvent]] = defaultdict(list)
     for event in run.of("accepted"):
         accepted[event.fields["key"]].append(event)
-    alone = len(run.boards) < 2  # then there is nobody to ask
+    alone = len(run.boards) < 2  # a single board has no peers to poll
     beta = options(run)["beta"]
     for _, events in sorted(accepted.items()):
         for event in events:
@@ -94,7 +94,7 @@ def _validity(run: Run, accepted: dict[str, list[BoardEvent]], findings: Finding
 
 
 def _answers(run: Run, accepted: dict[str, list[BoardEvent]], findings: Findings) -> None:
-    """What clients were told is what boards accepted."""
+    """Checks that the answers to clients match the accepted values."""
     for item in run.history.operations:
         told = item.result if item.operation in ("choose", "chosen") and item.status in ("ok", "mismatch") else None
         values = {event.fields["value"] for event in accepted.get(item.key, ())}
@@ -105,7 +105,7 @@ def _answers(run: Run, accepted: dict[str, list[BoardEvent]], findings: Findings
 
 
 def _everywhere(run: Run, accepted: dict[str, list[BoardEvent]], findings: Findings) -> None:
-    """What somebody accepted a bound before the end, or by the last heal, every board that runs has accepted."""
+    """Checks that every running board has each key accepted by the last heal or one bound before the end."""
     mark_ns = max(run.healed_ns, run.ended_ns - run.converge_ns)
     waited_ns = run.ended_ns - mark_ns
     due = {key for key, events in accepted.items() if min(event.received_ns for event in events) <= mark_ns}
@@ -123,6 +123,6 @@ def _everywhere(run: Run, accepted: dict[str, list[BoardEvent]], findings: Findi
 
 
 def _digest_says_so(run: Run, board: str, accepted: dict[str, list[BoardEvent]]) -> bool:
-    """Whether the board's last digest counts all keys: power may have taken the event along, not the value."""
+    """Whether the board's last digest counts all keys. A power cut may have lost the event but not the value."""
     told = digests_of(run, board, "sampling")
     return bool(told) and told[-1].fields["count"] >= len(accepted)

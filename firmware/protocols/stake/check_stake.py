@@ -1,8 +1,8 @@
-"""Stakes: the same on every board at every height, none made and none lost, in force when said, turns in proportion.
+"""Checks stake.py: boards agree on stakes, the total is conserved, changes apply on time, and turns are proportional.
 
-A stake moves by `bonded` events, counts from the epoch that they name on, and each decision needs more than half of
-what is in force at its height. Turns come within `TURNS` of a board's share of the stake, in every stretch of epochs
-that no stake moved in. Heights whose turn no board told are left out, so that what power took along accuses nobody.
+A `bonded` event moves stake, which counts from the epoch that it names. Each decision needs more than half of the stake
+in force at its height. Over any run of epochs with unchanged stakes, a board's turns stay within `TURNS` of its share.
+Heights whose turn no board reported are left out, so that events lost in a power cut cause no false alarm.
 """
 
 from collections import Counter
@@ -16,14 +16,14 @@ from brownout.checkers.evidence import Findings, step
 from brownout.history.types import BoardEvent, Check
 
 PLACE = 150
-TURNS = 2  # stake.md says where that comes from
+TURNS = 2  # stake.md explains this bound
 
 
 @dataclass(frozen=True)
 class Accounts:
-    """What one life says of all stakes. coming: by board, from the next epoch on."""
+    """All stakes as one boot reports them. coming: each board's stake from the next epoch on."""
 
-    event: BoardEvent  # the purse
+    event: BoardEvent  # the purse event
     free: int
     leaving: int
     stakes: dict[int, int] = field(default_factory=dict)
@@ -31,7 +31,7 @@ class Accounts:
 
     @property
     def epoch(self) -> int:
-        """The first height that these stakes are in force at."""
+        """The first height at which these stakes are in force."""
         return int(self.event.fields["height"])
 
     @property
@@ -63,7 +63,7 @@ def _moved(event: BoardEvent) -> tuple[int, ...]:
 
 
 def _agreed(run: Run, findings: Findings) -> None:
-    """Whatever board tells a stake, or a turn, of a height tells the same."""
+    """Checks that all boards report the same stakes and priorities for a height."""
     first: dict[tuple[int, int], BoardEvent] = {}
     for event in run.of("staked"):
         place = (event.fields["height"], event.fields["board"])
@@ -75,11 +75,11 @@ def _agreed(run: Run, findings: Findings) -> None:
                 findings.wrong(f"{known.board} and {event.board} have {what}", known, event)
 
 
-# Accounts, life by life.
+# Accounts, boot by boot.
 
 
 def _life(run: Run, boot: Boot, findings: Findings) -> int:
-    """Follow one life's stakes as far as none of its events is missing; how many statements were held to the sum."""
+    """Follows one boot's stakes between gaps in its events. Returns the number of reports whose sum was checked."""
     accounts: Accounts | None = None
     decided = checked = 0
     expected = 1
@@ -104,7 +104,7 @@ def _life(run: Run, boot: Boot, findings: Findings) -> int:
 
 
 def _stated(run: Run, boot: Boot, purse: BoardEvent) -> Accounts | None:
-    """The purse and the stakes that are told with it; None where some are missing."""
+    """Returns the accounts from a purse event and the `staked` events after it, or None if any are missing."""
     last = purse.sequence + len(run.voters)
     rows = [event for event in boot.events if purse.sequence < event.sequence <= last and event.kind == "staked"]
     if len(rows) != len(run.voters):
@@ -119,7 +119,7 @@ def _stated(run: Run, boot: Boot, purse: BoardEvent) -> Accounts | None:
 
 
 def _everything(run: Run) -> int:
-    """All stakes and the purse, as they began: nothing is made or lost."""
+    """Returns the initial sum of all stakes and the purse, which must never change."""
     return run.total_weight * run.option("stake", "unit") + run.option("stake", "purse")
 
 
@@ -163,7 +163,7 @@ def _bonded(run: Run, accounts: Accounts | None, event: BoardEvent, findings: Fi
 
 
 def _rolled(before: Accounts, after: Accounts, findings: Findings) -> None:
-    """An epoch begins with what the last one had coming."""
+    """Checks that an epoch begins with the stakes that the previous one had as `coming`."""
     board, height = after.event.board, after.epoch
     if after.stakes != before.coming or after.coming != before.coming:
         late = sorted(board for board in before.coming if after.stakes.get(board) != before.coming[board])
@@ -179,7 +179,7 @@ def _rolled(before: Accounts, after: Accounts, findings: Findings) -> None:
 
 
 def _quorums(run: Run, findings: Findings) -> int:
-    """Each decision names the stake that carried it: more than half of what is in force, and not more than all."""
+    """Checks that each decision's weight is more than half of the stake in force, and at most all of it."""
     judged = 0
     for event in run.of("decided"):
         fields = event.fields
@@ -196,12 +196,12 @@ def _quorums(run: Run, findings: Findings) -> int:
 
 
 def _staked(run: Run, height: int) -> list[dict[str, Any]]:
-    """The stakes in force from that height on, as one board told them."""
+    """Returns the `staked` events for this height, as evidence."""
     return [step(event) for event in islice(run.at_height(height, "staked"), len(run.voters))]
 
 
 def _turns(run: Run, findings: Findings) -> dict[int, str]:
-    """Whose turn each height was. Boards agree on it, it has a stake, and only that board proposes in round 0."""
+    """Returns each height's proposer. Checks that boards agree on it, that it has stake and alone begins round 0."""
     told: dict[int, BoardEvent] = {}
     for event in run.of("turn"):
         height = event.fields["height"]
@@ -222,7 +222,7 @@ def _turns(run: Run, findings: Findings) -> dict[int, str]:
 
 
 def _shares(run: Run, turns: dict[int, str], findings: Findings) -> float:
-    """The most turns that a board is off its share, at the end of an epoch in a stretch of the same stakes."""
+    """Checks turns against shares at the end of each epoch, while stakes are unchanged. Returns the worst deviation."""
     worst = 0.0
     counted: Counter[str] = Counter()
     last: dict[str, int] | None = None

@@ -1,16 +1,17 @@
-"""Proof of stake on the voted log: weights that clients move by commands of the log, turns in proportion to them.
+"""Proof of stake on the voted log: clients move voting weight through the log, and turns are proportional to it.
 
-A voter's weight is its stake. `bond` (key: the voter, value: how much) moves from the purse to its stake, `unbond` the
-other way; what is moved counts from the next epoch on, on every board, and what was unbonded is free only then. Epochs
-are `epoch` heights long. A board votes at a height only once it holds all decisions below, so that a height's stakes
-are the same for all who vote there; a quorum is more than half of the stake in force, as in vote.py.
-Whose turn a height is follows from priorities, as in Tendermint (spec/consensus/proposer-selection.md): each height
-every voter gains its stake, the highest begins, and pays all stake for it. Further rounds of a height go on from there
-through all who have a stake. A board without a stake follows, and its votes weigh nothing.
+A voter's weight is its stake. `bond` (key: the voter, value: the amount) moves stake from the purse to the voter, and
+`unbond` moves it back. A change takes effect on every board at the next epoch, and unbonded stake is free only then. An
+epoch is `epoch` heights long. A board votes at a height only once it has all earlier decisions, so all voters at a
+height use the same stakes. As in vote.py, a quorum is more than half of the stake in force.
 
-All of it stands in registers of the store, stake/<board> and stake/purse, so that journal, digest and copies have it
-like any other; clients can read these and not write them. Must not let anything but decided commands and the height
-move a stake or a turn: no clock, no chance, nothing that one board alone knows.
+Proposers are chosen by priority, as in Tendermint (spec/consensus/proposer-selection.md). At each height every voter's
+priority grows by its stake; the highest proposes, and the total stake is subtracted from its priority. Later rounds of
+the height rotate through all voters with stake. A board without stake follows the log, but its votes have no weight.
+
+All this state is kept in the store's registers stake/<board> and stake/purse, so it is part of the journal, the digest
+and state copies. Clients can read these registers but not write them. Stakes and turns must depend only on decided
+commands and the height, never on time, randomness or anything that only one board knows.
 """
 
 from . import schema
@@ -20,7 +21,7 @@ from .vote import Vote
 
 BOND = 176
 UNBOND = 177
-OPERATIONS = (  # edges, with a unit of 10, as is usual: half a voter's stake, all of it, two voters'
+OPERATIONS = (  # edges, for the default unit of 10: half of a voter's stake, all of it, and two voters' stakes
     (BOND, "bond", {"key": "voter", "value": "stake", "weight": 3, "edges": ("5", "10", "10", "20"), "amounts": True}),
     (
         UNBOND,
@@ -36,23 +37,23 @@ OPERATIONS = (  # edges, with a unit of 10, as is usual: half a voter's stake, a
     ),
 )
 EVENTS = (
-    # of that board's stake from height `since` on; free, leaving: in the purse now, and from `since` on
+    # stake: the board's stake from height `since` on. free: in the purse now. leaving: returns to it at `since`.
     (176, "bonded", "height:u board:u amount:i stake:u free:u leaving:u since:u"),
-    # told of each voter when the epoch at `height` begins, and at boot; coming: its stake from the next epoch on
+    # For each voter, at boot and when the epoch at `height` begins. coming: its stake from the next epoch on.
     (177, "staked", "height:u board:u stake:u coming:u priority:i"),
-    (178, "purse", "height:u free:u leaving:u"),  # comes before them
-    (179, "turn", "height:u board:u"),  # whose turn the height that begins is
+    (178, "purse", "height:u free:u leaving:u"),  # precedes the `staked` events
+    (179, "turn", "height:u board:u"),  # the first proposer of the height that is beginning
 )
 OPTIONS = "epoch:16:1:1024 unit:10:1:1000 purse:40:0:1000000"
 ABOUT = {"weighs": True}
-NAME = "vote"  # what others ask for
+NAME = "vote"  # the name by which other protocols look it up
 
 _PREFIX = "stake/"
 _PURSE = "stake/purse"
 
 
 def amount_of(text):
-    """A whole number above 0, of at most 9 digits; 0 for anything else."""
+    """Parses a whole number of at most 9 digits. Returns 0 for anything else."""
     if text is None or not 0 < len(text) <= 9:
         return 0
     for character in text:
@@ -62,7 +63,7 @@ def amount_of(text):
 
 
 class Stakes(Register):
-    """stakes: board -> stake in force; coming: from the next epoch on; turn: who begins the next height."""
+    """stakes: board -> stake in force. coming: the same for the next epoch. turn: the next height's proposer."""
 
     operations = Register.operations + (BOND, UNBOND)
 
@@ -76,7 +77,7 @@ class Stakes(Register):
         if len(voters) > most:
             raise ConfigError("roster: %d voters; allowed with stake: up to %d" % (len(voters), most))
         self._boards = [board for board, _weight in voters]
-        # What a cluster begins with is the same on every board, so it is written only once it changes.
+        # The initial values are the same on every board, so they are persisted only once they change.
         for board, weight in voters:
             stake = weight * options["unit"]
             self._begin(_PREFIX + str(board), "%d %d 0" % (stake, stake))
@@ -94,7 +95,7 @@ class Stakes(Register):
         super()._execute(schema.PUT, key, " ".join([str(number) for number in numbers]), None)
 
     def _load(self):
-        # Take up what the registers hold, and the turns of this epoch that are over.
+        # Loads the registers, and replays the turns that this epoch has had so far.
         self.stakes = {}
         self.coming = {}
         self._priorities = {}
@@ -115,7 +116,7 @@ class Stakes(Register):
             self._node.emit(177, row)
 
     def _pick(self):
-        # One height's turn: of two with the same priority the lower board.
+        # Picks the proposer of one height. On equal priorities, the lower board wins.
         best = 0
         for board in self._boards:
             self._priorities[board] += self.stakes[board]
@@ -167,7 +168,7 @@ class Stakes(Register):
         self.turn = self._pick()
 
     def _roll(self):
-        # A new epoch: what was moved counts from here on.
+        # Begins a new epoch, in which the moved stakes take effect.
         for board in self._boards:
             self.stakes[board] = self.coming[board]
         self.total = sum(self.stakes.values())
@@ -180,7 +181,7 @@ class Stakes(Register):
         self._write(_PURSE, (self.free, 0))
 
     def _narrow(self):
-        # Priorities of much larger stakes of before would rule for long: they are kept within twice the total.
+        # Keeps priorities within twice the total, so that those built up under much larger stakes do not dominate.
         spread = max(self._priorities.values()) - min(self._priorities.values())
         ratio = (spread + 2 * self.total - 1) // (2 * self.total)
         if ratio > 1:
@@ -212,7 +213,7 @@ class Stake(Vote):
             self.node.emit(179, (register.next_height, register.turn))
 
     def proposer(self, round):
-        """Heights go by priority; the rounds of one height go on from there through every voter with a stake."""
+        """The first round goes by priority; later rounds rotate from there through all voters with stake."""
         turn = self.register.turn
         if not round:
             return turn

@@ -1,7 +1,7 @@
-"""Proof of work: each board's chain is one chain by the rules, boards agree on what is final, and posts stay in it.
+"""Checks work.py: each board's chain follows the rules, boards agree on the final blocks, and posts stay in the chain.
 
-Final is what is as deep as the confirmations that the campaign sets. That it stays is probable, not certain: a run in
-which it does not is a violation all the same, and the campaign's splits were too long for its confirmations.
+A block is final once it has the campaign's number of confirmations. Finality is only probabilistic, but undoing a final
+block still counts as a violation: it means that the campaign's partitions were too long for its confirmations.
 """
 
 from dataclasses import dataclass, field
@@ -12,22 +12,22 @@ from brownout.checkers.evidence import Findings
 from brownout.history.types import BoardEvent, Check, Operation, Outcome
 
 PLACE = 120
-ONE = 1 << 30  # of which a target is a part; a block's work is the one divided by the other
+ONE = 1 << 30  # the range of hashes; a block's work is ONE divided by its target
 FRESH_NS = 2_000_000_000
-SLACK_NS = 500_000_000  # how far off the time may be at which a board did what it tells
+SLACK_NS = 500_000_000  # the uncertainty of the time at which an event happened
 
 
 @dataclass
 class Chain:
-    """One board's chain, over the lives of one journal. final: height -> the block that was once deep enough.
+    """One board's chain, across the boots that share a journal. final: height -> the block that became final there.
 
-    tip: the block that was adopted last, unless that branch is given up. given_up: the last such tip, and the id of the
-    one that took its place.
+    tip: the last adopted block, or None if its branch was abandoned.
+    given_up: the last abandoned tip, and the id of the block that replaced it.
     """
 
     blocks: dict[int, BoardEvent] = field(default_factory=dict)
     final: dict[int, BoardEvent] = field(default_factory=dict)
-    deepest: int = 0  # reorganisation
+    deepest: int = 0  # the depth of the deepest reorganisation
     tip: BoardEvent | None = None
     given_up: tuple[BoardEvent, str] | None = None
 
@@ -55,7 +55,7 @@ def check(run: Run) -> Check:
 
 
 def confirmations(run: Run) -> int:
-    """How deep a block has to be to count as final."""
+    """Returns the depth at which a block counts as final."""
     return run.option("work", "confirmations")
 
 
@@ -64,9 +64,9 @@ def work_of(target: int) -> int:
 
 
 def _chains(run: Run, board: str, deep: int, findings: Findings) -> list[Chain]:
-    """Follow what a board tells; what its power took along leaves holes, and then nothing is held against it.
+    """Rebuilds a board's chains from its events. Gaps that a power cut left in them are not held against it.
 
-    A board that lost its journal begins anew, and may come by other blocks to the same ones.
+    A board that lost its journal starts a new chain, and may reach the same blocks by way of other ones.
     """
     chain = Chain()
     chains = [chain]
@@ -126,9 +126,9 @@ def _adopt(board: str, chain: Chain, event: BoardEvent, deep: int, findings: Fin
 
 
 def _forget_untold(board: str, chain: Chain, event: BoardEvent, findings: Findings) -> None:
-    """The board may have reorganised its chain before its last power cut, which took along what it said of that.
+    """Forgets the non-final blocks of earlier boots.
 
-    What earlier lives told of blocks that were not final yet may be true no more.
+    The board may have reorganised its chain just before its last power cut, which lost the events about it.
     """
     if chain.tip is not None and chain.tip.boot != event.boot:
         _more_work(board, chain.tip, event.fields["total"] - work_of(event.fields["target"]), event, findings)
@@ -139,14 +139,14 @@ def _forget_untold(board: str, chain: Chain, event: BoardEvent, findings: Findin
 
 
 def _more_work(board: str, tip: BoardEvent, total: int, event: BoardEvent, findings: Findings) -> None:
-    """A branch is given up only for one with more work."""
+    """Checks that a branch is abandoned only for one with more work."""
     if total <= tip.fields["total"]:
         detail = f"{board} gave up a branch at height {tip.fields['height']} for another with no more work"
         findings.wrong(detail, tip, event)
 
 
 def _mined(run: Run, findings: Findings) -> None:
-    """Who adopts a block knows who mined it: that board told so, in a life whose record is whole."""
+    """Checks that each adopted block matches its `mined` event, if that was recorded."""
     mined = {event.fields["id"]: event for event in run.of("mined")}
     for event in run.of("adopted"):
         source = mined.get(event.fields["id"])
@@ -158,7 +158,7 @@ def _mined(run: Run, findings: Findings) -> None:
 
 
 def _common_prefix(chains: dict[str, list[Chain]], findings: Findings) -> None:
-    """At each height, the final block of all boards is the same."""
+    """Checks that all boards have the same final block at each height."""
     first: dict[int, tuple[str, BoardEvent]] = {}
     for board, chain in [(board, chain) for board, lives in chains.items() for chain in lives]:
         for height, event in sorted(chain.final.items()):
@@ -169,7 +169,7 @@ def _common_prefix(chains: dict[str, list[Chain]], findings: Findings) -> None:
 
 
 def _posts(run: Run, chains: dict[str, list[Chain]], findings: Findings) -> None:
-    """What was answered is in the chain, once, and nothing is in it that no client asked for."""
+    """Checks that each answered post is in the chain once, and that a client requested every post in it."""
     included: dict[tuple[int, int], list[BoardEvent]] = {}
     for event in run.of("included"):
         included.setdefault((event.fields["client"], event.fields["request"]), []).append(event)
@@ -197,7 +197,7 @@ def _posts(run: Run, chains: dict[str, list[Chain]], findings: Findings) -> None
 def _still_there(
     run: Run, chains: dict[str, list[Chain]], item: Operation, events: list[BoardEvent], findings: Findings
 ) -> None:
-    """The final block at the answer's height has the post, wherever its record is known."""
+    """Checks that the final block at the answer's height holds the post, on each board that reported it in full."""
     holding = {event.fields["id"] for event in events}
     for board, lives in chains.items():
         block = lives[-1].final.get(item.height or 0)
@@ -210,7 +210,7 @@ def _still_there(
 
 
 def _deep_enough(run: Run, deep: int, findings: Findings) -> None:
-    """A post is answered only once the board that answers holds so many blocks from its own on."""
+    """Checks that a board answers a post only once it is `deep` blocks deep in that board's chain."""
     if run.is_time_unsure:
         return
     for item in run.history.operations:
@@ -224,9 +224,9 @@ def _deep_enough(run: Run, deep: int, findings: Findings) -> None:
 
 
 def _tip_at(run: Run, board: str, at_ns: int) -> tuple[int, BoardEvent] | None:
-    """The height of the board's chain then, and what shows it: the next change of its chain says what it was before.
+    """Returns the height of the board's chain at that time, and the next change to the chain, which reveals it.
 
-    None where the record does not say, or the board had been higher up before: it answered by another branch then.
+    Returns None if that is not recorded, or if the chain was higher before: the answer may then rest on another branch.
     """
     lives = [boot for boot in run.boots.get(board, ()) if boot.began_ns <= at_ns]
     if not lives:
@@ -252,7 +252,7 @@ def _changes(boot: Boot) -> list[BoardEvent]:
 
 
 def _progress(run: Run, chains: dict[str, list[Chain]], findings: Findings) -> None:
-    """By the end every board that runs has come close to what another had adopted a bound before."""
+    """Checks that every running board ends at least as high as any was at the last heal or one bound before the end."""
     mark_ns = max(run.healed_ns, run.ended_ns - run.converge_ns)
     reached = [event.fields["height"] for event in run.of("adopted") if event.received_ns <= mark_ns]
     target = max(reached, default=0)

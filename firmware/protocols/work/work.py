@@ -1,18 +1,20 @@
-"""Proof of work: who finds a hash below the target makes the next block, and the chain with the most work counts.
+"""Proof of work: a board that finds a hash below the target makes the next block, and the chain with most work wins.
 
-A block is found by SHA-256, `hashes` tries a tick; of two branches the one with more accumulated work is adopted, of
-two with the same the one that was here first (Nakamoto 2008). Every `retarget` blocks the target moves, by at most 4
-times, so that a block takes `interval_ms`. Boards know no time of day, so a block says how long its miner worked on it.
-- A new block goes to all. A board that hears of more work than it knows asks with a few of its own blocks, and is sent
-  what follows the last one in common.
-- In RAM are the last `window` blocks and what branches off from them; in the journal, the last LOG of the chain. A
-  branch that would undo more than `window` blocks is refused, and that is said: then somebody has to decide.
-- A post (a short text) goes to all and is held until it is `confirmations` deep in the chain; who asked is told then.
-  A post that is not in after `window` blocks is forgotten, so that it cannot get in twice: its client hears nothing.
-- A board that lost its journal takes over another's chain from the oldest block that is offered, on trust. It does not
-  begin a chain of its own unless all others say that they have none either.
-Must not call final what is less than `confirmations` deep. What is deeper may still be undone: that is improbable only
-as long as links are faster than blocks, and one side of a split has most of the hashes.
+A board tries `hashes` SHA-256 hashes per tick. It adopts the branch with more total work, and on a tie keeps the one
+that it saw first (Nakamoto 2008). Every `retarget` blocks the target is adjusted, by at most a factor of 4, so that a
+block takes `interval_ms`. Boards have no wall clock, so each block records how long its miner worked on it.
+
+- A new block is broadcast. A board that hears of a chain with more work sends the ids of a few of its own blocks, and
+  receives the blocks after the last one in common.
+- RAM holds the last `window` blocks and their side branches, and the journal the last LOG blocks of the chain. A branch
+  that would undo more than `window` blocks is refused and reported, and an operator has to resolve the fork.
+- A post (a short text) is broadcast, and answered once it is `confirmations` deep in the chain. A post that is not
+  included within `window` blocks is dropped without an answer, so that it cannot be included twice.
+- A board that lost its journal adopts another board's chain on trust, from the oldest block on offer. It starts its own
+  chain only if all others report that they have none either.
+
+It must not treat a block as final before it is `confirmations` deep. Deeper blocks can still be undone; that is
+unlikely only while messages are faster than blocks, and one side of any partition has most of the hash rate.
 """
 
 import hashlib
@@ -31,19 +33,19 @@ MESSAGES = (
     (BLOCK, "work_block", "block:b"),
     (POST, "work_post", "client:u request:u value:t"),
     (TIP, "work_tip", "height:u total:u id:d"),
-    (LOCATE, "work_locate", "empty:o known:[ud]10"),  # (height, id), the best known first
-    # follow one of those known, or, anchor, nothing that the asker knows; total and id of the sender's tip
+    (LOCATE, "work_locate", "empty:o known:[ud]10"),  # (height, id), highest first
+    # The blocks follow one of `known`, or none if `anchor` is set. total and id describe the sender's tip.
     (BLOCKS, "work_blocks", "anchor:o total:u id:d blocks:[b]6"),
 )
 EVENTS = (
     (136, "mined", "height:u id:d parent:d target:u elapsed_ms:u"),
-    (137, "adopted", "height:u id:d parent:d target:u total:u miner:u elapsed_ms:u"),  # now part of this board's chain
-    (138, "reorganised", "depth:u height:u old:d new:d"),  # so many blocks, above that height, were undone
+    (137, "adopted", "height:u id:d parent:d target:u total:u miner:u elapsed_ms:u"),  # joined this board's chain
+    (138, "reorganised", "depth:u height:u old:d new:d"),  # `depth` blocks above `height` were undone
     (139, "included", "height:u id:d client:u request:u value:v"),  # a post of an adopted block
-    (140, "fork_refused", "height:u id:d source:u"),  # it would undo more than the window, or shares nothing with it
+    (140, "fork_refused", "height:u id:d source:u"),  # it is deeper than the window, or has no common block
 )
 OPERATIONS = ((ASK_POST, "post", {}),)
-VOTES = (  # a board votes for a chain by building on it; nothing is final, so there is no decision
+VOTES = (  # building on a chain is a vote for it; nothing is ever certain, so there is no decision
     ("mined", "proposal", "height", "", "id"),
     ("adopted", "adopted", "height", "", "id"),
 )
@@ -53,10 +55,10 @@ OPTIONS = (
 )
 
 LOG = 96  # blocks of the chain in the journal, for boards that catch up
-ONE = 1 << 30  # a hash is its first 30 bits; so many tries are expected, divided by the target
+ONE = 1 << 30  # the first 30 bits of a hash count, so a block takes ONE / target tries on average
 _EASIEST = 1 << 29
 _HARDEST = 1 << 8
-_TIP_KEY = 0x22000  # height, and the lowest height of this board's chain
+_TIP_KEY = 0x22000  # the highest and the lowest height of this board's chain
 _LOG_KEY = 0x22100
 _CLIENT_KEY = 0x22200  # + slot: client, request, height
 _HEADER = "duuuuu[uut]4"  # parent, height, target, total, miner, elapsed_ms, posts (client, request, text)
@@ -65,9 +67,9 @@ _POSTS = const(4)
 _POOL = const(16)
 _CLIENTS = const(32)
 _BYTES = const(430)
-_SAID = const(32)  # of blocks that are refused, in a boot: a flood of rubbish must not crowd out other events
+_SAID = const(32)  # events about refused blocks per boot, so that a flood of them cannot crowd out other events
 
-# A block as it is held: (parent, height, target, total, elapsed_ms, bytes).
+# A block in memory is (parent, height, target, total, elapsed_ms, bytes).
 _PARENT = const(0)
 _HEIGHT = const(1)
 _TARGET = const(2)
@@ -77,7 +79,7 @@ _RAW = const(5)
 
 
 def id_of(raw):
-    """A block's name: bytes of its hash that the proof says nothing of."""
+    """Returns a block's id: bytes of its hash that the proof of work does not constrain."""
     return hashlib.sha256(raw).digest()[8:16]
 
 
@@ -104,10 +106,10 @@ class Work:
         self._keep = self._window + self._retarget
         self._peers = [entry[0] for entry in node.config.roster if entry[0] != node.board]
         self._lost = stored.get(schema.JOURNAL_GENESIS) is None
-        self._without = []  # who said that it has no chain either
+        self._without = []  # peers that reported having no chain either
         self.blocks = {}  # id -> block
-        self.main = {}  # height -> id, of the chain
-        self._included = {}  # (client, request) -> height, of the chain
+        self.main = {}  # height -> id, for the main chain
+        self._included = {}  # (client, request) -> height, for the main chain
         self._last = {}  # client -> (slot, request, height) of its last post that is too deep for `_included`
         for slot in range(_CLIENTS):
             packed = stored.get(_CLIENT_KEY + slot)
@@ -116,7 +118,7 @@ class Work:
                 self._last[client] = (slot, request, height)
         self._first = 1
         self._load(stored, ONE >> options["bits"])
-        self._pool = []  # [client, request, text, height when it came, whether the client waits here]
+        self._pool = []  # [client, request, text, height on arrival, whether the client waits on this board]
         self._nonce = self._random.below(ONE)
         self._since = node.now_ms
         self._asked_at = -60000
@@ -140,7 +142,7 @@ class Work:
             self.main[at] = self.best
             self._note(raw, at)
 
-    # What others ask.
+    # The protocol interface.
 
     def digest(self):
         return self.best
@@ -157,7 +159,7 @@ class Work:
         height = self._included.get((client, request))
         if height is None and self._is_old(client, request):
             if request < self._last[client][1]:
-                return  # its client has gone on since
+                return  # the client has already moved on to a later request
             height = self._last[client][2]
         if height is not None and self._deep(height):
             self.node.reply(client, request, schema.OK, None, height)
@@ -172,7 +174,7 @@ class Work:
         return client in self._last and request <= self._last[client][1]
 
     def _remember(self, client, request, height):
-        """A post gets too deep for `_included`, and may come again. Of too many clients the lowest goes."""
+        """Remembers a post that leaves `_included`, in case it is retried. If full, evicts the lowest client."""
         if self._is_old(client, request):
             return
         slot = len(self._last)
@@ -232,7 +234,7 @@ class Work:
         self._nonce = nonce
 
     def _target_after(self, block):
-        """The target that the next block has to meet."""
+        """Returns the target for the block after this one."""
         target = block[_TARGET]
         if not self._retarget or not block[_HEIGHT] or block[_HEIGHT] % self._retarget:
             return target
@@ -271,7 +273,7 @@ class Work:
             self._pool_in(client, request, text, False)
 
     def _ask(self, source, branch):
-        """Ask for what follows; `branch`: the last block of a branch of theirs that is known already."""
+        """Asks `source` for missing blocks. branch: the last known block of its branch, or None."""
         now = self.node.now_ms
         if branch is None and now < self._asked_at + self.node.config.resend_ms:
             return
@@ -298,7 +300,7 @@ class Work:
             anchor = empty
             at = max(self._first, top - LOG + 1)
             while anchor and at <= top and self._retarget > 1 and at % self._retarget != 1:
-                at += 1  # from the first block of a period on, the next target can be told
+                at += 1  # start at a retargeting period, so that the asker can compute the next target
             start = at if anchor else top + 1
         batch = []
         size = 0
@@ -312,13 +314,13 @@ class Work:
         self.node.send(source, BLOCKS, (anchor, self.tip[_TOTAL], self.best, batch))
 
     def _known(self, height, name):
-        """Whether that block is in the chain, and what follows it can be sent."""
+        """Whether the block is in the chain, and the blocks after it can be sent."""
         if height == 0:
             return name == self._genesis and self._first == 1 and self._logged(1) is not None
         return height <= self.tip[_HEIGHT] and self._logged(height, name) is not None
 
     def _logged(self, height, name=None):
-        """The chain's block at that height, from the journal; None where it is not there, or is not `name`."""
+        """Returns the chain's block at this height from the journal, or None if it is missing or not `name`."""
         raw = self._stored.get(_LOG_KEY + height % LOG)
         if raw is None or codec.unpack(_HEADER, raw[:-4])[1] != height or (name is not None and id_of(raw) != name):
             return None
@@ -339,7 +341,7 @@ class Work:
     # Blocks.
 
     def _receive(self, source, raw, anchor):
-        """Take a block; its name where it is known now, else None."""
+        """Processes a received block. Returns its id if the block is now known, or else None."""
         try:
             fields = codec.unpack(_HEADER, raw[:-4])
         except MessageError as error:
@@ -369,7 +371,7 @@ class Work:
         return name if name in self.blocks else None
 
     def _fault(self, raw, fields, parent):
-        """What is wrong with a block; None where nothing is. Without a parent: as far as it shows."""
+        """Returns why a block is invalid, or None. Without a parent, only the block's own fields are checked."""
         if not _HARDEST <= fields[2] <= _EASIEST or not proven(raw, fields[2]):
             return "work: no proof"
         if not 0 < fields[5] <= _LONGEST_MS or fields[4] not in self.node.config.names:
@@ -413,7 +415,7 @@ class Work:
     # The chain.
 
     def _adopt(self, name, source):
-        """Make the branch that ends in `name` the chain."""
+        """Makes the branch that ends in `name` the main chain."""
         branch = []
         at = name
         block = self.blocks[at]
@@ -464,7 +466,7 @@ class Work:
         return posts
 
     def _settle(self):
-        """Answer what is deep enough, forget what did not get in for too long."""
+        """Answers the posts that are deep enough, and drops those that waited too long to be included."""
         rest = []
         for post in self._pool:
             height = self._included.get((post[0], post[1]))
