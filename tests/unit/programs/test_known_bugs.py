@@ -11,7 +11,7 @@ from nodes import campaign_of
 from thorough import many
 
 RIG = load_rig("sim")
-STORE = "    say({ store: { [key]: kept[key] } }); // before anybody hears of it\n"
+STORE = "    say({ store: { [key]: kept[key] } }); // persist before replying\n"
 ANSWER = "    source === me ? hear(me, body) : say({ send: source, body });\n"
 LATE = (STORE, ""), (ANSWER, ANSWER + STORE)
 TWICE = (("    if client in done and done[client][0] >= number:\n", "    if False:\n"),)

@@ -36,7 +36,7 @@ key = "k1"
 [checks]
 operations_at_least = 0
 """
-STORES = "            say(store={key: kept[key]})  # before anybody hears of it\n"
+STORES = "            say(store={key: kept[key]})  # persist before replying\n"
 
 
 @pytest.fixture

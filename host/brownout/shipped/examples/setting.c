@@ -1,5 +1,5 @@
-/* A setting that survives every power cut, on a Raspberry Pi Pico: two sectors of its flash by turns, each with a checksum.
- * `brownout power-cuts setting.uf2` cuts the power inside each of its writes, and reads what it promised and found. */
+/* A setting that survives any power cut on a Raspberry Pi Pico. It alternates between two flash sectors with checksums.
+ * `brownout power-cuts setting.uf2` cuts the power during each write, and compares "promised" and "found" lines. */
 #include <stdio.h>
 #include <string.h>
 
@@ -31,14 +31,14 @@ int main(void) {
     int newest = -1;
     stdio_init_all();
 #ifdef LIB_PICO_STDIO_USB
-    while (!stdio_usb_connected()) sleep_ms(10); /* what is said before is lost */
+    while (!stdio_usb_connected()) sleep_ms(10); /* earlier output would be lost */
 #endif
     for (int sector = 0; sector < 2; sector++)
         if (is_good(sector) && (newest < 0 || kept(sector)->number > kept(newest)->number)) newest = sector;
     uint32_t number = newest < 0 ? 0 : kept(newest)->number;
     if (newest >= 0) printf("found number %lu\n", (unsigned long)number);
     for (int times = 0; times < 8; times++) {
-        newest = newest == 0 ? 1 : 0; /* never the one that counts */
+        newest = newest == 0 ? 1 : 0; /* never overwrite the current copy */
         save(newest, ++number);
         printf("promised number %lu\n", (unsigned long)number);
         sleep_ms(20);

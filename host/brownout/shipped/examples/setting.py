@@ -1,4 +1,4 @@
-"""A number that survives every power cut, in MicroPython: a new file is whole before it takes the old one's name.
+"""A number that survives any power cut, in MicroPython: it is written to a new file, which then replaces the old one.
 
 brownout power-cuts setting.py --image RPI_PICO.uf2
 """

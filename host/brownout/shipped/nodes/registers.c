@@ -1,13 +1,13 @@
-/* Registers that a majority of boards keeps, by CASPaxos (Rystsov, 2018): a ballot for each request, and no log.
- * Bodies and stored values are words with blanks between. A ballot is "00000007.b1", a register
- * "=value,client:request:status:=value,.." with the last answer to each client; "-" stands for nothing. */
+/* Registers replicated on a majority of boards with CASPaxos (Rystsov, 2018): one ballot per request, and no log.
+ * Bodies and stored values are words separated by spaces. A ballot is "00000007.b1", a register
+ * "=value,client:request:status:=value,.." with the last answer to each client; "-" means no value. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 enum { BOARDS = 16, NAME = 33, KEYS = 64, TRIES = 64, WORD = 80, REGISTER = 4096, LINE = 1 << 17 };
 typedef struct { char key[WORD], promised[WORD], taken[WORD], value[REGISTER]; } Kept;
-typedef struct { /* one request that waits for a majority; free where its ballot is empty */
+typedef struct { /* a request that waits for a majority; unused if its ballot is empty */
     char ballot[WORD], key[WORD], operation[WORD], client[WORD], request[WORD], given[WORD], expected[WORD], answer[2 * WORD];
     char latest[WORD], value[REGISTER], found[BOARDS], taken[BOARDS];
 } Try;
@@ -17,7 +17,7 @@ static Kept kept[KEYS];
 static Try tries[TRIES];
 static int count, keys, top, has_lost;
 
-/* The text or number of that name in a JSON line, "=" before a text; "-" where there is none. */
+/* Returns a field of a JSON line: a number, a string prefixed with "=", or "-" if there is none. */
 static char *field(const char *line, const char *name, char *out, size_t most) {
     char wanted[WORD];
     snprintf(wanted, sizeof wanted, "\"%s\":", name);
@@ -44,11 +44,11 @@ static int majority(const char *marks) {
 static void hear(const char *source, const char *body);
 
 static void to_all(const char *body) {
-    hear(me, body); /* a board is one of those that it asks */
+    hear(me, body); /* a board also sends to itself */
     printf("{\"send\":\"all\",\"body\":\"%s\"}\n", body);
 }
 
-/* Ask what boards hold, under a ballot above all seen; nobody who answers takes an older one. */
+/* Phase 1: reads the register under a new highest ballot. Boards that answer reject older ones. */
 static void begin(Try asked) {
     char body[3 * WORD];
     Try *mine = tries;
@@ -62,7 +62,7 @@ static void begin(Try asked) {
     printf("{\"wake_ms\":%d}\n", 100 + 50 * place_of(me));
 }
 
-/* The register after a request, and the answer; a request that comes again changes nothing. */
+/* Returns the new register and the answer. A retried request changes nothing. */
 static void change(Try *mine) {
     char next[REGISTER], row[WORD + 2], *rows = mine->value + strcspn(mine->value, ",");
     snprintf(row, sizeof row, ",%s:", mine->client);
@@ -94,7 +94,7 @@ static void hear(const char *source, const char *body) {
         if (strcmp(ballot, mine->promised) < 0) return;
         strcpy(mine->promised, ballot);
         if (*kind == 't') strcpy(mine->taken, ballot), strcpy(mine->value, value);
-        /* before anybody hears of it */
+        /* persist before replying */
         printf("{\"store\":{\"%s\":\"%s %s %s\"}}\n", key, mine->promised, mine->taken, mine->value);
         if (!strcmp(kind, "ask")) snprintf(out, sizeof out, "found %s %s %s %s", key, ballot, mine->taken, mine->value);
         else snprintf(out, sizeof out, "taken %s %s", key, ballot);
@@ -144,7 +144,7 @@ int main(void) {
     while (fgets(line, sizeof line, stdin)) {
         char *kind = field(line, "input", (char[WORD]){0}, WORD) + 1;
         if (!strcmp(kind, "boot")) boot(line);
-        else if (has_lost) ; /* the board has lost its promises, so it makes no others */
+        else if (has_lost) ; /* the board lost its stored promises, so it must not make new ones */
         else if (!strcmp(kind, "message")) hear(field(line, "from", source, WORD) + 1, field(line, "body", text, sizeof text) + 1);
         else if (!strcmp(kind, "request")) {
             Try asked = {0};
@@ -153,7 +153,7 @@ int main(void) {
             field(line, "request", asked.request, WORD), field(line, "value", asked.given, WORD);
             field(line, "expected", asked.expected, WORD);
             begin(asked);
-        } else { /* somebody else's ballot was higher, or messages were lost */
+        } else { /* a time-out: another board's ballot was higher, or messages were lost */
             static Try lost[TRIES];
             memcpy(lost, tries, sizeof tries), memset(tries, 0, sizeof tries);
             for (int at = 0; at < TRIES; at++) if (*lost[at].ballot) begin(lost[at]);

@@ -1,4 +1,4 @@
-// Registers that a majority of boards keeps, by CASPaxos (Rystsov, 2018): a ballot for each request, and no log.
+// Registers replicated on a majority of boards with CASPaxos (Rystsov, 2018): one ballot per request, and no log.
 package main
 
 import (
@@ -16,14 +16,14 @@ type Ballot struct {
 	Board  string
 }
 
-// Answer is the last one that a client had.
+// Answer is the last answer to a client.
 type Answer struct {
 	Request int
 	Status  string
 	Value   *string
 }
 
-// Register is what a board took under a ballot. Done: client -> its last answer.
+// Register is the value that a board accepted under a ballot. Done: client -> its last answer.
 type Register struct {
 	Taken Ballot
 	Value *string
@@ -35,7 +35,7 @@ type Kept struct {
 	Register Register
 }
 
-// Body is what boards say to each other: ask, found, take or taken.
+// Body is a message between boards: ask, found, take or taken.
 type Body struct {
 	Kind, Key string
 	Ballot    Ballot
@@ -76,7 +76,7 @@ func (a Ballot) isBelow(b Ballot) bool {
 	return a.Number < b.Number || (a.Number == b.Number && a.Board < b.Board)
 }
 
-// Ask what boards hold, under a ballot above all seen; nobody who answers takes an older one.
+// Phase 1: reads the register under a new highest ballot. Boards that answer reject older ones.
 func begin(asked Input) {
 	top++
 	tries[top] = &Try{asked: asked, found: map[string]Register{}, taken: map[string]bool{}}
@@ -85,11 +85,11 @@ func begin(asked Input) {
 }
 
 func toAll(body Body) {
-	hear(me, body) // a board is one of those that it asks
+	hear(me, body) // a board also sends to itself
 	say(effect{"send": "all", "body": body})
 }
 
-// The register after a request, and the answer; a request that comes again changes nothing.
+// Returns the new register and the answer. A retried request changes nothing.
 func change(register Register, asked Input) (Register, Answer) {
 	client := strconv.Itoa(asked.Client)
 	if before, again := register.Done[client]; again && before.Request >= asked.Request {
@@ -136,7 +136,7 @@ func hear(source string, body Body) {
 			answer = Body{Kind: "taken", Key: body.Key, Ballot: body.Ballot}
 		}
 		kept[body.Key] = mine
-		say(effect{"store": effect{body.Key: mine}}) // before anybody hears of it
+		say(effect{"store": effect{body.Key: mine}}) // persist before replying
 		if source == me {
 			hear(me, answer)
 		} else {
@@ -190,12 +190,12 @@ func main() {
 		switch {
 		case given.Input == "boot":
 			boot(given)
-		case kept == nil: // the board has lost its promises, so it makes no others
+		case kept == nil: // the board lost its stored promises, so it must not make new ones
 		case given.Input == "request":
 			begin(given)
 		case given.Input == "message":
 			hear(given.From, given.Body)
-		default: // somebody else's ballot was higher, or messages were lost
+		default: // a time-out: another board's ballot was higher, or messages were lost
 			lost := tries
 			tries = map[int]*Try{}
 			numbers := []int{}

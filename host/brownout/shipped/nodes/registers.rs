@@ -1,15 +1,15 @@
-//! Registers that a majority of boards keeps, by CASPaxos (Rystsov, 2018): a ballot for each request, and no log.
-//! Bodies and stored values are words with blanks between. A ballot is "00000007b1", a register
-//! "=value,client:request:status:=value,.." with the last answer to each client; "-" stands for nothing.
+//! Registers replicated on a majority of boards with CASPaxos (Rystsov, 2018): one ballot per request, and no log.
+//! Bodies and stored values are words separated by spaces. A ballot is "00000007b1", a register
+//! "=value,client:request:status:=value,.." with the last answer to each client; "-" means no value.
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The text or number of that name in a JSON line. Its first such name is the line's own.
+/// Returns a string or number field of a JSON line. The first occurrence of the name is the top-level one.
 fn field<'a>(line: &'a str, name: &str) -> Option<&'a str> {
     let rest = line.split_once(&format!("\"{name}\":"))?.1;
     rest.strip_prefix('"').map_or_else(|| rest.split([',', '}']).next(), |text| text.split('"').next())
 }
 
-/// The register after a request, and the answer; a request that comes again changes nothing.
+/// Returns the new register and the answer. A retried request changes nothing.
 fn change(register: &str, asked: &str) -> (String, String) {
     let given = |name| field(asked, name).map_or("-".to_string(), |text| format!("={text}"));
     let (client, request) = (field(asked, "client").unwrap(), field(asked, "request").unwrap());
@@ -37,7 +37,7 @@ fn reply(status: &str, client: &str, request: &str, value: &str) -> String {
 #[derive(Default)]
 struct Try {
     asked: String,
-    found: BTreeMap<String, (String, String)>, // board -> under which ballot it took which register
+    found: BTreeMap<String, (String, String)>, // board -> (ballot, register) that it accepted last
     taken: BTreeSet<String>,
     answer: String,
 }
@@ -53,7 +53,7 @@ struct Node {
 }
 
 impl Node {
-    /// Ask what boards hold, under a ballot above all seen; nobody who answers takes an older one.
+    /// Phase 1: reads the register under a new highest ballot. Boards that answer reject older ones.
     fn begin(&mut self, asked: String) {
         self.top += 1;
         let (ballot, key) = (format!("{:08}{}", self.top, self.me), field(&asked, "key").unwrap().to_string());
@@ -64,7 +64,7 @@ impl Node {
     }
 
     fn to_all(&mut self, body: String) {
-        self.hear(&self.me.clone(), &body); // a board is one of those that it asks
+        self.hear(&self.me.clone(), &body); // a board also sends to itself
         self.said += &format!("{{\"send\":\"all\",\"body\":\"{body}\"}}\n");
     }
 
@@ -81,7 +81,7 @@ impl Node {
             if kind == "take" {
                 (kept[1], kept[2]) = (ballot.into(), words[3].into());
             }
-            self.said += &format!("{{\"store\":{{\"{key}\":\"{}\"}}}}\n", kept.join(" ")); // before anybody hears of it
+            self.said += &format!("{{\"store\":{{\"{key}\":\"{}\"}}}}\n", kept.join(" ")); // persist before replying
             let answer = match kind {
                 "ask" => format!("found {key} {ballot} {} {}", kept[1], kept[2]),
                 _ => format!("taken {key} {ballot}"),
@@ -108,7 +108,7 @@ impl Node {
     }
 }
 
-/// The texts between quotation marks.
+/// Returns the strings between quotation marks.
 fn texts(json: &str) -> Vec<String> {
     json.split('"').skip(1).step_by(2).map(String::from).collect()
 }
@@ -129,12 +129,12 @@ fn main() {
                     ..Node::default()
                 }
             }
-            _ if node.kept.is_none() => {} // the board has lost its promises, so it makes no others
+            _ if node.kept.is_none() => {} // the board lost its stored promises, so it must not make new ones
             "request" => node.begin(line),
             "message" => node.hear(field(&line, "from").unwrap(), field(&line, "body").unwrap()),
             _ => {
                 for (_, lost) in std::mem::take(&mut node.tries) {
-                    node.begin(lost.asked); // somebody else's ballot was higher, or messages were lost
+                    node.begin(lost.asked); // a time-out: another board's ballot was higher, or messages were lost
                 }
             }
         }

@@ -1,6 +1,6 @@
-"""What Raft promises (figure 3 of the paper): one vote and one leader a term, and one entry at each index.
+"""Checks Raft's guarantees (figure 3 of the paper): one vote and one leader per term, and one entry at each index.
 
-Whether answers to clients have an order is judged of whatever serves put, get and cas, without a line here.
+Linearizability needs no code here: Brownout checks it for any protocol that serves put, get and cas.
 """
 
 from brownout import Findings, step
@@ -9,7 +9,7 @@ from brownout import Findings, step
 def check(run):
     findings = Findings("raft")
     leaders, votes, entries = {}, {}, {}
-    for event in run.of("raft_stood", "raft_voted"):  # who stands votes for itself
+    for event in run.of("raft_stood", "raft_voted"):  # a candidate votes for itself
         term, board = event.fields["term"], event.fields["board"]
         first = votes.setdefault((event.board, term), event)
         if first.fields["board"] != board:

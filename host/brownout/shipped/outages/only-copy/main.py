@@ -1,4 +1,4 @@
-"""Keeps a number in the only copy of a file, on FAT: nothing there reads back what it writes."""
+"""Keeps a number in a single file on FAT, with no second copy. FAT does not verify what it writes."""
 
 import time
 

@@ -1,6 +1,6 @@
-"""An example of an application as makers write them: it measures, publishes by MQTT, and remembers how often it did.
+"""A typical hobbyist's application: it takes measurements, publishes them over MQTT, and keeps a count of them.
 
-It knows nothing of Brownout. `settings.json` has the address of its broker.
+It knows nothing about Brownout. `settings.json` holds the address of its broker.
 """
 
 import json
@@ -39,5 +39,5 @@ while True:
             print("no broker: %r" % error)
             broker.close()
             try_at_ms = time.ticks_add(time.ticks_ms(), wait_ms)
-            wait_ms = min(4000, 2 * wait_ms)  # each time later, so that a broker that comes back is not stormed
+            wait_ms = min(4000, 2 * wait_ms)  # back off, so that a returning broker is not flooded
     time.sleep_ms(500)

@@ -1,4 +1,4 @@
-"""Publishes by MQTT 3.1.1 at QoS 0, and notices when the broker has gone."""
+"""Publishes over MQTT 3.1.1 at QoS 0, and detects when the broker is gone."""
 
 import socket
 import time

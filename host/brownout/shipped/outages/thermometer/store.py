@@ -1,4 +1,4 @@
-"""Keeps one number over power cuts: two files take turns, each with a checksum, so one is always whole."""
+"""Keeps one number across power cuts. It alternates between two files with checksums, so one is always intact."""
 
 from binascii import crc32
 
