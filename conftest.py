@@ -1,10 +1,10 @@
-"""Shared by all tests: where the tree is, Hypothesis profiles, and what happens where a tool is missing.
+"""Shared test setup: common fixtures, the Hypothesis profile, and handling of missing system tools.
 
-A test that needs a program of the system says `@pytest.mark.needs("mosquitto")`. Where it is missing, the test is
-skipped with the reason on a workstation, and fails in CI: nothing goes untested in silence.
+A test that needs a system program is marked `@pytest.mark.needs("mosquitto")`. If the program is missing, the test is
+skipped with a reason on a workstation and fails in CI, so that nothing goes untested silently.
 
-No test may need one that ran before it: workers of pytest-xdist take the tests of one file from each other, and what
-one test set up is then on another worker. `--backwards` shows it every time instead of now and then.
+No test may depend on an earlier one: pytest-xdist can move the tests of one file between workers, away from the state
+that an earlier test set up. `--backwards` exposes such a dependency reliably.
 """
 
 from __future__ import annotations
@@ -32,24 +32,24 @@ from thorough import many
 if TYPE_CHECKING:
     from brownout.labs.simulated.runs import Simulated
 
-# A shell starts what it puts into the background with Ctrl-C ignored, and whoever is started inherits that: tests that
-# interrupt a command would wait for ever.
+# A shell starts background jobs with SIGINT ignored, and child processes inherit that. Tests that interrupt a command
+# would then wait forever.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
-# Tests start some hundred commands; where nothing is kept of what Python compiled, each compiles all of it again.
+# Tests start hundreds of commands. Without cached bytecode, each would compile everything again.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
-# Programs under test start as `python3`, some thousand times. That is this Python: pyenv's takes ten times as long.
+# Tests start programs as `python3` thousands of times. Use this interpreter: pyenv's takes ten times as long.
 os.environ["PATH"] = os.pathsep.join([str(Path(sys.executable).parent), os.environ.get("PATH", "")])
 
 ROOT = Path(__file__).resolve().parent
-left: Counter[str] = Counter()  # command -> tests that were left to it
+left: Counter[str] = Counter()  # make command -> number of deselected tests that it runs
 SYSTEM_PATH = os.pathsep.join([os.environ.get("PATH", ""), "/usr/sbin", "/sbin"])
 
-# labgrid is installed on gateways, not beside Brownout: `make lowest` has it, and runs what needs it.
+# labgrid is installed on gateways, not with Brownout. `make lowest` installs it and runs the tests that need it.
 collect_ignore = [] if "LABGRID_PYTHON" in os.environ else ["tests/unit/drivers/test_labgrid.py"]
 
-# Machines are shared and slow at times: a deadline would fail tests for somebody else's load.
+# No deadline: machines are shared, and unrelated load would make tests fail.
 settings.register_profile(
     "brownout",
     deadline=None,
@@ -59,7 +59,7 @@ settings.register_profile(
 )
 settings.load_profile("brownout")
 
-# Simulated clusters keep most of what they make: Python's collector would look through it again and again.
+# Simulated clusters keep most objects that they create, and the garbage collector would scan them repeatedly.
 gc.set_threshold(50_000, 10, 10)
 
 
@@ -70,7 +70,7 @@ def root() -> Path:
 
 
 def of_all_workers(tmp_path_factory: pytest.TempPathFactory, name: str) -> Path:
-    """A folder that the workers of one pytest share."""
+    """Returns a folder that all workers of one pytest run share."""
     base = tmp_path_factory.getbasetemp()
     folder = (base.parent if "PYTEST_XDIST_WORKER" in os.environ else base) / name
     folder.mkdir(exist_ok=True)
@@ -79,16 +79,16 @@ def of_all_workers(tmp_path_factory: pytest.TempPathFactory, name: str) -> Path:
 
 @pytest.fixture(scope="session")
 def simulated(tmp_path_factory: pytest.TempPathFactory) -> Callable[..., Simulated]:
-    """simulated(name, seed=1) is a run of a shipped campaign, for tests of what is made of runs.
+    """simulated(name, seed=1) returns a simulated run of a shipped campaign, for tests of code that processes runs.
 
-    Each is made once for all workers, and whoever asks gets a copy of its own.
+    Each run is simulated once for all workers, and each caller gets its own copy.
     """
     runs = of_all_workers(tmp_path_factory, "simulated")
 
     def run(name: str, seed: int = 1) -> Simulated:
         kept = runs / f"{name}-{seed}"
         if not kept.exists():
-            # Here, since `make oldest` has few of the packages that the simulator needs.
+            # Imported late, because `make oldest` lacks most of the packages that the simulator needs.
             from brownout.campaign.file import load_campaign
             from brownout.campaign.planner import plan
             from brownout.labs.simulated.runs import simulate
@@ -107,9 +107,9 @@ def simulated(tmp_path_factory: pytest.TempPathFactory) -> Callable[..., Simulat
 
 @pytest.fixture(scope="session")
 def run_folder(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str, Path], Path]:
-    """run_folder(campaign, out) puts the folder of a run, seed 1, with its report and recording, into `out`.
+    """run_folder(campaign, out) copies the folder of a run with seed 1, including report and recording, into `out`.
 
-    campaign: a shipped one, or the path of a file whose name no other test's has.
+    campaign: the name of a shipped campaign, or the path of a file whose name no other test uses.
     """
     runs = of_all_workers(tmp_path_factory, "recorded")
 
@@ -135,8 +135,10 @@ CLUSTERS = {"cluster", "byzantine_cluster", "gossip_cluster", "vote_cluster"}
 
 @pytest.fixture(scope="module", autouse=True)
 def codec_of_clusters(request: pytest.FixtureRequest) -> Iterator[None]:
-    """A third less time for tests of protocols. test_quick_codec.py holds it to the firmware's codec, test_codec.py
-    that one to its schema; one that has changed since runs itself, here as in the simulator.
+    """Gives protocol tests the simulator's faster codec, which saves a third of their time.
+
+    test_quick_codec.py compares it with the firmware's codec, and test_codec.py checks that one against the schema. As
+    in the simulator, a firmware codec that has been modified is not replaced.
     """
     if not any(getattr(value, "__module__", None) in CLUSTERS for value in vars(request.module).values()):
         yield
@@ -149,7 +151,7 @@ def codec_of_clusters(request: pytest.FixtureRequest) -> Iterator[None]:
 
 @pytest.fixture
 def broker(tmp_path: Path) -> Iterator[Broker]:
-    """A mosquitto of the test's own, on a free port of the loopback."""
+    """A private mosquitto for the test, on a free loopback port."""
     made = Broker(tmp_path)
     made.start()
     yield made
@@ -173,7 +175,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.hookimpl(tryfirst=True, specname="pytest_collection_modifyitems")
 def pytest_mark_rest(items: list[pytest.Item]) -> None:
-    """Runs before pytest selects by `-m`. pytest sees only hooks whose names begin with pytest_."""
+    """Adds the `rest` marker before pytest selects by `-m`. The name of a hook must begin with pytest_."""
     for item in items:
         if is_left(item.nodeid):
             item.add_marker(pytest.mark.rest)
@@ -188,7 +190,7 @@ def pytest_deselected(items: list[pytest.Item]) -> None:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Only where one process has collected: those of xdist do not tell."""
+    """Lists the deselected tests. This does not work with xdist, whose workers do not report them."""
     if left:
         told = ", ".join(f"{count} tests of `{command}`" for command, count in sorted(left.items()))
         terminalreporter.write_line(f"not run here: {told}")
@@ -203,7 +205,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def pytest_collection_finish() -> None:
-    """What was collected stays: the collector of garbage need not look at it again with every test."""
+    """Freezes the objects created during collection, so that the garbage collector does not rescan them in tests."""
     gc.freeze()
 
 

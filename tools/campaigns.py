@@ -1,11 +1,11 @@
-"""The long acceptance: every shipped campaign with several seeds on one rig, one line each, and a count at the end.
+"""The long acceptance test: runs every shipped campaign with several seeds on one rig, and prints a line for each.
 
     python tools/campaigns.py --seeds 1 2 3 4 5 [--only blackout split-brain] [--rig virtual] [--out runs]
-    python tools/campaigns.py --bench ...      the main ones on benches of network namespaces, made for them; root only
+    python tools/campaigns.py --bench ...      runs the main ones on temporary benches of network namespaces; needs root
     python tools/campaigns.py --replay ...     replays each run of the main ones, and removes those that were faithful
 
-Exits with 1 if any run is not what its campaign is for (valid, or a violation where it expects one) or, with --replay,
-if a replay is not faithful. Must not judge: verdicts are the checkers'.
+Exits with 1 if any run does not have the verdict that its campaign expects (valid, or a violation) or, with --replay,
+if a replay is not faithful. It must leave verdicts to the checkers.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ MAIN = (
 
 
 def carry_out(name: str, rig: Rig, seed: int, out: Path, replay: bool) -> bool:
-    """Run one campaign and print its line; whether it came out as it should."""
+    """Runs one campaign and prints its line. Returns whether the result was as expected."""
     began = time.monotonic()
     campaign = file.load_campaign(name)
     try:
@@ -49,7 +49,7 @@ def carry_out(name: str, rig: Rig, seed: int, out: Path, replay: bool) -> bool:
 
 
 def is_faithful(folder: str) -> bool:
-    """Replays a run, and shows what was not as recorded."""
+    """Replays a run. Removes its folder if the replay was faithful, and otherwise prints the differences."""
     command = [str(Path(sys.executable).with_name("brownout")), "replay", folder, "--plain"]
     done = subprocess.run(command, capture_output=True, encoding="utf-8", errors="replace", check=False)
     if done.returncode:

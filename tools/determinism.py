@@ -1,8 +1,8 @@
-"""Whether simulated runs are the same in any process: every shipped campaign, several seeds, two hash seeds.
+"""Checks that simulated runs are the same in any process: every shipped campaign, several seeds, two hash seeds.
 
     python tools/determinism.py --seeds 20 [--only demo blackout]
 
-Prints one line a campaign; exits with 1 where any trace hash differs between the two processes.
+Prints one line per campaign, and exits with 1 if any trace hash differs between the two processes.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ HASH_SEEDS = ("1", "20231")
 
 
 def hashes(name: str, seeds: int) -> list[tuple[str, bool]]:
-    """(trace hash, whether the verdict is what the campaign is for) of each seed of a campaign."""
+    """Returns (trace hash, whether the verdict is the expected one) for each seed of a campaign."""
     rig = load_rig("sim")
     campaign = load_campaign(name)
     runs = (simulate(plan(campaign, rig, seed), rig) for seed in range(1, seeds + 1))
@@ -31,10 +31,10 @@ def hashes(name: str, seeds: int) -> list[tuple[str, bool]]:
 
 
 def process(hash_seed: str) -> ProcessPoolExecutor:
-    """One process more, in which texts have the hashes of that seed."""
+    """Starts a worker process with this PYTHONHASHSEED."""
     os.environ["PYTHONHASHSEED"] = hash_seed
     pool = ProcessPoolExecutor(1, get_context("spawn"))
-    pool.submit(int).result()  # now it has started
+    pool.submit(int).result()  # waits until the process has started
     return pool
 
 

@@ -1,13 +1,13 @@
-"""Measures what heap the firmware needs on a 32-bit board, for each set of protocols that a shipped campaign loads.
+"""Measures how much heap the firmware needs on a 32-bit board, for each set of protocols in a shipped campaign.
 
     python tools/heap.py [--only CAMPAIGN .. | --minutes MINUTES]
 
-For each set it simulates a campaign, records what one board receives, and plays that to the firmware on two
-interpreters (heap32/). MicroPython's unix port has a heap of fixed size, as a chip does: the tool searches the smallest
-with which the board still works. That port has words of 64 bits; the WebAssembly port, under Node, tells how much less
-the same board takes with 32. Writes the results into host/brownout/flashing/heap_needs.py. Needs `node` and `npm`, and
-installs the package that heap32/package.json names beside it. With --minutes it tells instead what a board of three
-holds on to in a campaign of that length; an hour takes half an hour. Must not judge whether that is much.
+For each set, it simulates a campaign, records what one board receives, and replays that to the firmware on two
+interpreters (heap32/). MicroPython's unix port has a fixed-size heap, like a chip, so the tool searches for the
+smallest heap with which the board still works. That port is 64-bit; the WebAssembly port, under Node, shows how much
+less the same board needs with 32 bits. The results go into host/brownout/flashing/heap_needs.py. The tool needs `node`
+and `npm`, and installs the package from heap32/package.json into heap32/. With --minutes, it instead reports the heap
+that one of three boards retains over that time; an hour takes half an hour. It must not judge the results.
 """
 
 from __future__ import annotations
@@ -53,19 +53,19 @@ from mpy_heap import code_bytes  # noqa: E402 - beside what else runs a board
 
 KIB = 1024
 SEED = 1
-PLAYED_MS = 6000  # by then the heap grows no more
+PLAYED_MS = 6000  # the heap has stopped growing by then
 STARTED_MS = 60
 PLENTY = 600 * KIB
-STEP = 2 * KIB  # precision of the least heap
-TABLES = 3 / 8 / 32  # of a heap: MicroPython keeps three bits for each block of 32 bytes
-MOST_ROOM = 48 * KIB  # needed at most beside what a board holds on to
-LEAST_PACKETS = 0.98  # of the packets that a board with plenty of heap sends; with fewer, it lacked heap
-WITHIN_S = 300.0  # only so that what hangs ends
+STEP = 2 * KIB  # the precision of the search for the smallest heap
+TABLES = 3 / 8 / 32  # overhead: MicroPython keeps three bits for each block of 32 bytes
+MOST_ROOM = 48 * KIB  # the most that a board needs beyond the heap that it retains
+LEAST_PACKETS = 0.98  # a board that sends a smaller share of its usual packets has run out of heap
+WITHIN_S = 300.0  # only a guard against hangs
 MODEL = "esp32"
 # Loaded by every board with Wi-Fi and a stock image.
 BEFORE = ("ports.common", "ports.esp32", "storage.files", "shell", "transport.mqtt")
-RECORDER = "core.recorder"  # which ESP32s load only if the rig asks for it
-MOST_BOARDS = 10  # larger campaigns are not measured, as their rosters take heap, too
+RECORDER = "core.recorder"  # ESP32s load it only if the rig asks for it
+MOST_BOARDS = 10  # larger campaigns are not measured, because their rosters use heap too
 LARGE_ROSTER = 50
 NEEDS_FILE = ROOT / "host" / "brownout" / "flashing" / "heap_needs.py"
 TABLE = re.compile("(?<=# <heap>\n).*(?=# </heap>\n)", re.DOTALL)
@@ -73,9 +73,11 @@ TABLE = re.compile("(?<=# <heap>\n).*(?=# </heap>\n)", re.DOTALL)
 
 @dataclass(frozen=True)
 class Need:
-    """What a set of protocols needs, in bytes. needed: the least heap with which a board lived, firmware as files.
+    """The needs of a set of protocols, in bytes.
 
-    taken: heap of the firmware once it runs, as files and frozen. compiled: the size of the files that it has loaded.
+    taken, taken_frozen: the heap in use once the firmware runs, as files and frozen.
+    needed: the smallest heap with which a board worked, with the firmware as files.
+    compiled: the size of the loaded files.
     """
 
     protocols: tuple[str, ...]
@@ -108,7 +110,7 @@ def sets() -> dict[tuple[str, ...], str]:
 
 
 class Listening(Node):
-    """A simulated board's node that notes (now_ms, source, message) of all that it is given."""
+    """A simulated board's node that records (now_ms, source, message) for everything that it receives."""
 
     def __init__(self, heard: list[tuple[int, int, bytes]], *arguments: Any) -> None:
         self._heard = heard
@@ -121,7 +123,7 @@ class Listening(Node):
 
 @cache
 def _heard_most(name: str) -> tuple[dict[str, Any], list[tuple[int, int, bytes]]]:
-    """(config.json, what it hears) of the board in a campaign that hears most before its power goes."""
+    """Returns (config.json, received messages) for the board that receives the most in its first boot."""
     first_boots: dict[str, tuple[dict[str, Any], list[tuple[int, int, bytes]]]] = {}
 
     def parts(document: Mapping[str, Any]) -> Parts:
@@ -138,7 +140,7 @@ def _heard_most(name: str) -> tuple[dict[str, Any], list[tuple[int, int, bytes]]
 
 
 def _packet(document: Mapping[str, Any], source: int, message: bytes) -> bytes:
-    """The message as the broker hands it on, at QoS 0."""
+    """Returns the message as the broker would forward it, at QoS 0."""
     names = {row[0]: row[1] for row in document["roster"]}
     name = document["name"]
     topic = f"{document['bed']}/" + (f"g/{names[source]}/{name}" if source in names else f"cmd/{name}")
@@ -146,7 +148,7 @@ def _packet(document: Mapping[str, Any], source: int, message: bytes) -> bytes:
 
 
 def firmware(protocols: Sequence[str], whole: bool = False) -> list[FirmwareFile]:
-    """The compiled files of a board with Wi-Fi. whole: as an image has them, where nothing was left out."""
+    """Returns the compiled files for a board with Wi-Fi. whole: with nothing left out, as in an image."""
     built = build(load_model(MODEL), protocols=protocols, whole=whole)
     return [file for file in built.files if file.path.endswith(".mpy")]
 
@@ -160,9 +162,9 @@ def put_firmware(folder: Path, files: Sequence[FirmwareFile]) -> None:
 
 
 def lay_out(folder: Path, name: str, flight: int = 1) -> dict[str, Any]:
-    """Put a board of that campaign into a folder, with what it is going to hear; its config.json."""
+    """Writes a board of this campaign into a folder, with the traffic that it will receive. Returns its config."""
     document, heard = _heard_most(name)
-    document = document | {"telemetry": "mqtt", "flight": flight}  # as in a run, where the board has no cable
+    document = document | {"telemetry": "mqtt", "flight": flight}  # as in a run on a board without a cable
     packets = [(now_ms, _packet(document, source, message)) for now_ms, source, message in heard]
     put_firmware(folder, firmware(document["protocols"]))
     flash = SimFlash()
@@ -183,13 +185,13 @@ def lay_out(folder: Path, name: str, flight: int = 1) -> dict[str, Any]:
 
 @cache
 def install() -> str:
-    """The path of node; the 32-bit MicroPython is beside run.mjs afterwards."""
+    """Installs the 32-bit MicroPython beside run.mjs if necessary, and returns the path of node."""
     node, npm = shutil.which("node"), shutil.which("npm")
     if node is None or npm is None:
         sys.exit("no `node` or no `npm` on this machine: install them (Debian: apt-get install nodejs npm)")
     package = HEAP32 / "package.json"
     with package.open(encoding="utf-8") as file:
-        fcntl.flock(file, fcntl.LOCK_EX)  # tests run side by side
+        fcntl.flock(file, fcntl.LOCK_EX)  # tests run in parallel
         for name, version in json.load(file)["dependencies"].items():
             there = HEAP32 / "node_modules" / name / "package.json"
             if not there.exists() or json.loads(there.read_text(encoding="utf-8"))["version"] != version:
@@ -205,7 +207,7 @@ def _modules(folder: Path) -> list[str]:
 
 
 def on_32_bits(folder: Path, for_ms: int = PLAYED_MS) -> dict[str, Any]:
-    """Runs the board with run.mjs, where it lacks no heap, and returns what that tells."""
+    """Runs the board with run.mjs, which has no heap limit, and returns its report."""
     command = [install(), str(HEAP32 / "run.mjs"), str(folder), str(for_ms), *_modules(folder)]
     within_s = WITHIN_S + for_ms / 1000
     done = subprocess.run(
@@ -218,9 +220,9 @@ def on_32_bits(folder: Path, for_ms: int = PLAYED_MS) -> dict[str, Any]:
 
 
 def on_64_bits(folder: Path, heap: int) -> tuple[int, int, int]:
-    """(heap, most, packets) of on_unix.py with a heap of so many bytes; no packets if the board did not live."""
+    """Returns (heap, most, packets) from on_unix.py for this heap size. packets is 0 if the board failed."""
     with tempfile.TemporaryDirectory(prefix="brownout-heap-") as directory:
-        copy = shutil.copytree(folder, directory, dirs_exist_ok=True)  # its journal begins anew
+        copy = shutil.copytree(folder, directory, dirs_exist_ok=True)  # start from a fresh journal
         command = [find_micropython(), "-X", f"heapsize={heap}", str(HEAP32 / "on_unix.py"), str(PLAYED_MS)]
         done = subprocess.run(
             [*command, *_modules(folder)],
@@ -239,7 +241,7 @@ def on_64_bits(folder: Path, heap: int) -> tuple[int, int, int]:
 
 
 class Limit:
-    """Finds the least heap with which a board on the unix port does what it does with plenty."""
+    """Finds the smallest heap with which a board on the unix port behaves as it does with plenty."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -249,12 +251,12 @@ class Limit:
             raise RuntimeError(f"the board in {folder} does not live with {PLENTY // KIB} KiB either")
 
     def lives(self, heap: int) -> bool:
-        """heap: bytes that the firmware has for itself."""
+        """heap: the bytes available to the firmware itself."""
         size = round((heap + self._surroundings) / (1 - TABLES))
         return on_64_bits(self._folder, size)[2] >= LEAST_PACKETS * self._packets
 
     def least(self) -> int:
-        """The least bytes with which it lives, to the next STEP."""
+        """Returns the smallest heap with which the board works, rounded up to a STEP."""
         sizes = range(self.most + STEP, self.most + MOST_ROOM, STEP)
         return sizes[bisect_left(sizes, True, hi=len(sizes) - 1, key=self.lives)]
 
@@ -265,9 +267,9 @@ def _loaded(folder: Path, found: Mapping[str, Any]) -> list[bytes]:
 
 
 def taken_frozen(folder: Path, protocols: Sequence[str]) -> int:
-    """Bytes of heap that the firmware takes once it runs if it is frozen; the folder then has the files of an image.
+    """Returns the heap bytes that the running firmware uses if frozen. Leaves the image's files in the folder.
 
-    Frozen code lies in flash, with its names and constants. All else is what the same files take, less those.
+    Frozen code stays in flash with its names and constants, so this is the heap that the files use, minus those.
     """
     put_firmware(folder, firmware(protocols, whole=True))
     found = on_32_bits(folder, STARTED_MS)
@@ -275,7 +277,7 @@ def taken_frozen(folder: Path, protocols: Sequence[str]) -> int:
 
 
 def measure(name: str) -> Need:
-    """What the boards of one campaign need."""
+    """Measures what the boards of one campaign need."""
     with tempfile.TemporaryDirectory(prefix="brownout-heap-") as directory:
         folder = Path(directory)
         document = lay_out(folder, name)
@@ -287,7 +289,7 @@ def measure(name: str) -> Need:
 
 
 def in_use(for_s: float = PLAYED_MS / 1000) -> int:
-    """Bytes of heap that an ESP32 of three holds on to at most, the default protocols from files."""
+    """Returns the peak heap retained by one of three ESP32s that run the default protocols from files, in bytes."""
     with tempfile.TemporaryDirectory(prefix="brownout-heap-") as directory:
         campaign, folder = Path(directory) / THREE.name, Path(directory) / "board"
         folder.mkdir()
@@ -298,7 +300,7 @@ def in_use(for_s: float = PLAYED_MS / 1000) -> int:
 
 
 def measure_roster(name: str) -> tuple[int, float]:
-    """(boards in that campaign, KiB of heap for each further one)"""
+    """Returns (the number of boards in the campaign, KiB of heap for each additional board)."""
     with tempfile.TemporaryDirectory(prefix="brownout-heap-") as directory:
         folder = Path(directory)
         document = lay_out(folder, name)
@@ -314,7 +316,7 @@ def measure_roster(name: str) -> tuple[int, float]:
 
 
 def sizes(names: Collection[str] = PROTOCOLS) -> dict[str, int]:
-    """Bytes of the compiled files that each of these protocols brings along, if it is one of the firmware's."""
+    """Returns the bytes of compiled files that each of these protocols adds, for those in the firmware."""
     bare = {file.path for file in firmware((), whole=True)}
     return {
         name: sum(len(file.data) for file in firmware((name,)) if file.path not in bare)
@@ -324,7 +326,7 @@ def sizes(names: Collection[str] = PROTOCOLS) -> dict[str, int]:
 
 
 def needs_table(needs: Sequence[Need], roster: int, board_kib: float) -> str:
-    """The figures as host/brownout/flashing/heap_needs.py has them."""
+    """Formats the figures for host/brownout/flashing/heap_needs.py."""
     rows = "\n".join(f'    "{" ".join(need.protocols)}": ({need.files_kib}, {need.frozen_kib}),' for need in needs)
     each = "\n".join(f'    "{name}": {size},' for name, size in sizes().items())
     as_files = max(need.taken / need.compiled for need in needs)
@@ -346,7 +348,7 @@ BOARD_KIB = {board_kib:.2f}
 
 
 def write(needs: Sequence[Need], roster: int, board_kib: float) -> None:
-    """Put the figures where they are read."""
+    """Writes the figures into heap_needs.py."""
     made = needs_table(needs, roster, board_kib)
     NEEDS_FILE.write_text(TABLE.sub(lambda _old: made, NEEDS_FILE.read_text(encoding="utf-8")), encoding="utf-8")
 

@@ -1,10 +1,10 @@
-"""Lists import cycles between files, imports for types alone counted too, and own modules that get another name.
+"""Lists import cycles between files, including type-only imports, and project modules imported under an alias.
 
-    python tools/import_cycles.py              of the host and of the virtual lab
-    python tools/import_cycles.py PACKAGE...   of these
+    python tools/import_cycles.py              checks the host, the emulated chip and the virtual lab
+    python tools/import_cycles.py PACKAGE...   checks these packages
 
-Prints nothing and exits with 0 where there is none. A line of the first kind is one knot: files that all lead to each
-other, with the imports that keep it tied. Must not import what it looks at.
+Prints nothing and exits with 0 if there are none. Each line about a cycle lists a group of files that all reach each
+other, with the imports between them. The tool must not import the code that it checks.
 """
 
 from __future__ import annotations
@@ -33,10 +33,10 @@ def knots(graph: grimp.ImportGraph) -> list[list[str]]:
 
 
 def renamed(modules: set[str], file: Path, package: Sequence[str]) -> Iterator[str]:
-    """`from ..history import folder as store`: who reads `store` looks for a module of that name."""
+    """Finds aliases such as `from ..history import folder as store`, which send readers to a nonexistent module."""
     text = file.read_text(encoding="utf-8")
     if OTHER_NAME.search(text) is None:
-        return  # to parse all files would take most of this tool's time
+        return  # parsing every file would take most of this tool's time
     for node in ast.walk(ast.parse(text)):
         if not isinstance(node, ast.Import | ast.ImportFrom):
             continue

@@ -1,8 +1,8 @@
-"""Check the firmware against what MicroPython has: mypy with the MicroPython stubs of each port, from PyPI.
+"""Checks that the firmware uses only what MicroPython provides, by running mypy with each port's stubs from PyPI.
 
-Stubs of different ports hold the same file names, so each set is installed in a folder of its own, `.venv/stubs/PORT`,
-when it is first needed. What is looked for is modules, names and arguments that MicroPython lacks; the firmware itself
-carries no types, and faults inside the stubs are left to their authors.
+The stubs of different ports share file names, so each set is installed into `.venv/stubs/PORT` on first use. The check
+looks for modules, names and arguments that MicroPython lacks. The firmware itself has no type annotations, and errors
+inside the stubs are ignored.
 
     python tools/lint_firmware.py [PORT ..]     exit code 0: nothing found; 1: found; 2: the stubs cannot be installed
 """
@@ -25,7 +25,7 @@ PORTS = {  # port -> its own files
 }
 FIRMWARE = Path(sys.prefix) / "stubs" / "firmware"
 VERSION = "~=1.29.0"
-# Codes that ask for types, or follow from untyped code; what is left asks whether a thing exists and is called rightly.
+# Error codes that need annotations or result from untyped code. The rest check that names exist and calls are valid.
 OFF = "var-annotated union-attr assignment index has-type misc arg-type import-untyped operator list-item"
 
 CONFIG = """[mypy]
@@ -48,7 +48,7 @@ disable_error_code = attr-defined
 
 
 def stubs_of(port: str) -> Path:
-    """The folder of a port's stubs, installed at the first use."""
+    """Returns the folder of a port's stubs, installing them on first use."""
     folder = Path(sys.prefix) / "stubs" / port
     if not (folder / "stdlib").is_dir():
         packages = [f"micropython-{port}-stubs{VERSION}", f"micropython-stdlib-stubs{VERSION}"]
@@ -61,7 +61,7 @@ def stubs_of(port: str) -> Path:
 
 
 def lay_out() -> None:
-    """Copy the firmware's modules to where boards have them: those of protocols lie in folders of their own."""
+    """Copies the firmware into the layout that it has on boards; in the source, each protocol has its own folder."""
     shutil.rmtree(FIRMWARE, ignore_errors=True)
     files = resources.frozen_release()["sources"](ROOT / "firmware", ROOT / "firmware/brownout_node")
     for name, path in files.items():
@@ -70,7 +70,7 @@ def lay_out() -> None:
 
 
 def files_of(port: str) -> list[str]:
-    """The firmware as that port runs it: everything but the files of other ports."""
+    """Returns the firmware files for this port: all except those of other ports."""
     others = {name for names in PORTS.values() for name in names} - set(PORTS[port])
     return [
         str(path) for path in sorted(FIRMWARE.rglob("*.py")) if path.parent.name != "ports" or path.name not in others

@@ -1,15 +1,16 @@
-"""Puts one known bug after the other into a copy of the firmware and lets the swarm look for it; a table at the end.
+"""Plants known bugs, one at a time, in a copy of the firmware, lets the swarm search for each, and prints a table.
 
     python tools/mutants.py [--only NAME ..] [--seeds 10000] [--jobs 2] [--time-limit 120] [--shrink 60]
                             [--json FILE] [--page] [--sound]
 
-The bugs are tests/mutants/*.toml, one exact replacement each. Every hunt is a process of its own whose `brownout_node`
-is the changed copy; each seed of the mutant's campaign draws a run (search/swarm.py), which is simulated and judged,
-until one is `invalid` by a check that is expected to see it; it counts if the same run with the firmware as it is is
-not `invalid`. --page writes what came of it into docs/reference/mutants.md. --sound lets the same campaigns run on the
-firmware as it is: whatever is found then is a false alarm.
-Exits with 1 if a bug is not found, or a false alarm is.
-Must not change the firmware itself, and must not judge.
+The bugs are tests/mutants/*.toml, each one exact replacement. Each search (a "hunt") runs in its own process, with the
+modified copy as `brownout_node`. For each seed, search/swarm.py draws a run from the mutant's campaign, which is
+simulated and checked. The bug counts as found once an expected check makes a run `invalid`, and the same run is not
+`invalid` on the unmodified firmware. --page writes the results into docs/reference/mutants.md. --sound runs the same
+campaigns on the unmodified firmware, where any finding is a false alarm.
+
+Exits with 1 if a bug is not found or there is a false alarm. It must not modify the original firmware, and must leave
+verdicts to the checkers.
 """
 
 from __future__ import annotations
@@ -38,9 +39,9 @@ if TYPE_CHECKING:
 
 ROOT = Path(__file__).resolve().parent.parent
 FIRMWARE = ROOT / "firmware"
-HOST = str(ROOT / "host")  # of this very tree, wherever brownout is installed from
+HOST = str(ROOT / "host")  # this checkout's, wherever brownout is installed from
 CATALOGUE = ROOT / "tests" / "mutants"
-CAMPAIGNS = CATALOGUE / "campaigns"  # beside those that are shipped
+CAMPAIGNS = CATALOGUE / "campaigns"  # in addition to the shipped ones
 PAGE = ROOT / "docs" / "reference" / "mutants.md"
 ABOUT = """# Mutants
 
@@ -51,14 +52,14 @@ caught it, how many seeds the search needed (starting at 1), and the size of the
 operations. The [simulator](../simulator.md#known-bugs-that-the-search-must-find) page explains how to run this search.
 
 """
-SOUND = "sound"  # the name that the unchanged firmware has in a table
-BUSY = 10  # times its processor time that a hunt may take, since others use the machine
-SLACK_S = 60.0  # beyond that it counts as hung
+SOUND = "sound"  # the name of the unmodified firmware in tables
+BUSY = 10  # a hunt may take this many times its CPU limit, since the machine is shared
+SLACK_S = 60.0  # extra time, after which a hunt counts as hung
 
 
 @dataclass(frozen=True)
 class Mutant:
-    """One bug. expected: the checks that may find it. weights: of the voters, where they are not all 1."""
+    """One bug. expected: the checks that may find it. weights: the voters' weights, if they are not all 1."""
 
     name: str
     file: str
@@ -73,10 +74,11 @@ class Mutant:
 
 @dataclass
 class Hunt:
-    """The result for one mutant. seeds: tried; the last one found it. boards, faults, operations: of its run.
+    """The result for one mutant.
 
-    shrunk: boards, faults and operations of the smallest campaign that still violates the same check, where asked for.
-    alarms: runs that were `invalid` otherwise: by another check, or with the firmware as it is too; they find nothing.
+    seeds: the number tried; the last one found the bug. boards, faults and operations give the size of that run.
+    shrunk: the same three figures for the smallest campaign that still violates the same check, if requested.
+    alarms: `invalid` runs that do not count, because another check failed or the unmodified firmware fails too.
     """
 
     name: str
@@ -109,12 +111,12 @@ def read_mutant(name: str, folder: Path = CATALOGUE) -> Mutant:
 
 
 def read_catalogue(folder: Path = CATALOGUE) -> list[Mutant]:
-    """Every mutant of a folder, by name."""
+    """Returns all mutants in a folder, sorted by name."""
     return [read_mutant(file.stem, folder) for file in sorted(folder.glob("*.toml"))]
 
 
 def mutated(mutant: Mutant, source: str) -> str:
-    """The file's text with the bug in it. ValueError where the text to replace is not there exactly once."""
+    """Returns the source with the bug planted. Raises ValueError unless the text to replace occurs exactly once."""
     count = source.count(mutant.old)
     if count != 1:
         raise ValueError(f"{mutant.name}: `old` occurs {count} times in {mutant.file}; the firmware has moved on")
@@ -122,7 +124,7 @@ def mutated(mutant: Mutant, source: str) -> str:
 
 
 def make_firmware(mutant: Mutant | None, folder: Path) -> Path:
-    """Copies the firmware to `folder`, with the bug in it. Returns what goes first on Python's path."""
+    """Copies the firmware to `folder` and plants the bug. Returns the folder to put first on Python's path."""
     shutil.copytree(FIRMWARE, folder, ignore=shutil.ignore_patterns("__pycache__"), dirs_exist_ok=True)
     if mutant is not None:
         from brownout import resources
@@ -136,7 +138,7 @@ def make_firmware(mutant: Mutant | None, folder: Path) -> Path:
 
 
 def shrunk(plan: Plan, weather: Weather, simulated: Simulated, rig: Rig, within_s: float) -> tuple[int, ...]:
-    """Boards, faults and operations of the smallest campaign; nothing if the violation depends on chance."""
+    """Returns (boards, faults, operations) of the smallest campaign, or () if the violation depends on chance."""
     from brownout.errors import UsageError
     from brownout.search import shrink
     from brownout.search.explicit import Recorded
@@ -150,7 +152,7 @@ def shrunk(plan: Plan, weather: Weather, simulated: Simulated, rig: Rig, within_
 
 
 def hunt(mutant: Mutant, seeds: Sequence[int], time_limit_s: float, shrink_s: float, firmware: Path) -> Hunt:
-    """Try seeds until one run is `invalid`, or they or the time are over; then shrink that run, if asked for."""
+    """Tries seeds until a run is `invalid` or seeds or time run out, then shrinks that run if requested."""
     import brownout_node
     from brownout.campaign.file import load_campaign
     from brownout.errors import RigError
@@ -196,7 +198,7 @@ def hunt(mutant: Mutant, seeds: Sequence[int], time_limit_s: float, shrink_s: fl
 def hunt_elsewhere(
     mutant: Mutant, changed: bool, seeds: range, time_limit_s: float, shrink_s: float = 0.0, slack_s: float = SLACK_S
 ) -> Hunt:
-    """The hunt in a process whose firmware is a changed copy (or, where not `changed`, one that is as it was)."""
+    """Runs a hunt in a separate process, on a copy of the firmware that has the bug only if `changed`."""
     with tempfile.TemporaryDirectory(prefix="mutant-") as name:
         folder = make_firmware(mutant if changed else None, Path(name))
         words = [seeds.start, seeds.stop - 1, time_limit_s, shrink_s]
@@ -219,7 +221,7 @@ def hunt_elsewhere(
 
 
 def hunt_until_sure(mutant: Mutant, seeds: int, time_limit_s: float, shrink_s: float = 0.0) -> Hunt:
-    """Hunts until a run is `invalid` with the bug, and not with the firmware as it is."""
+    """Hunts until a run is `invalid` with the bug, but not with the unmodified firmware."""
     first, seconds, unknown, alarms = 1, 0.0, 0, 0
     while True:
         result = hunt_elsewhere(mutant, True, range(first, seeds + 1), max(1.0, time_limit_s - seconds))
@@ -245,14 +247,14 @@ def hunt_until_sure(mutant: Mutant, seeds: int, time_limit_s: float, shrink_s: f
 
 
 def rows_of(page: str) -> dict[str, str]:
-    """Mutant -> its line in a page that was written before."""
+    """Returns mutant -> its row in an existing page."""
     return {line.split("`")[1]: line for line in page.splitlines() if line.startswith("| `")}
 
 
 def write_page(mutants: Sequence[Mutant], results: Sequence[Hunt], page: Path = PAGE) -> None:
-    """The catalogue as a table. Mutants that were not hunted this time keep what the page has of them.
+    """Writes the catalogue as a table. Mutants that were not hunted this time keep their existing rows.
 
-    What follows the next heading is written by hand and stays.
+    Everything from the next heading on is written by hand, and is preserved.
     """
     table, heading, rest = (page.read_text(encoding="utf-8") if page.exists() else "").partition("\n## ")
     rows = rows_of(table)

@@ -1,12 +1,11 @@
-"""A night of the swarm: all shipped campaigns in turn that have to be valid, seed after seed, until the time is over.
+"""An overnight swarm search: tries seed after seed of all shipped campaigns that must be valid, until time is up.
 
     python tools/night.py [--hours 8] [--seeds 1000000] [--first 1] [--slice 250] [--jobs 2] [--only demo ..]
                           [--json FILE]
 
-Campaigns take turns at slices of seeds, so that a night that is cut short has tried all of them alike. Prints a line
-for each slice, the command that replays each violation, and the counts at the end; Ctrl-C prints them too. Firmware
-that ends with an error, and an error of brownout itself, count as well. Exits with 1 if there is any. Must not
-judge.
+Campaigns take turns with slices of seeds, so that even a short night covers them evenly. Prints a line for each slice,
+the command that replays each violation, and the totals at the end or on Ctrl-C. Firmware crashes and errors in Brownout
+itself count as violations too. Exits with 1 if there are any. It must leave verdicts to the checkers.
 """
 
 from __future__ import annotations
@@ -61,7 +60,7 @@ class Night:
 
 
 def spend(night: Night, arguments: argparse.Namespace, until: float) -> bool:
-    """Tries seeds until the time is over; False if it was interrupted."""
+    """Tries seeds until time is up. Returns False if interrupted."""
     rig = load_rig("sim")
     last = arguments.first + arguments.seeds - 1
     for first in range(arguments.first, last + 1, arguments.slice):

@@ -1,11 +1,11 @@
-"""Runs the tests of the links' proxy under the oldest Python that pyproject.toml allows: `make oldest`.
+"""Runs the link proxy's tests under the oldest Python that pyproject.toml allows: `make oldest`.
 
     python tools/oldest.py [FOLDER]
 
-What asyncio does with a paused connection changed within Python 3.11, and Debian 12 ships the older way. The Python is
-the distribution's own, in /usr/bin or FOLDER; it gets an environment with only what these tests import. Where there is
-none that is older than the one that runs this, it says so and is done; in CI that is a failure, unless this one is of
-the oldest minor version itself. Must not install anything outside of that environment.
+asyncio's handling of paused connections changed during Python 3.11, and Debian 12 ships the older behaviour. This uses
+the distribution's own Python from /usr/bin or FOLDER, in an environment with only the packages that these tests import.
+If no Python there is older than the current one, it says so and exits. In CI that is a failure, unless the current one
+is itself the oldest supported minor version. It must not install anything outside that environment.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ Version = tuple[int, ...]
 
 
 def allowed() -> Version:
-    """The oldest minor version that the project says it runs on."""
+    """Returns the oldest minor version that the project supports."""
     return tuple(int(part) for part in PROJECT["requires-python"].removeprefix(">=").split("."))
 
 
@@ -50,19 +50,19 @@ def version_of(python: Path) -> Version | None:
 
 
 def oldest(folder: Path, least: Version) -> tuple[Version, Path] | None:
-    """The oldest Python of a folder that is allowed."""
+    """Returns the oldest supported Python in a folder."""
     found = [(version_of(path), path) for path in sorted(folder.glob("python3*")) if NAME.fullmatch(path.name)]
     return min(((version, path) for version, path in found if version is not None and version >= least), default=None)
 
 
 def requirements() -> list[str]:
-    """The packages with the bounds that pyproject.toml sets them."""
+    """Returns the packages with their version bounds from pyproject.toml."""
     lines = [*PROJECT["dependencies"], *PROJECT["optional-dependencies"]["test"]]
     return [line for line in lines if re.split(r"[<>=]", line)[0] in PACKAGES]
 
 
 def install(python: Path, version: Version) -> None:
-    """Make the environment, unless it is there. Its packages come from here: Debian's Python has no pip."""
+    """Creates the environment unless it is up to date. uv installs the packages, as Debian's Python has no pip."""
     wanted = "\n".join([named(version), *requirements()])
     if INSTALLED.exists() and INSTALLED.read_text(encoding="utf-8") == wanted:
         return

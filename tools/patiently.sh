@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs a command that may be silent for long, and says every few seconds that it still works.
+# Runs a command that may be silent for a long time, and prints a sign of life every few seconds.
 #     patiently.sh "installing" pip install --quiet .
 what=$1
 shift

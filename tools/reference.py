@@ -1,12 +1,12 @@
-"""Generates the reference pages in docs/reference, and the tables of other pages, from the rows that the code reads.
+"""Generates the reference pages in docs/reference, and the tables in other pages, from the data that the code uses.
 
     tools/reference.py            write the pages
     tools/reference.py --check    write nothing; exit 1 and name each page that differs from what would be written
 
-Sources: core/schema.py and the protocols beside it (messages, events, journal keys), faults/kinds.py, the shipped
-campaigns, campaign/file.py (listed operations), the power drivers, and the click commands of brownout.cli. Must not
-hold facts of its own: what a page says stands in those rows. A page that people write has its tables between two marks,
-as MARKS makes them; what stands around them is left alone.
+Sources: core/schema.py and the protocols (messages, events, journal keys), faults/kinds.py, the shipped campaigns,
+    campaign/workload.py (listed operations), the power drivers, and the click commands of brownout.cli. This tool must
+    not hold facts of its own: everything on a page comes from those sources. In a hand-written page, only the text
+    between the two MARKS is replaced.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ BOOT_CONDITIONS = ("JOURNAL_VALID", "JOURNAL_MISSING", "JOURNAL_INVALID")
 
 
 def table(head: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
-    """A Markdown table; bars inside of cells are escaped."""
+    """Returns a Markdown table. Vertical bars in cells are escaped."""
     lines = [head, ["---"] * len(head), *rows]
     return "".join("| " + " | ".join(str(cell).replace("|", "\\|") for cell in line) + " |\n" for line in lines)
 
@@ -89,7 +89,7 @@ def schema_page() -> str:
 
 
 def fault_tables() -> str:
-    """A table for each group of kinds, with the keys that each takes."""
+    """Returns a table for each group of fault kinds, with the keys that each kind takes."""
     from brownout.faults import kinds
 
     groups = dict.fromkeys(kind.group for kind in kinds.KINDS.values())
@@ -119,7 +119,7 @@ def _keys(kind: Any) -> str:
 
 
 def configuration_table() -> str:
-    """What a campaign may set of boards' configuration."""
+    """The board settings that a campaign can change."""
     from brownout.campaign.file import BOUNDS, TIMINGS
     from brownout.protocols.registry import lone_config
 
@@ -143,7 +143,7 @@ def campaign_table() -> str:
 
 
 def protocol_table() -> str:
-    """The pages that lie beside protocols, with their headings."""
+    """The protocols' own pages, with their headings."""
     from brownout import resources
 
     pages = [folder / f"{folder.name}.md" for folder in resources.protocol_folders()]
@@ -155,7 +155,7 @@ def protocol_table() -> str:
 
 
 def check_table() -> str:
-    """What each check of WRONG accuses boards of; those of protocols have a page."""
+    """What `invalid` means for each check that defines WRONG. The checks of protocols are on their own pages."""
     from brownout import checkers
     from brownout.protocols.votes import written
 
@@ -168,7 +168,7 @@ def check_table() -> str:
 
 
 def program_tables() -> str:
-    """What a program is told, and what it may answer."""
+    """The inputs that a program receives, and the effects that it can return."""
     from brownout.programs.lines import EFFECTS, INPUTS
 
     return "\n".join(
@@ -178,7 +178,7 @@ def program_tables() -> str:
 
 
 def bug_table() -> str:
-    """The bugs that can be planted into the example, and what finds them."""
+    """The bugs that can be planted in the Raft example, and what finds them."""
     from brownout.protocols.examples import bugs_of
 
     rows = [(code(bug["name"]), bug["what"], bug["found"]) for bug in bugs_of("raft").values()]
@@ -250,7 +250,7 @@ gateway runs them, and the driver parses their output, whatever their exit codes
 
 
 def drivers_page() -> str:
-    """Each driver's own words: the first line of its file, the sample below it, OPTIONS and PROVES."""
+    """Builds the page from each driver's docstring (its first line and the sample below it), OPTIONS and PROVES."""
     from brownout import drivers
     from brownout.labs.bench.owner import udev_rules
     from brownout.rig.outlets import DRIVERS, options_of, proves
@@ -350,7 +350,7 @@ TABLES: dict[str, tuple[str, Callable[[], str]]] = {
 
 
 def with_table(page: str, name: str, made: str) -> str:
-    """Puts a new table between the marks of that name in a page. ValueError if the page has none."""
+    """Replaces the table between the marks with this name. Raises ValueError if the page has no such marks."""
     begin, end = (mark.format(name) for mark in MARKS)
     before, found, rest = page.partition(begin)
     _old, closed, after = rest.partition(end)
@@ -363,7 +363,7 @@ def with_table(page: str, name: str, made: str) -> str:
 
 
 def package_json() -> str:
-    """The same with the files that there are. A protocol's modules come from its folder to where boards have them."""
+    """Returns package.json with the current files. It maps each protocol's modules to their paths on boards."""
     from brownout import resources
 
     files = resources.firmware_files(PACKAGE.parent / "brownout_node")
@@ -373,7 +373,7 @@ def package_json() -> str:
 
 
 def pages() -> dict[Path, str]:
-    """The text of every page that can be made here."""
+    """Returns the text of every generated page, by path."""
     made = {
         DOCS / "reference" / "schema.md": schema_page(),
         DOCS / "reference" / "operations.md": operations_page(),
@@ -387,7 +387,7 @@ def pages() -> dict[Path, str]:
 
 
 def drift() -> list[str]:
-    """A sentence about each page that differs from what would be written now."""
+    """Returns a message for each page that is missing or out of date."""
     wrong = []
     for path, text in pages().items():
         if not path.exists():

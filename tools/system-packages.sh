@@ -1,5 +1,5 @@
 #!/bin/sh
-# Install the Debian packages that carry the named commands, as root only; otherwise say what is missing and what follows.
+# As root, installs the Debian packages for the named commands. Otherwise lists what is missing and the consequences.
 # Each argument is package:command.
 missing=""
 packages=""

@@ -1,5 +1,5 @@
 # mypy: ignore-errors
-"""Virtual time: stands in for MicroPython's `time`, and passes only when somebody waits."""
+"""Virtual time: replaces MicroPython's `time`, and advances only when the program sleeps."""
 
 import time as _real
 

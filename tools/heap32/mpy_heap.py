@@ -1,20 +1,20 @@
-"""Computes what the code in an .mpy file takes of a 32-bit board's heap while its module is loaded.
+"""Computes how much of a 32-bit board's heap the code in an .mpy file uses while its module is loaded.
 
-Code that is frozen into an image lies in flash instead, and all else of a module (functions, classes, globals) takes
-the same heap either way, so this is what freezing saves; names are counted apart, since modules share them. Follows
-MicroPython's own loader: every piece takes whole blocks of 16 bytes. Must not run anything.
+This is what freezing saves: frozen code stays in flash, while the rest of a module (functions, classes, globals) uses
+the same heap either way. Names are counted separately, since modules share them. As in MicroPython's own loader, every
+piece takes whole blocks of 16 bytes. This module must not run any of the code.
 """
 
 from __future__ import annotations
 
 BLOCK = 16
 WORD = 4
-STR, BYTES, INT, TUPLE = 5, 6, 7, 10  # kinds of constants; those below have no data
-LOAD_NAME = 0x11  # how a class's body begins; functions never have it
+STR, BYTES, INT, TUPLE = 5, 6, 7, 10  # kinds of constants; lower numbers have no data
+LOAD_NAME = 0x11  # the first opcode of a class body; functions never use it
 
 
 def code_bytes(data: bytes) -> int:
-    """Bytes of heap that stay taken. ValueError where this is no .mpy file of version 6."""
+    """Returns the heap bytes that stay allocated. Raises ValueError unless this is an .mpy file of version 6."""
     if data[:2] != b"M\x06":
         raise ValueError("not an .mpy file of version 6")
     return _Reader(data).module()
@@ -42,7 +42,7 @@ class _Reader:
         names, constants = self._number(), self._number()
         for _ in range(names):
             size = self._number()
-            if not size & 1:  # odd: one of MicroPython's own
+            if not size & 1:  # odd: a name that is built into MicroPython
                 self._at += (size >> 1) + 1
         taken = _blocks(2 * names + WORD * constants)
         taken += sum(self._constant() for _ in range(constants))
@@ -60,7 +60,7 @@ class _Reader:
         return BLOCK + (_blocks(size + 1) if kind in (STR, BYTES) else BLOCK if kind == INT else 0)
 
     def _code(self, runs_once: bool = False) -> int:
-        """Heap of a function and of those in it. The body of a module or class runs once, and is freed after that."""
+        """Returns the heap of a function and those nested in it. A module or class body is freed after it has run."""
         head = self._number()
         size = head >> 3
         code = self._data[self._at : self._at + size]
@@ -73,7 +73,7 @@ class _Reader:
 
 
 def _start(code: bytes) -> int:
-    """Where a function's instructions begin, behind its prelude."""
+    """Returns the offset of a function's first instruction, after its prelude."""
     at = 0
     while code[at] & 128:  # the signature
         at += 1

@@ -1,10 +1,10 @@
 # mypy: ignore-errors
-"""Runs a board on MicroPython's unix port, whose heap has a limit and is collected whenever it is full, as on a chip.
+"""Runs a board on MicroPython's unix port, whose heap is limited and is collected when full, as on a chip.
 
     micropython -X heapsize=BYTES on_unix.py FOR_MS MODULE ..
 
-The folder that it runs in is the board's file system. The last line that it prints is (heap, most, packets): bytes for
-the firmware, bytes that it took at most, packets that it sent. Anything before that is the board's last words.
+The working directory is the board's file system. The last line of output is (heap, most, packets): the bytes available
+to the firmware, its peak use, and the packets that it sent. Any earlier output is the board's error message.
 """
 
 import gc

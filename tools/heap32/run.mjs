@@ -1,13 +1,13 @@
-// One board on a 32-bit MicroPython: what does the firmware take of the heap?
+// Runs one board on a 32-bit MicroPython, to measure how much heap the firmware uses.
 //
 //     node run.mjs FOLDER FOR_MS MODULE ..
 //
-// FOLDER is what the board has on its file system, with surroundings.mpy, config.json, journal and traffic; the modules
-// are loaded one by one before it starts. Prints one line of JSON: what the board `said` (nothing, as long as it is
-// well), bytes of heap taken by what was `loaded`, once it has `started`, and at `most`, of them by `names`, how many
-// `packets` it sent, and the `modules` that it has loaded. Time is virtual. Must not know what the firmware does.
+// FOLDER is the board's file system, with surroundings.mpy, config.json, journal and traffic. The modules
+// are loaded one by one before it starts. Prints one line of JSON: what the board `said` (nothing unless it failed);
+// heap bytes in use once `loaded`, once `started` and at `most`, and the part used by `names`; the number of
+// `packets` sent; and the loaded `modules`. Time is virtual. This must not depend on what the firmware does.
 //
-// This port's heap has no limit, and is collected only between calls from here: it tells what is taken, not what fits.
+// This port's heap has no limit, and is collected only between calls from here, so it shows usage, not what fits.
 import { readFileSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { loadMicroPython } from "@micropython/micropython-webassembly-pyscript/micropython.mjs";

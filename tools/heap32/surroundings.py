@@ -1,10 +1,11 @@
 # mypy: ignore-errors
 # ruff: noqa: PTH123, SIM115 - runs on MicroPython
-"""Simulates what is around a board, for firmware on MicroPython's unix and WebAssembly ports, in virtual time.
+"""Simulates a board's surroundings in virtual time, for firmware on MicroPython's unix and WebAssembly ports.
 
-These are a flash in a file, and a broker behind a socket. The broker sends the packets of the file `traffic`, each at
-its time: due_ms (4 bytes), size (2), the packet; and acknowledges the board's. The firmware imports this module as
-`socket` and `select`, too. Its own heap is subtracted from results. Must not know what the firmware does.
+It provides a flash in a file, and a broker behind a socket. The broker acknowledges the board's packets, and sends
+those in the file `traffic` when they are due. Each record there is due_ms (4 bytes), size (2) and the packet. The
+firmware also imports this module as `socket` and `select`. The module's own heap is subtracted from the results. It
+must not depend on what the firmware does.
 """
 
 import json
@@ -20,7 +21,7 @@ now_ms = clock.ticks_ms
 
 
 class Region:
-    """The journal's flash, in a file: what it holds is not on the heap."""
+    """The journal's flash, kept in a file so that its contents use no heap."""
 
     def __init__(self):
         self._file = open("journal", "r+b")
@@ -41,7 +42,7 @@ class Region:
 
 
 class Port:
-    """As ports/__init__.py wants it, of a board without a cable."""
+    """The port interface of ports/__init__.py, for a board without a cable."""
 
     name = "esp32"
     memory = None
@@ -119,7 +120,7 @@ class socket:
         return len(data)
 
     def _look(self):
-        # At the head of the next packet; with none left it is due in an hour.
+        # Reads the next packet's header. If there is none, pretends that one is due at the one-hour mark.
         if self._traffic.readinto(self._head) < 6:
             self._head[:] = struct.pack("<IH", 3600000, 0)
 
@@ -147,7 +148,7 @@ class socket:
 
 
 class poll:
-    """Lets the time pass until the socket has a packet: at least a millisecond, so that the clock always goes on."""
+    """Advances time until the socket has a packet, by at least a millisecond so that the clock never stalls."""
 
     stream = None
 

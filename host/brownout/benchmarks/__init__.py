@@ -1,6 +1,6 @@
-"""`brownout benchmark`: the figures that the project holds itself to, each beside what it is compared to, in one run.
+"""`brownout benchmark`: measures the project's performance figures in one run, and shows each beside its target.
 
-A figure that is missed stays in the table. Must not be a test: times depend on the machine.
+A figure that misses its target stays in the table. This must not become a test, because times depend on the machine.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from .workbench import Workbench, machine
 
 Parts = Mapping[str, Callable[[Workbench], list[Figure]]]
 PARTS: Parts = {
-    "heap": heap.measure,  # before the boards that it shares with the decisions have seen any load
+    "heap": heap.measure,  # first: it shares its boards with "decision", and needs them before any load
     "decision": decision.measure,
     "journal": journal.measure,
     "flash": flashing.measure,
@@ -46,7 +46,7 @@ PARTS: Parts = {
     "sim": simulator.measure,
     "chip": chip.measure,
 }
-# Former names, and the parts that measure the same, or what a user notices of it.
+# Former names, each with the part that now measures the same thing or its visible effect.
 FORMER = {
     "publish": "decision",
     "protocols": "decision",
@@ -69,9 +69,10 @@ def main(
     image: Path | None = None,
     beside: Path | None = None,
 ) -> int:
-    """Measure the named parts, or all; print the rows of each as soon as it is over, or with `as_json` one document.
+    """Measures the named parts, or all, and prints each part's rows as it finishes, or one document with `as_json`.
 
-    Returns the exit code: 4 or 70 where a part failed, which costs its own rows alone. status: where progress goes.
+    A part that fails loses only its own rows, and makes the returned exit code 4 or 70. status: the console for
+    progress.
     """
     names = list(dict.fromkeys(name if name in parts else FORMER.get(name, name) for name in names))
     unknown = [name for name in names if name not in parts]
@@ -79,7 +80,7 @@ def main(
         raise UsageError(f"bench: unknown measurement {unknown[0]!r}; allowed: {', '.join(parts)}")
     console, status = console or Console(), status or Console(stderr=True)
     if not console.is_terminal:
-        console.width = WIDE  # a table in a file is not to be folded
+        console.width = WIDE  # do not wrap a table that goes to a file
 
     def progress(what: str, done: int, total: int) -> None:
         if done == 0 and not as_json:
@@ -93,7 +94,7 @@ def main(
             for name in names or parts:
                 try:
                     measured = parts[name](bench)
-                except Exception as error:  # of whatever kind: the others may have taken half an hour
+                except Exception as error:  # any error: keep the other parts, which may have taken half an hour
                     failed[name] = f"{type(error).__name__}: {error}"
                     status.print(Text(f"{name} failed: {failed[name]}", "red"))
                     if not isinstance(error, RigError):
@@ -104,7 +105,7 @@ def main(
                 if not as_json:
                     print_table(measured, "" if figures else on, console)
                 figures += measured
-    finally:  # an interrupt, too, leaves what was measured
+    finally:  # print the results so far after an interrupt too
         if as_json and (figures or failed):
             print(json.dumps(document(figures, on) | ({"failed": failed} if failed else {}), indent=1), flush=True)
     return code if failed else 0

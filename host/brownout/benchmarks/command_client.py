@@ -1,6 +1,6 @@
-"""A client on a blocking socket, without threads: sends one command at a time, and times its answer.
+"""A client on a blocking socket, without threads, that sends one command at a time and times the answer.
 
-Must not hide what is lost: a command that is not answered in time comes back as None.
+It must not hide losses: a command that is not answered in time returns None.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ ANSWER_WITHIN_S = 2.0
 
 
 class CommandClient:
-    """client: its number, which is also the topic of its answers."""
+    """client: the client's number, which is also part of its reply topic."""
 
     def __init__(self, address: tuple[str, int], bed: str, cluster: int, client: int) -> None:
         self._bed = bed
@@ -40,7 +40,7 @@ class CommandClient:
                     return
 
     def ask(self, board: str, operation: int, key: str, value: str | None) -> tuple[float, int, int] | None:
-        """(milliseconds until the answer, its status, its height), or None."""
+        """Returns (milliseconds until the answer, status, height), or None on a time-out."""
         self._requests += 1
         fields = (self._requests, operation, key, value, None)
         message = codec.encode_message(self._cluster, self._client, 0, self._requests, schema.COMMAND, fields)

@@ -1,6 +1,6 @@
-"""Times decisions of five virtual boards, from a client's command to its answer, with each protocol that decides.
+"""Times decisions on five virtual boards, from a client's command to the answer, for each protocol that decides.
 
-The testbeds get commands in turns. Must not leave out what was slow: only lost answers are.
+The testbeds take turns. Slow answers must not be left out; only lost or failed ones are.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def measure(bench: Workbench) -> list[Figure]:
 
 
 def put_to_proposer(operation: int, voters: int) -> Callable[[int, int], Command]:
-    """Commands for the board that proposes the next height: equal weights, so they go round."""
+    """Sends each command to the next height's proposer. With equal weights, proposers simply rotate."""
 
     def command(number: int, height: int) -> Command:
         return f"b{(height + 1) % voters + 1}", operation, f"k{number % KEYS}", VALUE % number
@@ -65,10 +65,10 @@ def put_to_proposer(operation: int, voters: int) -> Callable[[int, int], Command
 
 
 def transfers(boards: int) -> Callable[[int, int], Command]:
-    """Transfers of 1 between accounts of two boards, asked of a third; each pair of accounts in turns both ways."""
+    """Sends transfers of 1 between accounts on two boards to a third board, in each direction in turn."""
 
     def owner(key: str) -> int:
-        return int.from_bytes(hashlib.sha256(key.encode()).digest()[:4], "big") % boards  # as commit_shard.py has it
+        return int.from_bytes(hashlib.sha256(key.encode()).digest()[:4], "big") % boards  # as in commit_shard.py
 
     pairs = []
     for first in range(ACCOUNTS):
@@ -92,9 +92,10 @@ def take_turns(
     warm_up: int,
     within_s: float = math.inf,
 ) -> tuple[dict[str, list[float]], int]:
-    """(milliseconds from command to answer by testbed, answers lost). commands: of a turn and the last height answered.
+    """Sends commands to the testbeds in turn. Returns (latencies in ms by testbed, the number of lost answers).
 
-    within_s: after so long no further turn begins; how many there were shows in the samples.
+    commands: for each testbed, a function of the turn's number and the last answered height.
+    within_s: no new turn begins after this time, so there may be fewer samples than `count`.
     """
     clients = {
         name: CommandClient(testbed.broker_address, testbed.rig.bed, testbed.cluster, 2000 + number)
@@ -108,7 +109,7 @@ def take_turns(
     for number in range(warm_up + count):
         if time.monotonic() > deadline:
             break
-        order.reverse()  # whoever comes second finds warm caches
+        order.reverse()  # the testbed that goes second finds warm caches
         for name in order:
             answer = clients[name].ask(*commands[name](number, heights[name]))
             if answer is None or answer[1] != schema.OK:

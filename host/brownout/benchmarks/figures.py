@@ -1,6 +1,6 @@
-"""A measured figure, what it is compared to and what it has to reach; as a table and as a document.
+"""A measured figure with its baseline and its target, and the output of figures as a table or a document.
 
-Must not measure anything.
+This module must not measure anything.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from ..analysis.distribution import percentile
 
 @dataclass(frozen=True)
 class Sample:
-    """A median and a 99th percentile of n measurements; a figure that is a count or a mean has no percentile."""
+    """The median and 99th percentile of some measurements. A count or a mean has no percentile."""
 
     median: Any
     p99: float | None
@@ -32,7 +32,7 @@ class Sample:
 
 @dataclass(frozen=True)
 class Figure:
-    """One line of the table. `measure` is what is held to the target: "ratio" or "value"."""
+    """One row of the table. `measure` selects what is compared with the target: "ratio" or "value"."""
 
     name: str
     value: float | None  # None: it could not be measured; the note says why
@@ -44,9 +44,9 @@ class Figure:
     compared_value: float | None = None
     compared_p99: float | None = None
     measure: str = "ratio"
-    exact: bool = False  # the target is to be met, not to be stayed below
-    strict: bool = False  # to be stayed below, not at
-    at_least: bool = False  # the target is to be met or passed: the more the better
+    exact: bool = False  # the figure must equal the target
+    strict: bool = False  # the figure must be strictly below the target
+    at_least: bool = False  # the figure must reach or exceed the target
     note: str = ""
 
     @classmethod
@@ -59,10 +59,11 @@ class Figure:
         beside: tuple[str, float | Sequence[float] | None] | None = None,
         **more: Any,
     ) -> Figure:
-        """ours: a figure, or measurements of which the median counts. beside: (what it is compared to, its own).
+        """Builds a figure. The target applies to the ratio if there is a baseline, and otherwise to the value.
 
-        The ratio is held to the target where there is something to compare to, else the value. more: fields that are
-        not to follow from these.
+        ours: a single value, or measurements whose median counts.
+        beside: the baseline, as (name, value or measurements).
+        more: other fields, which override the derived ones.
         """
         mine, other = (
             Sample.of(figure) if isinstance(figure, Sequence) else Sample(figure, None, 1)
@@ -105,7 +106,7 @@ class Figure:
 def side_by_side(
     name: str, ours: Sequence[float], theirs: Sequence[float], *, unit: str, compared_to: str, target: float, note: str
 ) -> Figure:
-    """The ratio of two medians, of samples that were taken in turns."""
+    """Returns the ratio of the medians of two samples that were taken alternately."""
     return Figure.of(name, ours, unit, target, (compared_to, theirs), note=note)
 
 
@@ -121,7 +122,7 @@ def _number(value: float | None, unit: str = "") -> str:
 
 
 def print_table(figures: Sequence[Figure], machine: str, console: Console) -> None:
-    """machine: empty where it has been said already."""
+    """machine: the description for the title; empty if it has been printed already."""
     title = Text(f"brownout benchmark · {machine}") if machine else None
     table = Table(title=title, title_justify="left", expand=False)
     for heading, justify in (

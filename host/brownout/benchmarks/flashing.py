@@ -1,6 +1,6 @@
-"""Times the flashing of twenty boards, beside twenty times the CPU time of one, shared by the cores.
+"""Times flashing twenty boards, compared with twenty times one board's CPU time divided by the number of cores.
 
-Boards are left at their prompts: their start is not part of flashing. Must not measure the building of the firmware.
+Boards are left at their prompts, since booting is not part of flashing. The firmware build must not be counted.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def measure(bench: Workbench) -> list[Figure]:
     for turn in range(TURNS):
         bench.progress("flashing 20 boards", turn, TURNS)
         lab = bench.lab(*names, "alone")
-        flashed_s(lab, ["alone"], model, firmware)  # warms up what is loaded once in this process
+        flashed_s(lab, ["alone"], model, firmware)  # warm-up: loads what this process needs only once
         lab.close()
         lab = bench.lab(*names, "alone")
         before = tree_cpu_s(os.getpid())
@@ -56,7 +56,7 @@ def measure(bench: Workbench) -> list[Figure]:
 
 
 def flashed_s(lab: VirtualLab | BenchLab, boards: Sequence[str], model: Model, firmware: Firmware) -> float:
-    """Seconds that it takes; the boards are left at their prompts."""
+    """Flashes the boards, leaves them at their prompts, and returns the seconds that it took."""
     targets = [
         FlashTarget(name, lab.serial_port(name), model, firmware, configuration(number, name))
         for number, name in enumerate(boards, 1)

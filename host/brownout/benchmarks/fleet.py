@@ -1,4 +1,4 @@
-"""Runs fifty boards on this machine, and measures how late their ticks are: whether it keeps up with them."""
+"""Runs fifty boards on this machine and measures how late their ticks are, to see whether it keeps up."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ BOARDS = 50
 IDLE_S = 12.0
 REPORTS_WITHIN_S = 60.0
 MOST_LATE_MS = 20.0
-BOUNDS_MS = (1, 5, 20, 100)  # of the boards' histogram of late ticks
+BOUNDS_MS = (1, 5, 20, 100)  # the buckets of the boards' histogram of late ticks
 LATE_FIELDS = ("late_1ms", "late_5ms", "late_20ms", "late_100ms", "late_more")
 
 
 def measure(bench: Workbench) -> list[Figure]:
-    """Lateness of the ticks between two reports of every board, the boards gossiping and probing meanwhile."""
+    """Measures tick lateness between two reports from every board, while the boards gossip and probe."""
     testbed = bench.testbed("fleet", BOARDS, voters=VOTERS, timing={"gossip_period_ms": 200, "gossip_fanout": 2})
     try:
         before = _reports(testbed)
-        testbed.watch.wait(lambda: False, IDLE_S)  # nothing ends it: this is the time that is measured
+        testbed.watch.wait(lambda: False, IDLE_S)  # waits out the whole measurement period
         after = _reports(testbed)
     finally:
         bench.close_testbed("fleet")
@@ -36,7 +36,7 @@ def measure(bench: Workbench) -> list[Figure]:
 
 
 def _reports(testbed: Testbed) -> dict[str, dict[str, int]]:
-    """The newest METRICS of every board. Raises RigError when a board sends none."""
+    """Returns the newest METRICS event of every board. Raises RigError if a board sends none."""
     deadline = time.monotonic() + REPORTS_WITHIN_S
     while True:
         newest = {event.board: dict(event.fields) for event in testbed.telemetry.events() if event.kind == "metrics"}
@@ -49,7 +49,7 @@ def _reports(testbed: Testbed) -> dict[str, dict[str, int]]:
 
 
 def _bound(counts: Sequence[int], share: float, worst: int) -> float:
-    """The least bound of the histogram below which that share of the ticks lies."""
+    """Returns the lowest bucket bound that covers this share of the ticks."""
     seen = 0
     for bound, count in zip((*BOUNDS_MS, worst), counts, strict=True):
         seen += count

@@ -1,7 +1,7 @@
-"""Times a bench: a power command by SSH, how far a cut of all boards spreads, and how long they take to be flashed.
+"""Times a bench: a power command over SSH, the spread of a power cut across all boards, and flashing them.
 
-On a bench of namespaces with twenty boards on four gateways, made for it (root). Its serial ports take a UART's bytes a
-second, as those of real boards do. Must not count the building of the firmware.
+It builds a bench of network namespaces with twenty boards on four gateways, which needs root. Its serial ports are
+limited to a UART's speed, like those of real boards. The firmware build must not be counted.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ CUTS = 5
 COMMAND = ("uhubctl", "-N", "-l", "1-1", "-p", "1")
 MOST_COMMAND_MS, MOST_SPREAD_MS, MOST_TIMES = 20.0, 250.0, 3.0
 PACED_LIKE = "esp32"
-BITS_A_BYTE = 10  # of a UART: a start bit, eight of data, a stop bit
+BITS_A_BYTE = 10  # on a UART: a start bit, eight data bits and a stop bit
 
 
 def measure(bench: Workbench) -> list[Figure]:
@@ -48,7 +48,7 @@ def measure(bench: Workbench) -> list[Figure]:
 
 
 def _flashing(lab: BenchLab, boards: list[str]) -> Figure:
-    """Twenty boards at once beside one: whether they wait for each other."""
+    """Compares flashing twenty boards at once with flashing one, to show whether they wait for each other."""
     real = load_model(PACED_LIKE)
     like = {name: getattr(real, name) for name in ("block_bytes", "window_bytes", "baud_rate")}
     model = dataclasses.replace(load_model("virtual"), **like)

@@ -1,6 +1,6 @@
-"""Measures the firmware's heap after boot, code included, for the default protocols on virtual boards.
+"""Measures the firmware's heap after boot, including code, with the default protocols on virtual boards.
 
-`make heap` finds what 32-bit boards need. Must not count garbage: boards collect before they report.
+`make heap` measures what 32-bit boards need. Garbage must not be counted, so boards collect it before they report.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ REPORT_WITHIN_S = 20.0
 
 
 def measure(bench: Workbench) -> list[Figure]:
-    """The largest heap that boards tell in their first reports."""
+    """Returns the largest heap use in the boards' first reports."""
     testbed = vote_testbed(bench)
     used = []
     for board in testbed.names:

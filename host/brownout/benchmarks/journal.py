@@ -1,6 +1,6 @@
-"""Counts what a durable write costs a board's flash: page programs, and erases, which wear it out.
+"""Counts the flash operations per durable write: page programs, and erases, which wear the flash out.
 
-Five simulated boards write to the firmware's journal under load. Must not count what formatting costs.
+Five simulated boards write to the firmware's journal under load. Formatting must not be counted.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Makes a run as long as wanted, by repeating a simulated one, each time later.
+"""Builds a run of any length by repeating a simulated run, shifted in time.
 
-Counters go on where the last repetition ended: boots, heights, requests, stamps, incarnations, numbers of updates. Each
-repetition has keys of its own, so that no read finds older values. So it is judged as one long run, and is valid if the
-first was. Must not measure anything.
+Counters continue from the previous repetition: boots, heights, requests, stamps, incarnations and update numbers. Each
+repetition has its own keys, so that no read sees older values. The result is checked as one long run, and is valid if
+the original was. This module must not measure anything.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ TIMES = ("time_ns", "at_ns", "planned_ns")
 
 
 def told_again(run: Path, folder: Path, events: int) -> Path:
-    """Writes a folder with at least so many events, by repeating those of `run`, with its operations and faults."""
+    """Writes a run folder with at least `events` events, by repeating the events, operations and faults of `run`."""
     folder.mkdir()
     manifest, plan = read_document(run, MANIFEST), read_document(run, PLAN)
     span_ns = int(manifest["ended_ns"])
@@ -65,7 +65,7 @@ def _later(fault: dict[str, Any], turn: int, span_ns: int) -> dict[str, Any]:
 
 
 def _events(tables: duckdb.DuckDBPyConnection, folder: Path, times: int, span_ns: int, steps: dict[str, int]) -> None:
-    """Replaces counters within the JSON text, since parsing several thousand bytes a row takes longer."""
+    """Repeats the events. Replaces counters in the JSON text, since parsing thousands of bytes a row is slower."""
     tables.execute(
         "CREATE TEMP TABLE counted AS SELECT *, CAST(fields AS VARCHAR) AS text, max(boot) OVER (PARTITION BY board)"
         " AS boots FROM told"
@@ -92,7 +92,7 @@ def _events(tables: duckdb.DuckDBPyConnection, folder: Path, times: int, span_ns
 
 
 def _lines(source: Path, target: Path, times: int, span_ns: int, steps: dict[str, int]) -> None:
-    """Repeats operations or faults, each time with other names."""
+    """Repeats operations or faults, with new ids and keys each time."""
     lines = [json.loads(line) for line in source.read_text(encoding="utf-8").splitlines()]
     with target.open("w", encoding="utf-8") as file:
         for turn in range(times):
@@ -106,6 +106,6 @@ def _lines(source: Path, target: Path, times: int, span_ns: int, steps: dict[str
                     late["id"] = f"{line['id']}-{turn}"
                 if "key" in line:
                     late["key"] = f"{line['key']}.{turn}"
-                if line.get("height"):  # 0: it was not decided at any
+                if line.get("height"):  # 0: it was never decided
                     late["height"] = line["height"] + turn * steps["heights"]
                 file.write(json.dumps({**line, **late}) + "\n")

@@ -56,7 +56,7 @@ def measure(bench: Workbench) -> list[Figure]:
 
 
 def _figures(found: dict[str, Any]) -> list[Figure]:
-    """Of the long run."""
+    """Returns the figures for the long run."""
     note = f"{found['events']:,} events; analysis {found['analysis_s']:.1f} s, report {found['report_s']:.1f} s"
     took_s = found["analysis_s"] + found["report_s"]
     return [

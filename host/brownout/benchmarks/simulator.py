@@ -1,6 +1,7 @@
-"""Measures the simulator: how many times faster than real time boards run, and how many seeds a search tries a second.
+"""Measures the simulator: how much faster than real time boards run, and how many seeds per second a search tries.
 
-Times are the processor's. `--beside` searches the same seeds with another commit of this repository.
+Times are CPU times, except in the comparison of one process with two. `--beside` searches the same seeds with another
+commit of this repository.
 """
 
 from __future__ import annotations
@@ -25,8 +26,8 @@ IDLE_S = 60.0
 TURNS = 3
 SEEDS = 100
 SEARCHED = "split-brain"
-FASTER = 2.75  # than the preview
-# Names modules as the preview did: later commits keep those names.
+FASTER = 2.75  # the target, as a multiple of the preview release's speed
+# Uses the preview release's module names, which later commits still accept.
 PROGRAM = """
 import sys, time, warnings
 warnings.simplefilter("ignore")
@@ -70,7 +71,7 @@ def _idle(rig: Rig, boards: int, target: float) -> Figure:
 
 
 def _search(rig: Rig) -> Figure:
-    """The same seeds with one process and with two, in turns, by the clock."""
+    """Searches the same seeds with one process and with two, alternately, and times them by the wall clock."""
     campaign = load_campaign(SEARCHED)
     speeds: dict[int, list[float]] = {1: [], 2: []}
     for turn in range(TURNS):
@@ -92,7 +93,7 @@ def _beside(folder: Path) -> Figure:
 
 
 def _searched(paths: list[Path]) -> float:
-    """Seeds a second of processor time, with the modules of a checkout."""
+    """Returns seeds per second of CPU time, using the modules of a checkout."""
     environment = os.environ | {"PYTHONPATH": os.pathsep.join(map(str, paths)), "PYTHONDONTWRITEBYTECODE": "1"}
     command = [sys.executable, "-c", PROGRAM, SEARCHED, str(SEEDS)]
     done = subprocess.run(command, env=environment, capture_output=True, encoding="utf-8", check=False)

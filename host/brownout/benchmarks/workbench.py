@@ -1,6 +1,6 @@
-"""What benchmarks share: a temporary folder, labs, testbeds, and a measure of processor time.
+"""Shared support for benchmarks: a temporary folder, labs, testbeds and CPU time accounting.
 
-Must not take measurements itself, or leave a process behind.
+It must not run benchmarks itself, or leave a process behind.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from ..rig.file import PlannedBoard, Rig, load_rig, read_rig
 HEAP = "224k"
 VOTERS = 5
 SEED = 1
-GATEWAYS = 4  # of a bench of namespaces
+GATEWAYS = 4  # in a bench of namespaces
 
 
 def known(settings: dict[str, Any]) -> dict[str, Any]:
@@ -32,7 +32,7 @@ def known(settings: dict[str, Any]) -> dict[str, Any]:
 
 
 def in_own_process(script: str, path: Path, within_s: float) -> dict[str, Any]:
-    """Runs a script on a file in a process of its own, so that its time and memory count alone. Returns its JSON."""
+    """Runs a script on a file in a separate process, to isolate its time and memory use. Returns its JSON output."""
     words = [sys.executable, "-c", script, str(path)]
     done = subprocess.run(words, capture_output=True, encoding="utf-8", errors="replace", timeout=within_s, check=True)
     found: dict[str, Any] = json.loads(done.stdout)
@@ -40,13 +40,13 @@ def in_own_process(script: str, path: Path, within_s: float) -> dict[str, Any]:
 
 
 class Workbench:
-    """A context manager: everything that it started ends with it."""
+    """A context manager that stops everything it started when it exits."""
 
     def __init__(
         self, progress: Progress, histories: Path | None = None, image: Path | None = None, beside: Path | None = None
     ) -> None:
         self.progress = progress
-        self.image = image  # of MicroPython, for emulated chips
+        self.image = image  # a MicroPython image, for emulated chips
         self.histories = histories  # a folder with porcupine's histories
         self.beside = beside  # a checkout of another commit
         self._stack = ExitStack()
@@ -60,7 +60,7 @@ class Workbench:
         self._stack.close()
 
     def lab(self, *boards: str) -> VirtualLab:
-        """A lab of boards that are not flashed."""
+        """Starts a lab whose boards are not flashed yet."""
         folder = Path(tempfile.mkdtemp(dir=self.folder))
         lab = VirtualLab.start(folder, LabOptions(boards=boards, local_gateway=True))
         self._stack.callback(lab.close)
@@ -79,7 +79,7 @@ class Workbench:
         recorded: bool = False,
         kind: type[Testbed] = Testbed,
     ) -> Testbed:
-        """A testbed of virtual boards that is not up yet."""
+        """Creates a testbed of virtual boards without starting it."""
         folder = self.folder / name
         while folder.exists():  # left by a testbed that failed to start
             folder = folder.with_name(f"{folder.name}-again")
@@ -101,7 +101,7 @@ class Workbench:
         )
 
     def testbed(self, name: str, boards: int, **options: Any) -> Testbed:
-        """A testbed that is up, and stays so until `close_testbed` or the end. The same name gives the same testbed."""
+        """Returns the testbed with this name, starting it if necessary. It runs until `close_testbed` or the end."""
         if name not in self._testbeds:
             self._testbeds[name] = self.make_testbed(name, boards, **options).__enter__()
             self._stack.callback(self.close_testbed, name)
@@ -115,7 +115,7 @@ class Workbench:
     def close_testbeds(self) -> None:
         """Closes all testbeds after a failure, so that the next benchmark starts with new ones."""
         for name in list(self._testbeds):
-            with suppress(Exception):  # it may be what failed
+            with suppress(Exception):  # this testbed may be the one that failed
                 self.close_testbed(name)
 
 
@@ -135,7 +135,7 @@ def namespace_bench(boards: Sequence[str], gateways: int, **options: Any) -> Ite
 
 
 def _processes() -> dict[int, tuple[int, float]]:
-    """pid -> (parent, seconds of CPU of it and of its children that have ended), of every process that can be read."""
+    """Returns pid -> (parent, CPU seconds of the process and its exited children) for every readable process."""
     ticks = os.sysconf("SC_CLK_TCK")
     found = {}
     for entry in Path("/proc").iterdir():
@@ -143,7 +143,7 @@ def _processes() -> dict[int, tuple[int, float]]:
             try:
                 fields = (entry / "stat").read_text(encoding="utf-8").rpartition(")")[2].split()
             except OSError:
-                continue  # it ended meanwhile
+                continue  # it has exited meanwhile
             found[int(entry.name)] = int(fields[1]), sum(map(int, fields[11:15])) / ticks
     return found
 
@@ -160,6 +160,6 @@ def tree_cpu_s(root: int) -> float:
 
 
 def machine() -> str:
-    """What the figures were measured on; a busy machine makes all times longer."""
+    """Describes the machine and its load, since a busy machine makes all times longer."""
     load = os.getloadavg()[0]
     return f"{os.cpu_count()} cores, load average {load:.1f}, CPython {sys.version.split()[0]}"
