@@ -1,6 +1,6 @@
-"""The command line: one module a noun. Maps every foreseeable failure to a message and an exit code.
+"""The command line, with one module per noun. Maps every foreseeable failure to a message and an exit code.
 
-0 valid or done, 1 invalid, 2 usage or configuration, 3 unknown, 4 rig failure, 70 internal error, 130
+Exit codes: 0 valid or done, 1 invalid, 2 usage or configuration, 3 unknown, 4 rig failure, 70 internal error, 130
 interrupted. Must not do any work: commands import what they need when they run, so that `brownout --help` is instant.
 """
 
@@ -27,7 +27,7 @@ from .printing import say
 from .terminal import outlived
 
 USAGE, RIG_FAILURE, MISTAKE, INTERRUPTED, CLOSED_PIPE = 2, 4, 70, 130, 141
-DUCKDB_INTERRUPTED = "Query interrupted"  # a RuntimeError in the place of KeyboardInterrupt
+DUCKDB_INTERRUPTED = "Query interrupted"  # DuckDB raises this RuntimeError instead of KeyboardInterrupt
 
 CODES = (
     "`brownout COMMAND --help` shows examples, and `brownout --version` the version. Exit codes: 0 valid or done, 1 "
@@ -37,12 +37,12 @@ CODES = (
 
 
 class Ended(Exception):
-    """Carries its cause, a Ctrl-C or a closed pipe, past click."""
+    """Wraps a Ctrl-C or a closed pipe (its `__cause__`) so that click does not handle it."""
 
 
 @contextmanager
 def _ended() -> Iterator[None]:
-    """Hides Ctrl-C and closed pipes from click, which would exit with 1: that says that a run violated something."""
+    """Hides Ctrl-C and closed pipes from click, which would exit with 1, the code for an invalid run."""
     try:
         yield
     except (BrokenPipeError, KeyboardInterrupt) as error:
@@ -69,14 +69,14 @@ PLACES = {_name(place): place for place in " ".join((*SECTIONS.values(), HIDDEN)
 
 
 class Commands(click.Group):
-    """All commands, each loaded when it is asked for: all of them together take longer than most do their work.
+    """Loads each command on demand, because importing all of them takes longer than most commands run.
 
-    Help is printed while the context is made.
+    Click prints help while it creates the context, so `make_context` must handle a closed pipe too.
     """
 
     @property
     def commands(self) -> MutableMapping[str, click.Command]:
-        """Name -> command; loads all."""
+        """All commands by name. Reading this loads every command."""
         for name in PLACES:
             self._load(name)
         return self._loaded
@@ -120,7 +120,7 @@ class Commands(click.Group):
                 return run_with(wanted.firmware, context.obj)
 
     def format_options(self, context: click.Context, formatter: click.HelpFormatter) -> None:
-        """The two options are in the text below."""
+        """Lists the commands by section. --help and --version are left out, because the epilog mentions them."""
         sections = {
             heading: [self._load(_name(place)) for place in places.split()] for heading, places in SECTIONS.items()
         }
@@ -136,12 +136,12 @@ def brownout() -> None:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run one command; its exit code. The console script `brownout`."""
+    """Runs one command and returns its exit code. This is the entry point of the `brownout` script."""
     try:
         Path.home()
-    except RuntimeError:  # a user who is a number without a name, and no HOME: Docker says / for those
+    except RuntimeError:  # a numeric user ID without a name or HOME; Docker uses / in that case
         os.environ["HOME"] = "/"
-    # Answered like Ctrl-C: the rig is healed, and what was seen is kept.
+    # Handle these signals like Ctrl-C: heal the rig and keep what has been recorded.
     before = {signal.SIGTERM: signal.signal(signal.SIGTERM, _terminate)}
     if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # nohup
         before[signal.SIGHUP] = signal.signal(signal.SIGHUP, _interrupt)
@@ -164,7 +164,7 @@ def _carry_out(arguments: Sequence[str] | None) -> int:
     except (Ended, KeyboardInterrupt, click.Abort) as ending:
         if isinstance(ending.__cause__, BrokenPipeError):
             return _closed_pipe()
-        told = str(ending.__cause__ or ending)  # an interrupt may say what is left
+        told = str(ending.__cause__ or ending)  # an interrupt may carry a message about what is left
         _say(f"interrupted; {told}" if told else "interrupted", before="\n")
         return INTERRUPTED
     except click.ClickException as error:
@@ -189,7 +189,7 @@ def _carry_out(arguments: Sequence[str] | None) -> int:
         if (place := broken_at(error)) is not None:
             _say(f"error: --firmware: {place}: {type(error).__name__}: {error}")
             return USAGE
-        from ..protocols.registry import blamed  # which imports the firmware
+        from ..protocols.registry import blamed  # late, because it imports the firmware
 
         if (place := blamed(error)) is not None:
             _say(f"error: {place}: {type(error).__name__}: {error}")
@@ -202,7 +202,7 @@ def _carry_out(arguments: Sequence[str] | None) -> int:
         if str(error) == DUCKDB_INTERRUPTED:
             _say("interrupted", before="\n")
             return INTERRUPTED
-        # Python's own exit code would be 1, which says that a run violated something.
+        # Python's default exit code is 1, which would mean an invalid run.
         say(traceback.format_exc(), err=True, end="")
         _say("this is a bug in brownout, not a verdict")
         return MISTAKE
@@ -226,7 +226,7 @@ def _terminate(_number: int, _frame: FrameType | None) -> None:
 
 
 def _closed_pipe() -> int:
-    """Whoever read our output has gone; keep Python from complaining about it at exit. Not 0: a verdict may be lost."""
+    """Keeps Python from complaining about a closed stdout at exit. The code is not 0, as a verdict may be lost."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     return CLOSED_PIPE
 

@@ -1,4 +1,4 @@
-"""brownout backup, brownout restore: save and restore the boards of a kept lab."""
+"""brownout backup, brownout restore: save and restore the boards of a persistent lab."""
 
 from __future__ import annotations
 

@@ -43,5 +43,5 @@ def benchmark(
     return main(list(names), as_json, out(), out(err=True), histories=histories, image=image, beside=beside)
 
 
-bench = copy.copy(benchmark)  # its former name; a bench is now a table of boards alone
+bench = copy.copy(benchmark)  # the former name; "bench" now only means a set of real boards
 bench.name, bench.hidden = "bench", True

@@ -1,4 +1,4 @@
-"""brownout calibrate: fits the simulator's times to those of a run on boards."""
+"""brownout calibrate: fits the simulator's timing to a run on boards."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""What commands share: the --rig and --json options, documents on standard output, progress on standard error.
+"""Options, argument types and helpers that several commands share, such as --rig and --json.
 
-Standard output carries results alone, so that `--json` can be piped. Must not know what any command does.
+Standard output carries only results, so that `--json` can be piped. Must not know what any command does.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ PATH = click.Path(path_type=Path)
 
 
 class RunPath(click.Path):
-    """The folder of a run. `latest`, or a folder that holds runs, stands for the newest of them."""
+    """The folder of a run. `latest`, or a folder that contains runs, means the newest run."""
 
     name = "run"
 
@@ -47,7 +47,7 @@ class RunPath(click.Path):
         return path
 
 
-# RUN, of commands that look at one run: the newest if it is left out.
+# The RUN argument of commands that read one run. It defaults to the newest run.
 run_argument = click.argument("run", type=RunPath(path_type=Path), default="latest")
 NEW_FILE = click.Path(path_type=Path, dir_okay=False)
 FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
@@ -57,7 +57,7 @@ force_option = click.option(
     "--force", is_flag=True, help="Continue even if a budget of the bench ([safety]) is exhausted."
 )
 UNSWITCHED = "nothing switches the boards' power: each takes an `outlet` of a [power.NAME] (docs/boards.md)"
-RIG, PLAIN = "brownout rig", "brownout plain"  # in a context's `meta`
+RIG, PLAIN = "brownout rig", "brownout plain"  # keys of click's `Context.meta`
 
 
 def _keep_plain(context: click.Context, _parameter: click.Parameter, plain: bool) -> None:
@@ -78,7 +78,7 @@ def _complete(shipped: Callable[[], Iterable[str]], incomplete: str) -> list[Com
     from click.shell_completion import CompletionItem
 
     names = [CompletionItem(name) for name in shipped() if name.startswith(incomplete)]
-    return [CompletionItem(incomplete, type="file"), *names]  # bash forgets what came before a file
+    return [CompletionItem(incomplete, type="file"), *names]  # bash discards any completions listed before a file
 
 
 def complete_rigs(_context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
@@ -114,12 +114,12 @@ class Time(click.ParamType):
 
 
 def names_in(text: str) -> tuple[str, ...]:
-    """Of boards, parted by commas."""
+    """Splits a comma-separated list of board names."""
     return tuple(name for name in text.split(",") if name)
 
 
 def duration_of(text: str, option: str = "--time-limit") -> float:
-    """Seconds, more than none."""
+    """Parses a time such as 90s into seconds, and rejects zero."""
     from ..errors import UsageError
 
     limit_s = seconds_of(option, text)
@@ -129,7 +129,7 @@ def duration_of(text: str, option: str = "--time-limit") -> float:
 
 
 def seconds_of(option: str, text: str) -> float:
-    """Of a time such as 90s that an option was given."""
+    """Parses an option's value, such as 90s, into seconds."""
     from ..document import parse_time
     from ..errors import UsageError
 
@@ -159,7 +159,7 @@ _rig_option = partial(click.option, "--rig", "rig_name", shell_complete=complete
 
 
 def rig_option(default: str) -> Callable[[Command], Command]:
-    """--rig, with the rig that a command is usually for."""
+    """The --rig option. `default` is the rig that the command is most often used with."""
     told = "A shipped rig's name, or a rig file."
     return _rig_option(default=default, show_default=True, callback=_chosen_rig, help=told)
 
@@ -173,27 +173,30 @@ boards_argument = click.argument("boards", nargs=-1)
 
 
 def together(*options: Callable[[Any], Any]) -> Callable[[Command], Command]:
-    """Several options as one decorator."""
+    """Combines several options into one decorator."""
     return lambda command: reduce(lambda inner, option: option(inner), reversed(options), command)
 
 
 def on_boards(group: click.Group, *own: Callable[[Any], Any], last: Iterable[Callable[[Any], Any]] = ()) -> Any:
-    """Makes a command of a group that is about BOARDS. own, last: its own options, before and after the common ones."""
+    """Returns a decorator that adds a command with a BOARDS argument to `group`.
+
+    own, last: the command's own options, listed before and after the common ones.
+    """
 
     options = together(boards_argument, *own, where_option, rig_option("lab"), json_option, *last)
     return lambda function: group.command()(options(function))
 
 
 def somebody(boards: Iterable[str | None], where: str | None) -> None:
-    """Refuses a command without boards, before anything else is checked."""
+    """Rejects a command that selects no boards, before anything else is checked."""
     if where is None and not any(boards):
         raise click.UsageError("Missing argument 'BOARDS...'; or say which by --where.")
 
 
 def chosen_boards(rig: Rig, boards: tuple[str, ...], where: str | None, everybody: Iterable[str]) -> list[str]:
-    """The named boards, or `everybody`, of which --where may leave only some.
+    """Returns the named boards, or `everybody` if none or `all` is named, filtered by --where.
 
-    UsageError where none is left.
+    Raises UsageError if --where matches none of them.
     """
     from ..errors import UsageError
 
@@ -209,9 +212,9 @@ def chosen_boards(rig: Rig, boards: tuple[str, ...], where: str | None, everybod
 
 
 def bench_option(*, optional: bool = False) -> Callable[[Command], Command]:
-    """--rig, for commands about real boards: the one rig file of this folder unless another is named.
+    """The --rig option for commands about real boards. It defaults to the only rig file in the current folder.
 
-    optional: a folder without one gives None.
+    optional: the value is None, instead of an error, if the folder has no rig file.
     """
 
     def named(context: click.Context, parameter: click.Parameter, option: str | None) -> str | None:
@@ -222,7 +225,7 @@ def bench_option(*, optional: bool = False) -> Callable[[Command], Command]:
 
 
 def rig_files_here() -> list[str]:
-    """The files of this folder that have boards."""
+    """Returns the TOML files in the current folder that list boards."""
     from ..document import read_document
     from ..errors import UsageError
 
@@ -235,7 +238,7 @@ def rig_files_here() -> list[str]:
 
 
 def rig_file_here() -> str:
-    """The one file of this folder that has boards. UsageError where there is none, or more."""
+    """Returns the only rig file in the current folder. Raises UsageError if there is none, or more than one."""
     from ..errors import UsageError
 
     found = rig_files_here()
@@ -247,14 +250,15 @@ def rig_file_here() -> str:
 
 
 def at_work() -> str:
-    """The command's name, for others who want the same rig meanwhile."""
+    """Returns the running command's name, which is shown to anyone else who tries to use the rig."""
     return click.get_current_context().command_path
 
 
 def open_for_work(rig_name: str, force: bool = False, *, reads: bool = False) -> OpenRig:
     """Opens a rig for switching by hand; use as a context manager.
 
-    force: ignore its budgets. reads: only look at it, which works while a run has it.
+    force: ignore the rig's budgets.
+    reads: open it read-only, which also works while a run is using it.
     """
     from ..labs.open_rig import OpenRig
     from ..rig.file import load_rig
@@ -263,7 +267,7 @@ def open_for_work(rig_name: str, force: bool = False, *, reads: bool = False) ->
 
 
 def parse_seeds(text: str) -> tuple[int, int]:
-    """The first and the last of A..B or A-B."""
+    """Parses A..B or A-B into the first and the last seed."""
     from ..errors import UsageError
 
     match = re.fullmatch(r"([0-9]{1,18})(?:(?:\.\.|-)([0-9]{1,18}))?", text)

@@ -1,4 +1,4 @@
-"""brownout compare: tells whether a change moved a metric, and how far."""
+"""brownout compare: shows whether a change affected a metric, and by how much."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def compare(runs: tuple[Path, ...], by: str, page: Path | None, as_json: bool) -
 
 
 def _listed(runs: Iterable[Path]) -> list[Path]:
-    """The runs, with those that a folder of runs holds in its place, the oldest first."""
+    """Expands each folder of runs into the runs that it contains, oldest first."""
     from ..history.runs import folders
 
     found: list[Path] = []

@@ -1,4 +1,4 @@
-"""brownout completion: the Tab key completes commands, options, campaigns and rigs. click writes the scripts."""
+"""brownout completion: Tab completion for commands, options, campaigns and rigs. Click generates the scripts."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from ..errors import UsageError
 from .printing import say
 
 SHELLS = ("bash", "zsh", "fish")
-ASKED_BY = "_BROWNOUT_COMPLETE"  # the variable by which click knows that a shell asks
-# `compdef` is there only once zsh's own completion has been begun.
+ASKED_BY = "_BROWNOUT_COMPLETE"  # the environment variable that asks click for completions
+# `compdef` exists only after zsh's completion system has been initialised.
 BEGIN_ZSH = "(( $+functions[compdef] )) || { autoload -Uz compinit && compinit }\n"
 
 
@@ -47,7 +47,7 @@ def script(command: click.Command, shell: str) -> str:
 
 
 def install(shell: str, text: str) -> list[Path]:
-    """Returns the written files. Start-up files load the script for bash and zsh; fish finds it by itself."""
+    """Installs the script and returns the files written. bash and zsh need a line in their rc file; fish does not."""
     home = Path.home()
     if shell == "fish":
         config = Path(os.environ.get("XDG_CONFIG_HOME") or home / ".config")

@@ -36,7 +36,7 @@ def console(board: str | None, program: str | None, stay: bool, rig_name: str, w
     if others:
         raise UsageError(f"one board has a console at a time; say which: {', '.join((board, *others))}")
     kind = kind_of(rig)
-    # A plain console takes only the port, not the rig, so that power can be switched meanwhile.
+    # An interactive console locks only the port, not the rig, so that power can still be switched.
     with nullcontext() if program is None else kind.alone(at_work()):
         try:
             with kind.port(board) as port:
@@ -51,7 +51,7 @@ def console(board: str | None, program: str | None, stay: bool, rig_name: str, w
 
 
 def state(board: str, text: bytes, payloads: list[bytes]) -> str:
-    """Describes a board by the events that came over its cable: its uptime, and the newest ones."""
+    """Describes a board from the events received over its cable: its uptime and its latest events."""
     from brownout_node.transport import serial
 
     from ..wire.events import EventError, decode_events

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from ..search.explore import Found
 
 MISTAKE = 70
-WIDTH, HEIGHT = 60, 6  # of a curve
+WIDTH, HEIGHT = 60, 6  # size of the plotted curve, in characters
 
 
 @click.command()
@@ -96,16 +96,16 @@ def explore(
 
 
 def seeds_until(first: int, last: int, given: bool, limit_s: float | None) -> Iterable[int]:
-    """The seeds to try: on and on where only a time was given."""
+    """Returns the seeds to try: an endless sequence if there is a time limit but no --seeds."""
     return range(first, last + 1) if given or limit_s is None else itertools.count(first)
 
 
-# Searches that were options of `explore`: its flag -> the command that does the same.
+# Former options of `explore` -> the command that replaces each.
 FORMERLY = {"--exhaustive": "exhaustive", "--sag": "sag", "--power-cuts": "power-cuts"}
 
 
 def command_for(words: list[str]) -> list[str]:
-    """What to carry out for `explore` and these words behind it."""
+    """Returns the command line to run for `explore WORDS`, translating former options into their commands."""
     split = [part for word in words for part in (word.split("=", 1) if word.startswith("--") else [word])]
     for flag, command in FORMERLY.items():
         if flag not in split:
@@ -135,7 +135,7 @@ def to_document(found: Found, campaign: str, rig: str, image: Path | None = None
 
 
 def so_far(found: Found) -> str:
-    """A summary for the line of progress."""
+    """Returns a summary for the progress line."""
     rate = found.tried / found.seconds if found.seconds else 0.0
     novelty = found.novelty
     quiet_s = found.seconds - novelty.last_new_seconds
@@ -168,7 +168,7 @@ def show_found(found: Found, campaign: str, rig: str, image: Path | None = None)
         f"{found.tried} seeds of {found.campaign}: {len(found.violations)} violations, {len(found.unknown)} unknown, "
         f"in {found.seconds:.1f} s ({rate:.1f} a second); ended by: {found.ended}"
     )
-    if found.ended != "first violation":  # a bug ends the search early: its curve says nothing
+    if found.ended != "first violation":  # a bug ends the search early, so the curve would be meaningless
         for line in curve(found.novelty.curve, "seeds", "states"):
             console.print(line)
         console.print(found.novelty.told())
@@ -185,7 +185,7 @@ def warn_of_chance(found: Found) -> None:
 
 
 def replay_seed(campaign: Campaign, rig: Rig, seed: int, folder: Path, as_json: bool) -> int:
-    """Runs what `explore` draws for that seed once more, and keeps and shows it."""
+    """Reruns the variation that `explore` generates for this seed, stores it as a run, and prints the result."""
     from .. import runner as runner
     from ..search.explore import drawn_for
 
@@ -197,9 +197,9 @@ def replay_seed(campaign: Campaign, rig: Rig, seed: int, folder: Path, as_json: 
 
 
 def curve(points: Sequence[tuple[int, int]], across: str, up: str) -> list[str]:
-    """A rising curve in characters that every terminal and log has; no line for a flat one.
+    """Plots a rising curve in ASCII, so that it works in any terminal or log. A flat curve gives no lines.
 
-    points: (x, y), neither of which ever falls.
+    points: (x, y) pairs; neither x nor y ever decreases.
     """
     if len(points) < 2 or points[0][1] == points[-1][1]:
         return []

@@ -1,4 +1,4 @@
-"""--firmware: another firmware than the installed one, for every command that runs some. Must not load any itself."""
+"""The --firmware option, which runs a command with firmware other than the installed one. Must not import firmware."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from .common import FOLDER, Command
 
 
 class Elsewhere(Exception):
-    """This command needs a Python that imports another firmware; `main` starts it."""
+    """The command must be rerun in a new Python process that imports other firmware; `main` does that."""
 
     def __init__(self, firmware: Path) -> None:
         super().__init__(str(firmware))
@@ -29,7 +29,7 @@ def firmware_option(what: str) -> Callable[[Command], Command]:
 
 
 def import_firmware(folder: Path | None) -> None:
-    """Lets Python import the firmware of that folder or run. If it cannot any more, another Python does."""
+    """Makes Python import firmware from this folder or run. Raises Elsewhere if it is too late for that."""
     from ..recording.firmware import in_place
 
     if folder is not None and not in_place(folder):
@@ -37,7 +37,7 @@ def import_firmware(folder: Path | None) -> None:
 
 
 def firmware_of(run: Path) -> Path | None:
-    """The run, as an argument for `import_firmware`, if it was recorded."""
+    """Returns `run` as the argument for `import_firmware` if its firmware was recorded, otherwise None."""
     from ..recording.firmware import is_recorded
 
     return run if is_recorded(run) else None

@@ -1,4 +1,4 @@
-"""brownout flash: put the firmware onto the boards of a rig."""
+"""brownout flash: writes the firmware to the boards of a rig."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def _told(result: FlashResult, backwards: bool) -> str:
 
 
 def _chosen(opened: OpenRig, boards: tuple[str, ...], where: str | None) -> list[str] | None:
-    """The boards that are named; None: all."""
+    """Returns the selected boards, or None for all."""
     return chosen_boards(opened.rig, boards, where, opened.names) if boards or where is not None else None
 
 
@@ -97,5 +97,5 @@ def _write_images(boards: tuple[str, ...], where: str | None, rig_name: str, fol
         journal = journal_image(target.config["cluster"], target.config["board"], JOURNAL_BLOCKS)
         for name, data in (("littlefs", littlefs_image(files, blocks)), ("journal", journal)):
             path = folder / f"{target.board}.{name}"
-            write_bytes(path, data, private=True)  # keys and passwords are in it
+            write_bytes(path, data, private=True)  # it contains keys and passwords
             out().print(f"written   {path}")

@@ -1,7 +1,7 @@
 """Adds to click's `--help`: commands in groups, and examples for each command.
 
-tests/unit/cli/test_help.py runs the examples, or at least parses them. Here is, too, what to type in place of commands
-that people guess. Must not load a command's work.
+tests/unit/cli/test_help.py runs the examples, or at least parses them. This module also suggests the right command when
+a user guesses a name that does not exist. Must not import the code that does a command's work.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import click
 
 from .printing import say
 
-# Command -> examples of what follows it. `*` is the shell's own, for the time that begins the name of a run's folder.
+# Command -> example arguments. `*` is a shell wildcard for the timestamp at the start of a run's folder name.
 EXAMPLES: dict[str, tuple[str, ...]] = {
     "demo": ("", "--live"),
     "run": (
@@ -86,7 +86,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
 
 
 def commands_in(command: click.Command, words: tuple[str, ...] = ()) -> Iterator[tuple[str, click.Command]]:
-    """Every command below this one, or itself, that does something, with the words that lead to it."""
+    """Yields (full name, command) for every visible leaf command in the tree that starts at `command`."""
     if isinstance(command, click.Group):
         for name, inner in command.commands.items():
             yield from commands_in(inner, (*words, name))
@@ -102,7 +102,7 @@ def add_examples(name: str, command: click.Command) -> None:
 
 
 def write_sections(sections: Mapping[str, Sequence[click.Command]], formatter: click.HelpFormatter) -> None:
-    """Each section's name stands before its first command, so that all commands fit a small terminal."""
+    """Puts each section's heading on the line of its first command, so that the list fits a small terminal."""
     rows = []
     for heading, commands in sections.items():
         for number, command in enumerate(commands):
@@ -112,7 +112,7 @@ def write_sections(sections: Mapping[str, Sequence[click.Command]], formatter: c
         formatter.write_dl(rows)
 
 
-# Guess -> what to type instead. {rest}: what stood behind it.
+# Guessed command -> what to type instead. {rest} is replaced by the arguments that followed the guess.
 GUESSES = {
     "list": "`brownout runs` lists what was run, `brownout campaign list` the campaigns, `brownout rig list` the rigs",
     "ls": "`brownout runs` lists what was run, `brownout campaign list` the campaigns, `brownout rig list` the rigs",
@@ -125,7 +125,7 @@ GUESSES = {
 
 
 def answer_guess(group: click.Group, context: click.Context, words: Sequence[str]) -> None:
-    """Shows the help that `help` asks for, or refuses a guess with the right command. Returns if it is none."""
+    """Handles `help COMMAND`, and rejects a name in GUESSES with a suggestion. Does nothing for any other name."""
     name, *rest = words
     if name == "help":
         command: click.Command = group

@@ -1,4 +1,4 @@
-"""brownout lab: starts a virtual lab that stays until `down` ends it."""
+"""brownout lab: starts a virtual lab that keeps running until `lab down`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""brownout link: cut and bend the links between boards by hand. Rules stand until `clear`."""
+"""brownout link: cuts or degrades the links between boards by hand. Rules stay in effect until `link clear`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def link() -> None:
 
 
 def _apply(rig_name: str, as_json: bool, kind: str, boards: Sequence[str], parameters: dict[str, Any]) -> None:
-    """Set the rules of one kind of fault, as a campaign would; the same kind on the same boards replaces itself."""
+    """Sets the rules for one kind of fault, as a campaign would, replacing those of that kind on the same boards."""
     from ..labs.open_rig import bend
 
     with open_for_work(rig_name) as opened:
@@ -72,7 +72,7 @@ def _split(groups: Sequence[str], rig_name: str, as_json: bool) -> None:
     _apply(rig_name, as_json, "split", flat, {"cuts": cuts})
 
 
-partition = copy.copy(split)  # another word for it
+partition = copy.copy(split)  # an alias
 partition.name, partition.hidden = "partition", True
 link.add_command(partition)
 

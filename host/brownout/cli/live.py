@@ -19,7 +19,7 @@ LOOPBACK = "127.0.0.1"
 
 @contextmanager
 def live_page(folder: Path, wanted: bool, port: int) -> Iterator[None]:
-    """The live page of the runs that this process makes in `folder`, where it is wanted."""
+    """If `wanted`, serves the live page for the runs that this process writes to `folder`."""
     if not wanted:
         if port:
             raise UsageError("--live-port: only with --live")

@@ -1,4 +1,4 @@
-"""brownout new: writes a protocol to start from, or a campaign for firmware that is on boards already."""
+"""brownout new: creates a starter protocol, or a campaign for firmware that is already on boards."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def _show(written: Iterable[Path]) -> None:
 
 
 def _begin_program(name: str, language: str, folder: Path) -> int:
-    """Write a node in that language, and say what to type next."""
+    """Writes a node in that language, and prints the commands to run next."""
     from ..programs.begin import new_program
 
     node, campaign, build = new_program(name, language, folder)

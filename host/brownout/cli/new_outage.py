@@ -1,4 +1,4 @@
-"""brownout new outage: listens to boards with their owner's firmware, asks a few questions, and writes a campaign."""
+"""brownout new outage: listens to boards that run the user's firmware, asks a few questions, and writes a campaign."""
 
 from __future__ import annotations
 
@@ -116,7 +116,7 @@ def outage(
 
 
 def _close(under_test: UnderTest, reach: Reach, path: Path, rig_name: str | None) -> None:
-    """Says what the campaign leaves out, what was written, and what to type next. rig_name: None if it is new."""
+    """Prints what the campaign leaves out, the files written and the next command. rig_name: None for a new rig."""
     if not reach.connected:
         say("note      no board connected to this machine's broker, so there are no network faults", err=True)
     if under_test.promised == type(under_test).promised:
@@ -142,7 +142,7 @@ def _command_rig_text(command: str | None, flash: str | None, *, force: bool) ->
 
 
 def _begin_with_command(rig: Rig, rig_text: str | None, given: Given, for_s: float, path: Path, *, night: bool) -> None:
-    """Writes a campaign for one board that is a command. rig_text: of a rig file that is not written yet."""
+    """Writes a campaign for one board that is a command. rig_text: the contents of the rig file, if it is new."""
     from ..contracts import Support
     from ..outage import begin, listening
     from ..replacing import write_text
@@ -166,7 +166,7 @@ def _begin_with_command(rig: Rig, rig_text: str | None, given: Given, for_s: flo
 
 
 def _parsed(text: str) -> Rig:
-    """A rig whose file is not written yet."""
+    """Parses the text of a rig file that has not been written yet."""
     from ..document import Table, parse_document
     from ..rig.file import parse_rig
 
@@ -174,7 +174,7 @@ def _parsed(text: str) -> Rig:
 
 
 def _rig_at(places: Sequence[str], broker: str | None) -> Rig:
-    """A rig of this machine's ports, which is not written yet."""
+    """Builds a rig from this machine's serial ports, without writing its file yet."""
     from ..labs.desk import ports
     from ..rig.file import BrokerSpec
 
@@ -196,7 +196,7 @@ def _rig_at(places: Sequence[str], broker: str | None) -> Rig:
 
 
 def _rig_text(rig: Rig, reach: Reach) -> str:
-    """A board that never connected gets no MQTT port, so that a run does not need that port to be free."""
+    """Returns the rig file's text. Boards that never connected are serial-only, so need no free MQTT port."""
     from ..labs.desk import ports
 
     parts = [ports.HEAD] if rig.broker is None else [ports.HEAD, table("[broker]", {"host": rig.broker.host})]
@@ -213,7 +213,7 @@ def _reach(rig: Rig, heard: Heard, connected: Sequence[str]) -> Reach:
 
     boards = rig.for_campaigns
     names = [board.name for board in boards]
-    if not isinstance(rig.place, DeskSpec):  # a bench has its own broker and wires, as its file says
+    if not isinstance(rig.place, DeskSpec):  # a bench's file defines its own broker and wiring
         return Reach(names, [board.name for board in boards if board.mesh == "mqtt"], names, rig.support)
     said = {name: "\n".join(text for _, text in lines).encode() for name, lines in heard.lines.items()}
     resettable = [
@@ -226,7 +226,7 @@ def _reach(rig: Rig, heard: Heard, connected: Sequence[str]) -> Reach:
 
 
 def _ask(question: str, choices: Mapping[str, str], default: str) -> str:
-    """Enter takes the default, and so does the end of the input."""
+    """Asks a question. An empty line or the end of the input selects the default."""
     say(question, err=True)
     for answer, text in choices.items():
         say(f"  {answer:>4}  {text}", err=True)

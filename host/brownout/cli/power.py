@@ -1,4 +1,4 @@
-"""brownout power: switch boards by hand."""
+"""brownout power: switches the power of boards by hand."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def _switch(
     pause_s: float = 0.0,
     force: bool = False,
 ) -> None:
-    """Does these actions in turn, and shows what the switches say then."""
+    """Performs the actions in order, then prints the state that the switches report."""
     somebody(boards, where)
     with open_for_work(rig_name, force, reads=not actions) as opened:
         names = chosen_boards(opened.rig, boards, where, opened.names)
@@ -71,7 +71,7 @@ def _switch(
 
 
 def _light(opened: OpenRig, names: Sequence[str], error: BaseException) -> None:
-    """After an error, switches on what was to be on at the end. RigError names what stays off, with the first error."""
+    """After an error, switches on the boards that should end up on. If that fails too, RigError reports both."""
     try:
         opened.light(names)
     except RigError as left:

@@ -78,7 +78,7 @@ LINE_ENDS = {ENTER: b"\r\n", "cr": b"\r", "lf": b"\n"}
     "--cut", "only", metavar="CUT", help="Repeat only this cut, such as 14.5, and show the program's output after it."
 )
 @click.option("--time-limit", help="Stop after this time: 90s, 20m.")
-@click.option("--has-to-end", is_flag=True, hidden=True)  # as `explore --power-cuts` wanted it
+@click.option("--has-to-end", is_flag=True, hidden=True)  # set by the former `explore --power-cuts`
 @plain_option
 @json_option
 def power_cuts(
@@ -124,7 +124,7 @@ def power_cuts(
 
 
 def sources(paths: Sequence[Path]) -> dict[str, bytes]:
-    """The program, and what lies beside it. Folders come with all that is in them."""
+    """Reads the program and the files to copy next to it. Folders are included recursively."""
     from ..search.power_cuts.program import APP
 
     files = {path.name: path for path in paths[1:] if not path.is_dir()}

@@ -1,10 +1,10 @@
-"""Prints for all commands. Text appears as it is, and cannot control the terminal.
+"""Output for all commands. Text is printed literally and cannot control the terminal.
 
-    say("written   x.toml")                     a line; rich is not loaded for it
-    out().print(coloured("VALID", "green"), x)  lines that are wrapped where somebody looks, colours, tables
+    say("written   x.toml")                     a plain line; does not import rich
+    out().print(coloured("VALID", "green"), x)  colours, tables, and lines that wrap on a terminal
 
-Brackets are no markup, and control characters, which move the cursor or turn text round, are shown as escapes: names,
-paths and notes come from other people. Must not know what any command does.
+Names, paths and notes can come from other people. So brackets are not treated as markup, and control characters, which
+move the cursor or reverse the text direction, are shown as escapes. Must not know what any command does.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ if TYPE_CHECKING:
 
 
 def say(text: object, *, err: bool = False, end: str = "\n", before: str = "") -> None:
-    """Prints one or more lines; err: on standard error, for progress and complaints. before: printed as it is."""
+    """Prints one or more lines. err: use standard error, for progress and errors. before: an unescaped prefix."""
     click.echo(before + visible(text) + end, err=err, nl=False)
 
 
 def say_path(path: Path | str) -> None:
-    """Prints a path; where there is no terminal, byte for byte, for scripts."""
+    """Prints a path. If the output is not a terminal, it is printed byte for byte, for scripts."""
     if sys.stdout.isatty():
         say(path)
     else:
@@ -41,14 +41,14 @@ def say_path(path: Path | str) -> None:
 
 
 def print_document(document: Any) -> None:
-    unicode = (sys.stdout.encoding or "").lower().replace("-", "") == "utf8"  # else letters are JSON's own escapes
+    unicode = (sys.stdout.encoding or "").lower().replace("-", "") == "utf8"  # if not, escape non-ASCII letters
     text = json.dumps(document, indent=2, ensure_ascii=not unicode)
-    # Control characters can only be in texts, where JSON has an escape for each.
+    # Control characters can occur only inside strings, where JSON has an escape for each of them.
     click.echo(OBEYED.sub(lambda found: f"\\u{ord(found[0]):04x}", text))
 
 
 def answer(as_json: bool, document: Any, shown: Iterable[str] | Callable[[], object]) -> None:
-    """Prints a result: as a document, or for people, as lines or by a function that shows it."""
+    """Prints a result: `document` as JSON, or else `shown`, which is lines of text or a function that prints."""
     if as_json:
         print_document(document)
     elif callable(shown):
@@ -72,5 +72,5 @@ def coloured(text: object, style: str) -> Text:
 
 
 def to_type(*words: object) -> str:
-    """`brownout WORDS` as it can be typed into a shell again."""
+    """Returns `brownout WORDS`, quoted so that it can be pasted into a shell."""
     return shlex.join(["brownout", *map(str, words)])

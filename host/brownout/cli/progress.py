@@ -1,6 +1,6 @@
-"""Progress on standard error: bars on a terminal, else a line now and then, and never long silence.
+"""Shows progress on standard error: bars on a terminal, otherwise a line every few seconds.
 
-Must not know what is done.
+Must not know what work is being done.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from .printing import out, say
 if TYPE_CHECKING:
     from rich.progress import Progress as RichProgress
 
-SAY_EVERY_S = 5.0  # between lines of progress, where there is no terminal
-QUIET_S = 4.0  # after which a line says that work goes on
+SAY_EVERY_S = 5.0  # interval between progress lines if there is no terminal
+QUIET_S = 4.0  # after this much silence, print a line to show that work continues
 HEALING = b"\nbrownout: interrupted; healing, a second Ctrl-C ends now\n"
 
 
 class LiveProgress:
-    """Satisfies contracts.Progress. Use as a context manager. A total of 0: nobody knows how much there is."""
+    """Implements contracts.Progress; use as a context manager. A total of 0 means that the total is unknown."""
 
     def __init__(self, *, live: bool = True) -> None:
         context = click.get_current_context(silent=True)
@@ -39,7 +39,7 @@ class LiveProgress:
         self._tasks: dict[str, Any] = {}
         self._said: dict[str, float] = {}
         self._over = threading.Event()
-        self._doing = ("starting", time.monotonic())  # what goes on, and since when
+        self._doing = ("starting", time.monotonic())  # the current task and its start time
         self._spoke = time.monotonic()
         self._pulse: threading.Thread | None = None
 
@@ -85,7 +85,7 @@ class LiveProgress:
         say(text, err=True)
 
     def _beat(self) -> None:
-        """Says that work goes on, where nothing else was said for a while."""
+        """Prints the current task whenever nothing else has been printed for a while."""
         while not self._over.wait(0.5):
             now = time.monotonic()
             if now - self._spoke >= QUIET_S:
@@ -102,14 +102,14 @@ class LiveProgress:
 
 @contextmanager
 def healing_is_said() -> Iterator[None]:
-    """Answers the first Ctrl-C at once with what happens now. Outside of the main thread nobody hears Ctrl-C."""
+    """On the first Ctrl-C, prints at once that healing has begun. Does nothing outside the main thread."""
     if threading.current_thread() is not threading.main_thread() or signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         yield
         return
 
     def first(_number: int, _frame: FrameType | None) -> None:
         signal.signal(signal.SIGINT, before)
-        os.write(2, HEALING)  # `print` may be what was interrupted
+        os.write(2, HEALING)  # not `print`, which the signal may have interrupted
         raise KeyboardInterrupt
 
     before = signal.signal(signal.SIGINT, first)

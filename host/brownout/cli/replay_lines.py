@@ -20,7 +20,7 @@ WAYS = {READ: "input", WROTE: "effect", NOTE: "note"}
 
 
 def show_lines(run: Path, board: str | None, until_s: float | None, as_json: bool) -> None:
-    """Those of one board or of all, up to a time of the campaign."""
+    """Prints the lines of one board, or of all, up to the campaign time `until_s`."""
     history = load(run, kinds=("boot",))
     if not (run / TRANSCRIPT).exists():
         why = "an earlier release made it: run it again" if history.plan.get("program") else "its boards ran no program"

@@ -1,6 +1,6 @@
-"""The prompt of `brownout replay --interactive`: a board's state, one step forward, one step back.
+"""The prompt of `brownout replay --interactive`, which shows a board's state and steps forward and back.
 
-Must not change the board; expressions are evaluated on it as it is.
+Must not change the board; expressions are evaluated on its current state.
 """
 
 from __future__ import annotations
@@ -44,14 +44,14 @@ class ReplayPrompt(cmd.Cmd):
         show_place(self.follower)
 
     def do_step(self, text: str) -> None:
-        """step [N]: so many steps forward."""
+        """step [N]: go N steps forward."""
         if all(self.follower.forward() for _ in range(int(text or 1))):
             self._show()
         else:
             self.stdout.write(ENDS)
 
     def do_back(self, text: str) -> None:
-        """back [N]: so many steps back; the board runs again from its first boot."""
+        """back [N]: go N steps back; this reruns the board from its first boot."""
         self.follower.go_to(max(1, self.follower.step - int(text or 1)))
         self._show()
 
@@ -60,11 +60,11 @@ class ReplayPrompt(cmd.Cmd):
         self._show(self.follower.go_to(int(text)))
 
     def do_until(self, text: str) -> None:
-        """until TIME: of the campaign, such as 12.4s"""
+        """until TIME: run until this time of the campaign, such as 12.4s."""
         self._show(self.follower.until(parse_moment(text)))
 
     def do_break(self, text: str) -> None:
-        """break EXPRESSION: to the next step that changes it or makes it true."""
+        """break EXPRESSION: run to the next step that changes it or makes it true."""
         self._show(self.follower.until_change(text))
 
     def do_state(self, text: str) -> None:
@@ -79,7 +79,7 @@ class ReplayPrompt(cmd.Cmd):
         self.stdout.write(f"{self.follower.value(compiled(text), text)!r}\n")
 
     def do_sent(self, _text: str) -> None:
-        """sent: what the last step sent"""
+        """sent: show the messages that the last step sent."""
         for to, data in self.follower.board.sent:
             self.stdout.write(f"to {to}: {data.hex()}\n")
 

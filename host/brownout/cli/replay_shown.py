@@ -1,4 +1,4 @@
-"""For `brownout replay` and its prompt: parses moments, and prints a board's place and state.
+"""For `brownout replay` and its prompt: parses times, and prints a board's position and state.
 
 Must not step a board.
 """
@@ -14,11 +14,11 @@ if TYPE_CHECKING:
     from ..replay.engine import Difference
     from ..replay.follow import Follower
 
-LONGEST_VALUE = 160  # characters of a field on the terminal
+LONGEST_VALUE = 160  # the most characters of a field shown on the terminal
 
 
 def parse_moment(text: str) -> float:
-    """Seconds of the campaign; below 0 its boards are starting."""
+    """Parses a campaign time into seconds. Negative times fall before the start, while the boards boot."""
     after = seconds_of("--until", text.removeprefix("-"))
     return -after if text.startswith("-") else after
 

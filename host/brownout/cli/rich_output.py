@@ -1,4 +1,4 @@
-"""Rich's console with the rule of printing.py. Loaded only by commands that print with it."""
+"""A rich console that escapes text as printing.py describes. Imported only by commands that print with it."""
 
 from __future__ import annotations
 
@@ -29,9 +29,9 @@ class Output(Console):
             yield segment if segment.control else segment._replace(text=visible(segment.text))
 
     def hung(self, text: str, column: int, below: int) -> str:
-        """Wraps a text that begins in `column`, so that further lines begin in the column `below`.
+        """Wraps text that starts in `column` with a hanging indent, so that further lines start in column `below`.
 
-        Where nobody looks on, a line stays one line, for grep.
+        If the output is not a terminal, the text stays on one line, for grep.
         """
         if self.soft_wrap or self.width < 2 * below:
             return text
@@ -39,4 +39,4 @@ class Output(Console):
         return f"\n{' ' * column}".join(lines)
 
     def on_broken_pipe(self) -> None:
-        raise BrokenPipeError  # rich would exit with 1, which says `invalid`
+        raise BrokenPipeError  # rich would exit with 1, which means `invalid`

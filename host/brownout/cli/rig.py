@@ -158,7 +158,7 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
             )
             for finding in findings:
                 finding.work_us = took_us.get(finding.board, 0.0)
-        except BaseException:  # an interrupt, too, leaves nothing off that was being tried
+        except BaseException:  # even on Ctrl-C, leave no board under test switched off
             power.on(names)
             raise
     path = write_result(loaded.source, findings)

@@ -1,4 +1,4 @@
-"""brownout rig new: writes a rig file for the boards found at a machine's ports."""
+"""brownout rig new: writes a rig file for the boards found on a machine's serial ports."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from .printing import say, to_type
 if TYPE_CHECKING:
     from ..rig.boards import GatewaySpec
 
-WIFI_PASSWORD = "BROWNOUT_WIFI_PASSWORD"  # so that nobody has to type it
+WIFI_PASSWORD = "BROWNOUT_WIFI_PASSWORD"  # environment variable that replaces the password prompt
 KEYS = ("id_ed25519", "id_ecdsa", "id_rsa")
 NO_PORTS = "no USB serial port is there; is a board plugged in, by a cable that carries data, too?"
 NO_BOARDS = "no port has a board that can be used"
@@ -106,7 +106,7 @@ def new(
 
 
 def _ssh_gateway(where: str, key: Path | None, known_hosts: Path) -> GatewaySpec:
-    """Reads USER@HOST:PORT. Without `key`, takes the first one in ~/.ssh."""
+    """Parses USER@HOST:PORT. Without `key`, uses the first key found in ~/.ssh."""
     from ..rig.boards import GatewaySpec
 
     user, _, address = where.rpartition("@")

@@ -1,4 +1,4 @@
-"""brownout demo, run, report, heal: runs campaigns, shows their results, cleans up."""
+"""brownout demo, run, report, heal: run campaigns, show their results, and clean up after them."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 REPORTS = ("html", "md", "json", "junit", "github")
 EXIT_CODES = {"valid": 0, "invalid": 1, "unknown": 3}
 INTERRUPTED = 130
-MOST_EVIDENCE = 5  # lines of a counter-example on the terminal; the report has all
+MOST_EVIDENCE = 5  # counterexample lines shown on the terminal; the report has all of them
 MOST_ANOMALIES = 5
 DEMO_SEED = "1"
 
@@ -55,7 +55,7 @@ port_option = click.option(
 )
 
 
-live_option = together(plain_option, _former_plain)  # --plain, with the names that it had before
+live_option = together(plain_option, _former_plain)  # --plain, and its former names
 
 
 @click.command()
@@ -183,7 +183,7 @@ def run(
 
 
 def _to_flash(firmware: Path | None, rig_name: str) -> Path | None:
-    """Returns the firmware to flash. None if Python imports it instead: for simulated boards, or that of a run."""
+    """Returns the firmware to flash, or None if Python imports it instead (simulated boards, or a run's firmware)."""
     if firmware is None:
         return None
     from ..recording.firmware import is_recorded
@@ -196,9 +196,9 @@ def _to_flash(firmware: Path | None, rig_name: str) -> Path | None:
 
 
 def show_result(result: RunResult, campaign: Campaign | None = None) -> None:
-    """The verdict, where the report is, and the command that repeats the run.
+    """Prints the verdict, the report's path, and the command that repeats the run.
 
-    campaign: says whether a violation came that it expects. Verdict and exit code stay what they are.
+    campaign: if it expects a violation, also prints whether that occurred. The verdict and exit code are unaffected.
     """
     from ..recording import again
 
@@ -213,7 +213,7 @@ def show_result(result: RunResult, campaign: Campaign | None = None) -> None:
 
 
 def _show_nodes(figures: dict[str, Any]) -> None:
-    """The figures by which Maelstrom's nodes are compared."""
+    """Prints the metrics by which Maelstrom nodes are compared."""
     console = out()
     console.print(f"messages  {figures['messages_per_operation']:g} per operation, between nodes and with services")
     if (stable := figures.get("stable_latency_ms", {})).get("count"):
@@ -223,7 +223,7 @@ def _show_nodes(figures: dict[str, Any]) -> None:
 
 
 def show_verdict(document: dict[str, Any]) -> None:
-    """The verdict, each check with its finding, and the evidence of those that are not valid."""
+    """Prints each check's result, the evidence of checks that are not valid, and the overall verdict."""
     from ..report.evidence import line
 
     console = out()
@@ -279,7 +279,7 @@ def report(run: Path, form: str) -> None:
         return
     from ..report.formats import render
 
-    for line in render(run, form).split("\n"):  # annotations are ours, what stands in them is not
+    for line in render(run, form).split("\n"):  # keep the :: of our annotations, but escape their contents
         own = "::" if form == "github" and line.startswith("::") else ""
         say(line.removeprefix(own), before=own)
 

@@ -1,4 +1,4 @@
-"""brownout runs: lists what was run here, and answers what broke, since when, and with which firmware."""
+"""brownout runs: lists past runs, to show what broke, since when, and with which firmware."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ import click
 from .common import PATH, Time, json_option
 from .printing import answer, coloured, out, print_document, say
 
-MOST = 30  # runs on the terminal
-LONGEST = 200  # characters of what was found
+MOST = 30  # runs listed on the terminal
+LONGEST = 200  # the most characters shown of a finding
 VERDICTS = ("valid", "invalid", "unknown", "running", "none")
 COLOURS = {"valid": "green", "invalid": "red", "unknown": "yellow", "failed": "red"}
 YEARS_H = 24.0 * 365 * 10
@@ -70,7 +70,7 @@ def runs(
 
 
 def show(found: Sequence[Mapping[str, Any]]) -> None:
-    """A line for each run in columns, and below it what was found first."""
+    """Prints one aligned line per run, with its first finding below it."""
     told = [[str(row[name]) for name in ("campaign", "seed", "firmware", "rig")] for row in found]
     wide = [max(map(len, column)) for column in zip(*told, strict=True)]
     for row, words in zip(found, told, strict=True):

@@ -1,4 +1,4 @@
-"""brownout sag: at which voltages boards forget, and at which they go off."""
+"""brownout sag: finds the voltages at which boards lose data, and at which they turn off."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def sag(
 
 
 def show(band: Band, model: str) -> None:
-    """Lines such as `b2 esp32   2.66 to 2.43 V   80 cycles   forgot `count` 9 times, first at 2.66 V`."""
+    """Prints lines such as `b2 esp32   2.66 to 2.43 V   80 cycles   forgot `count` 9 times, first at 2.66 V`."""
     head = f"{band.board} {model}"
     for row in band.rows():
         span = f"{row.from_v:.2f} to {row.to_v:.2f} V"

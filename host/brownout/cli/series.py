@@ -1,4 +1,4 @@
-"""Several runs as one result: one table, one page, one exit code; a run that fails does not stop the others."""
+"""Combines several runs into one table, one page and one exit code. A run that fails does not stop the others."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ from .runs import show
 if TYPE_CHECKING:
     from ..runner import RunResult
 
-FAILED = "failed"  # stands for the verdict of a run that could not be carried out
-CODES = ((FAILED, 4), ("unknown", 3), ("valid", 0))  # an invalid run outranks them all
+FAILED = "failed"  # replaces the verdict of a run that could not be carried out
+CODES = ((FAILED, 4), ("unknown", 3), ("valid", 0))  # by priority; "invalid" outranks them all
 
 
 def carry_out(
     wanted: Sequence[tuple[str, int]], folder: Path, run: Callable[[str, int], RunResult], *, as_json: bool
 ) -> tuple[int, list[dict[str, Any]]]:
-    """Run each campaign with its seed, and show what came of all; the exit code and a row for each run.
+    """Runs each (campaign, seed) pair and prints the results. Returns the exit code and one row per run.
 
-    run: carries out one. After Ctrl-C what was run is shown as well.
+    run: performs one run. After Ctrl-C, the results so far are still printed.
     """
     rows: list[dict[str, Any]] = []
     try:
@@ -66,7 +66,7 @@ def _code(verdicts: Iterable[str]) -> int:
 
 
 def write_page(rows: Sequence[Mapping[str, Any]], summary: str, folder: Path) -> Path:
-    """A row for each run, with its report. The page lies beside the runs' folders, so that its links work anywhere."""
+    """Writes a page that links to each run's report. It sits next to the runs' folders, so its links are relative."""
     from ..replacing import write_text
     from ..report import templates
 
@@ -77,7 +77,7 @@ def write_page(rows: Sequence[Mapping[str, Any]], summary: str, folder: Path) ->
 
 
 def notify(command: str, code: int, rows: Sequence[Mapping[str, Any]], folder: Path) -> None:
-    """Runs the user's command in a shell; what broke stands in its environment. Its failure changes no verdict."""
+    """Runs the user's shell command with the worst run in its environment. Its failure changes no verdict."""
     worst = next((row for row in rows if row["verdict"] == "invalid"), None)
     worst = worst or next((row for row in rows if row["verdict"] != "valid"), {})
     told = {

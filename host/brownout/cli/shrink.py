@@ -80,7 +80,7 @@ def shrink(
         for name, source in campaign.sources.items() if not written else ():
             write_text(file.parent / name, source)
         of = f"seed {recorded.document['seed']} of {recorded.document['campaign']}"
-        written = True  # before it is: an interrupt may come right behind the file
+        written = True  # set first, because an interrupt may arrive right after the write
         write_text(file, campaign_text(campaign, f"Shrunk by `brownout shrink` from {of}: violates {violated}."))
 
     step, smallest = "the run again", ""
@@ -109,7 +109,7 @@ def shrink(
 
 
 def _keep_others(folder: Path, sources: dict[str, str]) -> None:
-    """UsageError where the run's own protocols and check would replace files that have been changed since."""
+    """Raises UsageError if the run's own protocols or check would overwrite files that have changed since."""
     for name, source in sources.items():
         there = folder / name
         if Path(name).name != name:
@@ -126,7 +126,7 @@ def _sizes(size: dict[str, int]) -> str:
 
 
 def _verify(file: Path, check: str, times: int, rig_name: str, folder: Path, firmware: Path | None) -> list[bool]:
-    """Runs the campaign `times` times on a rig; for each run, whether it violated the check."""
+    """Runs the campaign `times` times on a rig. Returns, for each run, whether it violated the check."""
     from .. import load_campaign, load_rig
     from .. import runner as runner
 
@@ -159,5 +159,5 @@ def _show(shrunk: Shrunk, run: Path, file: Path, rig: str, violated: list[bool])
     if violated:
         console.print(f"          and in {sum(violated)} of {len(violated)} runs on {rig}")
     console.print(f"written   {file}, after {shrunk.tries} simulations in {shrunk.seconds:.1f} s")
-    # With the firmware of the run, since the campaign may pass with the installed one.
+    # Use the run's firmware, since the campaign may pass with the installed firmware.
     console.print(f"run it    {again.of_campaign(file, run)}")

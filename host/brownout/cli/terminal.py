@@ -1,8 +1,8 @@
 """Lets commands outlive their terminal: once it is closed, their output is dropped.
 
-So a run in the background goes on when its window is closed, and one ended by SIGHUP can still heal. Python would end
-both with exit code 1, which means that a run violated something. Must not hide errors of files and pipes: those are
-mistakes or a full disk.
+A background run thus continues when its window is closed, and a run ended by SIGHUP can still heal. Otherwise Python
+would exit with code 1, which means an invalid run. Must not hide errors on files and pipes: those indicate a bug or a
+full disk.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def outlived() -> Iterator[None]:
     """Lets standard output and standard error survive the end of their terminal."""
     with ExitStack() as stack:
         for stream in (sys.stdout, sys.stderr):
-            if isinstance(stream, io.TextIOWrapper):  # letters that the locale lacks are printed as escapes
+            if isinstance(stream, io.TextIOWrapper):  # print characters that the locale lacks as escapes
                 stream.reconfigure(errors="backslashreplace")
         if _is_terminal(sys.stdout):
             stack.enter_context(redirect_stdout(stack.enter_context(_outliving(sys.stdout))))
@@ -45,7 +45,7 @@ def outlived() -> Iterator[None]:
 
 
 def _is_terminal(stream: TextIO) -> bool:
-    """True for one that has gone, too, for which isatty() says no."""
+    """Also true for a terminal that has been closed, for which isatty() returns False."""
     return stream in (sys.__stdout__, sys.__stderr__) and stat.S_ISCHR(os.fstat(stream.fileno()).st_mode)
 
 

@@ -1,4 +1,4 @@
-"""brownout test: searches a program of somebody's own for what power cuts and lost links break."""
+"""brownout test: searches the user's program for bugs caused by power cuts and lost links."""
 
 from __future__ import annotations
 
@@ -166,7 +166,7 @@ def test(
 
 
 def _node_test(workload: str, voters: int, given: dict[str, Any]) -> NodeTest:
-    """given: the options for Maelstrom nodes that were not left out."""
+    """given: the options for Maelstrom nodes that the user set."""
     from .. import UsageError
     from ..programs.begin import MOST_CLIENTS, NodeTest
     from ..programs.maelstrom import TOPOLOGIES
