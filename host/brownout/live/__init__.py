@@ -1,10 +1,10 @@
-"""A run as it happens: a web page with server-sent events, the same in the terminal, and metrics for Prometheus.
+"""Shows a run in progress: on a web page with server-sent events, in the terminal, and as Prometheus metrics.
 
-    follow.py    reads the folder of a run while it is written        picture.py   what is known of it so far
-    clients.py   who looks on, each with a bounded queue              app.py       the pages
+    follow.py    reads a run's folder while it is written           picture.py   the run's state so far
+    clients.py   connected pages, each with a bounded queue         app.py       the web pages
 
-The folder is the only thing between a run and those who watch it: whoever watches can neither slow it nor break it,
-and a run that was started without `--live` can be watched as well. Must not judge, and must not write to the folder.
+A run and its viewers share only the run's folder. So a viewer can neither slow down nor break the run, and a run that
+was started without `--live` can be watched too. Must not judge, and must not write to the folder.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from ..errors import RigError, to_install
 
 
 def require() -> None:
-    """RigError where the extra `live` is not installed."""
+    """Raises RigError if the `live` extra is not installed."""
     try:
         import prometheus_client  # noqa: F401
         import starlette  # noqa: F401

@@ -1,7 +1,8 @@
-"""The pages: runs in a table, one run as it happens, two groups compared, the switches of a rig, and metrics.
+"""The web pages: a table of runs, a live run, a comparison of two groups, a rig's switches, and metrics.
 
-Every request is checked for its Host, every page carries a policy that lets it fetch from here alone. What a run's
-folder holds is shown in a sandbox: a report may come from somebody else. Must not switch anything itself; see control.
+Every request's Host header is checked, and every page has a content security policy that lets it fetch only from this
+server. Reports are served in a sandbox, since they may come from someone else. Must not switch anything; see
+control.py.
 """
 
 from __future__ import annotations
@@ -37,10 +38,10 @@ from .library import MOST_RUNS, Library, groups
 
 HEARTBEAT_S = 1.0
 MOST_CLIENTS = 64
-DRAWING = ("fit.js", "pens.js")  # scripts of pages with the report's drawings
+DRAWING = ("fit.js", "pens.js")  # scripts for pages that show the report's drawings
 HERE = Path(__file__).parent
-REPORT = HERE.parent / "report"  # style, drawings and their pens are the report's
-# A report may run the scripts it holds and save pictures; it belongs to no origin, so it can ask nothing of this one.
+REPORT = HERE.parent / "report"  # the style sheet and drawing scripts are shared with the report
+# A report may run its own scripts and save images. It has no origin, so it cannot make requests to this server.
 REPORT_POLICY = "sandbox allow-scripts allow-downloads; default-src 'none'; script-src 'unsafe-inline'; "
 REPORT_POLICY += "style-src 'unsafe-inline'; img-src data: blob:"
 
@@ -63,7 +64,7 @@ class HostCheck:
 
 
 class Pages:
-    """closing: set when the server is about to end; those who look on are told so."""
+    """The web application. `closing` is set when the server is about to stop, so that viewers are notified."""
 
     def __init__(self, library: Library, control: Control | None = None, *, single: bool = False) -> None:
         self.library = library
@@ -71,8 +72,8 @@ class Pages:
         self.single = single
         self.closing = asyncio.Event()
         self.clients: set[Client] = set()
-        self.looked_at = asyncio.Event()  # somebody has had a look
-        self.last_look_s = time.monotonic()  # a page was asked for, or closed
+        self.looked_at = asyncio.Event()  # set once a page has received a snapshot
+        self.last_look_s = time.monotonic()  # when a page was last requested or closed
         self._templates = templates.environment([HERE, REPORT])
 
     def app(self) -> Starlette:
@@ -107,7 +108,7 @@ class Pages:
         return PlainTextResponse(f"{error}\n", 404 if isinstance(error, UsageError) else 502)
 
     def close(self) -> None:
-        """Tell those who look on that this is the end."""
+        """Notifies all viewers that the server is stopping."""
         self.closing.set()
         for client in self.clients:
             client.wake()
@@ -140,7 +141,7 @@ class Pages:
         return HTMLResponse(text, headers=headers)
 
     async def runs(self, _request: Request) -> Response:
-        """A page of MOST_RUNS runs. Parameters: `from`, how many to skip; `find`, words that a run has; `verdict`."""
+        """A page of MOST_RUNS runs. Query parameters: `from` (runs to skip), `find` (search words), `verdict`."""
         every = await anyio.to_thread.run_sync(self.library.table)
         asked = {name: _request.query_params.get(name, "").strip() for name in ("find", "verdict")}
         rows = [row for row in every if _is_asked_for(row, **asked)]
@@ -185,7 +186,7 @@ class Pages:
         drawn = {"drawings": {}, "summary": ""}
         if document is not None:
             drawn = {"drawings": comparison.drawings(document), "summary": comparison.summary(document)}
-        # Keys that split the chosen runs in two groups, or all runs in a few.
+        # Keys that split the chosen runs into two groups or, if none are chosen, all runs into a few groups.
         every = [row["name"] for row in rows]
         keys = groups(self.library.manifests(names), 2) if names else groups(self.library.manifests(every))
         page = {"rows": rows, "chosen": set(names), "keys": keys, "by": by, "document": document, "wrong": wrong}
@@ -206,7 +207,7 @@ class Pages:
         return StreamingResponse(self._stream(fixed), media_type="text/event-stream", headers=headers)
 
     async def _stream(self, fixed: Follower | None) -> AsyncIterator[bytes]:
-        """Yields a snapshot, then what changes; a new snapshot where the client lagged, or another run has begun."""
+        """Yields a snapshot, then updates. Sends a new snapshot if the client lags or another run begins."""
         client = Client(asyncio.get_running_loop())
         current: Follower | None = None
         last_word = "goodbye"
@@ -230,7 +231,7 @@ class Pages:
                     yield message
                 elif not client.lagged:
                     if fixed is not None and fixed.ended:
-                        last_word = "complete"  # frees one of the six connections of a browser to a server
+                        last_word = "complete"  # frees one of the browser's six connections per server
                         break
                     yield b": still here\n\n"
             if current is not None:
@@ -283,6 +284,6 @@ async def _body(request: Request) -> dict[str, Any]:
 
 
 def _is_asked_for(row: Mapping[str, Any], find: str, verdict: str) -> bool:
-    """True if a run has that verdict, and each word in any of its columns."""
+    """True if a run has that verdict, and each search word occurs in one of its columns."""
     text = " ".join(str(row[name]) for name in ("campaign", "seed", "firmware", "rung", "rig", "found")).lower()
     return verdict in ("", row["verdict"]) and all(word in text for word in find.lower().split())

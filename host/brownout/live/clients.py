@@ -1,6 +1,6 @@
 """Queues messages for each page that watches a run. Queues are bounded: a slow page starts again from a snapshot.
 
-The thread that follows the run adds messages, and never waits; the server's event loop takes them out.
+The thread that follows the run adds messages and never blocks; the server's event loop takes them out.
 """
 
 from __future__ import annotations
@@ -8,11 +8,11 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 
-MOST_WAITING = 64  # updates; at 20 a second, three seconds
+MOST_WAITING = 64  # updates; three seconds' worth at 20 per second
 
 
 class Client:
-    """loop: where `next` is awaited."""
+    """The message queue of one page. loop: the event loop in which `next` is awaited."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, most: int = MOST_WAITING) -> None:
         self.lagged = False
@@ -22,7 +22,7 @@ class Client:
         self._ready = asyncio.Event()
 
     def offer(self, message: bytes) -> None:
-        """Adds a message. A full queue is emptied until the client gets a snapshot. From any thread; never waits."""
+        """Adds a message; thread-safe and never blocks. A full queue is cleared and stays empty until a snapshot."""
         if self.lagged:
             return
         if len(self._waiting) >= self._most:
@@ -34,16 +34,16 @@ class Client:
             self._loop.call_soon_threadsafe(self._ready.set)
 
     def wake(self) -> None:
-        """End a wait in `next`; in the loop's own thread."""
+        """Ends a wait in `next`. Must be called in the event loop's thread."""
         self._ready.set()
 
     def reset(self) -> None:
-        """Drops what is waiting: the snapshot that the client gets now has it."""
+        """Drops the queued messages, because the snapshot that the client is about to get includes them."""
         self._waiting.clear()
         self.lagged = False
 
     async def next(self, within_s: float) -> bytes | None:
-        """The messages that wait, as one; None where none came in time, or where the client has lagged."""
+        """Returns all queued messages joined together, or None on a timeout or if the client has lagged."""
         if not self._waiting and not self.lagged:
             self._ready.clear()
             try:

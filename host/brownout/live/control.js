@@ -1,8 +1,8 @@
-// The switches: every button posts what it says, with the token of the address that `brownout serve` printed.
+// The switches: each button posts its action, with the token from the URL that `brownout serve` printed.
 "use strict";
 if (location.hash.startsWith("#token=")) {
   keep("token", location.hash.slice(7));
-  history.replaceState(null, "", location.pathname); // the token is not left in the address bar or the history
+  history.replaceState(null, "", location.pathname); // remove the token from the address bar and the history
 }
 const said = document.getElementById("said");
 async function ask(button) {

@@ -1,7 +1,7 @@
 """Buttons for the power and the links of a rig: the same switches as `brownout power` and `brownout link`.
 
-The rig is taken for one action at a time and given back, so that a campaign can have it in between; while one runs on
-a bench, its lock refuses. Must not check who asks; guard.py does, before.
+The rig is acquired for each action and then released, so that a campaign can use it in between. While a campaign runs
+on a bench, the bench's lock rejects actions. Must not authenticate requests; guard.py does that first.
 """
 
 from __future__ import annotations
@@ -21,16 +21,16 @@ from . import guard
 
 POWER = ("on", "off", "reset")
 LINKS = ("isolate", "clear")
-CELL = (str, int, float, bool)  # what fits a table's cell
+CELL = (str, int, float, bool)  # types that fit in a table cell
 
 
 class Control:
-    """The switches of one rig, and the token that lets somebody use them."""
+    """The switches of one rig, and the token that authorises their use."""
 
     def __init__(self, rig_name: str) -> None:
         self.rig_name = rig_name
         self.rig: Rig = load_rig(rig_name)
-        # From the rig's file or its lab, so that opening the page does not take the rig.
+        # Taken from the rig's file or its lab, so that opening the page does not acquire the rig.
         self.boards = [board.name for board in self.rig.boards]
         if not self.boards:
             raise only_in_runs(self.rig)
@@ -38,7 +38,7 @@ class Control:
         self._busy = asyncio.Lock()
 
     async def ask(self, what: str, body: Mapping[str, Any]) -> dict[str, Any]:
-        """what: power | link | state. RigError while another action is at work."""
+        """Performs an action. what: power | link | state. Raises RigError while another action is in progress."""
         if self._busy.locked():
             raise RigError("another action is in progress; try again")
         action, boards = body.get("action"), body.get("boards", [])

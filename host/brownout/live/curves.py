@@ -1,6 +1,6 @@
-"""A run's curves, second by second: decisions, how long they took, operations, and how many states differ.
+"""A run's time series, per second: decisions, their latency, operation latency, and the number of distinct states.
 
-Pure. Values may come late, since operations and events are read from two files; a second that changes is told again.
+Pure. Values may arrive late, since operations and events come from two files; a second that changes is sent again.
 """
 
 from __future__ import annotations
@@ -9,13 +9,13 @@ from statistics import median
 from typing import Any
 
 MOST_SECONDS = 1800  # kept; older ones are dropped
-OPEN_SECONDS = 15  # seconds back in which single values are kept, for the median
-MOST_VALUES = 2000  # in one second
+OPEN_SECONDS = 15  # how long individual values are kept for computing the median
+MOST_VALUES = 2000  # per second
 LATENCY_BOUNDS_MS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10000)
 
 
 class Histogram:
-    """Counts of values by upper bound, and their sum, as Prometheus wants them."""
+    """Counts of values by upper bound, and their sum, as Prometheus expects them."""
 
     def __init__(self) -> None:
         self.counts = [0] * (len(LATENCY_BOUNDS_MS) + 1)
@@ -39,7 +39,7 @@ class Curves:
         self._different = 0
 
     def begin(self, at_ns: int) -> None:
-        """Starts at second 0 of the campaign, and drops what was before."""
+        """Makes `at_ns` second 0 of the campaign, and drops all earlier data."""
         self.began_ns, self.last = at_ns, -1
         self.points.clear()
         self._values.clear()
@@ -69,13 +69,13 @@ class Curves:
             del self._values[key]
 
     def count(self, at_ns: int) -> None:
-        """A height was decided."""
+        """Counts one decision."""
         point = self._point(at_ns)
         if point is not None:
             point["decisions"] += 1
 
     def take(self, at_ns: int, name: str, value_ms: float) -> None:
-        """name: decision_ms | operation_ms."""
+        """Records a latency. name: decision_ms | operation_ms."""
         point = self._point(at_ns)
         if point is None or self._second(at_ns) < self.last - OPEN_SECONDS:
             return
@@ -85,12 +85,12 @@ class Curves:
             point[name] = round(median(values), 3)
 
     def differ(self, at_ns: int, digests: int) -> None:
-        """Sets how many states differ from now on; a second keeps the most."""
+        """Sets the number of distinct states from now on. Each second keeps its maximum."""
         self._different = digests
         point = self._point(at_ns)
         if point is not None:
             point["digests"] = max(point["digests"], digests)
-        for second in range(self._second(at_ns) + 1, self.last + 1):  # those were made before this was read
+        for second in range(self._second(at_ns) + 1, self.last + 1):  # later seconds that already exist
             if second in self.points:
                 self.points[second]["digests"] = digests
                 self._changed.add(second)

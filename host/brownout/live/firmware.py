@@ -1,7 +1,7 @@
-"""What the live page shows of a run with somebody else's firmware: each board's last sign, and what broke so far.
+"""The live view of a run with the user's own firmware: each board's last sign of work, and the violations so far.
 
-`Signs` follows the events. `so_far` gives the record as it stands to the checks that will judge the whole run, so that
-there is no second set of rules. Must not write.
+`Signs` follows the events. `so_far` passes the partial history to the same checks that will judge the whole run, so
+that there is no second set of rules. Must not write.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from ..history.folder import load
 from ..report import incidents
 from ..report.moments import lasted
 
-MOST_BROKEN = 20  # kinds of findings that are shown
-LATE_NS = 1_000_000_000  # events may reach the file so late
+MOST_BROKEN = 20  # the most groups of findings shown per check
+LATE_NS = 1_000_000_000  # how late events may reach the file
 
 
 class Signs:
-    """The part `firmware` of a picture. plan: the run's, with `under_test`."""
+    """The `firmware` section of a Picture. plan: the run's plan, which must have `under_test`."""
 
     def __init__(self, plan: Mapping[str, Any]) -> None:
         wanted = plan["under_test"]
@@ -31,12 +31,12 @@ class Signs:
         self.figures: list[dict[str, str]] = []
         self.broken: list[dict[str, Any]] = []
         self.now_ns = 0
-        self.delay_s = 0.0  # of the campaign, since faults wait for boards to work again
+        self.delay_s = 0.0  # how far the campaign is behind schedule, since faults wait for boards to recover
         self._duration_s = float(plan.get("duration_s") or 0.0)
         self._quiet_ns = longest_pause_ns(wanted["every_s"]) + LATE_NS
 
     def take(self, line: Mapping[str, Any]) -> None:
-        """An event of outage/seen.py."""
+        """Processes one event from outage/seen.py."""
         kind, fields, at_ns = line["kind"], line["fields"], line["received_ns"]
         self.now_ns = max(self.now_ns, at_ns)
         new = {"power": True, "gone": set(), "back_ns": at_ns, "works_ns": None, "starts": 0, "said": ""}
@@ -56,7 +56,7 @@ class Signs:
             board["back_ns"] = at_ns
 
     def judged(self, checks: Sequence[Mapping[str, Any]]) -> None:
-        """checks: of `so_far`, or of the verdict."""
+        """Updates the findings. checks: from `so_far`, or from the final verdict."""
         self.figures = incidents.figures(checks)
         self.broken = [
             {
@@ -94,7 +94,7 @@ class Signs:
 
 
 def so_far(folder: Path, now_ns: int) -> list[dict[str, Any]]:
-    """The checks of a run that goes on, as if it ended now. A campaign's own check is code, and is not run."""
+    """Checks a run in progress as if it ended now. A campaign's own check is skipped, because it is code."""
     history = load(folder)
     ended_ns = max([now_ns - LATE_NS, *(event.received_ns for event in history.events)])
     manifest = {"ended_ns": ended_ns, **history.manifest, "finished": True}

@@ -1,7 +1,7 @@
-"""Reads the folder of a run while it is written, and keeps its picture and those who look at it up to date.
+"""Reads a run's folder while it is being written, and keeps its Picture and its viewers up to date.
 
-One thread a run looks every 50 ms at what was appended; that costs the run nothing but those reads, and needs nothing
-of it: a run can be followed from another process, and one that has ended is read in the same way. Must not write.
+One thread per run polls every 50 ms for appended data. That costs the run only those reads and needs no cooperation, so
+a run can be followed from another process, and a finished run is read in the same way. Must not write.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ from .firmware import so_far
 from .picture import Picture
 
 LOOK_S = 0.05
-JUDGE_S = 2.0  # at least, between two looks at what broke so far
-JUDGE_SHARE = 0.05  # of a processor that these may take
-MOST_BYTES = 1 << 20  # of one file in one look, so that a long record shows while it is read
-QUIET_BEFORE_CLOCK_NS = 300_000_000  # lines may come this late, so only seconds before that are over
+JUDGE_S = 2.0  # minimum interval between two checks of the run so far
+JUDGE_SHARE = 0.05  # the share of a processor that those checks may use
+MOST_BYTES = 1 << 20  # per file and poll, so that a long history appears while it is being read
+QUIET_BEFORE_CLOCK_NS = 300_000_000  # lines may arrive this late, so only earlier seconds are complete
 
 
 class Tail:
-    """Whole lines of a file that grows. It may not exist yet, and may be unlinked while it is open."""
+    """Reads complete lines from a growing file, which may not exist yet or may be unlinked while open."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -40,7 +40,7 @@ class Tail:
         self._rest = b""
 
     def lines(self) -> tuple[list[dict[str, Any]], bool]:
-        """The lines that have come, and whether there is more at once."""
+        """Returns the new lines, and whether more can be read right away."""
         if self._file is None:
             try:
                 self._file = self.path.open("rb")
@@ -75,11 +75,11 @@ class Document:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.last: dict[str, Any] | None = None  # what was in it when it changed last
+        self.last: dict[str, Any] | None = None  # its contents when it last changed
         self._stamp: tuple[int, int, int] | None = None
 
     def changed(self) -> dict[str, Any] | None:
-        """What is in it, if that is new."""
+        """Returns the contents if they have changed since the last call, otherwise None."""
         try:
             found = self.path.stat()
             stamp = (found.st_ino, found.st_mtime_ns, found.st_size)
@@ -94,14 +94,14 @@ class Document:
 
 
 class Follower:
-    """One run. `start` and `close` it; `step` alone does what its thread does, once."""
+    """Follows one run. `start` and `close` control its thread; `step` does one iteration of that thread's work."""
 
     def __init__(self, folder: Path, clock: Callable[[], int] = time.monotonic_ns) -> None:
         self.folder = folder
         self.picture = Picture(folder.name)
         self.ended = False
-        self.is_watched = False  # in a terminal
-        self.lag_s = 0.0  # of the last batch: from the host's receipt of its newest event until it was read here
+        self.is_watched = False  # by a viewer in a terminal
+        self.lag_s = 0.0  # last batch: time from the host receiving its newest event until it was read here
         self.worst_lag_s = 0.0
         self._clock = clock
         self._lock = threading.Lock()
@@ -124,7 +124,7 @@ class Follower:
         threading.Thread(target=self._judge_at_times, name=f"judge {self.folder.name}", daemon=True).start()
 
     def _judge_at_times(self) -> None:
-        """Only while somebody looks on, and less often as the record grows."""
+        """Runs the checks periodically, only while there is a viewer, and less often as the history grows."""
         wait_s = LOOK_S
         while not self._stop.wait(wait_s) and not self.ended:
             began_s, wait_s = time.thread_time(), 5 * LOOK_S
@@ -132,13 +132,13 @@ class Follower:
                 wait_s = max(JUDGE_S, (time.thread_time() - began_s) / JUDGE_SHARE)
 
     def judge(self) -> bool:
-        """Finds what broke so far, of somebody else's firmware. False if there is nothing to judge."""
+        """Finds the violations so far in a run of the user's own firmware. False if there is nothing to check."""
         signs, run = self.picture.signs, self.picture.run
         if signs is None or "began_ns" not in run or run["verdict"]:
             return False
         try:
             checks = so_far(self.folder, signs.now_ns)
-        except (UsageError, OSError, duckdb.Error):  # the run has just ended, and rewrites its files
+        except (UsageError, OSError, duckdb.Error):  # the run has just ended and is rewriting its files
             return True
         with self._lock:
             if not run["verdict"]:
@@ -156,7 +156,7 @@ class Follower:
                 self._stop.wait(LOOK_S)
 
     def _give_up(self, why: str) -> None:
-        """Show what was read until then, and why there is no more of it; one bad folder stops no other."""
+        """Shows what has been read so far and why reading stopped. One bad folder does not affect the others."""
         with self._lock:
             self.ended = True
             self.picture.run["reason"] = why
@@ -178,9 +178,9 @@ class Follower:
     # Reading.
 
     def step(self) -> bool:
-        """Take what has come and tell those who look on. True: there is more to read at once."""
+        """Reads new data and notifies the viewers. Returns True if more can be read right away."""
         with self._lock:
-            was_over = self._is_over()  # read first: what was written before the end is then read below
+            was_over = self._is_over()  # check first, so that everything written before the end is read below
             more = self._read()
             self._note_state(was_over and not more)
             change = self.picture.changes()
@@ -190,7 +190,7 @@ class Follower:
         return more
 
     def _is_over(self) -> bool:
-        """Whether everything that will ever be in the folder is there."""
+        """Whether the run has finished writing to its folder."""
         document = self._documents[MANIFEST].changed()
         if document is not None:
             self._manifest = document
@@ -199,7 +199,7 @@ class Follower:
             return False
         if not is_process(self._manifest.get("host_pid")):
             return True
-        # The report is written last; a run that ended with a rig failure has none, nor a verdict.
+        # The report is written last. A run that ended with a rig failure has neither a report nor a verdict.
         return is_closed(self._manifest) and (
             (self.folder / REPORT).exists()
             or ("reason" in self._manifest and self._manifest["reason"] != "interrupted")
@@ -233,7 +233,7 @@ class Follower:
         return more or again
 
     def _read_table(self) -> None:
-        """Reads the events of a run that ended before anybody watched."""
+        """Reads the events of a run that ended before it was followed."""
         if self._table_read or self._events.opened or not (self.folder / EVENTS).exists():
             return
         self._table_read = True
@@ -242,7 +242,7 @@ class Follower:
             self.picture.event(asdict(event))
 
     def _began_ns(self) -> int | None:
-        """When the run began, on this machine's monotonic clock; None where it keeps another time, or has ended."""
+        """When the run began, on this machine's monotonic clock; None if it uses another clock or has ended."""
         clock = self._manifest.get("clock")
         return clock.get("monotonic_began_ns") if isinstance(clock, dict) and runs_now(self._manifest) else None
 
@@ -264,7 +264,7 @@ class Follower:
     # Showing.
 
     def _stamp(self, document: dict[str, Any]) -> None:
-        """Adds the calendar time at which the newest event was received, from which a page shows its delay."""
+        """Adds the wall-clock time at which the newest event was received, so that a page can show its delay."""
         began_ns, newest = self._began_ns(), self.picture.newest
         if newest is None or began_ns is None or "newest" not in document:
             return
@@ -290,7 +290,7 @@ class Follower:
         return bool(self._clients)
 
     def see(self, look: Callable[[Picture], Any]) -> Any:
-        """Calls `look` with the picture, which stands still meanwhile."""
+        """Calls `look` with the picture, which does not change during the call."""
         with self._lock:
             return look(self.picture)
 

@@ -1,7 +1,7 @@
-"""Checks requests: the Host of each, and the Origin and token of those that switch something.
+"""Checks requests: the Host header of all, and the Origin and token of those that switch something.
 
-A foreign page, open in the same browser, can send requests to this machine. If it points a name of its own here, Host
-gives it away, otherwise Origin; and it does not know the token. Must not log the token.
+Another site's page in the same browser can send requests to this machine. If it points its own DNS name here, the Host
+header reveals that; otherwise Origin does. It also does not know the token. Must not log the token.
 """
 
 from __future__ import annotations
@@ -24,18 +24,18 @@ def new_token() -> str:
 
 
 def write_down(url: str, name: str) -> Path:
-    """Put an address that holds a token into a file that its owner alone can read; the file."""
+    """Writes a URL that contains a token to a file that only its owner can read. Returns the file's path."""
     state = os.environ.get("XDG_STATE_HOME") or str(Path.home() / ".local" / "state")
     path = Path(state) / "brownout" / name
     path.parent.mkdir(parents=True, exist_ok=True)
-    path.unlink(missing_ok=True)  # what lies there may be open to others, or lead elsewhere
+    path.unlink(missing_ok=True)  # an existing file may be readable by others, or be a symlink
     with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="utf-8") as file:
         file.write(url + "\n")
     return path
 
 
 def is_own_host(header: str | None) -> bool:
-    """An address, or a name of this machine; any other name may be pointed here by somebody else."""
+    """True for an IP address or a name of this machine. An attacker could point any other name here."""
     if not header:
         return False
     try:
@@ -52,7 +52,7 @@ def is_own_host(header: str | None) -> bool:
 
 
 def refusal(method: str, headers: Mapping[str, str], token: str) -> tuple[int, str] | None:
-    """(status, sentence) where a request to switch something is refused."""
+    """Returns (status, message) if a request to switch something must be refused, otherwise None."""
     if method != "POST":
         return 405, "switching requires POST"
     host, origin = headers.get("host"), headers.get("origin")

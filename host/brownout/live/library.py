@@ -1,6 +1,6 @@
-"""The runs of a folder: which there are, which go on, and a follower for each that somebody looks at.
+"""Tracks the runs in a folder, and keeps a Follower for each run that is in progress or being viewed.
 
-A run that goes on is followed without anybody looking, for the metrics; of ended ones a few are kept. Must not write.
+Runs in progress are followed even without a viewer, for the metrics; a few finished ones are cached. Must not write.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from ..history.runs import row, runs_now
 from .follow import Document, Follower
 
 LOOK_S = 0.25
-MOST_ENDED = 4  # followers of ended runs that are kept
-MOST_RUNS = 500  # of one page of the table
+MOST_ENDED = 4  # followers of finished runs to keep
+MOST_RUNS = 500  # per page of the table
 MOST_GROUPS = 6
 
 
 class Library:
-    """only: a process id; follows only its runs, for `run --live`."""
+    """The runs in `base`. only: a process ID; if set, only that process's runs are followed (`run --live`)."""
 
     def __init__(self, base: Path, only: int | None = None) -> None:
         self.base = base
@@ -38,12 +38,12 @@ class Library:
         self._thread: threading.Thread | None = None
 
     def start(self) -> None:
-        """Follow what goes on, from now on."""
+        """Starts the thread that follows runs in progress."""
         self._thread = threading.Thread(target=self._watch, name="library", daemon=True)
         self._thread.start()
 
     def _watch(self) -> None:
-        self.table()  # of thousands of runs it takes seconds, so it is ready before somebody asks
+        self.table()  # takes seconds for thousands of runs, so build it before the first request
         while not self._stop.is_set():
             self.look()
             self._stop.wait(LOOK_S)
@@ -58,7 +58,7 @@ class Library:
             self._followers.clear()
 
     def look(self) -> None:
-        """See which runs there are, and follow those that go on."""
+        """Scans the folder for runs, and follows those in progress."""
         for name in self._names():
             with self._lock:
                 if name in self._ended:
@@ -88,21 +88,21 @@ class Library:
         return follower
 
     def _thin_out(self) -> None:
-        """Forget ended runs that nobody looks at, the oldest first."""
+        """Drops finished runs that have no viewer, oldest first."""
         with self._lock:
             idle = [n for n, follower in self._followers.items() if follower.ended and not follower.looked_at()]
             for name in sorted(idle)[: max(0, len(idle) - MOST_ENDED)]:
                 self._followers.pop(name).close()
 
     def follower(self, name: str) -> Follower:
-        """Of one run, by its folder's name; UsageError where there is none."""
+        """Returns the follower of the run in the folder `name`. Raises UsageError if there is no such run."""
         if name not in self._names() or not (self.base / name / MANIFEST).exists():
             raise UsageError(f"{self.base}: no run {name}")
         with self._lock:
             return self._follow(name)
 
     def live(self) -> Follower | None:
-        """The run that began last and goes on; else the last one that was followed."""
+        """Returns the newest run in progress, or else the newest run that has a follower."""
         with self._lock:
             followers = [self._followers[name] for name in sorted(self._followers, reverse=True)]
         going = [follower for follower in followers if not follower.ended]
@@ -116,7 +116,7 @@ class Library:
         return [self._manifests[name] for name in names if name in self._manifests]
 
     def table(self) -> list[dict[str, Any]]:
-        """Every run, the newest first, each with what its manifest and its verdict say."""
+        """Returns one row per run, newest first, built from its manifest and its verdict."""
         self.look()
         return [self._row(name) for name in self._names() if name in self._manifests]
 
@@ -129,15 +129,15 @@ class Library:
         return self._rows[name]
 
 
-# Keys that differ from run to run, or tell how it went.
+# Manifest keys that differ in every run, or that describe its outcome.
 PASSING = {"host_pid", "started_utc", "finished", "reason", "unhealed", "operations", "clock", "lab", "host_lag"}
 PASSING |= {"processor", "gateway", "began_ns", "healed_ns", "ended_ns", "rig_file"}
 
 
 def groups(manifests: Sequence[Mapping[str, Any]], most: int = MOST_GROUPS) -> dict[str, dict[str, int]]:
-    """Key -> how many runs have each of its values, where there are from two to `most`.
+    """Maps each key that has from two to `most` distinct values to the number of runs with each value.
 
-    Only of keys that `analysis.compare` takes: every run has them, and those of a nested table are written with dots.
+    Only keys that `analysis.compare` accepts are included: every run has them, and nested keys are written with dots.
     """
     flat = [dict(_flat(manifest)) for manifest in manifests]
     if not flat:

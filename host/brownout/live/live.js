@@ -1,16 +1,16 @@
-// One run as it happens: takes a snapshot and what changes by server-sent events, and draws once a frame.
+// A live run: receives a snapshot and updates as server-sent events, and redraws at most once per frame.
 "use strict";
 const main = document.querySelector("main");
 const seen = (id) => document.getElementById(id);
 let picture = null, drawing = false, paused = false, arrived = [], over = false, source = null;
 const dirty = new Set();
 const PARTS = ["run", "firmware", "totals", "boards", "links", "votes", "faults", "conflicts", "curves", "lines"];
-const CURVES_EVERY_MS = 400; // the costliest to draw, and told by the second
-const MOST_FAULTS = 24; // of more, only the latest and the next are shown
+const CURVES_EVERY_MS = 400; // the most expensive to draw, and they have one point per second
+const MOST_FAULTS = 24; // with more faults, only the latest and the next few are shown
 const MARKS = { working: "up", "not working": "off", "not heard": "unheard" };
 let curvesDrawn = 0, brokenDrawn = "";
 
-// Small tools.
+// Helpers.
 function cell(row, text, style, title) {
   const made = document.createElement("td");
   if (text instanceof Node) made.append(text); else made.textContent = text === null || text === undefined ? "–" : text;
@@ -19,8 +19,8 @@ function cell(row, text, style, title) {
   row.append(made);
   return made;
 }
-const NEWEST_S = 120; // of a run that goes on
-// Times are those of the campaign, as in the report; before it has begun there are none.
+const NEWEST_S = 120; // seconds shown of a run in progress
+// Times are campaign times, as in the report. None are shown before the campaign begins.
 const since = (ns) => (ns - (picture.run.began_ns || 0)) / 1e9;
 const begun = () => picture.run.began_ns !== undefined || !["starting", "running"].includes(picture.run.state);
 const seconds = (ns) => ns === null || ns === undefined || !begun() ? "–" : since(ns).toFixed(3) + " s";
@@ -34,14 +34,14 @@ function fill(id, rows, empty) {
     const row = document.createElement("tr");
     cell(row, empty, "rest").colSpan = seen(id).querySelectorAll("thead th").length;
     rows = [row];
-  } else if (seen(id).classList.contains("cards")) { // numbers say there what they are
+  } else if (seen(id).classList.contains("cards")) { // in the card layout, each number needs its own label
     const heads = [...seen(id).querySelectorAll("thead th")];
     for (const row of rows) heads.forEach((head, at) => { if (head.classList.contains("number") && at) row.cells[at].dataset.name = head.textContent.toLowerCase(); });
   }
   body.replaceChildren(...rows);
 }
 
-// What comes.
+// Incoming data.
 function take(change, whole) {
   const begins = !whole && change.run && change.run.began_ns !== picture.run.began_ns;
   seen("newest")?.remove();
@@ -63,7 +63,7 @@ function take(change, whole) {
 function schedule() {
   if (drawing || paused || !picture) return;
   drawing = true;
-  // A hidden page gets no frames; it is drawn by a timer then, so that it is right when it is looked at.
+  // A hidden page gets no animation frames, so a timer draws it, to keep it current for when it is shown.
   if (document.hidden) setTimeout(draw, 500); else requestAnimationFrame(draw);
 }
 function draw() {
@@ -73,7 +73,7 @@ function draw() {
   else if (dirty.has("curves")) curvesDrawn = performance.now();
   for (const name of PARTS) if (dirty.has(name)) drawers[name]();
   dirty.clear();
-  // The delay is taken after the drawing, from the time at which the host had the event.
+  // The delay is measured from when the host received the event until after drawing.
   for (const event of arrived) {
     const delay = Math.max(0, Date.now() - event.received_unix_ms);
     main.dataset.delay = delay.toFixed(0);
@@ -86,7 +86,7 @@ function draw() {
   main.dataset.ready = "1";
 }
 
-// Who voted for what, one mark a board: red where it is not what most voted for.
+// Who voted for what, one mark per board. A mark is red if its vote differs from the most common one.
 function marks(told, what, voters) {
   const group = document.createElement("span"), values = Object.values(told);
   group.className = "votes";
@@ -102,7 +102,7 @@ function marks(told, what, voters) {
   group.setAttribute("aria-label", `${what} of ${Object.keys(told).sort(natural).join(", ") || "nobody"}`);
   return group;
 }
-// What the protocols of this run can never fill is not there.
+// Hides the parts that this run's protocols can never fill.
 function fit() {
   const decides = picture.votes.some((ballot) => ballot.decides), heights = picture.votes.some((ballot) => ballot.of === "height");
   for (const id of ["f-rate", "p-decisions"]) seen(id).hidden = !decides;
@@ -111,7 +111,7 @@ function fit() {
   seen("p-latency").querySelector("figcaption span").hidden = !picture.votes.some((ballot) => ballot.decides && ballot.proposes);
 }
 function ballotTable(ballot) {
-  // Learners have a place where they vote too: in some protocols everybody does.
+  // Learners that vote get a mark too, since in some protocols every board votes.
   const voted = new Set(ballot.rows.flatMap((row) => Object.values(row.votes).flatMap(Object.keys)));
   const voters = names().filter((name) => voted.has(name) || !picture.boards[name].role.startsWith("learner"));
   const table = document.createElement("table"), head = table.createTHead().insertRow(), body = table.createTBody();
@@ -138,7 +138,7 @@ function ballotTable(ballot) {
   return table;
 }
 
-// What is drawn.
+// Drawing, with one function per part.
 const drawers = {
   run() {
     const { run } = picture, state = run.verdict || (run.state === "running" || run.state === "starting" || run.state === "judging" ? "going" : "ended");
@@ -158,7 +158,7 @@ const drawers = {
     seen("report").href = `/run/${encodeURIComponent(run.name)}/report`;
     seen("kept").textContent = `${main.dataset.base}/${run.name}/report.html`;
   },
-  // Of somebody else's firmware; live/firmware.py says what there is.
+  // For the user's own firmware; live/firmware.py defines the data.
   firmware() {
     const { firmware, run } = picture;
     main.dataset.subject = firmware ? "firmware" : "replicas";
@@ -171,7 +171,7 @@ const drawers = {
     seen("so-far").textContent = going ? "Violations so far" : "Violations";
     seen("unbroken").textContent = !firmware.figures.length ? "Not checked yet." : firmware.broken.length ? "This is an early warning; the verdict comes at the end." : "None.";
     seen("unbroken").hidden = Boolean(run.verdict) && firmware.broken.length > 0;
-    const said = JSON.stringify(firmware.broken); // text that stays can be selected, and is not read aloud again
+    const said = JSON.stringify(firmware.broken); // unchanged text can be selected, and is not read aloud again
     if (said !== brokenDrawn) seen("broken").replaceChildren(...firmware.broken.map((one) => element("p", "broken", element("span", "badge invalid", one.check), " ",
       ...(one.count === "1" ? [] : [element("strong", "", `${one.count} times, on ${one.boards.join(", ")}.`), " Last: "]), one.detail)));
     brokenDrawn = said;
@@ -252,7 +252,7 @@ const drawers = {
     });
     table.replaceChildren(head, ...rows);
   },
-  // A table for each protocol that has votes; what their columns are the host says (protocols/votes.py).
+  // One table per protocol that has votes. The host defines the columns (protocols/votes.py).
   votes() {
     seen("no-votes").hidden = picture.votes.length > 0 || !picture.run.protocols;
     seen("votes").closest("section").classList.toggle("whole", picture.votes.some((ballot) => ballot.votes.length > 2));
@@ -297,7 +297,7 @@ const drawers = {
     }));
     const going = picture.run.state === "running";
     if (going) points.splice(0, points.length - NEWEST_S);
-    const passed = going && points.length > 1 ? points.slice(0, -1) : points; // a second that goes on is no fall
+    const passed = going && points.length > 1 ? points.slice(0, -1) : points; // a partial second would look like a drop
     seen("window").textContent = going ? `Showing the last ${NEWEST_S / 60} minutes until the run is over.` : "";
     drawPlot(seen("p-decisions"), passed, [{ key: "decisions", style: "first" }], { whole: true, shades });
     drawPlot(seen("p-latency"), points, [{ key: "decision_ms", style: "first" }, { key: "operation_ms", style: "second" }], { least: 10, shades });
@@ -316,7 +316,7 @@ const drawers = {
   },
 };
 
-// The line to the server.
+// The connection to the server.
 function connect() {
   source = new EventSource(main.dataset.events);
   source.addEventListener("open", () => say("connected", true));
@@ -335,8 +335,8 @@ function connect() {
     seen("report").removeAttribute("href");
   });
 }
-// A browser has six lines to one server for all its tabs: one that nobody sees gives its own back, and looks now and then.
-// Beside a single run the server stays only while somebody looks, so there a tab keeps its line.
+// A browser has six connections per server for all its tabs, so a hidden tab closes its own and only polls
+// occasionally. With `run --live` the server stays only while it has a viewer, so there a tab keeps its connection.
 const HIDDEN_LOOK_MS = 30000;
 let nextLook = 0;
 function share() {

@@ -1,6 +1,6 @@
-"""The figures of the runs that are followed, for Prometheus: text exposition by prometheus-client.
+"""Prometheus metrics of the followed runs, in the text format of prometheus-client.
 
-Each series names its run by campaign, seed and folder. Must not keep anything: every scrape asks the pictures.
+Each series is labelled with its run's campaign, seed and folder. Must not keep state: every scrape reads the pictures.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ RUN = ("run", "campaign", "seed")
 STATES = ("not heard", "up", "off")
 STAGES = ("to come", "planned", "applied", "proven", "unproven", "healed")
 GAUGE, COUNTER, HISTOGRAM = GaugeMetricFamily, CounterMetricFamily, HistogramMetricFamily
-FAMILIES = (  # what it is, its name, its text, labels beside those of the run
+FAMILIES = (  # type, name, help text, and any labels in addition to RUN
     (GAUGE, "run_going", "1 while the run is in progress"),
     (GAUGE, "boards", "Boards by power state", "state"),
     (GAUGE, "board_up", "1 if the board has power and has booted", "board"),

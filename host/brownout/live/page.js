@@ -1,4 +1,4 @@
-// What every page has: light and dark, kept for the next page.
+// Shared by all pages: the light and dark theme, remembered from page to page.
 "use strict";
 const root = document.documentElement;
 const themeButton = document.getElementById("theme");

@@ -1,7 +1,7 @@
-"""What is known of a run so far: its boards, links, votes, faults and curves, from the lines of its folder.
+"""A run's state so far: its boards, links, votes, faults and curves, built from the lines in its folder.
 
-Pure: takes lines as they are in the files, gives a snapshot or what changed since the last look. Its size does not
-grow with the run. Must not judge: that two boards decided differently is shown, and left to the checkers.
+Pure: takes lines as they are in the files, and returns a snapshot or the changes since the last call. Its size does not
+grow with the run. Must not judge: conflicting decisions are shown, but the verdict is left to the checkers.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from .curves import Curves, Histogram
 from .firmware import Signs
 from .votes import Votes
 
-KEPT_HEIGHTS = 512  # whose states are compared with what boards tell late
+KEPT_HEIGHTS = 512  # heights whose digests are kept, to compare with late reports
 MOST_LINES = 200
 MOST_CONFLICTS = 20
 IN_FORCE = (FaultStage.APPLIED, FaultStage.PROVEN, FaultStage.UNPROVEN)
@@ -31,7 +31,7 @@ POWER_GONE_AT_ONCE = ("cut", "cycle", "blackout")
 MEMBER_STATES = {schema.ALIVE: "alive", schema.SUSPECT: "suspect", schema.DEAD: "dead"}
 LINK_GROUPS = ("link", "message")
 EVERYTHING_ELSE = "*"
-# Events that get a line of their own, with those that protocols name; votes and decisions have a table.
+# Events that get a line in the event log, along with those that protocols name. Votes and decisions have a table.
 TOLD = (
     "boot",
     "trapped",
@@ -44,7 +44,7 @@ TOLD = (
     "admitted",
     "caught_up",
 )
-# Of a boot: what the board runs is in the report, and its votes are told again when they matter.
+# Boot fields left out of the log: the report shows what a board runs, and its votes are reported again if needed.
 UNTOLD = (
     *("implementation", "version", "firmware", "gossip_number", "locked", "locked_round"),
     *("prevoted", "prevote_round", "precommitted", "precommit_round"),
@@ -53,18 +53,18 @@ TOTALS = ("received", "lost", "missing", "gaps", "decisions", "conflicts", "oper
 
 
 class Picture:
-    """Feed it with `manifest`, `plan`, `event`, `operation`, `fault` and `gap`; ask `snapshot` or `changes`."""
+    """Feed it with `manifest`, `plan`, `event`, `operation`, `fault` and `gap`; read `snapshot` or `changes`."""
 
     def __init__(self, name: str = "") -> None:
         self.run: dict[str, Any] = {"name": name, "state": "starting", "verdict": None, "checks": []}
         self.run["report"] = False
-        self.run["converges"] = True  # whether boards have states that become one by themselves
+        self.run["converges"] = True  # whether the boards' states converge by themselves
         self.boards: dict[str, dict[str, Any]] = {}
         self.faults: dict[str, dict[str, Any]] = {}
         self.votes = Votes()
-        self.signs: Signs | None = None  # where boards run somebody else's firmware
+        self.signs: Signs | None = None  # set if the boards run the user's own firmware
         self.links: list[dict[str, Any]] = []
-        self.conflicts: list[dict[str, Any]] = []  # the first ones; the lines that told them scroll away
+        self.conflicts: list[dict[str, Any]] = []  # the first few, kept because their log lines scroll away
         self.digests: dict[str, dict[str, str | None]] = {}
         self.lines: deque[dict[str, Any]] = deque(maxlen=MOST_LINES)
         self.totals: dict[str, Any] = dict.fromkeys(TOTALS, 0)
@@ -73,13 +73,13 @@ class Picture:
         self.decision_latency = Histogram()
         self._names: list[str] = []
         self._told = {*TOLD}
-        self._voted_log = True  # boot events tell of a board's standing in such a log only
+        self._voted_log = True  # boot events describe a board's voting status only for such a log
         self._planned: dict[str, PlannedFault] = {}
         self._seen: dict[tuple[str, int], BootRecord] = {}
         self._at_height: dict[tuple[str, int], str | None] = {}
         self._invoked: dict[int, int] = {}
         self._forgotten_missing = 0
-        self.told = 0  # lines in all
+        self.told = 0  # total number of log lines
         self._new_lines = 0
         self._dirty: set[str] = {"run"}
         self._dirty_boards: set[str] = set()
@@ -92,7 +92,7 @@ class Picture:
             if key in document:
                 self.run[key] = document[key]
         if "began_ns" in document and self.run.get("began_ns") != document["began_ns"]:
-            self.run["began_ns"] = document["began_ns"]  # from here on times are the campaign's, as in the report
+            self.run["began_ns"] = document["began_ns"]  # from now on, show campaign time, as the report does
             self.curves.begin(document["began_ns"])
         for number, name, weight in document.get("roster", ()):
             board = self._board(name)
@@ -124,7 +124,7 @@ class Picture:
                     "boards": list(fault.boards),
                     "select": fault.select,
                     "stage": "to come",
-                    "planned_s": fault.at_s,  # after the campaign began; what comes later is on the run's clock
+                    "planned_s": fault.at_s,  # campaign time; later stages use the run's clock
                     "times": {},
                 },
             )
@@ -185,7 +185,7 @@ class Picture:
         if step is not None:
             self._vote(board, line, step)
         else:
-            # A protocol may call an event by its own name and that of another one: byzantine_admitted, as admitted.
+            # A protocol may prefix an event's name with its own: byzantine_admitted is handled as admitted.
             handler = getattr(self, f"_on_{kind}", None) or getattr(self, f"_on_{kind.partition('_')[2]}", None)
             if handler is not None:
                 handler(board, line, fields)
@@ -200,7 +200,7 @@ class Picture:
         seen = self._seen.get(key)
         if seen is None:
             older = [other for other in self._seen if other[0] == board]
-            for other in older[:-3]:  # events of boots that old would count twice, but nobody sends them
+            for other in older[:-3]:  # duplicates from such old boots would count twice, but are never sent
                 self._forgotten_missing += self._seen.pop(other).awaited()
             seen = self._seen[key] = BootRecord()
         return seen.note(sequence)
@@ -303,16 +303,16 @@ class Picture:
                 self._power(self._board(name), line)
         self.links = self._links()
         self._dirty.add("links")
-        if self.signs is None or stage in (FaultStage.APPLIED, FaultStage.UNPROVEN):  # a night has hundreds
+        if self.signs is None or stage in (FaultStage.APPLIED, FaultStage.UNPROVEN):  # an overnight run has hundreds
             self._tell(at_ns, ", ".join(line["boards"]) or "rig", f"fault {stage}", f"{number} {line['kind']}")
 
     def _power(self, board: dict[str, Any], line: Mapping[str, Any]) -> None:
-        """Sets a board's power by a stage of a power fault."""
+        """Updates a board's power state for one stage of a power fault."""
         stage, at_ns = line["stage"], line["at_ns"]
         gone = (stage == FaultStage.APPLIED and line["kind"] in POWER_GONE_AT_ONCE) or (
             stage == FaultStage.PROVEN and _is_off(line["evidence"].get(board["name"]))
         )
-        if gone and (board["boot_ns"] or 0) < at_ns:  # faults and events are two files: a boot may be read first
+        if gone and (board["boot_ns"] or 0) < at_ns:  # faults and events are separate files; a boot may be read first
             board["state"], board["off_ns"] = "off", at_ns
         elif stage == FaultStage.HEALED and board["state"] == "off":
             board["state"] = "up"
@@ -329,7 +329,7 @@ class Picture:
             try:
                 rules = link_rules(planned, entry["boards"], self._names)
             except (KeyError, ValueError):
-                continue  # what no rule between boards carries out, as a cut between sites: it is named below the links
+                continue  # not a rule between boards, such as a cut between sites; the page lists it below the links
             for rule in rules:
                 for source in self._ends(rule.sources, rule.targets):
                     for target in self._ends(rule.targets, rule.sources):
@@ -357,7 +357,7 @@ class Picture:
         self._tell(None, line["board"], "gap", text)
         self._dirty.add("totals")
 
-    # Looking.
+    # Views.
 
     def _board(self, name: str) -> dict[str, Any]:
         board: dict[str, Any] | None = self.boards.get(name)
@@ -382,7 +382,7 @@ class Picture:
         self.told += 1
 
     def advance(self, at_ns: int) -> None:
-        """The host's clock, of a run that goes on."""
+        """Advances to the host's current time, for a run in progress."""
         self.curves.advance(at_ns)
         if self.signs is not None:
             self.signs.now_ns = max(self.signs.now_ns, at_ns)
@@ -405,7 +405,7 @@ class Picture:
         }
 
     def changes(self) -> dict[str, Any] | None:
-        """What changed since the last call; boards, faults, seconds and lines alone, the rest as a whole."""
+        """Returns the changes since the last call: single boards, faults, seconds and lines, other parts in full."""
         points = self.curves.changes()
         if not (points or self._dirty or self._dirty_boards or self._dirty_faults or self._new_lines):
             return None

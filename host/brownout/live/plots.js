@@ -1,6 +1,6 @@
-// Curves over the seconds of a run: small SVG drawings in the report's style, each with a table of the same numbers.
+// Time series of a run: small SVG plots in the report's style, each with a table of the same numbers.
 "use strict";
-const PLOT = { height: 150, left: 44, right: 14, top: 10, bottom: 24 }; // as wide as there is room
+const PLOT = { height: 150, left: 44, right: 14, top: 10, bottom: 24 }; // the width fills the available space
 const SVG = "http://www.w3.org/2000/svg";
 const svgNode = (name, attributes, text) => {
   const made = document.createElementNS(SVG, name);
@@ -9,7 +9,7 @@ const svgNode = (name, attributes, text) => {
   return made;
 };
 
-// The smallest of 1, 2, 5 times a power of ten that cuts span into at most so many parts.
+// The smallest of 1, 2 or 5 times a power of ten that divides span into at most `most` parts.
 function niceStep(span, most) {
   const raw = Math.max(span, 1e-9) / most, power = 10 ** Math.floor(Math.log10(raw));
   return [1, 2, 5, 10].map((factor) => factor * power).find((step) => step >= raw * 0.999999);
@@ -17,7 +17,7 @@ function niceStep(span, most) {
 
 const brief = (value) => value === null || value === undefined ? "–" : value >= 100 ? value.toFixed(0) : value >= 10 ? value.toFixed(1) : String(Math.round(value * 100) / 100);
 
-// points: sorted by second. series: [{key, style, name}]; a null leaves a hole. whole: the axis counts whole things.
+// points: sorted by second. series: [{key, style, name}]; a null leaves a gap. whole: the axis has integer ticks.
 function drawPlot(figure, points, series, { whole = false, least = 1, shades = [] } = {}) {
   const { height, left, right, top, bottom } = PLOT, box = figure.querySelector(".wide"), style = getComputedStyle(box);
   const width = Math.max(200, Math.floor(box.clientWidth - parseFloat(style.paddingLeft) - parseFloat(style.paddingRight)));

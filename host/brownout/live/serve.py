@@ -1,7 +1,7 @@
-"""Runs the server of the pages: for itself (`brownout serve`), or beside one run (`brownout run --live`).
+"""Runs the web server, either standalone (`brownout serve`) or alongside one run (`brownout run --live`).
 
-Beside a run it is a process of its own: neither a slow browser nor this server's own work can hold the run up. It stays
-after the run while somebody looks, so that the page can be loaded again and leads to the report. Must not read a run.
+Alongside a run it is a separate process, so that neither a slow browser nor the server's own work can delay the run. It
+outlives the run while it has viewers, so that the page can be reloaded and link to the report. Must not read a run.
 """
 
 from __future__ import annotations
@@ -32,16 +32,16 @@ from .library import Library
 
 LOOPBACK = "127.0.0.1"
 PORT = 8600
-NICER = 5  # the run goes first where there are few cores
-LAST_WORD_S = 3.0  # for those who look on, after the run
-FIRST_LOOK_S = 15.0  # from its start, a page stays for a first look at a run that was shorter
-RELOAD_S = 30.0  # a page that was closed may be opened again so long
-LONGEST_S = 3600.0  # after the run, even if a page stays open
+NICER = 5  # give the run priority if there are few cores
+LAST_WORD_S = 3.0  # time to read the end of the run, for the viewers
+FIRST_LOOK_S = 15.0  # how long after starting the server waits for a first viewer, if the run was shorter
+RELOAD_S = 30.0  # how long a closed page can still be reopened
+LONGEST_S = 3600.0  # the longest that the server outlives the run, even if a page stays open
 CHILD_STARTS_WITHIN_S = 60.0
 
 
 def listen(bind: str, port: int) -> socket.socket:
-    """UsageError where the address cannot be had."""
+    """Returns a listening socket. Raises UsageError if the address is not available."""
     family = socket.AF_INET6 if ":" in bind else socket.AF_INET
     sock = socket.socket(family, socket.SOCK_STREAM)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -62,10 +62,10 @@ def address(sock: socket.socket) -> str:
 
 
 class Server(uvicorn.Server):
-    """Tells the pages that it ends before it waits for them."""
+    """Notifies the pages that it is stopping before it waits for them to disconnect."""
 
     def __init__(self, pages: Pages) -> None:
-        # No access log: it would be a line for every look, and addresses belong to those who look.
+        # No access log: it would have a line for every request, and viewers' addresses are private.
         config = uvicorn.Config(
             pages.app(), log_level="warning", access_log=False, timeout_graceful_shutdown=3, lifespan="on"
         )
@@ -78,9 +78,10 @@ class Server(uvicorn.Server):
 
 
 def serve(base: Path, sock: socket.socket, rig_name: str | None, say: Callable[[str], None], *, terminal: bool) -> None:
-    """Serve until interrupted. rig_name: also the switches of that rig, to whoever has the token.
+    """Serves until interrupted.
 
-    terminal: whether what is said is read by a person; if not, it may be kept in a log, where no token belongs.
+    rig_name: also offer that rig's switches to anyone who has the token.
+    terminal: whether a person reads the output. If not, it may end up in a log, so the token is not printed.
     """
     control = Control(rig_name) if rig_name is not None else None
     where = address(sock)
@@ -105,7 +106,7 @@ def serve(base: Path, sock: socket.socket, rig_name: str | None, say: Callable[[
             kept.unlink(missing_ok=True)
 
 
-# Beside a run.
+# Alongside a run.
 
 
 class Beside:
@@ -139,11 +140,11 @@ class Beside:
         return json.loads(line) if line.strip() else {}
 
     def __exit__(self, *_exception: object) -> None:
-        """The run is over: the server goes on by itself while somebody looks, and nobody waits for it."""
+        """Detaches from the server, which keeps running while it has viewers."""
         assert self._process.stdin is not None and self._process.stdout is not None
         self._process.stdin.close()
         self._process.stdout.close()
-        self._process.returncode = self._process.poll() or 0  # else Popen warns of a process that it has lost
+        self._process.returncode = self._process.poll() or 0  # or Popen warns that the process is still running
 
     def _end(self) -> None:
         try:
@@ -154,10 +155,10 @@ class Beside:
 
 
 def main(arguments: list[str]) -> int:
-    """The process beside a run: follows the runs of the process that started it, until that lets go of our input."""
+    """The server process for `run --live`. Follows its parent's runs until the parent closes our standard input."""
     base, bind, port = Path(arguments[0]), arguments[1], int(arguments[2])
     os.nice(NICER)
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the run's own process handles it, and we show what comes of it
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the run's process handles Ctrl-C; we show the outcome
     try:
         sock = listen(bind, port)
     except UsageError as error:
@@ -180,7 +181,7 @@ async def _beside(library: Library, sock: socket.socket) -> None:
         loop.call_soon_threadsafe(let_go.set)
 
     threading.Thread(target=wait_for_end, name="end", daemon=True).start()
-    serving = asyncio.create_task(server._serve(sockets=[sock]))  # takes no signals: this process ends with the run's
+    serving = asyncio.create_task(server._serve(sockets=[sock]))  # no signal handlers: this process ends with the run
     await let_go.wait()
     _leave_outputs()
     until = loop.time() + LAST_WORD_S
@@ -196,7 +197,7 @@ async def _beside(library: Library, sock: socket.socket) -> None:
 
 
 def _leave_outputs() -> None:
-    """Closes the outputs of the run's process, since their reader waits until the last writer has ended."""
+    """Closes the stdout and stderr inherited from the run, since their reader waits until all writers are gone."""
     nowhere = os.open(os.devnull, os.O_WRONLY)
     for output in (1, 2):
         os.dup2(nowhere, output)

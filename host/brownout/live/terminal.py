@@ -1,4 +1,4 @@
-"""A run as it happens, in the terminal, by rich: the same picture as the live page. Must not ask the folder itself."""
+"""Shows a run in the terminal with rich, from the same Picture as the live page. Must not read the folder itself."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ LINES = 8
 WIDE = 110  # columns
 HEIGHTS = 6
 MOST_BOARDS = 40
-MOST_FAULTS = 24  # of more, only the latest and the next are shown
+MOST_FAULTS = 24  # with more faults, only the latest and the next few are shown
 COLOURS = {"valid": "green", "invalid": "red", "unknown": "yellow"}
 STAGES = {"applied": "yellow", "proven": "yellow", "unproven": "red", "healed": "green"}
 
 
 def watch(follower: Follower, console: Console, *, once: bool = False) -> None:
-    """Show the run until it ends. Where nobody looks, what happens is printed line by line."""
+    """Shows the run until it ends. If the output is not a terminal, prints events line by line."""
     if once:
         _read_all(follower)
         follower.judge()
@@ -46,7 +46,7 @@ def watch(follower: Follower, console: Console, *, once: bool = False) -> None:
 
 
 def _read_all(follower: Follower) -> None:
-    """Everything that is there now."""
+    """Reads everything that the folder contains now."""
     while follower.step():
         pass
     follower.step()
@@ -68,12 +68,12 @@ def _lines(follower: Follower, console: Console) -> None:
 
 
 def _told(picture: Picture) -> tuple[list[tuple[str, dict[str, Any]]], int]:
-    """The last lines, each with its time, and how many there were in all."""
+    """Returns the latest log lines, each with its time, and the total number of lines."""
     return [(_since(picture, line["at_ns"]), line) for line in picture.lines], picture.told
 
 
 def render(width: int, picture: Picture) -> RenderableType:
-    """The whole picture, in columns that so wide a terminal has room for."""
+    """Renders the whole picture, with the columns that fit a terminal of this width."""
     if picture.signs is not None:
         return Group(
             _heading(picture), *_firmware(picture.snapshot()["firmware"]), _faults(picture), _happened(picture)
@@ -113,7 +113,7 @@ def _totals(picture: Picture) -> Text:
 
 
 def _firmware(shown: Mapping[str, Any]) -> list[RenderableType]:
-    """Figures, what broke so far, and the boards of somebody else's firmware."""
+    """Renders the figures, violations so far and boards of a run with the user's own firmware."""
     figures = [f"{one['value']} {one['words']}" for one in shown["figures"]]
     broken = [Text(f"{one['check']} ({one['count']}): {one['detail']}", style="red") for one in shown["broken"]]
     table = _table("Boards", "board", "state", "last sign", "starts", "last line")
@@ -179,7 +179,7 @@ def _faults(picture: Picture) -> Table:
 def _happened(picture: Picture) -> Table:
     table = _table("Event log", "at", "board", "event", "details")
     for column, least in zip(table.columns, (10, 6, 14), strict=False):
-        column.min_width = least  # the text of the last column is what gives way
+        column.min_width = least  # so that only the last column shrinks
     for line in list(picture.lines)[-LINES:]:
         style = "red" if line["what"] in ("conflict", "gap") else ""
         cells = (line["who"], line["what"], line["text"])

@@ -1,7 +1,7 @@
-"""Who proposed, voted for and decided what, of every protocol that has votes, as protocols/votes.py knows them.
+"""Tracks who proposed, voted for and decided what, for every protocol whose votes protocols/votes.py describes.
 
-One table a protocol with its latest rows. Pure, and its size does not grow with the run. Must not judge: a decision
-that differs from an earlier one is handed back as such.
+There is one table per protocol, with its latest rows. Pure, and its size does not grow with the run. Must not judge: a
+decision that contradicts an earlier one is only flagged.
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ from typing import Any
 from ..protocols.registry import steps_of
 from ..protocols.votes import DECISION, HEIGHT, PROPOSAL, TELLER, Step, in_order
 
-MOST_ROWS = 12  # shown, of each protocol
-KEPT = 512  # decisions that are compared with what boards decide late
+MOST_ROWS = 12  # rows shown per protocol
+KEPT = 512  # decisions kept for comparison with late ones
 NOTHING = "nothing"
 Subject = tuple[Any, ...]
 
 
 @dataclass(frozen=True)
 class Decision:
-    """What is new with one board's decision. took_ms: since its own proposal in the same boot, if there was one."""
+    """What one board's decision adds. took_ms: the time since its own proposal in the same boot, if it made one."""
 
     first: bool
     contradicts: str | None = None
@@ -36,12 +36,12 @@ class Ballot:
         self._names = names
         self.steps = steps
         self.of = steps[0].subject
-        # Places in a subject that hold the number of a board.
+        # Positions in a subject that hold a board's number.
         self._boards = {place for step in steps for place, name in enumerate(step.subject) if name == TELLER}
         self.rows: dict[Subject, dict[str, Any]] = {}
         self.decides = any(step.name == DECISION for step in steps)
-        self.counts = self.of == HEIGHT  # its subjects follow each other
-        self._seen: set[str] = set()  # votes whose names hold a field
+        self.counts = self.of == HEIGHT  # its subjects are consecutive
+        self._seen: set[str] = set()  # vote names that include a field's value
         self._decided: dict[Subject, str | None] = {}
         self._proposals: dict[Subject, tuple[str, int, int]] = {}
 
@@ -58,7 +58,7 @@ class Ballot:
         }
 
     def take(self, step: Step, line: Mapping[str, Any], teller: Any) -> Decision | None:
-        """teller: the number of the board that `line` is of."""
+        """Records one event. teller: the number of the board that reported `line`."""
         fields, board = line["fields"], line["board"]
         subject, value = step.subject_in(fields, teller), step.value_in(fields, board)
         row = self._row(subject)
@@ -101,7 +101,7 @@ class Ballot:
         return Decision(first, contradicts, took_ms) if first or contradicts or took_ms is not None else None
 
     def name(self, subject: Subject) -> str:
-        """As a person reads it: boards by their names."""
+        """Formats a subject for display, with board names instead of numbers."""
         parts = [self._names.get(part, part) if at in self._boards else part for at, part in enumerate(subject)]
         return " ".join(map(str, parts))
 
@@ -125,10 +125,10 @@ class Ballot:
 
 
 class Votes:
-    """The tables of a run: of the protocols that its plan names, and of those that boards tell of."""
+    """A run's tables, for the protocols that its plan names and for those that boards report."""
 
     def __init__(self) -> None:
-        self.names: dict[int, str] = {}  # of boards, by their numbers
+        self.names: dict[int, str] = {}  # board number -> name
         self.ballots: dict[str, Ballot] = {}
         self._go_by(steps_of({}))
 
@@ -139,7 +139,7 @@ class Votes:
                 self._ballot(step.protocol)
 
     def _go_by(self, steps: dict[str, Step]) -> None:
-        """reached: events that tell a height as decided, or as adopted where nothing is ever final."""
+        """Sets `reached`: the events that report a height as decided, or as adopted if nothing is ever final."""
         self.steps = steps
         deciding = {step.protocol for step in steps.values() if step.name == DECISION}
         self.reached = {
