@@ -1,7 +1,7 @@
 """Writes a run's report: one `report.html` that opens offline, verdict and evidence first.
 
-Reads a run's folder and its verdict; judges only where no verdict was written yet. The page holds everything it needs
-(drawings, the events, style, scripts), fetches nothing, and says in tables what its drawings show.
+Reads a run's folder and its verdict, and runs the checks only if there is no verdict yet. The page embeds everything it
+needs (drawings, events, style, scripts), fetches nothing, and has tables with the data that its drawings show.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ __all__ = ["write_report"]
 
 
 def write_report(folder: Path) -> Path:
-    """Write `report.html` into the folder of a run, complete or interrupted; return its path."""
+    """Writes `report.html` to the folder of a complete or interrupted run, and returns its path."""
     verdict = verdict_of(folder)
     path = folder / REPORT
     if "provisions" in verdict:
@@ -99,7 +99,7 @@ def _render(record: Record, verdict: dict[str, Any], folder: Path) -> str:
 
 
 def _of_diagram(document: dict[str, Any]) -> dict[str, Any]:
-    """What the page says of the diagram, and its data."""
+    """Returns the diagram's packed data, and the facts about it that the page's text needs."""
     lines = document["transcript"]
     groups = [name for name in (*diagram.GROUPS, "other") if name in document["groups"]]
     return {

@@ -1,7 +1,7 @@
-"""Draws two groups of runs: each run's median in a metric, the medians of both groups, and the interval of the shift.
+"""Draws a comparison of two groups of runs: per metric, each run's median, both groups' medians, and the shift.
 
-A page of its own for `brownout compare --out`, and the same drawings for the live page. Takes the document of
-`analysis.compare`; must not work out anything, and must not judge.
+`brownout compare --out` writes it as a page, and the live page uses the same drawings. Takes the document from
+`analysis.compare`; must not compute statistics, and must not judge.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from ..replacing import write_text
 from . import svg, templates
 from .svg import GUTTER, RIGHT, WIDTH, Scale
 
-SIDES = (("before", "first"), ("after", "second"))  # side of the document, style of the page
-LONGEST_NAME = 17  # characters of a group's name left of a drawing
+SIDES = (("before", "first"), ("after", "second"))  # (key in the document, CSS class)
+LONGEST_NAME = 17  # the most characters of a group's name, to the left of a drawing
 PITCH = 34.0
 
 
 def write_comparison(document: Mapping[str, Any], path: Path) -> Path:
-    """One page that opens offline."""
+    """Writes a single page that opens offline."""
     page = templates.environment().get_template("comparison.html")
     text = page.render(document=document, drawings=drawings(document), summary=summary(document))
     try:
@@ -37,7 +37,7 @@ def write_comparison(document: Mapping[str, Any], path: Path) -> Path:
 
 
 def summary(document: Mapping[str, Any]) -> str:
-    """The verdicts, and what moved."""
+    """Summarises the verdicts and the metrics that changed."""
     moved = [
         f"{metric['metric']} by {metric['shift']:+.4g} ({metric['low']:.4g} to {metric['high']:.4g})"
         for metric in document["metrics"]
@@ -50,14 +50,14 @@ def summary(document: Mapping[str, Any]) -> str:
 
 
 def drawings(document: Mapping[str, Any]) -> dict[str, Markup]:
-    """Metric -> its drawing, of those that any run has a value of."""
+    """Maps each metric for which any run has a value to its drawing."""
     groups = list(document["groups"].items())
     found = {metric["metric"]: metric_figure(metric, groups) for metric in document["metrics"]}
     return {name: drawn for name, drawn in found.items() if drawn is not None}
 
 
 def metric_figure(metric: Mapping[str, Any], groups: Sequence[tuple[str, int]]) -> Markup | None:
-    """A row a group: a dot for each run, a stroke for the median, a bar for its interval; below, the shift."""
+    """Draws one row per group (a dot per run, a line for the median, a bar for its interval), then the shift."""
     every = [value for side, _ in SIDES for value in metric["values"][side]]
     every += [bound for side, _ in SIDES for bound in _bounds(metric[side])]
     if not every:
@@ -81,7 +81,7 @@ def _bounds(interval: Mapping[str, Any] | None) -> list[float]:
 
 
 def _scale(values: Sequence[float]) -> Scale:
-    """With room at both ends."""
+    """Returns a scale with a margin at both ends."""
     low, high = min(values), max(values)
     room = (high - low) * 0.05 or abs(high) * 0.05 or 1.0
     return Scale(low - room, high + room, GUTTER, WIDTH - RIGHT)
@@ -111,7 +111,7 @@ def _interval(across: Scale, bounds: Sequence[float], middle: float, style: str,
 
 
 def _shift(metric: Mapping[str, Any], top: float) -> list[Markup]:
-    """On an axis of its own, with a line where nothing has moved."""
+    """Draws the shift on its own axis, with a line at zero."""
     bounds = [metric[name] for name in ("low", "high") if metric[name] is not None]
     across = _scale([0.0, metric["shift"], *bounds])
     bottom, middle = top + PITCH, top + PITCH / 2

@@ -1,4 +1,4 @@
-"""What boards' consoles said around the findings, each stretch once."""
+"""Excerpts of the boards' consoles around the findings, without repeating any line."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from typing import Any
 from ..analysis.run import Run
 from .moments import told
 
-AROUND_S = 2.0  # of the console, before and after a finding
+AROUND_S = 2.0  # console output shown before and after a finding
 MOST_LINES = 60
 MOST_CONSOLES = 6
-OURS = "-- "  # begins the host's own lines, of ports that open and close
-LINE = re.compile(r"(\d+\.\d+) (.*)")  # of serial/BOARD.log: seconds since the run began, and what the board said
+OURS = "-- "  # prefix of the host's own lines, about ports opening and closing
+LINE = re.compile(r"(\d+\.\d+) (.*)")  # a line of serial/BOARD.log: seconds since the run began, and the text
 
 
 def consoles(run: Run, evidence: Sequence[Mapping[str, Any]], folder: Path) -> list[dict[str, Any]]:
-    """Board, its lines, and how many more there are. Boards that said nothing are left out. folder: the run's."""
+    """Returns each board's lines and how many were cut off. Silent boards are left out. folder: the run's folder."""
     wanted: dict[str, list[float]] = {}
     for entry in evidence:
         if entry.get("board") in run.boards and "at_s" in entry:
@@ -38,7 +38,7 @@ def consoles(run: Run, evidence: Sequence[Mapping[str, Any]], folder: Path) -> l
 
 
 def _lines(board: str, folder: Path) -> list[tuple[int, str]]:
-    """(when, text) of each line of its console."""
+    """Returns (time in ns, text) for each line of the board's console."""
     path = folder / "serial" / f"{board}.log"
     if not path.is_file():
         return []

@@ -1,7 +1,7 @@
-"""Draws the report's curves: how updates spread, how states differed, what took how long, and what it cost.
+"""Draws the report's curves: the spread of updates, divergence of states, latencies, current and traffic.
 
-Each function takes figures of the analysis, and returns SVG, or None without data. The page has the same numbers in a
-table. Must not judge, and must not work out what the analysis does.
+Each function takes results of the analysis and returns SVG, or None if there is no data. The page has the same numbers
+in a table. Must not judge, and must not repeat the analysis.
 """
 
 from __future__ import annotations
@@ -26,15 +26,15 @@ from . import svg
 from .figures import fault_shades, time_scale
 from .svg import GUTTER, RIGHT, WIDTH, Scale
 
-FIRST_CURVES = ("put", "get", "cas", "write", "delete", "read")  # then other operations, as there are styles
+FIRST_CURVES = ("put", "get", "cas", "write", "delete", "read")  # then other operations, while styles last
 PLACES = ("first", "second", "third", "fourth", "fifth", "sixth", "seventh")  # styles of curves
 DELAYS = ("proposal_to_prevote_ms", "prevote_to_precommit_ms", "precommit_to_decision_ms")
-LARGEST_KINDS = 12  # of messages, drawn
-GAP = 5  # usual times between two samples, from which on one is missing
+LARGEST_KINDS = 12  # the most message kinds to draw
+GAP = 5  # an interval this many times the usual one means that samples are missing
 
 
 def current_figure(run: Run, drawn: Mapping[str, Sequence[Drawn]]) -> Markup | None:
-    """What each board drew, a row each: the mean of each pixel as a line, the most as an area behind it."""
+    """Draws each board's current in its own row: the mean per pixel as a line, and the peak as an area behind it."""
     if not drawn:
         return None
     scale = time_scale(run)
@@ -60,7 +60,7 @@ def current_figure(run: Run, drawn: Mapping[str, Sequence[Drawn]]) -> Markup | N
 
 
 def _without_gaps(rows: Sequence[Drawn]) -> list[list[Drawn]]:
-    """Parts in which samples follow one another as usual. Nothing flows where the last one says so."""
+    """Splits the samples at gaps. A pause after a sample of 0 A is not a gap, because no current flows."""
     usual_s = median([after.at_s - before.at_s for before, after in pairwise(rows)] or [0.0])
     parts = [[rows[0]]]
     for before, after in pairwise(rows):
@@ -92,12 +92,12 @@ def convergence_figure(record: Record) -> Markup | None:
 
 
 def _axes(across: Scale, up: Scale, top: float, bottom: float, unit: str, at_most: int = 10) -> list[Markup]:
-    """Shares upwards, and at most `at_most` ticks across."""
+    """Draws percentages on the y axis, and at most `at_most` ticks on the x axis."""
     return [svg.grid(across, top, bottom, unit, at_most), svg.levels(up, (0.0, 0.25, 0.5, 0.75, 1.0), "{:.0%}".format)]
 
 
 def latency_samples(record: Record) -> dict[str, list[float]]:
-    """name -> sorted milliseconds, for the curves of latency. Leaves out single values."""
+    """Maps each name to its sorted latencies in ms, for the latency curves. Names with one value are left out."""
     latencies = operation_latencies(record.history)
     names = dict.fromkeys((*FIRST_CURVES, *sorted(latencies)))
     found = {"decision": own_decisions(record), **{name: latencies.get(name, ()) for name in names}}
@@ -107,9 +107,9 @@ def latency_samples(record: Record) -> dict[str, list[float]]:
 def shares_figure(
     samples: Mapping[str, Sequence[float]], title: str, marks: Mapping[str, float] = MappingProxyType({})
 ) -> Markup | None:
-    """The share of each sample (sorted milliseconds) that took at most so long, on a logarithmic axis.
+    """Draws the cumulative distribution of each sample (sorted milliseconds), on a logarithmic axis.
 
-    marks: name -> expected milliseconds; a line each.
+    marks: name -> expected milliseconds; each gets a vertical line.
     """
     if not samples:
         return None
@@ -136,7 +136,7 @@ def shares_figure(
 
 
 def _below(value: float) -> float:
-    """The next lower of 1, 2, 5 times a power of ten."""
+    """Rounds down to 1, 2 or 5 times a power of ten."""
     power = 10.0 ** math.floor(math.log10(value))
     return max(factor * power for factor in (1, 2, 5) if factor * power <= value * 1.000001)
 
@@ -147,7 +147,7 @@ def legend(samples: Mapping[str, Sequence[float]]) -> list[tuple[str, str]]:
 
 
 def delay_samples(samples: Mapping[str, Sequence[float]]) -> dict[str, list[float]]:
-    """The message delays of a decision, in their order, by name."""
+    """Maps the name of each message delay in a decision, in protocol order, to its sorted values."""
     told = {name: samples.get(name, ()) for name in DELAYS}
     return {name.removesuffix("_ms").replace("_", " "): sorted(own) for name, own in told.items() if len(own) > 1}
 
@@ -189,7 +189,7 @@ def divergence_figure(run: Run, changes: Sequence[Sequence[float]]) -> Markup | 
 
 
 def detection_figure(first_ms: Sequence[float], expected_ms: float | None) -> Markup | None:
-    """The share of faults that were noticed within so long, beside the mean that SWIM expects."""
+    """The share of faults detected within a given time, next to the mean that SWIM predicts."""
     if len(first_ms) < 2:
         return None
     marks = {} if expected_ms is None else {"SWIM's expected mean": expected_ms}
@@ -198,7 +198,7 @@ def detection_figure(first_ms: Sequence[float], expected_ms: float | None) -> Ma
 
 
 def traffic_figure(traffic: Mapping[str, Any] | None) -> Markup | None:
-    """Bytes that boards heard, by kind of message."""
+    """Bytes that boards received, by kind of message."""
     kinds = [row for row in traffic["kinds"] if row["heard_bytes"]][:LARGEST_KINDS] if traffic else []
     if not kinds:
         return None

@@ -1,23 +1,23 @@
-// The space-time diagram: a lane a board, time to the right, a line from each cause to what followed from it.
+// The space-time diagram: one lane per board, time running to the right, and a line from each cause to its effect.
 // Data: see diagram.py. Keys: arrows move in time, + and - zoom, 0 shows all, n and p go from event to event, e the evidence.
 "use strict";
 
 const TOP = 24, REACH_PX = 8;
-const FEW_MESSAGES = 120; // in view: so many get an arrowhead and a name
+const FEW_MESSAGES = 120; // with at most this many in view, messages get arrowheads and names
 let LANE = 26;
 const TIME = (us) => Number((us / 1e6).toPrecision(12)) + " s";
 const COLORS = {
   rumours: "--c4", votes: "--c6", decisions: "--decision", clients: "--c2", members: "--c3", digests: "--c7",
   life: "--boot", other: "--c5", messages: "--c6", steps: "--c7",
 };
-// Above or below the middle of the lane, so that what comes within a moment does not cover each other.
+// Offsets from the middle of the lane, so that simultaneous events do not cover each other.
 const ASIDE = { votes: -7, clients: 7, members: 7, digests: 7 };
 
 class Diagram {
   constructor(root, data) {
     this.root = root;
     this.canvas = root.querySelector("canvas");
-    this.window = this.canvas.parentElement; // scrolls, where there are more boards than it has room for
+    this.window = this.canvas.parentElement; // scrolls if not all boards fit
     this.said = root.querySelector("output");
     this.copy = root.querySelector("[data-copy]");
     this.data = data.transcript ? withLines(unpacked(data)) : unpacked(data);
@@ -33,7 +33,7 @@ class Diagram {
     this.select();
   }
 
-  // What is to be seen: `shown` are the places of events that pass the filters, by time.
+  // Applies the filters. `shown` holds the indexes of the events that pass, in time order.
   select() {
     const wanted = this.root.querySelector("[name=boards]").value.split(/[\s,]+/).filter(Boolean);
     this.lanes = this.data.boards.map((_, place) => place)
@@ -70,7 +70,7 @@ class Diagram {
 
   ink() { this.paint(new CanvasPen(this.canvas, this.width, this.height), this.window.scrollTop); }
 
-  // top: from where on it is seen; there the times stand.
+  // top: the scroll offset; the time labels are drawn there, so that they stay visible.
   paint(pen, top = 0) {
     const style = getComputedStyle(document.documentElement);
     const color = (name) => style.getPropertyValue(name).trim();
@@ -104,7 +104,7 @@ class Diagram {
     for (const at of this.ticks()) pen.text(this.x(at), top + TOP - 9, TIME(at - this.data.zero_us), color("--muted"), "center");
   }
 
-  // What was sent is named above its lane, what clients asked and were told below; names that would overlap are left out.
+  // Labels sent messages above their lane, and client requests and replies below. Overlapping labels are left out.
   names(pen, color, places) {
     const taken = new Map(), weight = (place) => Number(this.evidence.has(place)) + 2 * Number(place === this.chosen);
     for (const place of places.sort((a, b) => weight(b) - weight(a))) {
@@ -131,7 +131,7 @@ class Diagram {
     for (const board of this.lanes) pen.line(this.gutter, this.y(board), this.width - 8, this.y(board), color("--rule"));
   }
 
-  // A fault: a thin edge from planned to applied, a shade until it was healed, a stroke where it was proven.
+  // Draws each fault: a thin line from planned to applied, shading until it was healed, a bar where it was proven.
   shades(pen, color) {
     for (const fault of this.data.faults) {
       const hit = fault.boards.length ? fault.boards.filter((board) => this.row.has(board)) : this.lanes;
@@ -147,7 +147,7 @@ class Diagram {
     }
   }
 
-  // The same in words: the first events of what is in view.
+  // The same data as a table: the first events in view.
   list() {
     const body = this.root.querySelector("tbody"), rows = [];
     for (const place of this.shown) {
@@ -200,14 +200,14 @@ class Diagram {
     this.draw();
   }
 
-  // Of many boards only some are in the window: the one that is spoken of is brought into it.
+  // Scrolls a board's lane into view, since with many boards only some are visible.
   reveal(board) {
     if (!this.row.has(board)) return;
     const y = this.y(board), { scrollTop: top, clientHeight: tall } = this.window;
     if (y < top + TOP + LANE || y > top + tall - LANE) this.window.scrollTop = y - tall / 2;
   }
 
-  // event: `b1 2 417`, its board, boot and number.
+  // event: board, boot and sequence number, such as `b1 2 417`.
   find(event) {
     const [board, boot, sequence] = event.split(" "), lane = this.data.boards.indexOf(board);
     return this.data.at.findIndex((_, place) =>
@@ -245,7 +245,7 @@ class Diagram {
     this.root.querySelectorAll("[data-act]").forEach((button) => button.addEventListener("click", () => actions[button.dataset.act]()));
     this.root.querySelectorAll("input").forEach((input) => input.addEventListener("input", () => this.select()));
     this.canvas.addEventListener("wheel", (event) => {
-      if (!event.ctrlKey && !event.shiftKey) return; // The page scrolls by it.
+      if (!event.ctrlKey && !event.shiftKey) return; // a plain wheel scrolls the page
       event.preventDefault();
       this.zoom(event.deltaY + event.deltaX > 0 ? 1.25 : 0.8, this.at(event.offsetX));
     }, { passive: false });

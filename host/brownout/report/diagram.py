@@ -1,8 +1,8 @@
-"""The data of the space-time diagram: every event of every board as columns, and which caused which.
+"""The data of the space-time diagram: every event of every board, stored by column, and their causal links.
 
-`diagram.js` draws it. Times are the host's, by each board's own clock, in microseconds. If a run has more events than a
-page can hold, one in `one_in` updates and heights is kept, each with all its events, beside all evidence and boots.
-Must not judge: the verdict names the evidence.
+`diagram.js` draws it. Times are in microseconds, converted from each board's clock to the host's. If a run has more
+events than a page can hold, one in every `one_in` updates and heights is kept with all its events, as are all evidence
+and boots. Must not judge: the verdict names the evidence.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from .moments import drawn_ns
 
 MOST_EVENTS = 40_000
 TEXT_CHARACTERS = 160
-# What a reader filters by. A kind in no group is of "other"; protocols say which of their events belong to the first.
+# The groups that a reader can filter by. Other kinds go into "other"; protocols add their events to the first groups.
 GROUPS: Mapping[str, tuple[str, ...]] = {
     "rumours": (),
     "votes": (),
@@ -32,7 +32,7 @@ GROUPS: Mapping[str, tuple[str, ...]] = {
     "digests": ("digest",),
     "life": ("boot", "file", "described", "safe_mode", "lost_events", "left_out", "degraded"),
 }
-ROUTINE = ("rumours", "votes", "decisions", "clients", "members", "digests")  # groups of which there are very many
+ROUTINE = ("rumours", "votes", "decisions", "clients", "members", "digests")  # groups with very many events
 EVENTS = """
 SELECT board, boot, sequence, kind, at_ns, CAST(fields AS VARCHAR) FROM timed
 WHERE {one_in} = 1 OR kind NOT IN ({routine}) OR (board, boot, sequence) IN ({evidence})
@@ -42,17 +42,17 @@ ORDER BY at_ns, board, sequence LIMIT {most}
 
 
 def packed(document: Mapping[str, Any]) -> str:
-    """A `document` as base64 of its deflated JSON: what the page carries."""
-    text = json.dumps(document, separators=(",", ":"))  # in ASCII: a program may write half a surrogate pair
+    """Packs a `document` for embedding in the page, as base64 of its deflated JSON."""
+    text = json.dumps(document, separators=(",", ":"))  # ASCII, since a program may write half a surrogate pair
     return base64.b64encode(zlib.compress(text.encode(), 9)).decode()
 
 
 def document(record: Record, evidence: Sequence[Mapping[str, Any]], most: int = MOST_EVENTS) -> dict[str, Any]:
-    """boards, kinds and groups by name; columns of events (at_us as differences); links as pairs of events; faults.
+    """Returns the names of boards, kinds and groups, the event columns, the links as pairs of events, and the faults.
 
-    Times are the record's; zero_us is which of them the page calls 0, from_us where the diagram begins.
+    Times are those of the record, and `at_us` is delta-encoded. The page shows `zero_us` as 0 and starts at `from_us`.
 
-    evidence: entries of the verdict; the events among them are in `evidence` by their places.
+    evidence: entries from the verdict. The result's `evidence` lists the indexes of the events among them.
     """
     run = record.run
     boards = {name: place for place, name in enumerate(run.boards)}
@@ -63,7 +63,7 @@ def document(record: Record, evidence: Sequence[Mapping[str, Any]], most: int = 
     kinds = {kind: place for place, kind in enumerate(sorted({row[3] for row in rows}))}
     fields = [json.loads(row[5] or "{}") for row in rows]
     zero_us = run.zero_ns // 1000
-    # Rounded as in verdict.json. A clock's error may put an event before the start.
+    # Rounded as in verdict.json. Clock error can put an event before the start.
     at_us = [max(0, zero_us + round((row[4] - run.zero_ns) / 1000)) for row in rows]
     return {
         "boards": list(boards),
@@ -109,7 +109,7 @@ def _text(fields: Mapping[str, Any]) -> str:
 
 
 def _links(rows: Iterable[tuple[Any, ...]], fields: Sequence[Mapping[str, Any]], record: Record) -> list[int]:
-    """[cause, effect, cause, effect, ..]: places of events, each pair on two boards."""
+    """Returns [cause, effect, cause, effect, ...] as event indexes, for pairs that are on different boards."""
     names = record.run.names
     told: dict[Hashable, tuple[int, str]] = {}
     links: list[int] = []

@@ -1,4 +1,4 @@
-"""One piece of a check's evidence in words, for the page, the terminal and Markdown alike."""
+"""Formats one piece of a check's evidence as text, for the page, the terminal and Markdown."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from .proofs import fault_said, fields_said
 
 
 def row(entry: Mapping[str, Any]) -> dict[str, Any]:
-    """who, what, when and the rest: of a step, an operation or a fault."""
+    """Splits an entry (a step, an operation or a fault) into who, what, when, where, and the rest."""
     rest = dict(entry)
     note = rest.pop("note", None)
     said = {"who": rest.pop("board", ""), "what": "", "at": "", "where": ""}
-    if isinstance(rest.get("at_s"), int | float):  # a check of somebody's own may say either
+    if isinstance(rest.get("at_s"), int | float):  # a user's own check may give an int or a float
         said["at"] = f"{told(rest.pop('at_s'))} s"
     if "step" in entry:
         boot, sequence = rest.pop("boot"), rest.pop("sequence")
@@ -34,7 +34,7 @@ def row(entry: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def line(entry: Any) -> str:
-    """An entry in one line: when, who, what and what was said; then where the record has it."""
+    """Formats an entry as one line: when, who, what and the details, then its location in the record."""
     if not isinstance(entry, Mapping):
         return str(entry)
     said = row(entry)

@@ -1,7 +1,7 @@
-"""Draws the report's figures over time: what clients saw, faults, one lane per board; `curves.py` has the others.
+"""Draws the report's timelines: client operations, faults, and one lane per board. `curves.py` has the other figures.
 
-Each function takes a record, and returns SVG, or None without data. They share one time axis, so that an outage can be
-followed down the page. Must not judge: the verdict names the evidence.
+Each function takes a record and returns SVG, or None if there is no data. They share one time axis, so that an outage
+can be followed down the page. Must not judge: the verdict names the evidence.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ COLUMNS = """
 SELECT board, CASE WHEN caught_up THEN 'caught_up' ELSE step END AS seen, CAST(at_ns AS BIGINT) // ? AS place
 FROM votes GROUP BY ALL
 """
-VOTES_SHARE = 0.48  # of a lane's height; decisions are below
-MANY_OPERATIONS = 4000  # from there on their marks share squares of three pixels
-CHARACTER = 6.6  # pixels of a letter, about
-MOST_FAULTS = 100  # drawn in rows of their own; the table below has all
+VOTES_SHARE = 0.48  # of a lane's height; decisions are drawn below
+MANY_OPERATIONS = 4000  # above this, marks within the same 3-pixel square are merged
+CHARACTER = 6.6  # approximate width of a character, in pixels
+MOST_FAULTS = 100  # the most faults that get a row; the table below lists all
 
 
 def shade_of(kind: str) -> str:
-    """The style of a fault's shade: by what it takes away."""
+    """Returns the CSS class of a fault's shading, which depends on what the fault takes away."""
     if kind in DARK_KINDS:
         return "power"
     if kind in BROKER_KINDS:
@@ -46,16 +46,16 @@ def shade_of(kind: str) -> str:
 
 
 def time_scale(run: Run) -> Scale:
-    """The time axis that all drawings of a run share. Begins with the boards."""
+    """The time axis that all drawings of a run share. It starts at the first boot."""
     first_ns, ended_ns = drawn_ns(run)
     return svg.time_scale(ended_ns, first_ns, run.zero_ns)
 
 
-# What clients saw.
+# Client operations.
 
 
 def operations_figure(run: Run) -> Markup | None:
-    """Operations by the moment they were asked, stacked by how they ended."""
+    """Operations by the time they were invoked, stacked by outcome."""
     operations = run.history.operations
     if not operations:
         return None
@@ -92,7 +92,7 @@ def _ended(operation: Operation) -> str:
 
 
 def waits_figure(run: Run) -> Markup | None:
-    """How long each operation took (logarithmic), by when it was asked. Those without an answer last until the end."""
+    """Each operation's latency (logarithmic), by when it was invoked. Unanswered ones last until the run's end."""
     waits: dict[str, list[tuple[int, float]]] = defaultdict(list)
     for operation in run.history.operations:
         until_ns = operation.finished_ns or run.ended_ns
@@ -129,7 +129,7 @@ def fault_shades(run: Run, scale: Scale, top: float, bottom: float) -> Markup:
 
 
 def fault_lives(run: Run) -> list[dict[str, Any]]:
-    """One row for each fault: its stages with times, whom it met, and the evidence of its proof."""
+    """One row per fault: the times of its stages, the boards it affected, and the evidence that proved it."""
     lives = run.history.fault_records()
     planned = run.history.planned_faults()
     rows = []
@@ -161,7 +161,7 @@ def fault_lives(run: Run) -> list[dict[str, Any]]:
 
 
 def _in_order(run: Run, names: set[str]) -> list[str]:
-    """b2 before b10: as the roster has them."""
+    """Sorts names in the roster's order, so that b2 comes before b10."""
     places = {name: place for place, name in enumerate(run.boards)}
     return sorted(names, key=lambda name: (places.get(name, len(places)), name))
 
@@ -182,7 +182,7 @@ def _proof(run: Run, records: Sequence[FaultRecord], proof: FaultRecord) -> str:
 def faults_figure(run: Run, broken: Sequence[tuple[str, float]] = ()) -> Markup | None:
     """A row for each fault: a ring where it was planned, a bar while it lasted, a filled mark where it was proven.
 
-    broken: (check, seconds since the campaign began); a line through all rows where its promise broke first.
+    broken: (check, campaign time in seconds) pairs; a line across all rows marks each check's first violation.
     """
     every = fault_lives(run)
     if not every:
@@ -219,7 +219,7 @@ def faults_figure(run: Run, broken: Sequence[tuple[str, float]] = ()) -> Markup 
 
 
 def _breaks(broken: Sequence[tuple[str, float]], scale: Scale, zero_s: float, bottom: float) -> list[Markup]:
-    """A line for each check from its name down; names one below the other, since promises break together."""
+    """Draws a labelled line for each check. The labels are stacked, since checks often fail at the same time."""
     parts = []
     for place, (name, at_s) in enumerate(broken):
         x, y = scale(at_s + zero_s), 14.0 * (place + 1)
@@ -229,7 +229,7 @@ def _breaks(broken: Sequence[tuple[str, float]], scale: Scale, zero_s: float, bo
 
 
 def _beside(words: str, start: float, end: float, y: float) -> Markup:
-    """Words right of a bar, or left of it where there is no room. On a narrow screen letters take twice as much."""
+    """Puts a label right of a bar, or left if there is no room. On a narrow screen, letters are twice as wide."""
     if end + 12 + 2 * CHARACTER * len(words) < WIDTH - RIGHT:
         return svg.text(end + 12, y, words, "met")
     return svg.text(start - 8, y, words, "met", "end")
@@ -239,7 +239,7 @@ def _beside(words: str, start: float, end: float, y: float) -> Markup:
 
 
 def lanes_figure(record: Record, evidence: Sequence[Mapping[str, Any]]) -> Markup | None:
-    """One lane per board: boots, votes and decisions, on the shade of the faults that met it; evidence ringed."""
+    """One lane per board: boots, votes and decisions, shaded by the faults that affected it; evidence is circled."""
     run = record.run
     if not run.boards:
         return None
@@ -273,12 +273,12 @@ def votes_named(record: Record) -> list[str]:
 
 
 def vote_style(votes: Sequence[str], place: int) -> str:
-    """Light and dark in turn; a vote that is the only one is dark."""
+    """Votes alternate between light and dark; if there is only one kind, it is dark."""
     return f"vote vote-{place if len(votes) > 1 else 1}"
 
 
 def _votes_seen(record: Record, scale: Scale) -> dict[str, dict[str, list[float]]]:
-    """Board -> kind -> where to draw marks: one each half pixel at most, since more cannot be seen."""
+    """Board -> kind -> x positions of marks, at most one per half pixel, since more would not be visible."""
     column_ns = max(1, round(record.run.ended_ns / (2 * WIDTH)))
     found: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     for board, kind, column in record.rows(COLUMNS, column_ns):

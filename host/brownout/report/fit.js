@@ -1,12 +1,12 @@
-// Lays the drawings of a page out anew for the width that they have, so that they fill it and their text stays legible.
-// They come 1040 wide, with names left of x = 132. What lies right of there is stretched; text and marks keep their size.
-// Without scripts they stay as they came, and scroll.
+// Refits a page's drawings to the available width, so that they fill it and their text stays legible.
+// They are drawn 1040 wide, with names left of x = 132. Everything to the right of that is stretched; text and marks
+// keep their size. Without scripts, the drawings stay as they are and scroll.
 "use strict";
 
 const DRAWN = { width: 1040, gutter: 132, right: 16 };
 const NARROW_PX = 640, LETTER_PX = 6.7, APART_PX = 10;
 
-// What is not shown yet cannot be measured.
+// Text that is not rendered yet cannot be measured, so its width is estimated.
 const long = (text) => text.getComputedTextLength() || text.textContent.length * LETTER_PX;
 
 function fitted(svg) {
@@ -16,7 +16,7 @@ function fitted(svg) {
   let last = 0;
   return {
     svg,
-    // What the names need; the identifiers of faults are left out where there is little room.
+    // The width that the names need. Fault IDs are left out if there is little room.
     gutter(narrow) {
       svg.classList.toggle("narrow", narrow);
       return Math.min(DRAWN.gutter, Math.ceil(14 + Math.max(0, ...names.map(long))));
@@ -31,7 +31,7 @@ function fitted(svg) {
         for (const name of ["x", "x1", "x2", "cx"]) if (was(name) !== null) set(name, x(Number(was(name))));
         if (was("width") !== null) set("width", Math.max(1, x(Number(was("x")) + Number(was("width"))) - x(Number(was("x")))).toFixed(1));
         if (was("points") !== null) set("points", was("points").trim().split(/\s+/).map((point) => { const [left, top] = point.split(","); return `${x(Number(left))},${top}`; }).join(" "));
-        // Every path begins its parts with an absolute M and goes on from there by itself.
+        // Each subpath starts with an absolute M and continues with relative commands.
         if (was("d") !== null) set("d", was("d").replace(/M(-?[\d.]+)/g, (_, left) => "M" + x(Number(left))));
       });
       svg.setAttribute("viewBox", `0 0 ${width} ${height}`);
@@ -41,7 +41,7 @@ function fitted(svg) {
   };
 }
 
-// Labels of an axis stay inside the drawing; where they would touch each other, each second or third is shown, and so on.
+// Keeps axis labels inside the drawing. If they would touch, only every second or third is shown, and so on.
 function thin(svg, width) {
   const rows = new Map();
   for (const text of svg.querySelectorAll("text.tick[text-anchor=middle]")) {
@@ -59,7 +59,7 @@ function thin(svg, width) {
   }
 }
 
-// Where words would end outside the drawing, a broken promise's stand left of its line, and a fault's boards at the edge.
+// Moves labels that would overflow: a violation's to the left of its line, and a fault's boards to the edge.
 function turn(svg, width) {
   for (const text of svg.querySelectorAll("text.break:not([text-anchor=end]), text.met:not([text-anchor=end])")) {
     const x = Number(text.getAttribute("x")), outside = x + long(text) > width;
@@ -76,7 +76,7 @@ function fitAll() {
       return Math.floor(svg.parentElement.clientWidth - parseFloat(style.paddingLeft) - parseFloat(style.paddingRight));
     };
     const gutter = (one) => one.gutter(width(one) < NARROW_PX);
-    // Those of the timeline share their axis, so that an outage can be followed down the page.
+    // The timeline's drawings share one axis, so that an outage can be followed down the page.
     const timed = Math.max(0, ...found.filter(({ svg }) => svg.closest("#timeline")).map(gutter));
     for (const one of found) {
       one.svg.classList.add("fitted");

@@ -1,4 +1,4 @@
-"""A run's verdict and figures as JSON, Markdown, JUnit XML or for GitHub. Judges only where there is no verdict yet."""
+"""Formats a run's results as JSON, Markdown, JUnit XML or for GitHub. Runs the checks only if there is no verdict."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from ..recording import again
 from . import evidence
 from .page import EVIDENCE_ROWS
 
-# Of sites: what each fault of a broker or of a bridge cost, and each change of route.
+# For runs with sites: the columns for each broker or bridge outage, and for each change of route.
 OUTAGE_KEYS: Sequence[str] = (
     *("fault", "kind", "where", "lasted_ms"),
     *("rerouted", "longest_gap_ms", "decision_gap_ms", "answer_gap_ms"),
@@ -30,14 +30,14 @@ KIND_KEYS = ("kind", "sent", "sent_bytes", "heard", "heard_bytes")
 CLOCK_KEYS = ("board", "boot", "began_ms", "bound_ms", "drift_ppm")
 SHOWN = ("who", "what", "at", "where", "rest")
 EVIDENCE_HEAD = ("Board", "Step", "At", "In the record", "Details")
-MOST_LINES = 40  # of GitHub's summary: one screen
-LONGEST = 300  # letters of what a check found there
+MOST_LINES = 40  # in GitHub's job summary: one screen
+LONGEST = 300  # the most characters of a check's finding in that summary
 MARKS = {"invalid": "error", "unknown": "warning"}
 ANOMALY_KEYS = ("kind", "board", "at_s", "detail")
 
 
 def render(run: Path, form: str) -> str:
-    """The text of a run's report; form: json, md, junit or github."""
+    """Returns the text of a run's report. form: json, md, junit or github."""
     verdict = verdict_of(run)
     with Record(run) as record:
         analysis = measure(record)
@@ -51,10 +51,10 @@ def render(run: Path, form: str) -> str:
 
 
 def _junit(run: Path, verdict: dict[str, Any], analysis: dict[str, Any]) -> str:
-    """Checks are test cases, medians properties. An unknown check is an error, so that nobody takes it for passed.
+    """Makes checks test cases and medians properties. An unknown check is an error, so it cannot look like a pass.
 
-    GitLab and Jenkins know a test by these names, and drop one of two with the same: so they stay from run to run, and
-    differ between campaigns, boards and seeds.
+    GitLab and Jenkins identify a test by its names, and drop duplicates. So the names are stable from run to run, and
+    differ between campaigns, rigs and seeds.
     """
     checks, manifest = verdict["checks"], read_document(run, MANIFEST)
     which = [str(manifest.get(key, "")).replace(".", "_") for key in ("campaign", "rig", "seed")]
@@ -86,13 +86,13 @@ def _junit(run: Path, verdict: dict[str, Any], analysis: dict[str, Any]) -> str:
 
 
 def places(run: Path) -> dict[str, str]:
-    """Where the report lies, and the command that repeats the run."""
+    """Returns the report's path and the command that repeats the run."""
     command = again.of_run(run)
     return {"report": str((run / REPORT).absolute()), **({} if command is None else {"again": command})}
 
 
 def _printable(text: str) -> str:
-    """Without what XML 1.0 cannot hold."""
+    """Replaces the characters that XML 1.0 does not allow."""
     return "".join(one if one in "\t\n" or (one >= " " and one not in "\ufffe\uffff") else "?" for one in text)
 
 
@@ -126,7 +126,7 @@ def _markdown(run: Path, verdict: dict[str, Any], analysis: dict[str, Any]) -> s
 
 
 def _measured(analysis: dict[str, Any]) -> list[tuple[Sequence[str], list[Sequence[Any]]]]:
-    """The tables of the analysis: (head, rows), those without rows too."""
+    """Returns the analysis tables as (header, rows), including empty ones."""
     traffic = analysis["traffic"] or {"kinds": ()}
     costs = [(name, traffic[name]) for name in COST_KEYS if name in traffic]
     single: list[Sequence[Any]] = [
@@ -154,13 +154,13 @@ def _cell(value: Any) -> str:
     return "" if value is None else " ".join(str(value).split()).replace("|", "\\|")
 
 
-# For a job of GitHub Actions: annotations in its log, and a summary of the job.
+# For a GitHub Actions job: annotations in its log, and a job summary.
 
 
 def for_github(run: Path, verdict: Mapping[str, Any], ends: Mapping[str, str]) -> str:
-    """One annotation for each check that is not valid. Where GITHUB_STEP_SUMMARY names a file, adds the summary.
+    """Returns one annotation per check that is not valid. If GITHUB_STEP_SUMMARY is set, appends the summary to it.
 
-    ends: what it ends with, as `places` has it.
+    ends: the summary's closing lines, as returned by `places`.
     """
     wrong = [check for check in verdict["checks"] if check["verdict"] != "valid"]
     if summary := os.environ.get("GITHUB_STEP_SUMMARY"):
@@ -186,7 +186,7 @@ def _summary(
 
 
 def _escaped(text: str, more: str = "") -> str:
-    """As workflow commands want it: nothing that ends the line, nor the property."""
+    """Escapes text for a workflow command, so that it can end neither the line nor a property."""
     for letter in "%\r\n" + more:
         text = text.replace(letter, f"%{ord(letter):02X}")
     return text

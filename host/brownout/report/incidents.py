@@ -1,6 +1,6 @@
-"""Sums up the checks of an outage run for the report and the live page: a few figures, and findings that are alike.
+"""Summarises an outage run's checks for the report and the live page: key figures, and groups of similar findings.
 
-Takes checks as verdict.json has them. Must not judge.
+Takes checks in the format of verdict.json. Must not judge.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ Check = Mapping[str, Any]
 
 
 def figures(checks: Sequence[Check]) -> list[dict[str, str]]:
-    """`value`, `words` and `style` of each figure that these checks have."""
+    """Returns the `value`, `words` and `style` of each figure that these checks provide."""
     named = {check["name"]: check for check in checks}
     back, remembers = (named.get(name, {}).get("metrics", {}) for name in ("comes back", "remembers"))
     shown = []
@@ -35,14 +35,14 @@ def figures(checks: Sequence[Check]) -> list[dict[str, str]]:
 
 
 def counted(count: int) -> str:
-    """A number of findings; the verdict stops listing them at some point."""
+    """Formats a number of findings, with a + if the verdict's limit on listed findings was reached."""
     return f"{count}+" if count >= FINDINGS_AT_MOST else str(count)
 
 
 def findings(check: Check) -> list[dict[str, Any]]:
-    """The findings of a check, the earliest first: `detail`, and `board` and `times_s` of the evidence.
+    """Returns a check's findings, earliest first: `detail`, and the `board` and `times_s` of the evidence.
 
-    Verdicts of earlier releases do not list findings, and have the first one only.
+    Verdicts from earlier releases have no list of findings, only the first one.
     """
     if check["verdict"] == "valid":
         return []

@@ -1,7 +1,7 @@
-"""What a board with somebody else's firmware said around a finding, between what the host did to it.
+"""Excerpts a board's output around a finding, interleaved with the host's actions, for the user's own firmware.
 
-An excerpt leads up to the finding and goes on until the board works again. So it has the backtrace of a panic, and the
-last lines before a silence. Must not judge.
+An excerpt leads up to the finding and continues until the board works again, so it includes the backtrace of a panic,
+or the last lines before a silence. Must not judge.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from ..analysis.run import Run
 from ..history.types import BoardEvent
 from .moments import lasted, told
 
-CRASHES, SILENCES = "crashes", ("comes back", "works alone")  # checks whose findings have a sequel
+CRASHES, SILENCES = "crashes", ("comes back", "works alone")  # checks whose excerpts continue past the finding
 AROUND = 8  # rows
 TRACE = 24  # rows after a panic; an ESP32's backtrace follows a dozen lines of registers
 NEAR = 2  # rows around other evidence
@@ -25,7 +25,7 @@ SAME_SIGN_NS = 50_000_000  # the line that is a sign of work may be the evidence
 
 
 class Said:
-    """The console of one board; of a board without one, its messages."""
+    """One board's console output or, if it has no console, its MQTT messages."""
 
     def __init__(self, run: Run, board: str) -> None:
         self._run = run
@@ -36,7 +36,7 @@ class Said:
         self._silent_ns = int(max(2.0, 2 * under_test(run).every_s) * 1e9)
 
     def around(self, check: str, times_s: Sequence[float]) -> dict[str, Any]:
-        """`rows` (at, text, style) around evidence of these times; of a silence also the `last_words` before it."""
+        """Returns `rows` (at, text, style) around the evidence at these times; for a silence, also `last_words`."""
         if not self._rows:
             return {}
         times = [self._run.zero_ns + round(at_s * 1e9) - ROUNDING_NS for at_s in times_s]
@@ -50,7 +50,7 @@ class Said:
             return {"rows": self._shown({*range(last - AROUND, min(end, last + TRACE))}, marked)}
         said = next((place for place in range(last - 1, 0, -1) if self._rows[place].kind != NETWORK), 0)
         silent = next((place for place in range(said, end) if self._silence_ns(place)), None)
-        if silent is None:  # it talks, and does not work
+        if silent is None:  # the board prints output, but does not work
             return {"rows": self._shown({*range(last - AROUND, min(end, last + AROUND))}, marked)}
         rows = self._shown(
             {*range(last - 2 * NEAR, min(last, silent)), *range(silent - AROUND, silent + NEAR)}, [silent]
@@ -60,7 +60,7 @@ class Said:
         return {"rows": rows, "last_words": _text(self._rows[silent]), "crashed": crashed}
 
     def _end(self, place: int, at_ns: int) -> int:
-        """The row behind the one at which the board works again, or loses power."""
+        """Returns the index after the row at which the board works again or loses power."""
         sign = bisect_right(self._signs, at_ns + SAME_SIGN_NS)
         end = bisect_right(self._times, self._signs[sign]) if sign < len(self._signs) else len(self._rows)
         cuts = (one + 1 for one in range(place + 1, end) if self._rows[one].kind == POWER)
@@ -81,7 +81,7 @@ class Said:
         return rows
 
     def _silence_ns(self, place: int) -> int:
-        """How long the board had power and said nothing after that row; 0 if that is not unusually long."""
+        """How long the board had power but was silent after that row; 0 if that is not unusually long."""
         if self._rows[place].kind != self._kind:
             return 0
         later = (one for one in range(place + 1, len(self._rows)) if self._rows[one].kind != NETWORK)

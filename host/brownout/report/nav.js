@@ -1,4 +1,4 @@
-// The page's headings as a list that stays beside the text, and the search in the consoles' lines.
+// A sidebar that lists the page's headings, and the filter for console lines.
 "use strict";
 {
   const list = document.createElement("nav");
@@ -13,7 +13,7 @@
   }
   document.querySelector("header").after(list);
 
-  // A link may lead into something that is folded.
+  // A link's target may be inside a collapsed section.
   addEventListener("hashchange", () => {
     const target = document.getElementById(location.hash.slice(1));
     for (let part = target; part; part = part.parentElement) if (part.matches("details")) part.open = true;

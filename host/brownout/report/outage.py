@@ -1,6 +1,6 @@
-"""The report of a run with firmware that is not ours: what it went through, what it showed, and what that says.
+"""The report of a run with the user's own firmware: the faults, how the firmware behaved, and the conclusions.
 
-Reads a run's folder and its verdict, as the report of other runs does. Must not judge.
+Like the report of other runs, it reads a run's folder and its verdict. Must not judge.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from .moments import lasted
 
 PITCH = 30.0
 NIGHT_PITCH = 46.0
-FEW_FAULTS = 12  # get a row each
-MANY_FAULTS = 40  # the shades of more would cover the lanes
-MOST_EXCERPTS = 50  # of one check
+FEW_FAULTS = 12  # up to this many faults get a row each
+MANY_FAULTS = 40  # shading more faults than this would cover the lanes
+MOST_EXCERPTS = 50  # per check
 
 
 def render(folder: Path, verdict: Mapping[str, Any]) -> str:
-    """The page. verdict: the document of verdict.json."""
+    """Returns the page. verdict: the contents of verdict.json."""
     run = Run(load(folder))
     checks = page.checks(_without_traces(verdict))
     found = {check["name"]: check for check in checks}
@@ -56,7 +56,7 @@ def render(folder: Path, verdict: Mapping[str, Any]) -> str:
 
 
 def _headline(check: Mapping[str, Any]) -> str:
-    """The earliest of several findings, as below; the verdict names the first board's."""
+    """Describes a check by its earliest finding, to match the list below; the verdict names the first board's."""
     found = incidents.findings(check)
     return (
         f"{found[0]['detail']} ({incidents.counted(len(found))} in total)" if len(found) > 1 else str(check["detail"])
@@ -64,14 +64,14 @@ def _headline(check: Mapping[str, Any]) -> str:
 
 
 def _stopped(run: Run) -> str:
-    """By faults and not by seconds, since faults wait for boards."""
+    """Says how far a stopped run got, in faults rather than seconds, since faults wait for boards to recover."""
     if (run.finished and not run.history.manifest.get("not_begun")) or run.never_began:
         return page.stopped(run)
     return f"It ended after {len(run.outages)} of {len(run.history.plan['faults'])} faults."
 
 
 def _without_traces(verdict: Mapping[str, Any]) -> dict[str, Any]:
-    """The verdict without what consoles said around crashes: the page has that below each finding."""
+    """Returns the verdict without the console output around crashes, which the page shows below each finding."""
     checks = [
         {**check, "evidence": [{key: entry[key] for key in entry if key != "trace"} for entry in check["evidence"]]}
         for check in verdict["checks"]
@@ -80,9 +80,9 @@ def _without_traces(verdict: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _groups(run: Run, checks: Sequence[Mapping[str, Any]]) -> dict[str, list[dict[str, Any]]]:
-    """Check -> its groups of findings that are alike; each finding with an anchor and what its board said."""
+    """Maps each check to its groups of similar findings. Each finding gets an anchor and its board's output."""
     said = cache(lambda board: Said(run, board))
-    told: set[str] = set()  # last words that an earlier check shows
+    told: set[str] = set()  # last words already shown for an earlier check
     groups = {}
     for number, check in enumerate(checks):
         found = incidents.findings(check)
@@ -101,7 +101,7 @@ def _groups(run: Run, checks: Sequence[Mapping[str, Any]]) -> dict[str, list[dic
 
 
 def _facts(run: Run) -> list[tuple[str, str]]:
-    """What identifies the run, and what the campaign says of the firmware."""
+    """The facts that identify the run, and the campaign's description of the firmware."""
     wanted = under_test(run)
     signs: dict[str, list[str]] = {}
     for board in run.boards:
@@ -122,7 +122,7 @@ def _facts(run: Run) -> list[tuple[str, str]]:
 
 
 def _lanes(run: Run, groups: Mapping[str, Sequence[Mapping[str, Any]]], is_night: bool) -> Markup:
-    """A lane for each board, with a ring for each finding that leads to it."""
+    """Draws a lane per board, with a ring that links to each of its findings."""
     scale = figures.time_scale(run)
     top, pitch = 6.0, NIGHT_PITCH if is_night else PITCH
     bottom = top + pitch * len(run.boards)
@@ -144,7 +144,7 @@ def _lanes(run: Run, groups: Mapping[str, Sequence[Mapping[str, Any]]], is_night
 
 
 def _course(run: Run, board: str, scale: svg.Scale, y: float) -> Iterator[Markup]:
-    """Signs of work and starts, shaded while the board had no power or no network."""
+    """Draws signs of work and boots, shaded while the board had no power or no network."""
     for spell in spells(run, board):
         for gone, style, what in ((not spell.power, "power", "power"), (not spell.network, "link", "network")):
             if gone and spell.until_ns > spell.from_ns:
@@ -159,7 +159,7 @@ def _course(run: Run, board: str, scale: svg.Scale, y: float) -> Iterator[Markup
 
 
 def _recoveries(run: Run, board: str, scale: svg.Scale, y: float) -> Iterator[Markup]:
-    """A stem for each outage, as high as the share of the allowed time that the board took to work again."""
+    """Draws a stem per outage, whose height is the board's recovery time as a share of the allowed time."""
     bound_s = under_test(run).back_within_s
     stems: dict[str, list[str]] = {"link": [], "power": [], "late": []}
     for back in returns(run, board):

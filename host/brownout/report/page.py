@@ -1,4 +1,4 @@
-"""Gathers the rows of the report's tables, and words them; `figures.py` draws, `page.html` lays out."""
+"""Builds the rows and texts of the report's tables. `figures.py` draws the figures; `page.html` is the layout."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ WORDS = {
     "invalid": "A guarantee was violated. The evidence is below.",
     "unknown": "No violation was found, but the record is too incomplete to rule one out.",
 }
-# The next height of each boot, as `height_told` in analysis/run.py has it of an event.
+# The next height of each boot; the SQL equivalent of `height_told` in analysis/run.py.
 HEIGHTS = """
 SELECT board, boot, max(CASE WHEN kind = 'boot' OR kind LIKE '%standing' THEN CAST(fields->>'next_height' AS BIGINT)
     WHEN kind LIKE '%decided' THEN CAST(fields->>'height' AS BIGINT) + 1
@@ -57,12 +57,12 @@ def render(
     decided: int = 0,
     **more: Any,
 ) -> str:
-    """A page about one run. more: what this template has beside the common parts."""
+    """Renders a page about one run. more: this template's values, in addition to the common ones."""
     faults = figures.fault_lives(run)
     environment = templates.environment()
     environment.filters |= {"seconds": partial(run.moment, digits=2), "told": told, "brief": brief}
     return environment.get_template(template).render(
-        folder=shlex.quote(str(folder.absolute())),  # whoever reads the page may be anywhere
+        folder=shlex.quote(str(folder.absolute())),  # absolute, since the reader's working directory is unknown
         again=again.of_run(folder),
         manifest=run.history.manifest,
         verdict=verdict,
@@ -82,7 +82,7 @@ def of_broken(checks: Sequence[Mapping[str, Any]]) -> list[Any]:
 
 
 def brief(value: Any) -> str:
-    """A value in a table of evidence, in short; None is `null`."""
+    """Formats a value briefly for a table of evidence; None becomes `null`."""
     if value is None:
         return "null"
     if isinstance(value, bool):
@@ -97,7 +97,7 @@ def brief(value: Any) -> str:
 
 
 def summary(verdict: Mapping[str, Any], expects: Sequence[str] = ()) -> str:
-    """The verdict in words. expects: the checks that the campaign means to find a violation."""
+    """The verdict as a sentence. expects: the checks that the campaign expects to fail."""
     words = WORDS.get(str(verdict.get("verdict")), "")
     if not expects:
         return words
@@ -107,7 +107,7 @@ def summary(verdict: Mapping[str, Any], expects: Sequence[str] = ()) -> str:
 
 
 def stopped(run: Run) -> str:
-    """How far a run came that was ended early; nothing of one that was not."""
+    """Says how far a run got before it was stopped; empty if it finished."""
     if run.finished:
         return ""
     wanted_s = float(run.history.plan.get("duration_s") or 0.0)
@@ -117,13 +117,13 @@ def stopped(run: Run) -> str:
 
 
 def broken(checks: Sequence[Mapping[str, Any]]) -> list[tuple[str, float]]:
-    """Check -> when its promise broke first, in seconds since the campaign began."""
+    """Returns (check, campaign time in seconds) for the first violation of each check."""
     found = sorted((check for check in checks if check["verdict"] == "invalid"), key=broke_s)
     return [(check["name"], broke_s(check)) for check in found if broke_s(check) < math.inf]
 
 
 def checks(verdict: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """The checks, the worst first, then the earliest broken; evidence as a headline and its other fields in words."""
+    """Returns the checks, worst verdict first and then by time of violation, with their evidence formatted."""
     rows = []
     for check in verdict.get("checks", ()):
         found = list(check.get("evidence", ()))
@@ -139,7 +139,7 @@ def checks(verdict: Mapping[str, Any]) -> list[dict[str, Any]]:
 
 
 def facts(run: Run) -> list[tuple[str, str]]:
-    """What identifies the run."""
+    """The facts that identify the run."""
     manifest = run.history.manifest
     broker = manifest.get("broker") or {}
     gateway_facts = manifest.get("gateway") or {}
@@ -176,7 +176,7 @@ def _transport(transport: Any) -> str:
 
 
 def boards(record: Record) -> list[dict[str, Any]]:
-    """One row a board: what its last boot event said, beside what was flashed."""
+    """One row per board: what its last boot event reported, next to what was flashed."""
     run = record.run
     heights = {(board, boot): height for board, boot, height in record.rows(HEIGHTS)}
     voted = {board: counts for board, *counts in record.rows(VOTES)}
@@ -210,7 +210,7 @@ def boards(record: Record) -> list[dict[str, Any]]:
 
 
 def _files(said: Mapping[str, Any], flashed: Mapping[str, Any]) -> str:
-    """Whether the files that the board says it runs are those that were flashed."""
+    """Says whether the files that the board reports match those that were flashed."""
     if not said:
         return "not reported"
     if not flashed:
@@ -244,7 +244,7 @@ def gateway(run: Run) -> dict[str, Any]:
 
 
 def operations(run: Run) -> list[dict[str, Any]]:
-    """Operation -> how many ended how."""
+    """Counts the outcomes of each kind of operation."""
     table: dict[str, Counter[str]] = {}
     for operation in run.history.operations:
         ended = "mismatch" if operation.status == "mismatch" else str(operation.outcome)
@@ -266,7 +266,7 @@ def spreads(verdict: Mapping[str, Any]) -> list[tuple[str, Mapping[str, Any]]]:
 
 
 def intervals(metrics: Mapping[str, Any]) -> dict[str, list[tuple[str, Mapping[str, Any]]]]:
-    """Table -> (name in words, median with its interval) of what was measured."""
+    """Maps each table to its measured metrics, as (readable name, median with its interval)."""
     named = {name: (_words(name), figures) for name, figures in metrics.items() if figures}
     operations = tuple(name for name in metrics if name.startswith("operation_"))
     tables = {**INTERVALS, "operations": operations}
@@ -289,7 +289,7 @@ def latencies(verdict: Mapping[str, Any]) -> list[tuple[str, Mapping[str, Any]]]
 
 
 def counters(folder: Path) -> list[dict[str, Any]]:
-    """Board by board: what its own counters and the record's count say."""
+    """One row per board: its own counters, and the number of its events in the record."""
     measured = board_metrics(folder)
     told: dict[str, int] = {}
     for board, _, count in events_by_board(folder):

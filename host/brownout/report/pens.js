@@ -1,5 +1,5 @@
-// Two pens with the same strokes, one for a canvas and one for an SVG, and what saves a drawing as a file.
-// A drawing is a function of a pen, so that what is saved is what is seen.
+// Two pens with the same interface, one for a canvas and one for SVG, and the code that saves a drawing as a file. A
+// drawing is a function of a pen, so that the saved file matches the screen.
 "use strict";
 
 class CanvasPen {
@@ -75,7 +75,7 @@ function save(name, blob) {
   setTimeout(() => URL.revokeObjectURL(link.href), 10000);
 }
 
-// An SVG of the page alone, with the rules of the page's style that it needs: those of custom properties come resolved.
+// Serialises one of the page's SVGs with its computed styles inlined, so that custom properties are resolved.
 function standalone(svg) {
   const copy = svg.cloneNode(true);
   const box = svg.viewBox.baseVal;
@@ -92,7 +92,7 @@ function standalone(svg) {
   return new XMLSerializer().serializeToString(copy);
 }
 
-// Resolves to a PNG of twice the size of the SVG, on the page's paper.
+// Resolves to a PNG twice the size of the SVG, on the page's background colour.
 function rasterized(text, width, height) {
   return new Promise((resolve, reject) => {
     const image = new Image();
@@ -111,7 +111,7 @@ function rasterized(text, width, height) {
   });
 }
 
-// Two buttons below a figure. drawn() gives {text, width, height} of the SVG.
+// Adds two save buttons below a figure. drawn() returns the SVG's {text, width, height}.
 function offerToSave(figure, name, drawn) {
   const bar = document.createElement("p");
   bar.className = "save";

@@ -1,7 +1,7 @@
-"""Evidence in words: what proved a fault, and what a step of a counter-example said.
+"""Puts evidence into words: what proved a fault, and the fields of a step in a counterexample.
 
-Reads the evidence that `faults/` notes and the fields of events; a key that is not known here is said by its own name.
-Must not judge.
+Reads the evidence that `faults/` records and the fields of events; an unknown key is shown under its own name. Must not
+judge.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ def _state(state: Any) -> str:
     return "the broker is running" if state["running"] else "the broker is down"
 
 
-# Key of an entry -> what its value says; nothing where another key says it better.
+# Evidence key -> a phrase for its value. The phrase is empty if another key says it better.
 PHRASES: Mapping[str, Callable[[Any], str]] = {
     "on": lambda on: "still on" if on else "off",
     "enumerated": lambda there: "serial port still there" if there else "serial port gone",
@@ -45,12 +45,12 @@ PHRASES: Mapping[str, Callable[[Any], str]] = {
     "the_board_said": lambda said: f"the board said: {said}",
     "given_back": lambda given: "its state was restored" if given else "its state was not restored",
 }
-# Left out: what proves nothing, or repeats another key.
+# Keys to leave out, because they prove nothing or repeat another key.
 UNSAID = {"pid", "process", "starts", "reset_cause", "flash", "held", "armed", "fault", "site", "journal"}
 
 
 def fields_said(fields: Entry) -> str:
-    """What an event or an operation said: names and values, without what is empty or did not happen."""
+    """Lists the fields of an event or operation as names and values, leaving out empty and false ones."""
     parts = []
     for name, value in fields.items():
         word = name.replace("_", " ").removesuffix(" id")
@@ -69,7 +69,7 @@ def _value(value: Any) -> str:
 
 
 def fault_said(evidence: Entry, healed: Entry, dark_s: Mapping[str, float], boards: Sequence[str]) -> str:
-    """The proof of a fault as a sentence. healed: what was noted at its end. dark_s: how long each board was silent."""
+    """Puts a fault's proof into words. healed: evidence recorded at its end. dark_s: each board's silent time."""
     told: dict[str, list[str]] = {}
     for board in boards:
         entry, after = evidence.get(board), healed.get(board)
@@ -93,14 +93,14 @@ def _board_said(entry: Entry, dark_s: float | None) -> str:
 
 
 def _phrases(entry: Entry) -> list[str]:
-    """Known keys in the order of PHRASES, then the others by their names."""
+    """Returns phrases for known keys, in the order of PHRASES, and then the other keys under their own names."""
     known = [PHRASES[key](entry[key]) for key in PHRASES if entry.get(key) is not None]
     others = {key: value for key, value in entry.items() if key not in PHRASES and key not in UNSAID}
     return [phrase for phrase in (*known, fields_said(others)) if phrase]
 
 
 def _rest_said(rest: Entry) -> Iterable[str]:
-    """What is not of one board: counters of directed pairs added up, and the rest."""
+    """Describes evidence that belongs to no single board: the summed counters of all links, and any other keys."""
     if isinstance(rest.get("leaked"), Mapping):
         yield "messages got through after the proof"
         rest = {**rest["leaked"], **{name: value for name, value in rest.items() if name != "leaked"}}

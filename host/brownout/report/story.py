@@ -1,4 +1,4 @@
-"""What happened in a run, in one sentence: who went through what, and what came of it. Must not judge."""
+"""Summarises a run in one sentence: its boards, its faults and the results. Must not judge."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from ..analysis.run import Run
 from ..history.types import Outcome
 from .moments import lasted
 
-MOST_KINDS = 4  # of faults, named
+MOST_KINDS = 4  # the most kinds of faults to name
 
 
 def story(run: Run, lives: Sequence[Mapping[str, Any]], decided: int) -> str:
-    """lives: `figures.fault_lives`. decided: heights, each once."""
+    """lives: the result of `figures.fault_lives`. decided: the number of distinct heights decided."""
     met = [life["kind"].replace("_", " ") for life in lives if life["applied_ns"] is not None]
     who = f"{len(run.boards)} boards" if len(run.boards) != 1 else "One board"
     began = f"{who} went through {_faults(met)}" if met else f"{who} ran without a fault"
@@ -34,7 +34,7 @@ def story(run: Run, lives: Sequence[Mapping[str, Any]], decided: int) -> str:
 
 
 def _faults(kinds: Sequence[str]) -> str:
-    """A cut, 4 splits: by how often, and no more names than a sentence bears."""
+    """Lists the kinds, most frequent first and not too many: `5 faults (split 4 times, cut)`."""
     counts = Counter(kinds).most_common()
     named = [kind if count == 1 else f"{kind} {count} times" for kind, count in counts]
     if len(counts) > MOST_KINDS + 1:

@@ -1,7 +1,7 @@
-"""Small pieces of SVG: axes, marks, lines. Knows pixels and text, nothing of boards or faults.
+"""SVG building blocks: axes, marks and lines. Knows about pixels and text, but not about boards or faults.
 
-Colours come from the page's style sheet by class, so that one drawing serves light and dark. Text from
-outside is escaped by Markup.format.
+Colours come from the page's style sheet, by class, so that one drawing works in the light and the dark theme.
+Markup.format escapes external text.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from markupsafe import Markup
 WIDTH = 1040  # of every figure, in user units; the page scales it
 GUTTER = 132  # on the left, for names
 RIGHT = 16
-UNITS = (("h", 3600, 14_400), ("min", 60, 600))  # of a time axis: name, seconds, and the span above which it is used
+UNITS = (("h", 3600, 14_400), ("min", 60, 600))  # for a time axis: name, seconds, and the span above which it is used
 
 
 def nice_step(span: float, at_most: int) -> float:
-    """The smallest of 1, 2, 5 times a power of ten that cuts `span` into at most that many parts."""
+    """The smallest of 1, 2 or 5 times a power of ten that divides `span` into at most `at_most` parts."""
     if span <= 0:
         return 1.0
     raw = span / max(1, at_most)
@@ -32,7 +32,7 @@ def nice_step(span: float, at_most: int) -> float:
 
 @dataclass(frozen=True)
 class Scale:
-    """Maps a range of values to a range of pixels, linearly, or by logarithm of ten. zero: what `time_axis` calls 0."""
+    """Maps values to pixels, linearly or logarithmically (base 10). zero: the value that `time_axis` labels 0."""
 
     low: float
     high: float
@@ -60,9 +60,9 @@ class Scale:
 
 
 def time_scale(ended_ns: int, first_ns: int = 0, zero_ns: int = 0) -> Scale:
-    """Seconds of the record over the width right of the gutter; the same in every figure, so that they line up.
+    """Maps the record's seconds to the width right of the gutter. All figures share it, so that they line up.
 
-    zero_ns: what an axis calls 0.
+    zero_ns: the time that an axis labels 0.
     """
     first_s = first_ns / 1e9
     return Scale(first_s, max(ended_ns / 1e9, first_s + 0.001), GUTTER, WIDTH - RIGHT, zero=zero_ns / 1e9)
@@ -82,7 +82,7 @@ def line(x1: float, y1: float, x2: float, y2: float, style: str) -> Markup:
 
 
 def box(x: float, y: float, width: float, height: float, style: str, title: str = "", radius: float = 0) -> Markup:
-    """A rectangle, with a tooltip where it has a title; never thinner than a pixel."""
+    """A rectangle, with a tooltip if it has a title; never thinner than a pixel."""
     inner = Markup("<title>{}</title>").format(title) if title else Markup("")
     return Markup('<rect x="{}" y="{}" width="{}" height="{}" rx="{}" class="{}">{}</rect>').format(
         round(x, 1), y, round(max(1.0, width), 1), height, radius, style, inner
@@ -90,7 +90,7 @@ def box(x: float, y: float, width: float, height: float, style: str, title: str 
 
 
 def ticks_path(positions: Iterable[float], top: float, height: float, style: str) -> Markup:
-    """Many vertical marks as one path. They fall onto whole pixels: more cannot be seen, and the file stays small."""
+    """Many vertical marks as one path. They snap to whole pixels, which looks the same and keeps the file small."""
     columns = sorted({round(position) for position in positions})
     if not columns:
         return Markup("")
@@ -99,12 +99,12 @@ def ticks_path(positions: Iterable[float], top: float, height: float, style: str
 
 
 def dots(positions: Iterable[float], y: float, radius: float, style: str) -> Markup:
-    """Many round marks as one path of zero length strokes with round caps, one a pixel at most."""
+    """Many round marks as one path of zero-length strokes with round caps, at most one per pixel."""
     return scatter([(position, y) for position in positions], radius, 1, style)
 
 
 def scatter(places: Iterable[tuple[float, float]], radius: float, grain: int, style: str) -> Markup:
-    """Round marks as one path, one for each square of `grain` pixels: the file does not grow with what is drawn."""
+    """Round marks as one path, at most one per square of `grain` pixels, which bounds the size of the file."""
     squares = sorted({(round(x / grain) * grain, round(y / grain) * grain) for x, y in places})
     if not squares:
         return Markup("")
@@ -113,13 +113,13 @@ def scatter(places: Iterable[tuple[float, float]], radius: float, grain: int, st
 
 
 def area(points: Sequence[tuple[float, float]], foot: float) -> Markup:
-    """What is between a curve and its foot."""
+    """The area between a curve and the baseline `foot`."""
     path = " ".join(f"{x:g},{y:g}" for x, y in [(points[0][0], foot), *points, (points[-1][0], foot)])
     return Markup('<polygon points="{}" class="area"/>').format(path)
 
 
 def beside(x: float, y: float, content: str, style: str, room_until: float, gap: float = 6) -> Markup:
-    """Words right of a place, or left of it where there is no room."""
+    """A label to the right of a point, or to its left if there is no room."""
     return text(x - gap, y, content, style, "end") if x > room_until else text(x + gap, y, content, style)
 
 
@@ -140,7 +140,7 @@ def grid(scale: Scale, top: float, bottom: float, unit: str = "", at_most: int =
 
 
 def levels(up: Scale, ticks: Iterable[float], label: Callable[[float], str]) -> Markup:
-    """Faint lines across at these values, with labels on the left."""
+    """Faint horizontal lines at these values, with labels on the left."""
     parts = []
     for tick in ticks:
         parts.append(line(GUTTER, up(tick), WIDTH - RIGHT, up(tick), "grid"))
@@ -149,14 +149,14 @@ def levels(up: Scale, ticks: Iterable[float], label: Callable[[float], str]) -> 
 
 
 def time_axis(scale: Scale, top: float, bottom: float) -> Markup:
-    """In seconds; of a long run in minutes or hours."""
+    """A time axis in seconds or, for a long run, in minutes or hours."""
     unit, size = next(((unit, size) for unit, size, above in UNITS if scale.high - scale.low > above), ("s", 1))
     sized = replace(scale, low=scale.low / size, high=scale.high / size, zero=scale.zero / size)
     return grid(sized, top, bottom, unit, 12)
 
 
 def figure(height: float, title: str, parts: Iterable[Markup], role: str = "img") -> Markup:
-    """One drawing; the title is what a screen reader says. role: `group` if it has links."""
+    """One drawing. Screen readers announce its title. role: `group` if it has links."""
     return Markup(
         '<svg viewBox="0 0 {} {}" role="{}" aria-label="{}" xmlns="http://www.w3.org/2000/svg">{}</svg>'
     ).format(WIDTH, round(height), role, title, Markup("").join(parts))

@@ -1,4 +1,4 @@
-"""Loads the templates of all pages. Compiles them once, since that takes as long as to simulate a short run.
+"""Loads the templates of all pages. Caches them compiled, since compiling takes as long as simulating a short run.
 
 Must not know what is on a page.
 """
@@ -23,7 +23,7 @@ HERE = Path(__file__).parent
 
 
 class Compiled(jinja2.BytecodeCache):
-    """Keeps compiled templates in memory and on disk, by name and by what they and the code beside them say."""
+    """Caches compiled templates in memory and on disk, keyed by name, source, and this package's Python code."""
 
     def __init__(self) -> None:
         self._codes: dict[tuple[str, str], CodeType] = {}
@@ -31,7 +31,7 @@ class Compiled(jinja2.BytecodeCache):
     def load_bytecode(self, bucket: Bucket) -> None:
         name = (bucket.key, bucket.checksum)
         if name not in self._codes:
-            with contextlib.suppress(OSError, EOFError, ValueError, TypeError):  # not there, or damaged
+            with contextlib.suppress(OSError, EOFError, ValueError, TypeError):  # missing or corrupt
                 self._codes[name] = marshal.loads(_file(*name).read_bytes())
         bucket.code = self._codes.get(name)
 
@@ -47,7 +47,7 @@ def _file(key: str, checksum: str) -> Path:
 
 @cache
 def _code() -> str:
-    """Constant parts of a page are computed by our filters, when it is compiled."""
+    """A hash of this package's code, since our filters compute a page's constant parts at compile time."""
     return hashlib.sha256(b"".join(path.read_bytes() for path in sorted(HERE.glob("*.py")))).hexdigest()
 
 
@@ -55,7 +55,7 @@ _COMPILED = Compiled()
 
 
 def environment(folders: Sequence[Path] = (HERE,)) -> jinja2.Environment:
-    """A new one for each caller, since pages have filters of their own. part: a style sheet or script, as it is."""
+    """Returns a new environment, since pages add their own filters. `part` includes a CSS or JS file verbatim."""
     loader = jinja2.FileSystemLoader(folders)
     made = jinja2.Environment(
         loader=loader,

@@ -1,4 +1,4 @@
-// The button that turns light into dark; who draws with colours of the page hears of it.
+// The button that toggles light and dark. A `themechange` event notifies scripts that draw in the page's colours.
 "use strict";
 document.getElementById("theme").addEventListener("click", () => {
   const root = document.documentElement;

@@ -1,10 +1,10 @@
-// The transcript as a table that opens at the failing step. Its rows are the diagram's too: see transcript.py.
+// The transcript, as a table that opens at the failing step. The diagram shows the same rows; see transcript.py.
 "use strict";
 
 const ROWS_AROUND = 150;
 const WAYS = { "<": "read", ">": "wrote", "-": "" };
 
-// Makes the lines events of the diagram, each with its `line`, and messages its links. `event` leads back from a line.
+// Adds the lines to the diagram as events, and messages as links. `line` maps event to line, and `event` the reverse.
 function withLines(data) {
   const { rows, evidence } = data.transcript, lanes = new Map(data.boards.map((name, place) => [name, place]));
   const kinds = { message: "messages", client: "clients", other: "steps" }, first = data.kinds.length;
@@ -43,7 +43,7 @@ class Transcript {
       else if (button) this.go(Number(button.dataset.to));
       else if (row && getSelection().isCollapsed) { this.mark(Number(row.dataset.line)); this.draw(); }
     });
-    for (const cell of document.querySelectorAll("[data-request]")) { // the evidence leads here
+    for (const cell of document.querySelectorAll("[data-request]")) { // link the evidence to its line
       const line = this.requests[cell.dataset.request], link = Object.assign(document.createElement("a"), { href: "#transcript", textContent: cell.textContent });
       link.addEventListener("click", () => this.go(line));
       if (line !== undefined) cell.replaceChildren(link);
@@ -57,7 +57,7 @@ class Transcript {
     return (!wanted || board === wanted || !board) && text.includes(this.root.querySelector("input").value);
   }
 
-  // To a line; filters that would hide it are cleared.
+  // Goes to a line, clearing any filters that would hide it.
   go(line, draws = true) {
     if (!this.passes(this.rows[line])) for (const input of this.root.querySelectorAll("input, select")) input.value = "";
     this.chosen = line;
@@ -70,7 +70,8 @@ class Transcript {
     for (const row of this.window.querySelectorAll("tr[data-line]")) row.classList.toggle("current", Number(row.dataset.line) === line);
   }
 
-  // The diagram shows the chosen line, with some dozens before it; not those before a long pause, which would squeeze the rest.
+  // Shows the chosen line in the diagram, with a few dozen before it. Stops at a long pause, which would squeeze the
+  // rest.
   draw() {
     const near = (by) => this.rows[Math.max(0, Math.min(this.rows.length - 1, this.chosen + by))][0];
     let back = 12;
@@ -80,7 +81,7 @@ class Transcript {
     this.diagram.choose(this.event[this.chosen]);
   }
 
-  // The rows that pass the filters around a line, which is scrolled to.
+  // Shows the rows around a line that pass the filters, and scrolls to that line.
   show(line) {
     const passing = this.rows.map((_, place) => place).filter((place) => this.passes(this.rows[place]));
     const middle = passing.findIndex((place) => place >= line), at = middle < 0 ? passing.length - 1 : middle;

@@ -1,4 +1,4 @@
-"""The part of a run's transcript that its report carries: what led up to the failing step, and a little after it.
+"""The part of a run's transcript that goes into its report: the lead-up to the failing step, and a little after it.
 
 `transcript.js` makes a table of it, and `diagram.js` draws its messages. Must not judge.
 """
@@ -16,20 +16,23 @@ from ..recording.transcript import NOTE, TRANSCRIPT, Line
 
 MOST_LINES = 20_000
 TEXT_CHARACTERS = 600
-ANSWER_NS = 2_000_000_000  # a reply that is evidence was written at most so long before a client had it
+ANSWER_NS = 2_000_000_000  # the longest delay between writing a reply that is evidence and the client receiving it
 
 
 def document(folder: Path, run: Run, verdict: Mapping[str, Any], most: int = MOST_LINES) -> dict[str, Any] | None:
-    """`rows` of (microseconds of the record, board, way, text, kind, label, place of the sender's row or -1).
+    """Returns the transcript for the report, or None if the run has none.
 
-    evidence: places of rows. requests: `CLIENT REQUEST` of these -> the last one's place. failing: the place at which
-    the table opens, or -1. count: of the run's lines. None if the run has no transcript.
+    rows: (microseconds in the record, board, way, text, kind, label, index of the sender's row or -1).
+    evidence: indexes of rows.
+    requests: `CLIENT REQUEST` of those rows -> the index of the last one.
+    failing: the index at which the table opens, or -1.
+    count: the number of lines in the whole run.
     """
     if not (folder / TRANSCRIPT).exists():
         return None
     evidence = transcript.Evidence(verdict, run.zero_ns)
     kept: deque[Line] = deque(maxlen=most)
-    count, left = 0, most // 10  # lines behind the failing step
+    count, left = 0, most // 10  # lines to keep after the failing step
     for line in transcript.lines(folder, run.history):
         count += 1
         if count <= most or (left > 0 and evidence.failed_ns is not None):
@@ -52,7 +55,7 @@ def document(folder: Path, run: Run, verdict: Mapping[str, Any], most: int = MOS
 
 
 def _failing(shown: list[Line], marked: list[int], failed_ns: int | None) -> int:
-    """The last evidence by the time that the promise broke; without any, the last line by then."""
+    """The index of the last evidence up to the violation or, if there is none, of the last line up to then."""
     if failed_ns is None:
         return marked[-1] if marked else -1
     near = [place for place in marked if failed_ns - ANSWER_NS <= shown[place].at_ns <= failed_ns]
