@@ -1,1 +1,1 @@
-"""Emulated RP2040 chips that run the very image which is flashed, in virtual time."""
+"""Emulated RP2040 chips that run the same image as a real board, in virtual time."""

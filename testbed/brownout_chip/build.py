@@ -1,6 +1,6 @@
 """Compiles the machine to WebAssembly with clang and lld: `python -m brownout_chip.build [OUT [FLAG ..]]`.
 
-Users need neither: chip.wasm lies in the package. A test builds it again and compares.
+Users need neither tool, because chip.wasm ships in the package. A test rebuilds it and compares the two.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ FLAGS = (
 
 
 def build(target: Path, *more: str) -> None:
-    """CalledProcessError where the compiler refuses, FileNotFoundError where there is none. more: flags, as -DCACHE."""
+    """Raises CalledProcessError if clang fails, FileNotFoundError if it is missing. more: flags like -DCACHE."""
     subprocess.run(["clang", *FLAGS, *more, "-o", str(target), "chip.c"], cwd=SOURCE, check=True)
-    target.chmod(0o644)  # the linker takes it for a program
+    target.chmod(0o644)  # the linker marks it executable
 
 
 if __name__ == "__main__":

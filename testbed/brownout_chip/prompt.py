@@ -1,9 +1,9 @@
-"""MicroPython's raw prompt by an emulated chip's cable, in the chip's own time.
+"""Drives MicroPython's raw REPL over an emulated chip's cable, in the chip's virtual time.
 
     prompt = Prompt(chip)
     prompt.execute("print(6 * 7)")  ->  b"42\\r\\n"
 
-Must not know real ports: mpremote speaks to those.
+Must not know about real ports; mpremote handles those.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ RAW = b"raw REPL; CTRL-B to exit\r\n>"
 
 
 class PromptError(Exception):
-    """The chip did not answer, or what it ran ended with an error."""
+    """The chip did not answer, or the code that it ran raised an error."""
 
 
 class Prompt:
@@ -28,7 +28,7 @@ class Prompt:
         self._waits = b""
 
     def read_until(self, mark: bytes) -> bytes:
-        """What the chip says, up to the mark and with it."""
+        """Returns the chip's output up to and including `mark`."""
         until_ns = self.chip.now_ns + self.within_ns
         while mark not in self._waits:
             if self.chip.now_ns >= until_ns or self.chip.halted != Halted.NOT:
@@ -39,7 +39,7 @@ class Prompt:
         return said + mark
 
     def write(self, data: bytes) -> None:
-        """Writes all of it, as fast as the chip takes it."""
+        """Writes all of `data`, as fast as the chip accepts it."""
         until_ns = self.chip.now_ns + self.within_ns
         while data:
             data = data[self.chip.give(data) :]
@@ -49,17 +49,17 @@ class Prompt:
                 self._waits += self.chip.run(self.chip.now_ns + LOOK_NS)
 
     def enter(self) -> None:
-        """Interrupt what runs, and come to the raw prompt."""
+        """Interrupts the running program and enters the raw REPL."""
         self.write(b"\r\x03\x03\x01")
         until_ns = self.chip.now_ns + ENDS_WITHIN_NS
         while RAW not in self._waits and self.chip.now_ns < until_ns:
             self._waits += self.chip.run(min(until_ns, self.chip.now_ns + LOOK_NS))
         if RAW not in self._waits:
-            self.write(b"\x01")  # what was running took the first for its own
+            self.write(b"\x01")  # the running program consumed the first Ctrl-A
         self.read_until(RAW)
 
     def execute(self, code: str) -> bytes:
-        """Run that at the raw prompt; what it printed."""
+        """Runs `code` at the raw REPL and returns its output."""
         self.enter()
         self.write(code.encode() + END)
         self.read_until(b"OK")

@@ -1,13 +1,13 @@
-"""What the cells of a NOR flash hold when power fails inside an operation: the one model of it, for every rung.
+"""Models the contents of NOR flash after power fails during an operation. Every rung uses this model.
 
     torn(b"\\xff" * 256, page, 12, seed=1)  ->  a program of `page` that lost power after 12 of 256 parts of its time
     torn(sector, None, 200, seed=1)        ->  an erase, which is counted in 256 parts
-    weak(b"\\xff" * 256, page, 50, seed=1)  ->  a program on a weak supply: 1 bit in 50 did not fall
-    misread(page, 1000, seed=1)            ->  what is read of it meanwhile: 1 bit in 1000 is wrong
+    weak(b"\\xff" * 256, page, 50, seed=1)  ->  a program on a weak supply: 1 bit in 50 stayed at 1
+    misread(page, 1000, seed=1)            ->  a read on a weak supply: 1 bit in 1000 is wrong
 
-A program drives all cells of its page at once: of the bits that have to fall, some have fallen, wherever they are. In
-an erase the cells rise together, half way through, and the last ones straggle: on an STM32F103 one in 22 old zeros, and
-15 us later one in 300. Must not know what is stored, nor draw from anything but its seed.
+A program drives all cells of its page at once, so the bits that have already changed to 0 can be anywhere in the page.
+In an erase, most cells change to 1 together halfway through, and a few straggle: on an STM32F103, one in 22 old zeros
+remains, and 15 us later one in 300. Must not know what is stored, or use any randomness other than its seed.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _MOST = 2**64 - 1
 
 
 def torn(before: bytes, data: bytes | None, part: int, seed: int = 0) -> bytes:
-    """The cells after so many parts of a program of `data`, which has one for each byte, or of an erase (None)."""
+    """Returns the cells after `part` parts of programming `data` (one part per byte), or of an erase (None)."""
     size = len(before)
     old = int.from_bytes(before, "little")
     if data is None:
@@ -36,7 +36,7 @@ def torn(before: bytes, data: bytes | None, part: int, seed: int = 0) -> bytes:
 
 
 def weak(before: bytes, data: bytes | None, one_in: int, seed: int) -> bytes:
-    """The cells after a program of `data`, or an erase (None), in which one of so many bits stays; 0: none."""
+    """Returns the cells after programming `data`, or an erase (None), with one bit in `one_in` stuck; 0: none."""
     size = len(before)
     old = int.from_bytes(before, "little")
     new = (1 << 8 * size) - 1 if data is None else old & int.from_bytes(data, "little")
@@ -45,7 +45,7 @@ def weak(before: bytes, data: bytes | None, one_in: int, seed: int) -> bytes:
 
 
 def misread(cells: bytes, one_in: int, seed: int) -> bytes:
-    """What is read of these cells if one of so many bits is read wrong."""
+    """Returns what a read of these cells gives if one bit in `one_in` is read incorrectly."""
     read, state = bytearray(cells), _draw(seed)
     for _ in range((8 * len(cells) + state % one_in) // one_in):
         state = _draw(state)
@@ -55,7 +55,7 @@ def misread(cells: bytes, one_in: int, seed: int) -> bytes:
 
 
 def _draw(seed: int) -> int:
-    """A number of 64 bits that depends on all of the seed's: a step of splitmix64."""
+    """Returns a 64-bit number that depends on every bit of the seed: one step of splitmix64."""
     state = (seed + 1) * 0x9E3779B97F4A7C15 & _MOST
     state = (state ^ state >> 30) * 0xBF58476D1CE4E5B9 & _MOST
     state = (state ^ state >> 27) * 0x94D049BB133111EB & _MOST
@@ -63,7 +63,7 @@ def _draw(seed: int) -> int:
 
 
 def _some(bits: int, size: int, count: int, seed: int) -> int:
-    """So many of these bits, drawn from the seed."""
+    """Picks `count` of the set bits in `bits`, pseudo-randomly from the seed."""
     places = [
         at * 8 + bit
         for at, byte in enumerate(bits.to_bytes(size, "little"))

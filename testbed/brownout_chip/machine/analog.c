@@ -1,11 +1,11 @@
-// The ADC with its queue, and the counters behind PWM. A conversion takes 2 microseconds. Nothing is connected to the inputs:
-// the Pico's own are there, a third of its 5 V at input 3 and 27 °C at input 4.
+// The ADC with its FIFO, and the PWM counters. A conversion takes 2 microseconds. Nothing external is connected to the
+// inputs; only the Pico's built-in ones are modelled: a third of its 5 V on input 3, and 27 °C on input 4.
 #include "state.h"
 
 #define ADC S.plain[19]
 #define ADC_STATUS ADC[0]
 #define ADC_QUEUE ADC[2]
-#define ADC_CYCLE_FRACTIONS 96 * 256 // of a conversion, at 48 MHz
+#define ADC_CYCLE_FRACTIONS 96 * 256 // per conversion, at 48 MHz
 #define ADC_FRACTION_PS(count) ((u64)(count) * 15625 / 192)
 #define ADC_MANY 8u
 #define QUEUE_OVER (1u << 11)
@@ -18,7 +18,7 @@ static u64 adc_period(void) {
     return ADC_FRACTION_PS(every > ADC_CYCLE_FRACTIONS ? every : ADC_CYCLE_FRACTIONS);
 }
 
-// A conversion is over: its result may go into the queue, the next input may be selected, the next one may begin.
+// Completes a conversion. Depending on the settings, queues the result, selects the next input, and starts again.
 static void adc_event(void) {
     u32 input = ADC_STATUS >> 12 & 7, turns = ADC_STATUS >> 16 & 31, value = adc_value(input);
     ADC[1] = value;
@@ -34,7 +34,7 @@ static void adc_event(void) {
     S.adc_ends_ps = ADC_STATUS & ADC_MANY ? S.adc_ends_ps + adc_period() : NEVER;
 }
 
-// While nobody can see a difference, conversions go on unseen.
+// Conversions that the program could not observe are skipped instead of being scheduled.
 static u32 adc_matters(void) { return ADC_STATUS >> 16 & 31 || (ADC_QUEUE & 1 && S.adc_waiting < 4) || !(ADC_STATUS & ADC_MANY); }
 static u64 adc_next_ps(void) { return adc_matters() ? S.adc_ends_ps : NEVER; }
 
@@ -85,26 +85,26 @@ static void adc_write(u32 offset, u32 value, u32 cleared) {
     }
 }
 
-// --- PWM: eight counters. What they do to their pins is not seen, but they raise interrupts and pace the DMA. They count
-// time alone: what comes in by their pins is not there.
+// --- PWM: eight counters. Their pin outputs are not modelled, but they raise interrupts and pace the DMA. They count
+// only time; counting pulses on their input pins is not supported.
 
 #define PWM(n, which) S.plain[20][(n) * 5 + (which)]
 #define PWM_RAISED S.plain[20][0xa4 >> 2]
 #define PWM_ASKS S.plain[20][0xa8 >> 2]
 #define PWM_FORCED S.plain[20][0xac >> 2]
 
-static u64 pwm_tick(u32 n) { // in 16ths of a picosecond
+static u64 pwm_tick(u32 n) { // in sixteenths of a picosecond
     u32 divide = PWM(n, 1) & 0xfff;
     return (u64)S.cycle_ps * (divide >= 16 ? divide : divide + 4096);
 }
 
-// How long it takes from one wrap to the next; NEVER: it stands still.
+// The time from one wrap to the next; NEVER if the counter is stopped.
 static u64 pwm_period(u32 n) {
     u32 control = PWM(n, 0);
     return control & 1 ? pwm_tick(n) * ((PWM(n, 4) & 0xffff) + 1) / 16 << (control >> 1 & 1) : NEVER;
 }
 
-// Takes note of the wraps since the last time.
+// Accounts for the wraps since the last call.
 static void pwm_settle(u32 n) {
     u64 period = pwm_period(n), passed = now_ps() - S.pwm_from_ps[n];
     if (period == NEVER || passed < period) return;
@@ -117,10 +117,10 @@ static u32 pwm_count(u32 n) {
     if (!(PWM(n, 0) & 1)) return PWM(n, 2) & 0xffff;
     pwm_settle(n);
     count = (u32)((now_ps() - S.pwm_from_ps[n]) * 16 / pwm_tick(n));
-    return count > top ? 2 * top + 1 - count : count; // down again, where the phase is to be correct
+    return count > top ? 2 * top + 1 - count : count; // counts down again in phase-correct mode
 }
 
-// When the next wrap matters: where one asks for an interrupt that it has not got.
+// The time of the next wrap that matters: one whose interrupt is enabled but not yet raised.
 static u64 pwm_next_ps(void) {
     u64 next = NEVER;
     for (u32 asks = PWM_ASKS & ~PWM_RAISED & 255; asks; asks &= asks - 1) {
@@ -157,7 +157,7 @@ static void pwm_write(u32 offset, u32 value, u32 cleared) {
         PWM_RAISED &= ~cleared;
     } else if (offset >= 0xa0) {
         S.plain[20][offset >> 2] = value;
-    } else { // it goes on from where it is
+    } else { // the counter continues from its current value
         u32 n = offset / 20, count = pwm_count(n);
         S.plain[20][offset >> 2] = offset % 20 == 0 ? value & 0x3f : value;
         if (offset % 20 == 8) count = value & 0xffff;
@@ -167,7 +167,7 @@ static void pwm_write(u32 offset, u32 value, u32 cleared) {
     }
 }
 
-// What these two, the DMA and the real-time clock do by themselves, and when they do the next thing.
+// Advances the ADC, PWM and DMA, and computes the time of the next event in them or in the real-time clock.
 static void devices_event(void) {
     adc_catch_up();
     for (u32 asks = PWM_ASKS & ~PWM_RAISED & 255; asks; asks &= asks - 1) pwm_settle((u32)__builtin_ctz(asks));

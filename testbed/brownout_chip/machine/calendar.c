@@ -1,4 +1,4 @@
-// The real-time clock: it keeps a date, adds seconds to it when asked, and has one alarm.
+// The real-time clock. It stores a date, adds the elapsed seconds when it is read, and has one alarm.
 #include "state.h"
 
 static u32 month_days(u32 year, u32 month) {
@@ -6,7 +6,7 @@ static u32 month_days(u32 year, u32 month) {
     return month == 4 || month == 6 || month == 9 || month == 11 ? 30 : 31;
 }
 
-// The time, and the date above it, as their registers have them.
+// The time in the low word and the date in the high word, in the format of their registers.
 static u64 clock_now(void) {
     u64 seconds = S.clock_control & 1 ? (now_ps() - S.clock_from_ps) / (1000 * MS) : 0;
     u32 year = S.clock_setup[0] >> 12 & 0xfff, month = S.clock_setup[0] >> 8 & 15, day = S.clock_setup[0] & 31;
@@ -23,7 +23,7 @@ static u64 clock_now(void) {
     return (u64)(year << 12 | month << 8 | day) << 32 | weekday << 24 | hours << 16 | minutes << 8 | (u32)(seconds % 60);
 }
 
-// --- the alarm goes off, and on for that second, where all is equal that it asks for
+// --- the alarm: it is active during each second in which all of its enabled fields match
 
 #define ALARM_DATE S.plain[23][4]
 #define ALARM_TIME S.plain[23][5]
@@ -41,7 +41,7 @@ static u32 alarm_rings(void) {
 
 static u32 clock_raised(void) { return (S.plain[23][9] && alarm_rings()) || S.plain[23][10]; }
 
-static u64 clock_next_ps(void) { // the next second, while somebody waits for it
+static u64 clock_next_ps(void) { // the next second, if the alarm's interrupt is enabled
     if (!S.plain[23][9] || !(ALARM_DATE & ALARM_ON) || !(S.clock_control & 1)) return NEVER;
     return S.clock_from_ps + ((now_ps() - S.clock_from_ps) / (1000 * MS) + 1) * 1000 * MS;
 }
@@ -53,7 +53,7 @@ static u32 clock_read(u32 offset) {
     case 0x0c: return (S.clock_control & 1) | (S.clock_control & 1) << 1;
     case 0x18: return S.clock_day;
     case 0x10: return ALARM_DATE | (ALARM_DATE & ALARM_ON) << 1;
-    case 0x1c: // the time is read first, and holds the date
+    case 0x1c: // reading the time latches the date
         now = clock_now();
         S.clock_day = (u32)(now >> 32);
         return (u32)now;

@@ -1,10 +1,10 @@
-// Lets the cores run. Two of them take turns of a microsecond, and each sees its own time go on, so that neither can wait
-// for the other in vain. While core 1 is off, core 0 runs until the next event.
+// Runs the cores. Two cores take turns of TURN_PS, and each sees its own time advance, so that neither can wait for the
+// other forever. While core 1 is off, core 0 runs until the next event.
 #include "state.h"
 
 #define TURN_PS (2 * US)
 
-static void swap_cores(void) { // word by word: a call to copy memory takes longer
+static void swap_cores(void) { // word by word, since calling memcpy is slower
     u64 *one = (u64 *)&S.core, *other = (u64 *)&S.other;
     for (u32 i = 0; i < sizeof S.core / 8; i++) {
         u64 word = one[i];
@@ -13,7 +13,7 @@ static void swap_cores(void) { // word by word: a call to copy memory takes long
     }
 }
 
-// Whether the core sleeps and nothing wakes it but an event.
+// Whether the core is asleep and only a future event can wake it.
 static u32 core_rests(void) { return S.sleeping && !(S.waits_for_event && S.event) && !exception_due(1); }
 
 static u32 both_rest(void) {
@@ -25,7 +25,7 @@ static u32 both_rest(void) {
     return rest;
 }
 
-// One core, until then or until something needs to be looked after.
+// Runs one core until `until`, or until something needs attention.
 static void core_run(u64 until) {
     u32 due = exception_due(0);
     if (S.sleeping) {
@@ -46,8 +46,8 @@ static void core_run(u64 until) {
     S.now_ps = now_ps();
 }
 
-// Both cores, one after the other, up to the same moment. What one asks of the other it gets in the next turn. Returns
-// whether something needs to be looked after.
+// Runs both cores, one after the other, up to the same time. A request to the other core is answered in the next turn.
+// Returns whether something needs attention.
 static u32 cores_take_turn(u64 event) {
     u64 from = S.now_ps, until = (from / TURN_PS + 1) * TURN_PS, next = event < until ? event : until, stops = next;
     u32 noticed = 0;

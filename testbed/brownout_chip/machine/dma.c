@@ -1,8 +1,8 @@
-// The DMA: twelve channels that copy by themselves, start each other, and sum up what the sniffer sees. Transfers without a
-// pace take no time, up to so many at once; the others wait for a port, for the ADC, for a wrap of a PWM or for a timer.
+// The DMA: twelve channels that copy data and trigger each other, and the sniffer, which computes checksums. Unpaced
+// transfers take no time, up to AT_ONCE at a time; the others wait for a port, the ADC, a PWM wrap or a timer.
 #include "state.h"
 
-#define AT_ONCE 4096u // then they go on as fast as a real one, so that channels may start each other for ever
+#define AT_ONCE 4096u // after that they run at real speed, so that channels can trigger each other forever
 #define DMA_ENABLED 1u
 #define DMA_QUIET (1u << 21)
 #define DMA_SNIFFED (1u << 23)
@@ -12,17 +12,17 @@
 #define SNIFF_CONTROL S.quick[0][0x34 >> 2]
 #define SNIFF_DATA S.quick[0][0x38 >> 2]
 
-// How long it takes from one transfer to the next, for a channel that time paces; 0: time does not; NEVER: that stands still.
+// The time between transfers of a channel paced by time; 0 if it is not; NEVER if its timer is stopped.
 static u64 dma_period(u32 control) {
     u32 pace = control >> 15 & 63, timer;
     if (pace >= 24 && pace < 32) return pwm_period(pace - 24);
     if (pace < 0x3b || pace == 0x3f) return 0;
-    timer = DMA_TIMER(pace - 0x3b); // it asks so many times in so many cycles
+    timer = DMA_TIMER(pace - 0x3b); // X/Y: X requests every Y cycles
     if (!(timer >> 16) || !(timer & 0xffff)) return NEVER;
     return timer >> 16 >= (timer & 0xffff) ? 0 : (u64)S.cycle_ps * (timer & 0xffff) / (timer >> 16);
 }
 
-// Whether what a channel waits for has something for it.
+// Whether a channel's data request (DREQ) is active.
 static u32 dma_is_due(Channel *its) {
     u32 pace = its->control >> 15 & 63;
     Serial *port = &S.serial[(pace - 21) / 2 & 1];
@@ -30,8 +30,8 @@ static u32 dma_is_due(Channel *its) {
     if (dma_period(its->control)) return its->due_ps <= now_ps();
     if (pace < 16) S.lacks |= LACKS_PIO;
     switch (pace) {
-    case 17: case 19: return S.plain[15 + (pace - 17) / 2][2] != 0; // what SPI receives
-    case 21: case 23: return port->in_head != port->in_tail;        // what a serial port receives
+    case 17: case 19: return S.plain[15 + (pace - 17) / 2][2] != 0; // SPI receive
+    case 21: case 23: return port->in_head != port->in_tail;        // UART receive
     case 33: case 35: return 0;                                     // I2C receives nothing
     case 36: return adc_asks();
     case 37: return STREAM_LEFT != 0;
@@ -50,7 +50,7 @@ static u32 reversed(u32 value) {
     return turned;
 }
 
-// What the sniffer makes of a transfer: a sum, a parity, or a CRC of 32 or 16 bits, from the highest bit on or from the lowest.
+// Adds a transfer to the sniffer's checksum: a sum, a parity, or a 32- or 16-bit CRC, optionally bit-reversed.
 static void sniff(u32 value, u32 size) {
     u32 control = SNIFF_CONTROL, how = control >> 5 & 15, sum = SNIFF_DATA;
     if (control >> 9 & 1) value = __builtin_bswap32(value) >> (32 - size * 8);
@@ -78,7 +78,7 @@ static void dma_copy(Channel *its, u32 channel) {
     its->due_ps = period == NEVER ? NEVER : its->due_ps + period;
 }
 
-// Something triggers the channel: that does nothing where it is off, or at work.
+// Triggers a channel. Does nothing if the channel is disabled or busy.
 static void dma_start(u32 channel) {
     Channel *its = &S.dma[channel];
     u64 period = dma_period(its->control);
@@ -88,8 +88,8 @@ static void dma_start(u32 channel) {
     S.dma_busy |= 1u << channel;
 }
 
-// Each busy channel in turn does one transfer, as they do on the chip, until none is due. A transfer may write to the DMA
-// itself: what it starts there is begun in the next round.
+// Busy channels take turns, one transfer each, as on the chip, until none is due. A transfer may write to the DMA's own
+// registers; a channel that it triggers starts in the next round.
 static void dma_run(void) {
     static u32 runs;
     if (runs) return;
@@ -117,7 +117,7 @@ static void dma_run(void) {
     runs = 0;
 }
 
-// When a channel that time paces is due: those of a microsecond together.
+// When the next time-paced channel is due. Transfers within one microsecond are batched.
 static u64 dma_next_ps(void) {
     u64 next = S.dma_goes_on_ps;
     for (u32 busy = S.dma_busy; busy; busy &= busy - 1) {
@@ -133,7 +133,7 @@ static u64 dma_next_ps(void) {
 
 static u32 dma_asks(u32 which) { return (S.dma_raised & S.dma_enabled[which]) | S.dma_forced[which]; }
 
-// A channel's four registers lie there four times, each time with another one last, whose write starts it.
+// A channel's four registers have four aliases, each with a different register last. Writing that one triggers it.
 static u32 *dma_register(u32 offset) {
     static const u8 order[16] = {0, 1, 2, 3, 3, 0, 1, 2, 3, 2, 0, 1, 3, 1, 2, 0};
     return &S.dma[offset >> 6].from + order[offset >> 2 & 15];
@@ -167,7 +167,7 @@ static void dma_write(u32 offset, u32 value, u32 cleared) {
     S.attention = 1;
     if (offset < 0x300) {
         its = dma_register(offset);
-        if (its == &S.dma[offset >> 6].control) { // its errors go where one is written
+        if (its == &S.dma[offset >> 6].control) { // writing 1 clears an error bit
             u32 errors = DMA_READ_ERROR | DMA_WRITE_ERROR;
             value = (value & 0xffffff) | (*its & errors & ~cleared);
         }
@@ -189,6 +189,6 @@ static void dma_write(u32 offset, u32 value, u32 cleared) {
         for (u32 channel = 0; channel < 12; channel++) if (value >> channel & 1) dma_start(channel);
         dma_run();
         return;
-    case 0x444: S.dma_busy &= ~value; // give up
+    case 0x444: S.dma_busy &= ~value; // abort
     }
 }

@@ -1,6 +1,6 @@
-// The flash behind the SSI: a W25Q16JV by its datasheet's typical times. When power fails inside an operation,
-// the host says what the cells hold: ../torn.py.
-// The ROM's own functions (rom.c) and programs that speak to the flash by themselves both end here.
+// The flash behind the SSI: a W25Q16JV with its datasheet's typical timings. If power fails during an operation, the
+// host computes the cells' contents; see ../torn.py.
+// Both the ROM's functions (rom.c) and programs that drive the flash directly end up here.
 #include "state.h"
 
 #define PROGRAM_PS (400 * US)  // a page
@@ -9,7 +9,7 @@
 #define ERASE_64K_PS (150 * MS)
 #define SERIAL_BYTE_PS 384000ull // the ROM's clock for commands: 125 MHz / 6, one bit at a time
 
-// The operation under way is over.
+// Completes the operation in progress.
 static void flash_settle(void) {
     u32 at = S.flash_address;
     if (S.flash_kind == FLASH_PROGRAM)
@@ -48,7 +48,7 @@ static void flash_event(void) {
     flash_settle();
 }
 
-// Power goes now: a program under way has as many parts as bytes, an erase 256.
+// Cuts power now. A program in progress has one part per byte; an erase has 256 parts.
 static void flash_lose_power(void) {
     if (S.flash_kind == FLASH_IDLE || S.torn_part) return;
     u64 takes = S.flash_until_ps - S.flash_from_ps, done = S.now_ps - S.flash_from_ps;
@@ -56,7 +56,7 @@ static void flash_lose_power(void) {
     S.flash_until_ps = NEVER;
 }
 
-// The chip's select line has risen: what was said is a command.
+// Chip select has gone high, so the bytes received form a complete command.
 static void flash_command_end(void) {
     u8 *said = S.flash_command;
     u32 length = S.flash_command_length, at = (u32)said[1] << 16 | (u32)said[2] << 8 | said[3], size = 0;
@@ -79,7 +79,7 @@ static void flash_command_end(void) {
     S.flash_write_enabled = 0;
 }
 
-// One byte to the chip, one back.
+// Sends one byte to the flash chip, and returns the byte that it sends back.
 static u8 flash_exchange(u8 byte) {
     static const u8 identity[3] = {0xef, 0x40, 0x15};
     u8 *said = S.flash_command;
@@ -88,10 +88,10 @@ static u8 flash_exchange(u8 byte) {
     if (!n) return 0xff;
     switch (said[0]) {
     case 0x05: return (u8)((S.flash_kind != FLASH_IDLE) | S.flash_write_enabled << 1);
-    case 0x35: return 2; // four data lines are on
+    case 0x35: return 2; // quad mode is enabled
     case 0x9f: return n <= 3 ? identity[n - 1] : 0;
     case 0x4b: return n >= 5 && n < 13 ? S.unique_id[n - 5] : 0;
-    case 0x03: // a read goes on for as long as the clock does
+    case 0x03: // a read continues for as long as the clock runs
         if (n == 3) S.flash_read_at = (u32)said[1] << 16 | (u32)said[2] << 8 | said[3];
         if (n < 4) return 0;
         S.flash_command_length = 4;
@@ -106,7 +106,7 @@ static void flash_select(u32 selected) {
     S.flash_selected = selected;
 }
 
-// The cache's registers. It streams words to whoever reads them, and refuses writes to the flash but where it keeps its lines.
+// The XIP cache's registers. It streams words to any reader, and rejects flash writes except to the cached alias.
 #define CACHE_REGISTERS S.quick[4]
 #define CACHE_CONTROL CACHE_REGISTERS[0]
 #define CACHE_REFUSES 2u
@@ -130,7 +130,7 @@ static u32 cache_read(u32 offset) {
 }
 
 static void cache_write(u32 offset, u32 value) {
-    if (offset != 0x0c && offset != 0x10) CACHE_REGISTERS[offset >> 2 & 255] = value; // nothing counts hits
+    if (offset != 0x0c && offset != 0x10) CACHE_REGISTERS[offset >> 2 & 255] = value; // hits are not counted
     if (S.dma_busy) S.attention = 1;
 }
 
@@ -140,7 +140,7 @@ static u32 ssi_read(u32 offset) {
     switch (offset) {
     case 0x08: return S.ssi_enabled;
     case 0x24: return S.ssi_queue_length;
-    case 0x28: // status: ready to send; something to read
+    case 0x28: // status: ready to send; data to read
         if (!S.flash_selected) flash_command_end();
         return 6 | (S.ssi_queue_length ? 8 : 0);
     case 0x58: return 0x51535049;

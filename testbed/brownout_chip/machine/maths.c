@@ -1,9 +1,9 @@
-// Sine, cosine, tangent, e^x, logarithm and the angle of a point, for the boot ROM's floating point. Right to the last
-// bits of a double; the ROM's own are a little less exact.
+// Sine, cosine, tangent, e^x, logarithm and atan2, for the boot ROM's floating point. Accurate to the last bits of a
+// double; the real ROM's functions are slightly less accurate.
 #include "state.h"
 
 #define PI 0x1.921fb54442d18p1
-#define HALF_PI 0x1.921fb544p0 // its first 33 bits, which a whole number multiplies exactly
+#define HALF_PI 0x1.921fb544p0 // its first 33 bits, so that multiplying by an integer is exact
 #define HALF_PI_REST 0x1.0b4611a626331p-34
 #define LN2 0x1.62e42fefa39efp-1
 #define LN2_HEAD 0x1.62e42feep-1
@@ -16,7 +16,7 @@ static double power_of_two(s32 n) {
     return d.value;
 }
 
-// By whole quarters of a turn to less than an eighth, and there by Taylor's series from its smallest term on.
+// Reduces x by quarter turns to within an eighth of a turn, then sums the Taylor series from its smallest term.
 static void sine_cosine(double x, double *sine, double *cosine) {
     double quarters = __builtin_floor(x / (PI / 2) + 0.5), s = 1, c = 1, square;
     x = x - quarters * HALF_PI - quarters * HALF_PI_REST;
@@ -42,7 +42,7 @@ static double exponential(double x) {
     return sum * power_of_two((s32)twos / 2) * power_of_two((s32)twos - (s32)twos / 2);
 }
 
-// Of 2^n * m, where m is near 1: n ln 2 + 2 artanh((m - 1) / (m + 1)).
+// For x = 2^n * m with m near 1, this is n ln 2 + 2 artanh((m - 1) / (m + 1)).
 static double logarithm(double x) {
     Double d = {.value = x};
     s32 n = (s32)(d.bits >> 52 & 0x7ff) - 1023;
@@ -57,7 +57,7 @@ static double logarithm(double x) {
     return n * LN2 + 2 * part * sum;
 }
 
-// Of the point (x, y), from -PI to PI. The angle is halved twice before its series, which needs a small one.
+// The angle of the point (x, y), from -PI to PI. It is halved twice first, since the series needs a small angle.
 static double angle(double y, double x) {
     double up = __builtin_fabs(y), along = __builtin_fabs(x), part, sum = 0, found = 0;
     if (x != x || y != y) return __builtin_nan("");
@@ -71,7 +71,7 @@ static double angle(double y, double x) {
     return y < 0 ? -found : found;
 }
 
-// The ROM's function of that place in its tables; 0 where it is none of these. `second`: a cosine beside its sine.
+// Computes function n of the ROM's tables; returns 0 if it is not one of these. `second`: the cosine, for sincos.
 static u32 curve(u32 n, double a, double b, double *first, double *second) {
     double sine, cosine;
     if (n >= 15 && n <= 18) {

@@ -1,5 +1,5 @@
-// What programs reach by addresses: timer, watchdog, clocks, resets, the processor's own registers; other files have the
-// rest. A peripheral that is not here remembers what is written to it and does nothing.
+// Memory-mapped peripherals: timer, watchdog, clocks, resets and the processor's own registers; the rest are in other
+// files. A peripheral that is not implemented stores what is written to it and does nothing else.
 #include "state.h"
 
 #define XOSC_HZ 12000000u
@@ -47,7 +47,7 @@ static u32 clocks_read(u32 offset) {
     switch (offset) {
     case 0x38: return 1u << (CLOCKS[0x30 >> 2] & 3);
     case 0x44: return 1u << (CLOCKS[0x3c >> 2] & 1);
-    case 0x98: return 1 << 4; // the frequency counter has counted
+    case 0x98: return 1 << 4; // the frequency counter is done
     case 0x9c: return system_hz() / 1000 << 5;
     }
     if (offset < 0x78 && offset % 12 == 8) return 1;
@@ -120,7 +120,7 @@ static u32 watchdog_read(u32 offset) {
     }
     if (offset == 8) return S.watchdog_reason;
     if (offset >= 0x0c && offset < 0x2c) return S.watchdog_scratch[(offset - 0x0c) >> 2];
-    return S.plain[22][offset >> 2] | (offset == 0x2c ? 1 << 10 : 0); // the tick runs
+    return S.plain[22][offset >> 2] | (offset == 0x2c ? 1 << 10 : 0); // the tick generator is running
 }
 
 static void watchdog_write(u32 offset, u32 value) {
@@ -227,7 +227,7 @@ static void devices_reset(u32 which) {
     S.attention = 1;
 }
 
-static u32 random_bit(void) { // the ring oscillator's, drawn from the chip's seed
+static u32 random_bit(void) { // the ring oscillator's random bit, derived from the chip's seed
     S.random ^= S.random << 13;
     S.random ^= S.random >> 7;
     S.random ^= S.random << 17;
@@ -327,7 +327,7 @@ static int bus_write_word(u32 address, u32 value, u32 lanes) {
         return 1;
     }
     if (region != 4 && region != 5) return 0;
-    if (how) { // the same registers again, to flip, set or clear bits
+    if (how) { // aliases of the same registers that flip, set or clear bits
         if (address >> 16 != 0x5011 || (offset != 0x50 && offset != 0x58 && offset != 0x48)) {
             if (!bus_read_word(address & ~0x3000u, &read)) return 0;
         }
@@ -343,7 +343,7 @@ static int bus_write_word(u32 address, u32 value, u32 lanes) {
     return 1;
 }
 
-// Which interrupts their peripherals hold up now. Pins and mail have one for each core.
+// The interrupt lines that peripherals currently assert. GPIO and the mailbox have one per core.
 #define IRQ_PWM 4
 #define IRQ_USB 5
 #define IRQ_DMA 11

@@ -1,5 +1,5 @@
-// The boot ROM's functions, written anew. In `rom` each is an undefined instruction with its number, then `bx lr`: the
-// processor comes here for it. Cycles are about those that the datasheet gives.
+// A reimplementation of the boot ROM's functions. In `rom`, each is an undefined instruction with its number, then `bx
+// lr`; the processor calls this file for it. Cycle counts are roughly those in the datasheet.
 #include "state.h"
 
 enum {
@@ -20,12 +20,12 @@ static const RomFunction rom_functions[] = {
 #define CODE_AT 0x400
 
 static u32 rom_code(u32 function) { return (CODE_AT + function * 4) | 1; }
-#define ROM_WAITS rom_code(WAIT_FOR_VECTOR) // where core 1 is while it has no program
+#define ROM_WAITS rom_code(WAIT_FOR_VECTOR) // where core 1 waits while it has no program
 
 static void rom_make(void) {
     u16 *at = (u16 *)(rom + FUNCTIONS_AT);
     AS32(rom) = 0x20041f00;
-    memcpy(rom + 0x10, "Mu\1\3", 4); // of the chip's revision B2
+    memcpy(rom + 0x10, "Mu\1\3", 4); // as in chip revision B2
     AS16(rom + 0x14) = FUNCTIONS_AT;
     AS16(rom + 0x16) = DATA_AT;
     AS16(rom + 0x18) = (u16)rom_code(LOOK_UP);
@@ -58,9 +58,9 @@ static u8 *rom_memory(u32 address, u32 size) {
     return offset < 4096 && offset + size <= 4096 ? (u8 *)S.dpram + offset : memory_at(address, size);
 }
 
-// Peripherals see words where all is aligned, and bytes elsewhere.
+// Peripherals are accessed by words if everything is aligned, and by bytes otherwise.
 static u32 rom_copy(u32 to, u32 from, u32 size) {
-    if (!size || to < ROM_SIZE) return 20; // to nowhere, as MicroPython does with empty sets: nothing happens
+    if (!size || to < ROM_SIZE) return 20; // ignored; MicroPython copies to null for empty sets
     u8 *target = rom_memory(to, size), *source = rom_memory(from, size);
     if (target && source && to >> 28 != 1) {
         for (u32 i = 0; i < size; i++) target[i] = source[i];
@@ -85,7 +85,7 @@ static u32 rom_fill(u32 to, u32 value, u32 size) {
     return 15 + size / 3;
 }
 
-// Ends at once where nothing is left; otherwise begins one operation and is called again when it is over.
+// Returns at once if nothing is left. Otherwise starts one operation, and is called again when it completes.
 static void rom_erase(void) {
     u32 size = S.r[2] && !(S.r[0] & (S.r[2] - 1)) && S.r[1] >= S.r[2] && S.r[2] == 0x10000 ? 0x10000 : 0x1000;
     if (!S.r[1]) return;
@@ -107,7 +107,7 @@ static void rom_program(void) {
     S.stalled = 1;
 }
 
-// --- floating point. No number is denormal: they are zero, before and after, as in the chip's own functions.
+// --- floating point. Denormal inputs and results are flushed to zero, as in the chip's own functions.
 
 typedef union { u32 bits; float value; } Float;
 
@@ -135,7 +135,7 @@ static void answer_double(double value) {
     answer64(value != value ? 0x7ff8000000000000ull : d.bits);
 }
 
-// To whole numbers the ROM rounds down, and stays within what fits.
+// When converting to integers, the ROM rounds down and saturates.
 static s64 whole(double value, double low, double high) {
     value = __builtin_floor(value);
     if (value != value) return 0;
@@ -152,7 +152,7 @@ static u64 whole64(double value, u32 is_signed) {
 
 static s32 compare(double a, double b) { return a < b ? -1 : a > b; }
 
-// Both tables have the same order; `n` is the place in it.
+// Both tables have the same order; `n` is the index.
 static u32 rom_float(u32 n) {
     Float a = float_of(S.r[0]), b = float_of(S.r[1]);
     s64 wide = (s64)((u64)S.r[1] << 32 | S.r[0]);
@@ -232,7 +232,7 @@ static u32 rom_double(u32 n) {
     return 1;
 }
 
-// Returns the cycles; 0: a wrong address.
+// Returns the number of cycles, or 0 for an invalid address.
 static u32 rom_call(u32 function) {
     u32 a = S.r[0];
     if (function >= DOUBLES && function < DOUBLES + 32) return rom_double(function - DOUBLES);

@@ -1,9 +1,9 @@
-// What both cores reach in a single cycle: the divider, spin locks, pins, and the mail from one core to the other. Beside
-// it the pins' interrupts, and how core 1 starts.
+// The single-cycle I/O block of both cores: the divider, spin locks, pins, and the mailboxes between the cores. Also
+// the GPIO interrupts, and the launch of core 1.
 #include "state.h"
 
-// --- the divider's registers as they lie: dividend and divisor, unsigned, then signed; quotient, remainder, status. Each
-// write of the first four divides.
+// --- the divider's registers, in order: unsigned dividend and divisor, signed dividend and divisor, quotient,
+// remainder, status. Writing any of the first four starts a division.
 static inline __attribute__((always_inline)) void divide(u32 which, u32 value) {
     u32 *all = S.divider;
     all[which & 1] = all[(which & 1) + 2] = value;
@@ -18,17 +18,17 @@ static inline __attribute__((always_inline)) void divide(u32 which, u32 value) {
         all[4] = b == -1 ? 0u - (u32)a : (u32)(a / b);
         all[5] = b == -1 ? 0 : (u32)(a % b);
     }
-    all[6] = 3; // done, and nobody has read it yet
+    all[6] = 3; // ready, and not read yet
 }
 
-// --- pins. An output reads as the program says, a pin that the world holds as that says, an open one as it is pulled.
+// --- pins. An output reads as the program drives it, an externally held pin as held, a floating pin as pulled.
 
 static u32 pins_in(void) {
     u32 outside = (S.gpio_pins & S.gpio_held) | (S.gpio_pulled & ~S.gpio_held);
     return (S.gpio_out & S.gpio_enable) | (outside & ~S.gpio_enable);
 }
 
-// The interrupts of eight pins lie in a word, four bits each: the pin is low, is high, has fallen, has risen.
+// Each word holds the interrupts of eight pins, four bits each: low, high, falling edge, rising edge.
 #define PINS_EDGES (0xf0 >> 2)
 #define PINS_ENABLED(core) ((0x100 + 0x30 * (core)) >> 2)
 #define PINS_FORCED(core) (PINS_ENABLED(core) + 4)
@@ -43,7 +43,7 @@ static void pins_changed(void) {
     }
 }
 
-static void pad_written(u32 pin, u32 value) { // bit 3: it is pulled up
+static void pad_written(u32 pin, u32 value) { // bit 3: pull-up
     S.gpio_pulled = (S.gpio_pulled & ~(1u << pin)) | (value >> 3 & 1) << pin;
     pins_changed();
 }
@@ -72,7 +72,7 @@ static void pins_write(u32 offset, u32 value, u32 cleared) {
     S.attention = 1;
 }
 
-// --- mail: what one core writes, the other one reads, eight words at most
+// --- mailboxes: one core writes and the other reads, up to eight words
 
 static void post(Core *to, u32 word) {
     if (to->mail_count < 8) to->mail[to->mail_count++] = word;
@@ -88,7 +88,7 @@ static u32 mail_read(void) {
     return word;
 }
 
-// Core 1 waits in the ROM and says again what it hears, until it has heard 1, its vectors, its stack and its program.
+// Core 1 waits in the ROM and echoes each word, until it has received 1, its vector table, stack and entry point.
 static void launch(u32 word) {
     u32 *heard = S.launch;
     post(&S.core, word);
@@ -96,13 +96,13 @@ static void launch(u32 word) {
     if (heard[0] != 1 || !word) return;
     S.other = (Core){.which = 1, .vtor = heard[1], .systick_next_ps = NEVER, .own_ps = now_ps()};
     S.other.r[13] = heard[2];
-    S.other.r[14] = ROM_WAITS; // where its program returns to
+    S.other.r[14] = ROM_WAITS; // its program's return address
     S.other.r[15] = word & ~1u;
     S.other.divider[6] = 1;
     S.core1_on = 1;
 }
 
-static void core1_reset(u32 was, u32 value) { // bit 16 holds it there; when it leaves, it says so
+static void core1_reset(u32 was, u32 value) { // bit 16 holds it in reset; on release it sends a 0
     if (value & 1 << 16) S.core1_on = 0, memset(S.launch, 0, sizeof S.launch);
     else if (was & 1 << 16) post(&S.core, 0);
 }

@@ -1,5 +1,5 @@
-// Everything that a chip is made of. What can change lies in `S`, `ram` and `flash`: these three are a snapshot.
-// Times are picoseconds since power came, because a cycle of the processor is no whole number of nanoseconds.
+// The complete state of a chip. Everything that can change is in `S`, `ram` and `flash`, which make up a snapshot.
+// Times are picoseconds since power-on, because a processor cycle is not a whole number of nanoseconds.
 #ifndef STATE_H
 #define STATE_H
 
@@ -25,10 +25,10 @@ typedef long long s64;
 #define SERIAL_IN 256u
 #define SERIAL_OUT 4096u
 
-// Why the processor stands still for good.
+// Why the processor has stopped permanently.
 enum { RUNNING, LOCKED_UP, POWER_FAILED, BOOT_LOADER, NO_IMAGE, BREAKPOINT };
 
-// What a program used that is not here. The host tells it; the program goes on.
+// Features that a program used but this emulator lacks. The host reports them; the program continues.
 enum { LACKS_PIO = 1, LACKS_PULSES = 2, LACKS_ROM_FUNCTION = 4, LACKS_INTERPOLATOR = 8, LACKS_CACHE_RAM = 16 };
 
 enum { FLASH_IDLE, FLASH_PROGRAM, FLASH_ERASE };
@@ -38,9 +38,9 @@ typedef struct {
     u32 kind, address, length, number;
 } Operation;
 
-// What each of the two cores has for itself. The one that runs is a part of `State` without a name of its own, so that
-// `S.r` is a fixed place in memory whichever core it is.
-// r[13] is the stack pointer in use; the other one waits in `other_sp`.
+// The state of one core. The running core is an anonymous member of `State`, so that `S.r` has a fixed address
+// whichever core is running.
+// r[13] is the active stack pointer; the other one is in `other_sp`.
 // N: bit 31 of `negative`; Z: `zero` is 0; C: 0 or 1; V: bit 31 of `overflow`.
 // Exceptions: bit n is interrupt n; `system` has those below 16 by their number.
 #define CORE struct { \
@@ -51,19 +51,19 @@ typedef struct {
     u8 priority[32], system_priority[16]; \
     u32 systick_control, systick_reload; \
     u64 systick_from_ps, systick_next_ps, systick_wraps; /* wraps: how many COUNTFLAG has reported */ \
-    u64 own_ps; /* how far it has come, where two cores take turns */ \
+    u64 own_ps; /* this core's own time, when two cores take turns */ \
     u32 divider[7], mail[8], mail_count; \
 }
 typedef CORE Core;
 
-// A serial port: bytes on their way to the program, and from it until the host takes them.
+// A serial port: input waiting for the program, and output waiting for the host.
 typedef struct {
     u32 in_head, in_tail, out_head, out_tail, sent;
     u8 in[SERIAL_IN], out[SERIAL_OUT];
 } Serial;
 
-// A channel of the DMA: its registers, how many transfers of the run under way are left, and when the next one is due where
-// time paces them.
+// A DMA channel: its registers, the transfers left in the current sequence, and when the next one is due if time paces
+// them.
 typedef struct {
     u32 from, to, count, control, left;
     u64 due_ps;
@@ -72,26 +72,26 @@ typedef struct {
 typedef struct {
     union {
         CORE;
-        Core core; // the one that runs; between two calls of the host that is core 0
+        Core core; // the running core; core 0 between calls from the host
     };
     Core other;
     u32 core1_on, launch[4];
-    u32 ends, target; // why the loop over instructions was left, and where it wanted to go
+    u32 ends, target; // why the instruction loop exited, and its branch target
     u32 halted, fault_address, fault_at, fault_code, lacks, resets; // fault_code: the instruction
 
     // Time.
-    u64 now_ps, end_ps; // end_ps: when the slice that runs is over
+    u64 now_ps, end_ps; // end_ps: when the current slice ends
     s32 left;           // cycles until then
     u32 cycle_ps, attention;
     u64 slept_ps;
 
-    // Flash. One operation at a time; data in `page` until it is over.
+    // Flash. One operation runs at a time; its data stays in `page` until it completes.
     u32 flash_kind, flash_address, flash_length, flash_write_enabled, flash_command_length, flash_selected;
     u32 flash_read_at;
     u64 flash_from_ps, flash_until_ps;
     u32 flash_operations, flash_programs, flash_erases;
-    u32 cut_operation, cut_part; // power fails so many parts into the operation of that number; 0: never
-    u32 torn_part;               // how far the operation was in which power failed, and 1; 0: none was under way
+    u32 cut_operation, cut_part; // power fails cut_part parts into that operation; 0: never
+    u32 torn_part;               // 1 + the part at which power failed; 0: no operation was in progress
     u32 ssi_enabled, ssi_queue_length, stalled;
     u8 page[256], flash_command[268], ssi_queue[16], unique_id[8];
 
@@ -107,50 +107,50 @@ typedef struct {
     u32 usb_raised, usb_sie, usb_buffers, usb_inte, usb_control, usb_stage, usb_step, usb_received;
     u32 usb_data_in, usb_data_out, usb_port, usb_tries;
     u32 usb_ready, usb_aborted;
-    u64 usb_next_ps, usb_frame_ps, usb_until_ps; // until: when the host loses its patience
+    u64 usb_next_ps, usb_frame_ps, usb_until_ps; // usb_until_ps: when the host times out
     u8 usb_reply[512];
     u32 in_head, in_tail, out_head, out_tail;
     u8 cable_in[CABLE_IN], cable_out[CABLE_OUT];
 
-    // Pins: what the program says, what the world says, which are pulled up, and how they were at the last look.
+    // Pins: the program's outputs, the externally held levels, the pull-ups, and the levels at the last check.
     u32 gpio_out, gpio_enable, gpio_held, gpio_pins, gpio_pulled, gpio_were;
     u32 locks;
     u64 random;
 
     Serial serial[2];
-    u32 serial_said; // a line has left since the host took what there was, or much without an end of a line
+    u32 serial_said; // since the host last read, a full line or a lot of output has been sent
     Channel dma[12];
     u32 dma_busy, dma_raised, dma_enabled[2], dma_forced[2];
-    u64 dma_goes_on_ps; // after as many transfers as happen at once
+    u64 dma_goes_on_ps; // when to resume after AT_ONCE transfers
 
-    // ADC and PWM. devices_next_ps: when the next thing happens in them, the DMA or the real-time clock.
+    // ADC and PWM. devices_next_ps: the time of the next event in them, the DMA or the real-time clock.
     u64 adc_ends_ps, pwm_from_ps[8], devices_next_ps;
     u32 adc_waiting;
     u16 adc_queue[4];
 
-    // Registers that only remember what was written: 32 peripherals on the slow bus, 8 on the quick one.
+    // Registers that only store what was written: 32 peripherals on the slow bus, 8 on the fast one.
     u32 plain[32][256], quick[8][256];
     u32 dpram[1024];
 } State;
 
 static State S;
-#define GUARD 16 // behind each memory: no instruction, so that a program that runs off its end faults
+#define GUARD 16 // invalid instructions after each memory, so that running off its end faults
 static u8 flash[FLASH_SIZE + GUARD] __attribute__((aligned(16)));
 static u8 ram[RAM_SIZE + GUARD] __attribute__((aligned(16)));
 static u8 rom[ROM_SIZE + GUARD] __attribute__((aligned(16)));
-static Operation operations[MOST_OPERATIONS]; // for the host; no part of a snapshot
+static Operation operations[MOST_OPERATIONS]; // for the host; not part of a snapshot
 
 #define AS16(pointer) (*(u16 *)(pointer))
 #define AS32(pointer) (*(u32 *)(pointer))
 
-// What the host wants to know of: when the program first reads these cells of the flash. Until then loads from there on go
-// the slow way, by `memory_at`.
+// The host's watchpoint, which records when the program first reads these flash cells. Until then, loads at or above
+// `from` take the slow path through `memory_at`.
 static struct {
     u64 from, until, seen_ps;
 } watch;
 static u32 flash_quick = FLASH_SIZE;
 
-// A weak supply: one bit goes wrong of so many that are read from `from` on, have to fall, or have to rise; 0: none.
+// A weak supply: one bit in N goes wrong in reads (at or above `from`), programs and erases; 0: none.
 static struct {
     u32 from, reads, programs, erases;
 } weakness;
@@ -168,20 +168,20 @@ static void misread(u32 address, u8 *read, u32 size) {
     }
 }
 
-// Those bits of a byte that stay as they were.
+// Returns a random mask of the bits of a byte that fail to change.
 static u8 strays(u32 one_in) {
     u8 bits = 0;
     if (one_in) for (u32 bit = 1; bit < 256; bit <<= 1) if (!draw(one_in)) bits |= (u8)bit;
     return bits;
 }
 
-// Now, in the middle of a slice too.
+// The current time, even in the middle of a slice.
 static inline u64 now_ps(void) { return S.end_ps - (u64)((s64)S.left * (s64)S.cycle_ps); }
 
 void *memcpy(void *to, const void *from, unsigned long size);
 void *memset(void *to, int value, unsigned long size);
 
-// The bus, for what is not plain memory. Both return 0 for a wrong address.
+// The bus, for addresses that are not plain memory. Both return 0 for an invalid address.
 static int bus_read(u32 address, u32 size, u32 *value);
 static int bus_write(u32 address, u32 size, u32 value);
 

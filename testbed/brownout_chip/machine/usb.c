@@ -1,5 +1,5 @@
-// The USB controller as a device, and the host at the other end of the cable: it enumerates the chip, opens its serial
-// port and then carries bytes. Nothing is polled: the host acts a packet's time after the chip has a buffer ready.
+// The USB controller in device mode, and the host at the other end of the cable, which enumerates the chip, opens its
+// serial port and then transfers bytes. Nothing is polled: the host acts one packet time after a buffer is ready.
 #include "state.h"
 
 #define PULL_UP (1u << 16)
@@ -14,19 +14,19 @@
 #define DEBOUNCE_PS (100 * MS) // as Linux does
 #define RESET_PS (10 * MS)
 #define PACKET_PS(bytes) ((20 + (bytes) * 2 / 3) * US)
-#define PATIENCE_PS (500 * MS) // as long as a device may take for an answer; then it is reset
+#define PATIENCE_PS (500 * MS) // how long a device may take to answer before it is reset
 #define MOST_TRIES 8
 
 enum { UNPLUGGED, DEBOUNCE, IN_RESET, SETUP, DATA, STATUS, OPEN };
 
-// What the host asks for, in this order. The last words of a line-coding request are its data: 115200 baud, 8N1.
+// The host's requests, in order. The data of the line-coding request is in `line_coding`: 115200 baud, 8N1.
 static const u8 requests[][8] = {
-    {0x80, 6, 0, 1, 0, 0, 18, 0},  // the device's descriptor
-    {0x00, 5, 1, 0, 0, 0, 0, 0},   // its address is 1
-    {0x80, 6, 0, 2, 0, 0, 0, 2},   // its configuration
-    {0x00, 9, 1, 0, 0, 0, 0, 0},   // take it
+    {0x80, 6, 0, 1, 0, 0, 18, 0},  // get the device descriptor
+    {0x00, 5, 1, 0, 0, 0, 0, 0},   // set its address to 1
+    {0x80, 6, 0, 2, 0, 0, 0, 2},   // get its configuration
+    {0x00, 9, 1, 0, 0, 0, 0, 0},   // select that configuration
     {0x21, 0x20, 0, 0, 0, 0, 7, 0},
-    {0x21, 0x22, 3, 0, 0, 0, 0, 0}, // the port is open
+    {0x21, 0x22, 3, 0, 0, 0, 0, 0}, // open the port
 };
 #define REQUESTS (sizeof requests / sizeof requests[0])
 static const u8 line_coding[7] = {0, 0xc2, 1, 0, 0, 0, 8};
@@ -38,12 +38,12 @@ static u8 *buffer_of(u32 endpoint, u32 out) {
     return (u8 *)S.dpram + at;
 }
 
-// An endpoint's transfer is over: bit 2n is IN, 2n + 1 is OUT.
+// Marks an endpoint's transfer as complete: bit 2n is IN, 2n + 1 is OUT.
 static void usb_done(u32 endpoint, u32 out) {
     S.usb_buffers |= 1u << (endpoint * 2 + (out ? 1 : 0));
 }
 
-// Whether the chip has something to be fetched; takes it, one packet, and says how long it was.
+// Fetches one packet from the chip and returns its length, or -1 if none is ready or it does not fit.
 static int usb_fetch(u32 endpoint, u8 *to, u32 room) {
     u32 *control = buffer_control(endpoint, 0), length, second;
     u8 *data = buffer_of(endpoint, 0);
@@ -67,7 +67,7 @@ static int usb_give(u32 endpoint, const u8 *from, u32 length) {
     return 1;
 }
 
-// Of the first serial port: the interface that it is asked for things by, and the two endpoints of its data.
+// Finds the control interface and the two data endpoints of the first serial port.
 static void usb_read_configuration(void) {
     u32 class = 0;
     S.usb_port = 0;
@@ -84,7 +84,7 @@ static void usb_read_configuration(void) {
 static void usb_next(void) {
     if (S.usb_step == 2) usb_read_configuration();
     S.usb_step++;
-    if (S.usb_step == 4 && !S.usb_data_in) S.usb_step = REQUESTS; // a keyboard, say: it has no port to open
+    if (S.usb_step == 4 && !S.usb_data_in) S.usb_step = REQUESTS; // no port to open, as with a keyboard
     S.usb_stage = S.usb_step < REQUESTS ? SETUP : OPEN;
     if (S.usb_stage == OPEN) S.usb_ready = S.usb_data_in != 0;
     S.usb_next_ps = S.now_ps + 100 * US;
@@ -105,7 +105,7 @@ static void usb_carry(void) {
     }
 }
 
-// The host does the next thing that it can do.
+// Performs the host's next step.
 static void usb_event(void) {
     const u8 *request = requests[S.usb_step < REQUESTS ? S.usb_step : 0];
     u32 wanted = request[6] | request[7] << 8, inwards = request[0] & 0x80;
@@ -122,7 +122,7 @@ static void usb_event(void) {
         S.usb_next_ps = S.now_ps + RESET_PS;
         break;
     case IN_RESET:
-        S.usb_sie |= 1u << 16 | 1u << 2; // connected; the line idles
+        S.usb_sie |= 1u << 16 | 1u << 2; // connected; the line is idle
         S.usb_stage = SETUP;
         S.usb_step = S.usb_data_in = S.usb_data_out = 0;
         S.usb_next_ps = S.now_ps + RESET_PS;
@@ -147,7 +147,7 @@ static void usb_event(void) {
             S.usb_stage = STATUS;
         }
         break;
-    case STATUS: // an empty packet the other way
+    case STATUS: // an empty packet in the opposite direction
         if (*buffer_control(0, 0) & STALL ||
             (inwards && wanted ? usb_give(0, 0, 0) : usb_fetch(0, S.usb_reply, 0) == 0)) usb_next();
         break;
@@ -156,7 +156,7 @@ static void usb_event(void) {
     if ((S.usb_stage == DATA || S.usb_stage == STATUS) && S.usb_until_ps < S.usb_next_ps) S.usb_next_ps = S.usb_until_ps;
 }
 
-// The chip has touched a buffer, or there are bytes for it: the host comes a packet later.
+// Schedules the host one packet time from now, because the chip has touched a buffer or there is input for it.
 static void usb_kick(u32 bytes) {
     u64 at = now_ps() + PACKET_PS(bytes);
     if (S.usb_stage >= DATA && at < S.usb_next_ps) S.usb_next_ps = at;
@@ -179,7 +179,7 @@ static void usb_reset(void) {
     memset(S.quick[1], 0, sizeof S.quick[1]);
 }
 
-// Frames begin each millisecond; they matter only while the chip wants to hear of them.
+// A frame begins every millisecond. Frames matter only while the chip has their interrupt enabled.
 static void usb_frames(void) {
     u32 wanted = S.usb_stage >= SETUP && S.usb_inte & FRAME_RAISED;
     if (!wanted) S.usb_frame_ps = NEVER;
@@ -193,7 +193,7 @@ static void usb_frame_event(void) {
 
 static u32 usb_read(u32 offset) {
     switch (offset) {
-    case 0x48: // reading the frame's number takes its interrupt back
+    case 0x48: // reading the frame number clears its interrupt
         S.usb_raised &= ~FRAME_RAISED;
         S.attention = 1;
         return (u32)(now_ps() / MS) & 0x7ff;
@@ -208,7 +208,7 @@ static u32 usb_read(u32 offset) {
     return S.quick[1][offset >> 2 & 255];
 }
 
-// `cleared`: the bits that a write means to clear, where writing 1 clears.
+// `cleared`: the bits to clear, for registers in which writing 1 clears a bit.
 static void usb_write(u32 offset, u32 value, u32 cleared) {
     S.attention = 1;
     switch (offset) {
