@@ -1,7 +1,7 @@
-"""The broker of a virtual lab: mosquitto where it is installed, iotcore (by pip) where not, as a child process.
+"""The broker of a virtual lab, as a child process: mosquitto if it is installed, otherwise iotcore (from pip).
 
-One port for its whole life, over kills too. Its state is the kernel's word for the process and whether the port
-answers. Must not be told about boards: what passes between whom is the proxy's business.
+It keeps the same port, even across kills. Its state comes from the kernel's process state and from whether the port
+accepts connections. Must not know about boards: the proxy decides what passes between them.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from brownout.errors import to_install
 from .process import REAP_WITHIN_S, SYSTEM_PATH, BoundedLog, LabError, carry_out, describe_exit, process_state
 
 HOST = "127.0.0.1"
-LISTENS_WITHIN_S = 30.0  # one in Python has much to load
+LISTENS_WITHIN_S = 30.0  # a Python broker takes a while to load
 STOPS_WITHIN_S = 2.0
 ANSWERS_WITHIN_S = 1.0
 IOTCORE = "import sys; sys.path[:] = [p for p in sys.path if p]; from iotcore._serve import main; main()"
-# iotcore's own options cannot bound the segments, and by default memory grows without end.
+# iotcore's own options cannot limit the segments, and by default its memory grows without bound.
 RUMQTTD = """\
 id = 0
 [router]
@@ -58,7 +58,7 @@ def free_port() -> int:
 
 
 async def answers(host: str, port: int) -> bool:
-    """Whether somebody listens there."""
+    """Whether that port accepts connections."""
     try:
         async with asyncio.timeout(ANSWERS_WITHIN_S):
             _, writer = await asyncio.open_connection(host, port)
@@ -69,13 +69,13 @@ async def answers(host: str, port: int) -> bool:
 
 
 class Broker:
-    """Everything is called from the event loop's thread."""
+    """All methods run in the event loop's thread."""
 
     host = HOST
     starts = 0
     _process: subprocess.Popen[bytes] | None = None
     _exit: str | None = None
-    _lifeline: int | None = None  # iotcore ends when its standard input does
+    _lifeline: int | None = None  # iotcore exits when its standard input is closed
     _wanted = False
 
     def __init__(self, directory: Path, log: BoundedLog, kind: str | None = None, more: Sequence[str] = ()) -> None:
@@ -106,14 +106,14 @@ class Broker:
             "max_queued_messages 10000",
         ]
         if os.geteuid() == 0:
-            lines.append("user root")  # else mosquitto leaves root for a user who cannot read this file
+            lines.append("user root")  # or mosquitto switches to a user who cannot read this file
         lines += more
         path = directory / "mosquitto.conf"
         path.write_text("\n".join(lines) + "\n", encoding="utf-8")
         return path
 
     async def start(self) -> None:
-        """Start it, or wake it from a stall; it listens when this returns, unless somebody kills it meanwhile."""
+        """Starts the broker, or resumes it after a stall. On return it is listening, unless it was killed meanwhile."""
         self._wanted = True
         if self._process is not None:
             self._process.send_signal(signal.SIGCONT)
@@ -137,7 +137,7 @@ class Broker:
         self.starts += 1
 
     def kill(self) -> None:
-        """End it without a word to anybody."""
+        """Kills the broker without notifying its clients."""
         self._wanted = False
         self._end(signal.SIGKILL)
 
@@ -163,7 +163,7 @@ class Broker:
         return None if self._process is None else self._process.pid
 
     async def stall(self) -> None:
-        """Stop it where it stands: connections stay, nothing moves."""
+        """Suspends the broker with SIGSTOP: connections stay open, but no messages move."""
         if self._process is None:
             raise LabError("the broker is not running: nothing to stall (`broker start` first)")
         self._process.send_signal(signal.SIGSTOP)
@@ -182,7 +182,7 @@ class Broker:
         return await answers(self.host, self.port)
 
     async def state(self) -> dict[str, Any]:
-        """What the kernel says of the process. `running`: it can serve; a stalled one still accepts connections."""
+        """The kernel's view of the process. `running`: it can serve; a stalled one only accepts connections."""
         pid = self._process.pid if self._process is not None else None
         process = process_state(pid)
         running = process is not None and process not in "TZX"
@@ -200,7 +200,7 @@ class Broker:
         }
 
     def close(self) -> None:
-        """End it for good."""
+        """Stops the broker permanently."""
         if self._process is not None and process_state(self._process.pid) == "T":
             self._process.send_signal(signal.SIGCONT)
         self._end(signal.SIGTERM)

@@ -27,17 +27,17 @@ INTERRUPTS_APART_S = 0.05
 
 
 def board_terminal() -> tuple[int, int]:
-    """(our end, the board's end) of a terminal where only Ctrl-C means something: the interpreter's SIGINT."""
+    """Returns (our end, the board's end) of a terminal whose only special character is Ctrl-C, which sends SIGINT."""
     master, slave = board_agent.terminal()
     board_agent.only_interrupts(slave)
     return master, slave
 
 
 class _End:
-    """Our end of a terminal. What is written waits here until there is room."""
+    """Our end of a terminal. Written data is buffered here until the terminal has room."""
 
     def __init__(self, file: int, hear: Callable[[], object], written: Callable[[], object] = lambda: None) -> None:
-        """hear: called when there is something to read; written: after some of what waited has gone."""
+        """hear: called when there is data to read. written: called after each attempt to write buffered data."""
         self.file = file
         self.waiting = bytearray()
         self._hear = hear
@@ -69,7 +69,7 @@ class _End:
         return data
 
     def flush(self) -> None:
-        """Write as much as goes without blocking, and the rest when there is room."""
+        """Writes as much as possible without blocking, and the rest when there is room."""
         board_agent.write_some(self.file, self.waiting)
         if self.waiting:
             self._loop.add_writer(self.file, self.flush)
@@ -84,22 +84,22 @@ class _End:
 
 
 class Cable:
-    """One board's cable. Everything is called from the event loop's thread."""
+    """One board's cable. All methods run in the event loop's thread."""
 
     def __init__(self, link: Path, interrupted: Callable[[], object] = lambda: None) -> None:
         """interrupted: called after each Ctrl-C that the board got as an interrupt."""
         self.link = link
         self._interrupted = interrupted
         self._powered = False
-        self._port: _End | None = None  # of what the host opens
-        self._port_slave = -1  # its other end, kept open, so that the port outlives its readers
-        self._board: _End | None = None  # of the board's terminal
+        self._port: _End | None = None  # our end of the port that the host opens
+        self._port_slave = -1  # its other end, kept open so that the port outlives its readers
+        self._board: _End | None = None  # our end of the board's terminal
         self._terminal = ""
-        self._ready = False  # a board that has not booted hears nothing, and would die of a Ctrl-C
+        self._ready = False  # a board gets no input until it has booted, since a Ctrl-C would kill it
         self._interrupt_after = 0.0
         self._process = 0
-        self._host_waits = False  # until the board has read
-        self.bytes_per_s: int | None = None  # of each direction; None: as fast as it goes
+        self._host_waits = False  # reading from the host is paused until the board catches up
+        self.bytes_per_s: int | None = None  # in each direction; None: unlimited
         self.dropped_bytes = 0
 
     # The host's side.
@@ -109,7 +109,7 @@ class Cable:
         return self._port is not None
 
     def plug(self) -> None:
-        """Connect a fresh port."""
+        """Connects a new port."""
         if self._port is None:
             master, self._port_slave = board_agent.terminal()
             self._port = _End(master, self._from_host)
@@ -166,7 +166,7 @@ class Cable:
         self._forward(self._board, waiting)
 
     def unheard(self) -> bytes:
-        """The last interrupt, and what the host has sent since that the board has not read."""
+        """Returns the last Ctrl-C, followed by the input that the board has not read since."""
         assert self._board is not None
         terminal = os.open(self._terminal, os.O_RDWR | os.O_NOCTTY | os.O_NONBLOCK)
         try:
@@ -177,12 +177,12 @@ class Cable:
             os.close(terminal)
 
     def say_again(self, data: bytes) -> None:
-        """Sends a board that starts again what it had not read before."""
+        """Queues input for a restarted board that it had not read before the restart."""
         assert self._board is not None
         self._board.waiting[:0] = data
 
     def detach(self, *, powered: bool) -> None:
-        """The board's process is gone; what it had already sent still arrives. `powered`: it starts again at once."""
+        """Called when the board's process is gone. Its output still arrives. powered: it restarts at once."""
         if self._board is not None:
             while self._from_board():
                 continue
@@ -202,7 +202,7 @@ class Cable:
         return bool(data)
 
     def tell_host(self, data: bytes) -> None:
-        """Send these bytes as if the board had."""
+        """Sends these bytes to the host as if they came from the board."""
         if self._port is None:
             self.dropped_bytes += len(data)
         elif data:
@@ -227,14 +227,14 @@ class Cable:
 
     def _forward(self, board: _End, data: bytes) -> None:
         if CTRL_C in data and termios.tcgetattr(board.file)[LFLAG] & termios.ISIG:
-            data = self._interrupt(board, data)  # otherwise the board is at its prompt, and takes the byte for itself
+            data = self._interrupt(board, data)  # otherwise the board is at its REPL, and reads the byte itself
         board.waiting += data
         board.flush()
 
     def _interrupt(self, board: _End, data: bytes) -> bytes:
-        """Let the board see one Ctrl-C, even if it has stopped reading, as real ones do; return what is left to send.
+        """Delivers one Ctrl-C even if the board has stopped reading, like real hardware. Returns the rest to send.
 
-        A second one while the interpreter still deals with the first would end it: so they are kept apart.
+        Interrupts are spaced out, because a second one would kill an interpreter that is still handling the first.
         """
         before, _, after = data.partition(CTRL_C)
         after = after.replace(CTRL_C, b"")

@@ -1,7 +1,7 @@
 """The commands of the lab's gateway, as `labctl` passes them on: power, reset, link, broker, cable, flash, status.
 
-Each takes words and returns plain data, which labctl prints as JSON. A command names all its boards correctly or
-does nothing. Must not hold state of its own: the chips, the proxy and the broker do.
+Each takes a list of arguments and returns plain data, which labctl prints as JSON. If any board name is wrong, a
+command does nothing. Must not hold any state: the chips, the proxy and the broker do.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from .process import CommandError, LabError
 from .sites import VirtualSites
 
 MAX_NUMBER = 2**31 - 1
-MOST_KIB = 128  # of heap to leave
+MOST_KIB = 128  # the most heap that `memory press` can leave free
 
 HELP = """\
 power off|on|cycle|state BOARD...            switch boards, or read their switches back
@@ -53,7 +53,7 @@ shutdown                                     end the lab
 
 
 class Lab(Protocol):
-    """What commands work on."""
+    """The parts of a lab that commands act on."""
 
     chips: dict[str, Chip | CommandBoard]
     proxy: Proxy
@@ -69,7 +69,7 @@ Handler = Callable[[Sequence[str]], Awaitable[Any]]
 
 
 class Commands:
-    """Everything is called from the event loop's thread."""
+    """All methods run in the event loop's thread."""
 
     def __init__(self, lab: Lab) -> None:
         self._lab = lab
@@ -91,7 +91,7 @@ class Commands:
         }
 
     async def run(self, words: Sequence[str]) -> Any:
-        """Run one command. CommandError where it makes no sense, LabError where it cannot be done."""
+        """Runs one command. Raises CommandError if it is invalid, and LabError if it cannot be carried out."""
         if not words or words[0] not in self._handlers:
             raise CommandError(f"no command {' '.join(words[:1])!r}; there are:\n{HELP}")
         return await self._handlers[words[0]](words[1:])
@@ -109,9 +109,9 @@ class Commands:
     def _read(
         self, command: str, words: Sequence[str], actions: Mapping[str, str]
     ) -> tuple[str, Sequence[str], list[Chip]]:
-        """The action, its values, and the chips behind them. actions: what each one's values are called.
+        """Parses ACTION VALUE... BOARD... into (action, values, chips). actions: action -> the names of its values.
 
-        Of a board that is a command, nothing is known inside: `all` leaves it out.
+        `all` leaves out boards that run a command, because their internals are not accessible.
         """
         action = _choose(command, words, tuple(actions))
         count = len(actions[action].split())
@@ -136,7 +136,7 @@ class Commands:
         if action in ("on", "cycle"):
             for chip in boards:
                 chip.power_on()
-                await asyncio.sleep(0)  # a start takes milliseconds: let the links of others move meanwhile
+                await asyncio.sleep(0)  # a start takes milliseconds; keep other boards' links moving
         return _states(boards)
 
     def _cut_mid_write(self, words: Sequence[str]) -> Any:
@@ -204,7 +204,7 @@ class Commands:
         return await chosen[0].state()
 
     def _brokers(self, words: Sequence[str]) -> list[Broker]:
-        """The broker of the site that is named, or all, the first site's first."""
+        """Returns the broker of the named site, or all brokers, starting with the first site's."""
         known = {} if self._lab.sites is None else self._lab.sites.brokers
         if not words:
             first = self._lab.broker

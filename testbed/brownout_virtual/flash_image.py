@@ -1,7 +1,7 @@
-"""Reads and writes the flash of virtual boards, in files: the image (LittleFS, then the journal) and the control page.
+"""Reads and writes the flash files of virtual boards: the image (LittleFS, then the journal) and the control page.
 
-For boards that are off, except `flip` and the control page: through that a running board's counters are read, and cuts
-inside its flash operations armed. rom/rom.py defines the page's layout. Must not interpret what the firmware stores.
+The board must be off, except for `flip` and the control page, which exposes a running board's counters and arms cuts
+inside its flash operations. rom/rom.py defines the page's layout. Must not interpret what the firmware stores.
 """
 
 from __future__ import annotations
@@ -25,25 +25,25 @@ BLOCK_BYTES = 4096
 PAGE_BYTES = 256
 ROM = Path(__file__).parent / "rom"
 BUILD_WITHIN_S = 60.0
-WAYS = ("none", "full", "fails", "sticks")  # how erases and programs may fail; rom.py knows them by their index
-NO_SPACE = "OSError: 28"  # how MicroPython says ENOSPC
+WAYS = ("none", "full", "fails", "sticks")  # how erases and programs can fail; rom.py uses their indexes
+NO_SPACE = "OSError: 28"  # MicroPython's message for ENOSPC
 MICROPYTHON_ADVICE = f"it comes with: {to_install('virtual')}"
 
 
-# The parts of the control page in their order, as `struct` has them.
+# The parts of the control page, in order, as `struct` formats.
 PARTS = {
-    "armed": "<II",  # operation by its number since the flash was made (0: never), byte
+    "armed": "<II",  # operation, counted since the flash was created (0: never); byte
     "counts": "<IIII",
     "clock": "<ii",  # parts per million too fast, milliseconds ahead
-    # index in WAYS, sectors of the journal as bits, the journal's operation from which on they go wrong, how many did
+    # index in WAYS; bit mask of journal sectors; first journal operation that fails; number of failures so far
     "refuse": "<IIII",
-    # number of the request (of 256) << 8 | KiB of heap to leave + 1 (0: release), and KiB that the boot ROM has taken
+    # request number (mod 256) << 8 | KiB of heap to leave + 1 (0: release); KiB that the boot ROM has taken
     "memory": "<II",
-    # of a look at the clock: this machine's monotonic clock in us (0: wanted), the board's ms then, its first ms
+    # a clock sample: the host's monotonic clock in us (0: requested); the board's ms at that time; its first ms
     "look": "<QII",
-    "work": "<II",  # of the flash operation under way: where, its bytes
-    "programmed": f"{PAGE_BYTES}s",  # by it
-    "weak": "<III",  # of a weak supply: of so many bits one goes wrong that is read, has to fall, or has to rise
+    "work": "<II",  # the flash operation in progress: address, length
+    "programmed": f"{PAGE_BYTES}s",  # the data that it programs
+    "weak": "<III",  # weak supply: one bit in N goes wrong in reads, programs and erases
 }
 
 
@@ -67,7 +67,7 @@ class Geometry:
 
 
 def _builder(action: str, image: Path, geometry: Geometry, stdin: str = "") -> str:
-    """Run rom/image.py: the interpreter that boards run knows their file system best."""
+    """Runs rom/image.py with the boards' own interpreter, which is sure to match their file system."""
     micropython = find_program("micropython", MICROPYTHON_ADVICE)
     words = (str(ROM / "image.py"), action, str(image), str(geometry.filesystem_blocks))
     try:
@@ -82,7 +82,7 @@ def _builder(action: str, image: Path, geometry: Geometry, stdin: str = "") -> s
 
 
 def create(path: Path, geometry: Geometry, files: Mapping[str, bytes] | None = None) -> None:
-    """Make an image with an erased journal region and a LittleFS that holds `files` (name with folders -> content)."""
+    """Creates an image with an erased journal region and a LittleFS that holds `files` (path -> content)."""
     fresh = path.with_name(path.name + ".new")
     fresh.write_bytes(b"\xff" * geometry.size_bytes)
     try:
@@ -93,7 +93,7 @@ def create(path: Path, geometry: Geometry, files: Mapping[str, bytes] | None = N
 
 
 def read_files(path: Path, geometry: Geometry) -> dict[str, bytes]:
-    """Every file of an image's LittleFS, by name with folders."""
+    """Returns every file in an image's LittleFS, by path."""
     _check_size(path, geometry)
     return {name: bytes.fromhex(data) for name, data in json.loads(_builder("read", path, geometry)).items()}
 
@@ -108,7 +108,7 @@ def _check_size(path: Path, geometry: Geometry) -> None:
 
 
 def prepare(path: Path, geometry: Geometry, template: Path, *, erase: bool = False) -> None:
-    """Give a board its flash: keep what is there, else (or with `erase`) copy the template, an empty image."""
+    """Keeps a board's existing flash; if it has none, or with `erase`, copies the empty image `template`."""
     if erase or not path.exists():
         path.write_bytes(template.read_bytes())
         control_path(path).unlink(missing_ok=True)
@@ -116,7 +116,7 @@ def prepare(path: Path, geometry: Geometry, template: Path, *, erase: bool = Fal
 
 
 def wipe_journal(path: Path, geometry: Geometry) -> None:
-    """Erase the journal's region, as a flasher's full erase would. Only while the board is off."""
+    """Erases the journal's region, as a flasher's full erase would. The board must be off."""
     with path.open("r+b") as file:
         file.seek(geometry.filesystem_blocks * BLOCK_BYTES)
         file.write(b"\xff" * (geometry.journal_blocks * BLOCK_BYTES))
@@ -146,7 +146,7 @@ def flip(path: Path, geometry: Geometry, position: int, bit: int) -> tuple[int, 
 
 
 def tear(path: Path, at: int, data: bytes | None, part: int, seed: int) -> None:
-    """Leave the cells as power does that fails so many parts into a program of `data`, or into an erase (None)."""
+    """Simulates a power failure `part` parts into programming `data`, or into an erase (None)."""
     with path.open("r+b") as file:
         file.seek(at)
         before = file.read(BLOCK_BYTES if data is None else len(data))
@@ -159,7 +159,7 @@ def control_path(image: Path) -> Path:
 
 
 class ControlPage:
-    """The page of counters, the armed cut and the clock's faults that a running board shares with its supervisor."""
+    """The page that a running board shares with its supervisor: counters, the armed cut, and clock faults."""
 
     def __init__(self, image: Path) -> None:
         self.path = control_path(image)
@@ -182,7 +182,7 @@ class ControlPage:
         os.close(self._file)
 
     def counters(self) -> dict[str, Any]:
-        """Programs and erases since the flash was made, in all and by part."""
+        """Programs and erases since the flash was created, in total and by region."""
         programs, erases, journal_programs, journal_erases = self._read("counts")
         return {
             "programs": programs + journal_programs,
@@ -193,12 +193,12 @@ class ControlPage:
         }
 
     def arm(self, operation: int, byte: int) -> None:
-        """Cut power in the `operation`-th flash operation from now, after `byte` bytes of it; 0 disarms."""
+        """Arms a power cut after `byte` bytes of the `operation`-th flash operation from now; 0 disarms."""
         target = sum(self._read("counts")) + operation if operation else 0
         self._write("armed", target, byte if operation else 0)
 
     def take_work(self) -> tuple[int, bytes | None] | None:
-        """The flash operation that a board was at when it ended: where, and what it programmed (None: an erase)."""
+        """Returns and clears the operation in progress when the board stopped: (address, data or None for erase)."""
         at, size = self._read("work")
         if not size:
             return None
@@ -206,29 +206,30 @@ class ControlPage:
         return at, None if size == BLOCK_BYTES else self._read("programmed")[0][:size]
 
     def cut(self, geometry: Geometry) -> dict[str, Any]:
-        """The flash operation in which power fails now, and how many of its bytes come to be; 256 parts of an erase."""
+        """Describes the operation being cut, and how many of its bytes complete. An erase counts as 256 parts."""
         (at, size), (_operation, byte) = self._read("work"), self._read("armed")
         operation, size = ("erase", PAGE_BYTES) if size == BLOCK_BYTES else ("program", size)
         part = "journal" if at >= geometry.filesystem_blocks * BLOCK_BYTES else "filesystem"
         return {"operation": operation, "part": part, "at": at, "bytes": min(byte, size), "of": size}
 
     def armed(self) -> dict[str, int] | None:
-        """How many operations are left until the cut, and its byte; None where no cut is armed."""
+        """The number of operations left until the cut, and its byte; None if no cut is armed."""
         target, byte = self._read("armed")
         return {"operation": max(1, target - sum(self._read("counts"))), "byte": byte} if target else None
 
     def clock(self) -> dict[str, int]:
-        """How far the board's clock is made wrong."""
+        """The error injected into the board's clock."""
         ppm, ms = self._read("clock")
         return {"ppm": ppm, "ms": ms}
 
     def set_clock(self, ppm: int, ms: int) -> None:
-        """Makes the clock run `ppm` too fast and be `ms` ahead, from the board's next look at it on."""
+        """Makes the clock run `ppm` too fast and be `ms` ahead, from the next time that the board reads it."""
         self._write("clock", ppm, ms)
 
     def look(self) -> dict[str, int]:
-        """The board's ms at its first look at its clock since the last call, and this machine's us then; the old ones
-        if it has not looked. Only that one look is written down: to write all of them would slow boards down.
+        """Returns the board's ms and the host's us at the board's first clock reading since the last call.
+
+        If there was none, returns the previous sample. Recording every reading would slow the boards down.
         """
         at_us, told_ms, first_ms = self._read("look")
         if at_us:
@@ -237,7 +238,7 @@ class ControlPage:
         return self._looked
 
     def press(self, kib: int | None) -> None:
-        """Lets the board's ROM take all heap but `kib`, until None releases it or the board starts anew."""
+        """Makes the board's ROM take all heap except `kib`, until None releases it or the board restarts."""
         word, held = self._read("memory")
         number = ((word >> 8) + 1) & 0xFF
         left = 0 if kib is None else kib + 1
@@ -248,10 +249,10 @@ class ControlPage:
         return int(self._read("memory")[1])
 
     def weaken(self, reads: int, programs: int, erases: int) -> None:
-        """Makes one of so many bits go wrong that are read, have to fall, or have to rise; 0: none."""
+        """Makes one bit in `reads`, `programs` or `erases` go wrong in such an operation; 0: none."""
         self._write("weak", reads, programs, erases)
 
     def refuse(self, way: str, sectors: int, after: int) -> None:
-        """Makes erases and programs of these sectors of the journal go wrong, after so many more operations."""
+        """Makes erases and programs of these journal sectors fail, after `after` more operations."""
         first = sum(self._read("counts")[2:]) + after
         self._write("refuse", WAYS.index(way), sectors, first, 0)

@@ -3,8 +3,8 @@
     python -m brownout_virtual.pico /tmp/pico --image RPI_PICO.uf2 --flash pico.flash
     mpremote connect /tmp/pico          or in a rig file: [[board]] with port = "/tmp/pico", model = "pico"
 
-The port is there while the chip is on the bus, as a real one. Ending this process cuts its power, in the middle of a
-flash write too; --flash keeps what its flash holds then. Must not know rigs or campaigns.
+Like a real port, this one exists only while the chip is on the USB bus. Ending this process cuts the chip's power, even
+in the middle of a flash write; --flash saves the flash at that moment. Must not know about rigs or campaigns.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ from brownout_chip.chip import Chip
 
 STEP_NS = 2_000_000
 MOST_WAIT_S = 0.02
-MOST_BEHIND_NS = 50_000_000  # a slow machine makes up for no more than that
+MOST_BEHIND_NS = 50_000_000  # the most lag that a slow machine tries to catch up on
 
 
 class Port:
-    """The chip's end of a pseudo-terminal, and the link that names the other."""
+    """The chip's end of a pseudo-terminal, and a symlink to the other end."""
 
     def __init__(self, link: Path) -> None:
         self._link = link
@@ -42,7 +42,7 @@ class Port:
         return os.read(self.chip_end, 4096) if ready else b""
 
     def write(self, data: bytes) -> None:
-        """Writes to the host. What nobody reads is lost once the terminal is full."""
+        """Writes to the host. Unread output is lost once the terminal's buffer is full."""
         with suppress(BlockingIOError):
             os.write(self.chip_end, data)
 
@@ -53,7 +53,7 @@ class Port:
 
 
 def serve(chip: Chip, link: Path) -> None:
-    """Let the chip's time pass as ours does, for ever."""
+    """Runs the chip in real time, forever."""
     port: Port | None = None
     waiting = b""
     began_ns = time.monotonic_ns() - chip.now_ns

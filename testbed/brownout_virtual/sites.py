@@ -1,8 +1,8 @@
-"""The sites of a virtual lab: a mosquitto for each, and between two of them a bridge over a line with latency.
+"""The sites of a virtual lab: one mosquitto each, with bridges between them over lines that have latency.
 
-A bridge is mosquitto's own; its connection goes through a `Line`, which passes bytes on after the latency, and which
-can be cut: connections are then reset, and new ones refused. Only messages between boards cross (`<bed>/g/#`): the host
-is connected to every broker itself, and would hear twice what crossed. Must not look into what passes.
+The bridges are mosquitto's own. Each connects through a `Line`, which delays bytes by the latency and can be cut:
+connections are then reset, and new ones refused. Only messages between boards (`<bed>/g/#`) cross a bridge, because the
+host connects to every broker and would receive anything else twice. Must not inspect the traffic.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from brownout.rig.sites import Sites
 from .broker import HOST, Broker, free_port
 from .process import BoundedLog
 
-HIGH_WATER = 256 * 1024  # bytes under way in one direction, before the sender is no longer read
-PIECE = 64 * 1024  # read at most at once
+HIGH_WATER = 256 * 1024  # bytes in flight in one direction, above which reading from the sender pauses
+PIECE = 64 * 1024  # the most bytes read at once
 
 
 class Line:
-    """Stands between one site's bridge and the next site's broker. Only start and close are asynchronous."""
+    """A proxy between one site's bridge and the next site's broker. Only start and close are asynchronous."""
 
     def __init__(self, latency_ms: float, broker_port: int) -> None:
         self.port = free_port()
@@ -39,21 +39,21 @@ class Line:
         self._server = await asyncio.start_server(self._accept, HOST, self.port)
 
     async def _accept(self, reader: asyncio.StreamReader, near: asyncio.StreamWriter) -> None:
-        """Joins a bridge to the broker. One that is dead ends the bridge's connection, as it would without a line."""
+        """Connects a bridge to the broker. If the broker is down, the bridge is disconnected, as without a line."""
         self._ends.add(near)
         with contextlib.suppress(OSError):
             if self.whole:
                 far_reader, far = await asyncio.open_connection(HOST, self._broker_port)
                 self._ends.add(far)
                 try:
-                    if near in self._ends:  # else the line was cut meanwhile
+                    if near in self._ends:  # otherwise the line was cut while connecting
                         await asyncio.gather(self._carry(reader, far), self._carry(far_reader, near))
                 finally:
                     self.forget(far)
         self.forget(near)
 
     async def _carry(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Passes on what comes, each piece after the latency, until one of the two ends."""
+        """Forwards each chunk after the latency, until either end closes."""
         under_way: deque[bytes] = deque()
 
         def arrive() -> None:
@@ -70,7 +70,7 @@ class Line:
         raise ConnectionResetError
 
     def forget(self, end: asyncio.StreamWriter) -> None:
-        """Ends a connection at once, with what is under way."""
+        """Aborts a connection, dropping any data in flight."""
         self._ends.discard(end)
         end.transport.abort()
 
@@ -96,7 +96,7 @@ class Line:
 
 
 class VirtualSites:
-    """The brokers and the bridges of a lab, by the sites' names and by pairs of them."""
+    """The brokers of a lab by site name, and its bridges by pair of sites."""
 
     def __init__(self, sites: Sites, bed: str, directory: Path, logs: Path) -> None:
         self.sites = sites
@@ -110,7 +110,7 @@ class VirtualSites:
             more = [] if following is None else _bridge(site, following[0], following[1].port, bed)
             broker = Broker(
                 folder, BoundedLog(logs / f"broker-{site}.log"), "mosquitto", more
-            )  # no other knows bridges
+            )  # only mosquitto has bridges
             self.brokers[site] = broker
             if place:
                 following = site, Line(sites.latency_ms[place - 1], broker.port)
@@ -146,7 +146,7 @@ def _bridge(site: str, following: str, port: int, bed: str) -> list[str]:
         f"address {HOST}:{port}",
         f"topic {bed}/g/# both 0",
         "bridge_protocol_version mqttv311",
-        "try_private true",  # what came over the bridge does not go back over it
+        "try_private true",  # messages do not loop back over the bridge
         "cleansession true",
         "keepalive_interval 5",
         "restart_timeout 1 2",

@@ -1,8 +1,8 @@
-"""The gateway of a virtual lab: a user's own sshd on loopback, whose only use is to run `labctl`.
+"""The gateway of a virtual lab: an sshd that runs as the user on loopback, only to run `labctl`.
 
-Keys only, both ways: the host key is made with the lab and pinned in `known_hosts`, the user key is the only one
-let in. The daemon listens itself and starts one `sshd -i` a connection, so that none outlives it and no port is
-ever raced for. Where there is no sshd, or it lets nobody in, `gateway.transport` is "local" and says why.
+Both sides authenticate by key only: the host key is created with the lab and pinned in `known_hosts`, and only one user
+key is accepted. The daemon listens itself and starts one `sshd -i` per connection, so that no sshd outlives it and
+there is no race for a port. If sshd is missing or rejects the login, `gateway.transport` is "local", with the reason.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from .process import REAP_WITHIN_S, SYSTEM_PATH, BoundedLog, LabError, find_prog
 
 HOST = "127.0.0.1"
 MAX_CONNECTIONS = 32
-PRIVILEGE_SEPARATION = Path("/run/sshd")  # compiled into Debian's sshd, which wants it when root starts it
+PRIVILEGE_SEPARATION = Path("/run/sshd")  # compiled into Debian's sshd, which needs it when run as root
 PROBE_WITHIN_S = 15.0
 
 CONFIGURATION = """\
@@ -50,14 +50,14 @@ MaxSessions 64
 
 
 def make_key(path: Path, comment: str) -> None:
-    """Makes a pair of keys, unless it is there."""
+    """Creates a key pair, unless it exists."""
     if not path.exists():
         command = [find_program("ssh-keygen", "install openssh-client"), "-q", "-t", "ed25519", "-N", ""]
         subprocess.run([*command, "-C", comment, "-f", str(path)], check=True, capture_output=True)
 
 
 def write_files(directory: Path, configuration: str, user_key: Path, **more: object) -> str:
-    """Writes what an sshd reads beside its host key, and returns that key as known_hosts has it."""
+    """Writes sshd's files next to its host key, and returns that key in known_hosts format."""
     (directory / "home").mkdir(parents=True, exist_ok=True)
     if os.geteuid() == 0:
         PRIVILEGE_SEPARATION.mkdir(mode=0o755, exist_ok=True)
@@ -67,7 +67,7 @@ def write_files(directory: Path, configuration: str, user_key: Path, **more: obj
 
 
 class Gateway:
-    """Everything is called from the event loop's thread."""
+    """The lab's SSH gateway. All methods run in the event loop's thread."""
 
     def __init__(self, directory: Path, labctl: Path, log: BoundedLog) -> None:
         self._directory = directory
@@ -81,7 +81,7 @@ class Gateway:
         self.reason: str | None = None
 
     async def start(self, *, wanted: bool = True) -> None:
-        """Listen, and see that a command gets through; `reason` says why not."""
+        """Starts listening, and checks that a command gets through. If not, `reason` says why."""
         try:
             if not wanted:
                 raise LabError("a local gateway was asked for")
@@ -131,7 +131,7 @@ class Gateway:
             self._sessions.append(self._log.spawn(command, stdin=connection.fileno(), stdout=connection.fileno()))
 
     async def _probe(self) -> None:
-        """Run one command through ssh. LabError: what stands in the way; an account may be locked, a shell missing."""
+        """Runs one command through ssh. Raises LabError if that fails, as with a locked account or no shell."""
         ssh = shutil.which("ssh", path=SYSTEM_PATH)
         if ssh is None:
             return
@@ -162,7 +162,7 @@ class Gateway:
         return [*command, f"{self.user}@{HOST}"]
 
     def to_document(self) -> dict[str, Any]:
-        """What a host needs to reach it; for lab.json."""
+        """The details that a host needs to connect, for lab.json."""
         document: dict[str, Any] = {"transport": "ssh" if self.port else "local", "labctl": str(self._labctl)}
         if self.port is None:
             return {**document, "reason": self.reason}
@@ -171,7 +171,7 @@ class Gateway:
         return document
 
     def check(self) -> None:
-        """A child has ended; forget connections that are over."""
+        """Called when a child has ended. Drops the sessions that are over."""
         self._sessions = [session for session in self._sessions if session.poll() is None]
 
     def close(self) -> None:

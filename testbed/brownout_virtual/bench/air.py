@@ -1,7 +1,7 @@
 """A gateway's access point: which boards are connected to it, and a stand-in for hostapd_cli that controls it.
 
-A board that is not connected is cut off for real: the gateway's end of its link is down. Words, answers and exit codes
-are those of hostapd_cli 2.10, whose exit code is 0 whatever hostapd answered. Must not know namespaces.
+A disconnected board really is cut off: the gateway's end of its link is down. Arguments, output and exit codes follow
+hostapd_cli 2.10, which exits with 0 whatever hostapd answered. Must not know about namespaces.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from .standins import Answer
 
 DEVICE = "wlan0"
 ADDRESS = re.compile(r"[0-9A-Fa-f]{1,2}(:[0-9A-Fa-f]{1,2}){5}")
-BACK_AFTER_S = 0.5  # a station that was thrown out, but not denied, reconnects after this
+BACK_AFTER_S = 0.5  # a station that was kicked off, but not denied, reconnects after this delay
 UNKNOWN = "Failed to connect to hostapd - wpa_ctrl_open: No such file or directory\n"
 
 
 class Air:
-    """stations: MAC address -> board. link(board, up) is its radio link. later(seconds, function) calls it then."""
+    """stations: MAC address -> board. link(board, up) sets its radio link. later(seconds, f) schedules a call."""
 
     def __init__(
         self,
@@ -32,14 +32,14 @@ class Air:
         self.restart()
 
     def restart(self) -> None:
-        """As after a boot: hostapd runs, denies nobody, and everybody is on."""
+        """Resets to the state after a boot: hostapd is enabled, no station is denied, and all are connected."""
         self._enabled = True
-        # Stations that are let in, and those that are denied, with their VLANs; it looks into the former list first.
+        # Accepted and denied stations, with their VLANs. The accept list takes precedence.
         self._lists: dict[str, dict[str, int]] = {"accept_acl": {}, "deny_acl": {}}
         self._on = set(self._stations)
 
     def _settle(self) -> None:
-        """Connects and disconnects stations by what is enabled and denied now."""
+        """Connects and disconnects stations to match the current settings."""
         accepted, denied = self._lists.values()
         on = {name for name in self._stations if self._enabled and (name in accepted or name not in denied)}
         for station in sorted(on ^ self._on):

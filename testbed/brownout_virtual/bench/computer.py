@@ -1,7 +1,7 @@
-"""A board of a bench that is a computer: a namespace with a real sshd, systemd's user manager as a stand-in, and power.
+"""A bench board that is a computer: a namespace with a real sshd, a stand-in for systemd's user manager, and power.
 
-What runs on it came by SSH, as on a Raspberry Pi. A power cut takes its network first, so that nobody hears it say
-goodbye, then kills all that runs there. Must not know what a board is: the host installs the unit that makes one of it.
+Its software is installed over SSH, as on a Raspberry Pi. A power cut takes its network down first, so that no peer sees
+connections close, and then kills all its processes. Must not know what a board is: the host installs that unit.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from .units import Units
 
 
 class Computer:
-    """Everything is called from the event loop's thread of the bench's daemon. folder: its disk."""
+    """All methods run in the event loop thread of the bench's daemon. folder: the computer's disk."""
 
     def __init__(self, node: Node, folder: Path, user: str, user_key: Path, micropython: str, log: Path) -> None:
         self.node = node
@@ -62,6 +62,6 @@ class Computer:
         end_all(self.node)
 
     def check(self) -> None:
-        """Children have ended."""
+        """Called when child processes have ended."""
         self.sshd.check()
         self.units.check()

@@ -1,8 +1,8 @@
-"""The daemon of a bench: gateways and boards in namespaces, and the wires between them that a real bench has.
+"""The daemon of a bench: gateways and boards in network namespaces, wired together like a real bench.
 
-It simulates the hardware: the hubs, relays and pins that the stand-ins on the gateways switch, and the boards that
-these feed. A host never talks to it, but to sshd, mosquitto and nftables on the gateways. Everything dies with it, and
-its namespaces are removed. Must not know what a campaign is.
+It simulates the hardware: the hubs, relays and pins that the stand-in tools on the gateways switch, and the boards that
+they power. The host never talks to it, only to sshd, mosquitto and nftables on the gateways. When it ends, all its
+processes die and its namespaces are removed. Must not know what a campaign is.
 """
 
 from __future__ import annotations
@@ -43,9 +43,9 @@ from .units import NOT_RUNNING, Units
 from .wires import Jig, unit
 
 ANSWER_WITHIN_S = 5.0
-SAGS_AFTER_S = 1.0  # a weak hub gives way after this, with its boards on the bus
+SAGS_AFTER_S = 1.0  # a weak hub browns out after this delay, when its boards are on the bus
 BROWN_OUT_S = 0.3  # how long a weak hub and its boards are then without power
-HUB = "1-1"  # of each gateway; a liar has one of its own
+HUB = "1-1"  # each gateway's hub; a lying hub is separate
 MAX_REQUEST_BYTES = 1 << 20
 VERSION = 1
 
@@ -58,7 +58,7 @@ class Bench(Parts):
         clocks = {name: clock(self.folder(name)) for name in settings.gateways} if settings.movable_clocks else {}
         self.network = Network(self.root, settings.gateways, clocks)
         self.secrets = self.root / "secrets"
-        self.broker_starts: list[float] = []  # times at which its unit was started, which systemd limits
+        self.broker_starts: list[float] = []  # when the broker's unit was started; systemd limits the rate
         self.ended = asyncio.Event()
         self._servers: list[asyncio.Server] = []
 
@@ -97,13 +97,13 @@ class Bench(Parts):
 
     def _make_secrets(self) -> None:
         certificates.make_authority(self.secrets)
-        (self.secrets / "server.key").unlink(missing_ok=True)  # the address may be another one than last time
+        (self.secrets / "server.key").unlink(missing_ok=True)  # the address may have changed since last time
         certificates.make_server(self.secrets, [self.broker_gateway.address])
         certificates.make_passwords(self.secrets, ["host", *self.settings.boards])
         make_key(self.root / "user_key", "brownout host")
 
     async def _start_gateway(self, node: Node) -> str:
-        """Tools, sshd and the control socket of one gateway; its line of known_hosts."""
+        """Starts one gateway's tools, sshd and control socket. Returns its line for known_hosts."""
         folder = self.folder(node.name)
         tools = folder / "bin"
         tools.mkdir(parents=True, exist_ok=True)
@@ -134,7 +134,7 @@ class Bench(Parts):
         return line
 
     async def _serve_tools(self, name: str) -> None:
-        """The socket that the stand-ins of a machine talk to."""
+        """Opens the socket that a machine's stand-in tools connect to."""
         socket = Path("gateways") / name / "control.sock"
         socket.unlink(missing_ok=True)
         self._servers.append(
@@ -142,9 +142,9 @@ class Bench(Parts):
         )
 
     def _outlets(self, gateway: str) -> list[Outlet]:
-        """Gives most boards a hub, the next one a relay, the last one a pin, and the liar a hub of its own.
+        """Puts most boards on a hub, the next on a relay, the last on a pin, and the liar on its own hub.
 
-        A weak hub has them all.
+        A weak hub gets all of the boards.
         """
         boards = [board for board in self.settings.gateways[gateway] if board != self.settings.liar]
         at_hub = boards if gateway == self.settings.weak_hub else boards[:-2] or boards[:1]
@@ -173,7 +173,7 @@ class Bench(Parts):
         return self.computers.get(board) or self.chips[board]
 
     def _brown_out(self, boards: list[str]) -> None:
-        """Cuts the power of boards whose hub gives way, for a moment, unless somebody switches them off."""
+        """Briefly cuts the power of an overloaded hub's boards. They come back unless they have been switched off."""
         asyncio.get_running_loop().call_later(SAGS_AFTER_S, self._sag, boards)
 
     def _sag(self, boards: list[str]) -> None:
@@ -223,7 +223,7 @@ class Bench(Parts):
         self.computers[name].power_on()
 
     def to_document(self) -> dict[str, Any]:
-        """lab.json: what a status shows; the host reads the rig file."""
+        """The contents of lab.json, for `lab status`. The host reads the rig file instead."""
         return {
             "version": VERSION,
             "kind": "bench",
@@ -239,7 +239,7 @@ class Bench(Parts):
             },
         }
 
-    # Events: children that end, commands of stand-ins.
+    # Events: child processes that end, and commands from stand-in tools.
 
     def check_children(self) -> None:
         if self.ended.is_set():
@@ -251,7 +251,7 @@ class Bench(Parts):
                 part.check()
 
     async def _serve(self, gateway: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """One connection of a stand-in: words parted by zero bytes in, exit code, newline and text out."""
+        """Serves one stand-in tool: reads NUL-separated arguments, and replies with the exit code and the output."""
         with contextlib.closing(writer):
             try:
                 async with asyncio.timeout(ANSWER_WITHIN_S):
@@ -314,7 +314,7 @@ class Bench(Parts):
         return self.chips[board].cable.link.is_symlink()
 
     async def stop(self) -> None:
-        """End everything, boards first, and remove the namespaces."""
+        """Stops everything, boards first, and removes the namespaces."""
         self.ended.set()
         for computer in self.computers.values():
             computer.power_off()
@@ -337,5 +337,5 @@ class Bench(Parts):
 
 
 def serve(settings: Settings, progress: Callable[[str], None]) -> None:
-    """Run a bench in this process until it is told to end. LabError where it cannot start."""
+    """Runs a bench in this process until it is asked to stop. Raises LabError if it cannot start."""
     daemon.serve(settings, progress, Bench)

@@ -1,7 +1,7 @@
-"""Stand-ins for gpioset and gpioget: those of libgpiod 2.2 (Debian 13), and those of 1.6 (Debian 12), named `_1`.
+"""Stand-ins for gpioset and gpioget from libgpiod 2.2 (Debian 13) and, with the suffix `_1`, 1.6 (Debian 12).
 
-A process that sets or reads a pin holds it while it runs; others are told that it is busy. Answers are those of the
-tools' own sources: https://git.kernel.org/pub/scm/libs/libgpiod/libgpiod.git. Must not know of processes.
+A process that sets or reads a pin holds it while it runs; others get a "busy" error. The output follows the tools'
+source code: https://git.kernel.org/pub/scm/libs/libgpiod/libgpiod.git. Must not know about processes.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from .physics import Outlet, Supply
 from .spoken import Enumeration, Refused, Said, help_of, read_options
 
-# A tool's work: what comes of its options and other words. Refused is what it complains of.
+# A tool's body: takes its options, other arguments and the supply. It raises Refused to report an error.
 Work = Callable[[dict[str, str], list[str], Supply], Said]
 BUSY = "Device or resource busy"
 VALUES = {"0": False, "inactive": False, "off": False, "false": False}
@@ -40,7 +40,7 @@ def _pins(supply: Supply, chip: str, numbers: Sequence[str]) -> list[Outlet | No
 def _tool(
     name: str, version: str, letters: str, names: dict[str, str]
 ) -> Callable[[Work], Callable[[Sequence[str], Supply, Enumeration], Said]]:
-    """Makes a tool of its work: reads its options, which are `letters` and `names`, and says what is refused."""
+    """A decorator that turns a body into a tool: parses the options (`letters`, `names`) and prints errors."""
 
     def made(work: Work) -> Callable[[Sequence[str], Supply, Enumeration], Said]:
         def run(words: Sequence[str], supply: Supply, usb: Enumeration) -> Said:
@@ -63,7 +63,7 @@ def _tool(
 
 
 def _found(supply: Supply, chip: str, numbers: Sequence[str]) -> list[Outlet]:
-    """The pins that a tool of libgpiod 2 is told."""
+    """Looks up the pins given to a libgpiod 2 tool."""
     if not supply.of(_chip(chip)):
         raise Refused(
             f"cannot find GPIO chip character device '{chip}'" if chip else f"cannot find line '{numbers[0]}'"
@@ -122,7 +122,7 @@ def gpioget(options: dict[str, str], lines: list[str], supply: Supply) -> Said:
 
 
 def _first(supply: Supply, chip: str, lines: Sequence[str], doing: str) -> list[Outlet]:
-    """The pins that a tool of libgpiod 1 is told."""
+    """Looks up the pins given to a libgpiod 1 tool."""
     pins = _pins(supply, chip, lines)
     why = "No such file or directory" if not supply.of(_chip(chip)) else "Invalid argument" if None in pins else ""
     there = [pin for pin in pins if pin is not None]
@@ -168,7 +168,7 @@ def gpioset_1(options: dict[str, str], words: list[str], supply: Supply) -> Said
 
 @_tool("gpioget", "1.6.3", "hvlB:", FIRST)
 def gpioget_1(options: dict[str, str], words: list[str], supply: Supply) -> Said:
-    """gpioget CHIP LINE...: makes inputs of the lines, and prints 0 or 1 for each."""
+    """gpioget CHIP LINE...: configures the lines as inputs, and prints 0 or 1 for each."""
     if not words:
         raise Refused("gpiochip must be specified")
     chip, *lines = words

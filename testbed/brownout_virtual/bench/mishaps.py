@@ -1,9 +1,9 @@
-"""Breaks a bench for tests, as nobody would plan it: sshd dies, a gateway reboots, a port is renamed, a disk fills.
+"""Breaks a bench in unplanned ways, for tests: sshd dies, a gateway reboots, a port is renamed, a disk fills up.
 
-    ask(DIRECTORY, "west", "reboot", "off")      as a test says it; the daemon's end is `Mishaps.run`
+    ask(DIRECTORY, "west", "reboot", "off")      called by a test; the daemon handles it in `Mishaps.run`
 
-Reached by a gateway's control socket alone, so no campaign and no stand-in can call it. Must not know what a host does
-about it.
+Reachable only through a gateway's control socket, so no campaign or stand-in tool can call it. Must not know how the
+host responds.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ WORDS = "sshd kill|start, reboot off|on, disk full|free, clock SECONDS, rename B
 
 
 def ask(directory: Path, gateway: str, *words: str) -> str:
-    """Let it happen to a gateway of the bench that lives in `directory`. LabError says why it did not."""
+    """Causes a mishap on a gateway of the bench in `directory`. Raises LabError with the reason if that fails."""
     folder = os.open(directory / "gateways" / gateway, os.O_PATH | os.O_DIRECTORY)
     try:
         with socket.socket(socket.AF_UNIX) as connection:
             connection.settimeout(WITHIN_S)
-            connection.connect(f"/proc/self/fd/{folder}/control.sock")  # a socket's own path may be too long
+            connection.connect(f"/proc/self/fd/{folder}/control.sock")  # the real path may be too long for a socket
             request = "\0".join([NAME, *words]).encode()
             connection.sendall(b"%d\n%s" % (len(request), request))
             answer = b""
@@ -53,7 +53,7 @@ def ask(directory: Path, gateway: str, *words: str) -> str:
 
 
 def clock(folder: Path) -> tuple[str, ...]:
-    """Variables that let a file in a gateway's folder move its clock, by libfaketime."""
+    """Returns the libfaketime environment variables that let a file in a gateway's folder shift its clock."""
     found = [path for pattern in LIBFAKETIME for path in sorted(Path("/").glob(pattern))]
     if not found:
         raise LabError("no libfaketime on this machine: install it (`apt install faketime`)")
@@ -68,7 +68,7 @@ def clock(folder: Path) -> tuple[str, ...]:
 
 
 class Mishaps:
-    """Everything is called from the event loop's thread of the bench's daemon."""
+    """All methods run in the event loop thread of the bench's daemon."""
 
     def __init__(self, bench: Parts) -> None:
         self._bench = bench
@@ -100,7 +100,7 @@ class Mishaps:
         return 0, ""
 
     def _kill_sshd(self, gateway: str) -> None:
-        """Kills the listener, its sessions and what they run, but not the broker, its proxy and whoever holds a pin."""
+        """Kills sshd, its sessions and their commands, but not the broker, its proxy or processes that hold a pin."""
         bench = self._bench
         others = {bench.broker.pid if bench.broker else None, *bench.units[gateway].pids, *bench.holders}
         bench.sshd[gateway].stop()
@@ -124,7 +124,7 @@ class Mishaps:
         bench.network.remove_gateway(gateway)
 
     async def _on(self, gateway: str) -> None:
-        """Boots the gateway: a network without rules, and the services that start by themselves."""
+        """Boots the gateway, with a network that has no rules and with the services that start automatically."""
         bench = self._bench
         await asyncio.to_thread(bench.network.restore_gateway, gateway)
         bench.air[gateway].restart()
@@ -134,7 +134,7 @@ class Mishaps:
         await bench.units[gateway].boot()
 
     def _disk(self, gateway: str, full: bool) -> None:
-        """Mounts a small full disk on what sessions write to, their tools' folder and their home; or removes it."""
+        """Mounts a small, full disk on the folders that sessions write to (tools and home), or unmounts it."""
         sshd = self._bench.sshd[gateway]
         for folder in (self._bench.folder(gateway) / "bin", self._bench.folder(gateway) / "home"):
             if full:
@@ -148,21 +148,21 @@ class Mishaps:
 
     @staticmethod
     def _inside(process: int | None, *words: str) -> None:
-        """Run something with the mounts that a gateway's sessions see."""
+        """Runs a command in the mount namespace of a gateway's sessions."""
         command = spawn(["nsenter", f"--mount=/proc/{process}/ns/mnt", *words], stderr=subprocess.PIPE)
         _, said = command.communicate(timeout=WITHIN_S)
         if command.returncode:
             raise LabError(f"{words[0]}: {said.decode(errors='replace').strip() or command.returncode}")
 
     def _clock(self, gateway: str, seconds: str) -> None:
-        """The time of day jumps for everything that runs there; the time since the boot does not."""
+        """Shifts the wall clock for all processes on the gateway. The monotonic clock does not change."""
         file = self._bench.folder(gateway) / "clock"
         if not file.exists() or not re.fullmatch(r"[+-]\d{1,9}", seconds):
             raise CommandError("clock takes seconds such as +3600, on a bench that was started with --movable-clocks")
         file.write_text(f"{seconds}s\n", encoding="utf-8")
 
     def _rename(self, board: str, name: str) -> None:
-        """The board's device comes back under another name; an empty name is its own again."""
+        """Makes the board's device reappear under another name. An empty name restores the original one."""
         if board not in self._bench.chips:
             raise CommandError(f"no board {board!r}")
         self._bench.chips[board].cable.rename(self._bench.paths.serial / (name or board))

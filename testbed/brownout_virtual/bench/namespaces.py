@@ -1,8 +1,8 @@
 """The networks of a bench: a namespace for each gateway and each board, joined by veth pairs. Root only.
 
-The host and the gateways share one bridge, the boards of a gateway another one inside it, so that whatever a board says
-passes its gateway's nftables. Everything made here carries the bench's own prefix and is removed by that. Must not
-know what runs in a namespace, though it can end that.
+The host and the gateways share one bridge. Each gateway has another bridge for its boards, so that all their traffic
+passes through its nftables. Everything created here has the bench's prefix in its name, and is removed by that prefix.
+Must not know what runs in a namespace, though it can kill those processes.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from ..process import LabError, carry_out
 
 WITHIN_S = 20.0
 LOCK = Path("/run/brownout-bench.lock")
-NETWORKS = range(64, 128)  # second number of 10.x.0.0/16
-# By this interpreter, since the path that sudo gives has no virtual environment.
+NETWORKS = range(64, 128)  # the x in 10.x.0.0/16
+# Names this interpreter, since sudo's PATH does not include the virtual environment.
 ROOT_ADVICE = f"a bench makes network namespaces: run it as root (`sudo {sys.executable} -m brownout lab up --bench`)"
 
 
@@ -37,38 +37,38 @@ def run(*words: str, check: bool = True) -> str:
 
 
 def inside(namespace: str) -> tuple[str, ...]:
-    """The words before a command that let it run in that namespace."""
+    """Returns the prefix that makes a command run in that namespace."""
     return ("ip", "netns", "exec", namespace)
 
 
 def hardware_address(*numbers: int) -> str:
-    """A MAC address that stays the same over reboots, as a real one does: other machines remember it for a while."""
+    """A MAC address that survives reboots, like a real one, since other machines cache it for a while."""
     return ":".join(f"{byte:02x}" for byte in (0x02, 0xB0, *numbers, 0))
 
 
 @dataclass(frozen=True)
 class Node:
-    """One namespace: a gateway with its address for the host, or a board with its address for its gateway."""
+    """One namespace: a gateway, with the address that the host uses, or a board, with the one its gateway uses."""
 
     name: str
     namespace: str
     address: str
     gateway: str = ""
-    device: str = ""  # of its gateway, towards this board alone
-    station: str = ""  # a board's own hardware address
-    variables: tuple[str, ...] = ()  # NAME=VALUE, of everything that runs there
-    router: str = ""  # of a board: its gateway's address on this side
+    device: str = ""  # the gateway's interface that leads only to this board
+    station: str = ""  # a board's MAC address
+    variables: tuple[str, ...] = ()  # NAME=VALUE, for every process on this node
+    router: str = ""  # for a board: its gateway's address on the boards' network
 
     @property
     def inside(self) -> tuple[str, ...]:
-        """The words before a command that let it run on this node."""
+        """The prefix that makes a command run on this node."""
         return (*inside(self.namespace), "env", *self.variables) if self.variables else inside(self.namespace)
 
 
 class Network:
-    """`gateways`: name -> its boards; variables: of what runs on them. Use `make`, then `remove`.
+    """The networks of one bench. Call `make`, then `remove`, which also cleans up after an earlier bench.
 
-    `remove` takes away what an earlier bench left, too.
+    gateways: name -> its boards. variables: gateway name -> the environment of its processes.
     """
 
     def __init__(
@@ -86,7 +86,7 @@ class Network:
         self.boards: dict[str, Node] = {}
 
     def make(self) -> None:
-        """Makes the networks, one bench at a time: two must not choose the same addresses."""
+        """Creates the networks, under a lock so that two benches cannot choose the same addresses."""
         with LOCK.open("w", encoding="utf-8") as file:
             fcntl.flock(file, fcntl.LOCK_EX)
             self._make()
@@ -105,7 +105,7 @@ class Network:
             self._add_routes(node)
 
     def _add_routes(self, node: Node) -> None:
-        """The way from a gateway to the boards of the others."""
+        """Adds routes from a gateway to the boards of the other gateways."""
         for index, peer in enumerate(self.gateways.values(), 1):
             if peer is not node:
                 route = f"10.{self.number}.{index}.0/24"
@@ -157,40 +157,40 @@ class Network:
         raise LabError("no free network 10.64.0.0/16 to 10.127.0.0/16: end another bench (`brownout lab down`)")
 
     def remove(self) -> None:
-        """Remove every namespace and link with this bench's prefix.
+        """Removes every namespace and link with this bench's prefix.
 
-        A namespace outlives its name while a connection in it waits for a board that lost power; its links must not.
+        A deleted namespace lingers while one of its connections waits for a board that lost power; its links must not.
         """
         for name in namespaces():
             if name.startswith(f"{self.prefix}-"):
                 run("ip", "netns", "delete", name, check=False)
         for link in json.loads(run("ip", "-j", "link") or "[]"):
             if link["ifname"].startswith(self.prefix):
-                with contextlib.suppress(LabError):  # it went with its namespace
+                with contextlib.suppress(LabError):  # it disappeared with its namespace
                     run("ip", "link", "delete", link["ifname"])
 
     def link(self, board: str, up: bool) -> None:
-        """The gateway's end of a board's link goes up or down."""
+        """Sets the gateway's end of a board's link up or down."""
         node = self.boards[board]
         namespace = self.gateways[node.gateway].namespace
         run("ip", "-n", namespace, "link", "set", node.device, "up" if up else "down")
 
     def remove_gateway(self, name: str) -> None:
-        """Tear one gateway's namespace down with all that is set in it; nothing runs there any more."""
+        """Deletes a gateway's namespace and all its settings, after its processes have ended."""
         node = self.gateways[name]
-        for number, _board in enumerate(self._layout[name], 1):  # they would go by themselves, but later
+        for number, _board in enumerate(self._layout[name], 1):  # they would disappear anyway, but later
             run("ip", "-n", node.namespace, "link", "delete", f"b{number}")
         run("ip", "-n", node.namespace, "link", "delete", "lan0")
         run("ip", "netns", "delete", node.namespace)
 
     def restore_gateway(self, name: str) -> None:
-        """The same gateway with a network as new; its boards are wired to it again."""
+        """Recreates a gateway with a fresh network, and reconnects its boards."""
         self._make_gateway(list(self._layout).index(name) + 1, name, f"10.{self.number}")
         self._add_routes(self.gateways[name])
 
 
 def _set_up(node: Node, **devices: str) -> None:
-    """Gives devices of a node their addresses."""
+    """Assigns addresses to a node's interfaces and brings them up."""
     ip = ("ip", "-n", node.namespace)
     run(*ip, "link", "set", "lo", "up")
     for device, address in devices.items():
@@ -204,20 +204,20 @@ def namespaces() -> Sequence[str]:
 
 
 def processes(namespace: str) -> list[int]:
-    """Everything that runs in a namespace."""
+    """Returns the IDs of all processes in a namespace."""
     if not Path(f"/run/netns/{namespace}").exists():
         return []
     return [int(word) for word in run("ip", "netns", "pids", namespace).split()]
 
 
 def tell(process: int, number: signal.Signals) -> None:
-    """Send a signal to one of them; it may have ended since they were listed."""
+    """Sends a signal to a process, which may have ended since it was listed."""
     with contextlib.suppress(ProcessLookupError):
         os.kill(process, number)
 
 
 def end_all(node: Node, but: Collection[int | None] = ()) -> None:
-    """Kills what runs on a node, such as sessions of sshd and what they started."""
+    """Kills the processes on a node, such as sshd sessions and their commands, except those in `but`."""
     for process in processes(node.namespace):
         if process not in but:
             tell(process, signal.SIGKILL)

@@ -1,6 +1,6 @@
-"""What a bench has while it runs: for its daemon, which makes and ends it, and for those who describe or break it.
+"""The components of a running bench, shared by its daemon and by the modules that describe or break it.
 
-Must not start or end anything.
+Must not start or stop anything.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from .units import Units
 
 
 class Parts:
-    """Those of gateways and of boards, by their names."""
+    """The components of the gateways and boards, by name."""
 
     network: Network
 
@@ -47,9 +47,9 @@ class Parts:
         return {board: FIRST_LINK_PORT + number for number, board in enumerate(self.settings.boards)}
 
     def port(self, board: str) -> str:
-        """Where its gateway has the board's serial port; a computer is reached by SSH."""
+        """The path of the board's serial port on its gateway, or "ssh" for a computer."""
         return "ssh" if board in self.computers else str(self.paths.serial / board)
 
     def libgpiod(self, gateway: str) -> int:
-        """The gateway's release of libgpiod: 1 and 2 take turns, so that a bench of several gateways has both."""
+        """The gateway's libgpiod version. 1 and 2 alternate, so that a bench with several gateways has both."""
         return 1 if list(self.settings.gateways).index(gateway) % 2 else 2

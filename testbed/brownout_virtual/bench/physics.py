@@ -1,9 +1,9 @@
-"""Simulates what feeds a bench's boards: hubs with ports, relays, lines of a GPIO chip, and one hub that lies.
+"""Simulates the power supply of a bench's boards: hub ports, relays, GPIO lines, and one hub that lies.
 
-The stand-ins of uhubctl, usbrelay and gpioset show and switch what is here; boards get their power by `feed`. A lying
-port says that it is off and goes on feeding its board; ganged ports switch together. A port of a USB 3 hub has two
-halves and one supply: it is dead once both are off. A pin keeps its level while somebody holds it. If two boards start
-at once at a weak hub, all its boards brown out. Must not format anything.
+The stand-ins for uhubctl, usbrelay and gpioset read and switch this model; boards are powered through `feed`. A lying
+port reports off but keeps powering its board; ganged ports switch together. A USB 3 port has two halves and one supply,
+and loses power only when both are off. A pin keeps its level while a process holds it. If two boards start at once on a
+weak hub, all its boards brown out. Must not format anything.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from dataclasses import dataclass, field
 
 @dataclass
 class Outlet:
-    """One switchable outlet. honest: whether it does what it says. gang: outlets of one name switch together.
+    """One switchable outlet. honest: whether it does what it reports. gang: outlets of one gang switch together.
 
-    halves: of a port of a USB 3 hub, by the two hubs that Linux sees: whether that half has power. held: of a pin.
+    halves: for a USB 3 port, whether each of the two hubs that Linux sees has it on. held: a process holds this pin.
     """
 
     device: str  # 1-1, HW348, gpiochip0
@@ -30,26 +30,26 @@ class Outlet:
     held: bool = False
 
 
-INRUSH_S = 0.3  # how long a starting board takes more current than later
+INRUSH_S = 0.3  # how long a starting board draws extra current
 
 
 def halves(hub: str) -> dict[str, bool]:
-    """The two hubs that Linux sees of a USB 3 hub: 1-1 and 2-1."""
+    """The two hubs that Linux sees for one USB 3 hub, such as 1-1 and 2-1."""
     bus, _, path = hub.partition("-")
     return {hub: True, f"{int(bus) + 1}-{path}": True}
 
 
 def _off_the_bus(outlet: Outlet) -> bool:
-    """True if its board has power, but no USB 2."""
+    """True if the outlet's board has power, but no USB 2 connection."""
     return outlet.honest and any(outlet.halves.values()) and not outlet.halves[outlet.device]
 
 
 @dataclass
 class Supply:
-    """All outlets of one gateway. feed(board, on) gives a board power or takes it.
+    """All outlets of one gateway. feed(board, on) switches a board's power.
 
-    weak: hubs that cannot bear two boards that start at once. brown_out(boards): all of these lose power for a moment.
-    connect(board, on): a board that has power comes onto its bus, or goes.
+    weak: hubs that cannot handle two boards starting at once. brown_out(boards): these boards briefly lose power.
+    connect(board, on): a powered board joins or leaves its USB bus.
     """
 
     feed: Callable[[str, bool], None]
@@ -58,7 +58,7 @@ class Supply:
     brown_out: Callable[[list[str]], None] = lambda _boards: None
     clock: Callable[[], float] = time.monotonic
     connect: Callable[[str, bool], None] = lambda _board, _on: None
-    _started_s: dict[str, float] = field(default_factory=dict)  # hub -> when it last began to feed a board
+    _started_s: dict[str, float] = field(default_factory=dict)  # hub -> when it last powered up a board
 
     def of(self, device: str) -> list[Outlet]:
         return [outlet for outlet in self.outlets if outlet.device == device]
@@ -77,7 +77,7 @@ class Supply:
         return True
 
     def switch_half(self, outlet: Outlet, hub: str, on: bool) -> None:
-        """Switches one half of a USB 3 port. Without its USB 2 half, a board leaves the bus, and still has power."""
+        """Switches one half of a USB 3 port. With only the USB 2 half off, a board leaves the bus but keeps power."""
         self._set_halves(outlet, outlet.halves | {hub: on})
         if any(outlet.halves.values()) != outlet.on:
             self._power([outlet], not outlet.on)
@@ -88,7 +88,7 @@ class Supply:
             self.connect(outlet.board, was_off_the_bus)
 
     def hold(self, device: str, numbers: Collection[int], held: bool) -> None:
-        """Somebody takes pins, or lets go of them: then they are as after a boot, and boards at them have power."""
+        """Marks pins as held or released. Released pins return to their state after boot, which powers their boards."""
         for outlet in self.of(device):
             if outlet.number in numbers:
                 outlet.held = held
@@ -101,14 +101,14 @@ class Supply:
             starts = on and outlet in chosen and not outlet.on
             if outlet in chosen:
                 outlet.on = on
-            # A port that lies cannot take power away; it can give it.
+            # A lying port can switch power on, but not off.
             if (outlet in chosen or outlet.gang in gangs) and (outlet.honest or on) and outlet.board is not None:
                 self.feed(outlet.board, on)
             if starts and outlet.device in self.weak:
                 self._load(outlet.device)
 
     def _load(self, device: str) -> None:
-        """Notes that a board starts at a hub. If another has just started there, a weak hub browns out."""
+        """Records that a board is starting on a weak hub, which browns out if another board has just started."""
         now_s, before_s = self.clock(), self._started_s.get(device, float("-inf"))
         self._started_s[device] = now_s
         if now_s - before_s < INRUSH_S:

@@ -1,6 +1,6 @@
-"""Writes the rig file of a bench: what `brownout rig discover` and an afternoon of cabling would have written.
+"""Writes a bench's rig file, as `brownout rig discover` and an afternoon of cabling would have produced it.
 
-Must not hold anything that the host could not know of a real bench.
+Must not include anything that the host could not know about a real bench.
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ def _driver(device: str) -> str:
 
 
 def _table(head: str, **values: Any) -> list[str]:
-    """The lines of a table in TOML, whose texts, numbers and lists look as in JSON."""
+    """Returns the lines of a TOML table. Strings, numbers and lists have the same syntax as in JSON."""
     return ["", head, *(f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in values.items())]
 
 
 def write_rig(bench: Parts) -> None:
     root = bench.root
-    for name in ("rig.qualified.json", "rig.ledger.json"):  # of another bench that stood here
+    for name in ("rig.qualified.json", "rig.ledger.json"):  # left by an earlier bench in this folder
         (root / name).unlink(missing_ok=True)
     trust = {"key": "user_key", "known_hosts": "known_hosts"}
 

@@ -1,4 +1,4 @@
-"""The servers of a bench, each in a gateway's namespace: sshd, mosquitto with TLS, and the links' proxy.
+"""The servers of a bench, each in a gateway's namespace: sshd, mosquitto with TLS, and the link proxy.
 
 Everything is a child of the bench's daemon and dies with it. Must not know boards beyond their names and ports.
 """
@@ -61,7 +61,7 @@ class GatewaySshd:
         """Writes keys and configuration. Returns the line for known_hosts."""
         self._directory.mkdir(parents=True, exist_ok=True)
         make_key(self._directory / "host_key", "brownout bench gateway")
-        # The path is that of users: nft and what else Debian has in sbin is not on it.
+        # An ordinary user's PATH, which lacks nft and everything else that Debian puts in sbin.
         variables = (f"PATH={self._directory / 'bin'}:/usr/local/bin:/usr/bin:/bin", *self._node.variables)
         host_key = write_files(
             self._directory,
@@ -79,7 +79,7 @@ class GatewaySshd:
         self._process = self._log.spawn(command)
 
     def stop(self) -> None:
-        """End the listener; its sessions end with their network, or with `end_all` of the namespace."""
+        """Kills the listener. Its sessions end with their network, or through `end_all` on the namespace."""
         if self._process is not None:
             self._process.kill()
             self._process.wait(REAP_WITHIN_S)
@@ -95,7 +95,7 @@ class GatewaySshd:
 
 
 class BenchBroker(Broker):
-    """mosquitto with TLS, a password for each board and an access list by board."""
+    """mosquitto with TLS, and a password and access rules for each board."""
 
     def __init__(self, node: Node, directory: Path, secrets: Path, acl: str, log: BoundedLog) -> None:
         self.host, self.port = node.address, BROKER_PORT
@@ -110,7 +110,7 @@ class BenchBroker(Broker):
 
 
 class LinkServer:
-    """The links' proxy of the gateway where the broker is: files and unit as `rig setup-gateway` lays them down."""
+    """The link proxy on the broker's gateway, with the files and unit that `rig setup-gateway` installs."""
 
     def __init__(self, units: Units, directory: Path, secrets: Path, settings: dict[str, Any]) -> None:
         self._units = units

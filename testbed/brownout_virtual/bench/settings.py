@@ -1,4 +1,4 @@
-"""The options of a bench. Must not make any of it."""
+"""The options of a bench. Must not create anything."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from ..flash_image import Geometry
 
 @dataclass(frozen=True)
 class Settings:
-    """What `up` was asked for. port_bytes_per_s: None where ports are not paced.
+    """The options given to `up`. port_bytes_per_s: None if serial ports are not rate-limited.
 
-    liar: the board whose hub lies. weak_hub: the gateway whose boards all hang at one hub without a supply of its own.
+    liar: the board whose hub lies. weak_hub: the gateway whose boards all share one hub without its own power supply.
     """
 
     directory: Path

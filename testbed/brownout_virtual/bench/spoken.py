@@ -1,6 +1,6 @@
-"""Reads the command lines of stand-ins as the tools' own getopt does, with glibc's messages, and packs their answers.
+"""Parses the command lines of stand-in tools as glibc's getopt does, with its messages, and encodes their replies.
 
-Must not know any tool.
+Must not know about any particular tool.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ import getopt
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
-MESSAGES = (  # the end of what Python's getopt says -> what glibc's does
+MESSAGES = (  # the end of Python's getopt message -> glibc's messages for a short and a long option
     (" requires argument", "option requires an argument -- '{0}'", "option '--{0}' requires an argument"),
     (" must not have an argument", "", "option '--{0}' doesn't allow an argument"),
     (" not recognized", "invalid option -- '{0}'", "unrecognized option '--{0}'"),
@@ -18,10 +18,11 @@ MESSAGES = (  # the end of what Python's getopt says -> what glibc's does
 
 @dataclass(frozen=True)
 class Said:
-    """What a tool prints, and does then. holds: pins (their chip and numbers) that it keeps while it runs on.
+    """A tool's exit code and output, and what it does afterwards.
 
-    stays: whether it runs on in front; else it has detached itself, and its caller goes on. splits: whether it has
-    ended its words at their `=`, so that `ps` shows `17 1` where it was told `17=1`.
+    holds: the pins (chip and numbers) that it holds while it keeps running.
+    stays: whether it stays in the foreground; otherwise it detaches and its caller continues.
+    splits: whether it has split its arguments at `=` in place, so that `ps` shows `17 1` for `17=1`.
     """
 
     code: int = 0
@@ -33,7 +34,7 @@ class Said:
 
 
 def to_wire(said: Said) -> bytes:
-    """Encodes it for tool.pl."""
+    """Encodes a reply for tool.pl."""
     out, err = (text.encode(errors="surrogateescape") for text in (said.out, said.err))
     then = "exits" if said.holds is None else "stays" if said.stays else "splits" if said.splits else "detaches"
     return f"{said.code} {len(out)} {len(err)} {then}\n".encode() + out + err
@@ -41,28 +42,28 @@ def to_wire(said: Said) -> bytes:
 
 @dataclass(frozen=True)
 class Enumeration:
-    """Tells whether a board's device is on the USB bus."""
+    """Reports whether a board's device is on the USB bus."""
 
     present: Callable[[str], bool]
 
 
 class Refused(Exception):
-    """A command line that getopt does not take; its text is what it says."""
+    """A rejected command line. The text is the tool's error message."""
 
 
 def read_options(
     tool: str, words: Sequence[str], letters: str, names: dict[str, str], *, mixed: bool = True
 ) -> tuple[dict[str, str], list[str]]:
-    """(letter -> value, the other words). names: long options, with `=` where they take a value -> their letter.
+    """Returns (letter -> value, other arguments). names: long option, with `=` if it takes a value -> letter.
 
-    mixed: options may stand after other words.
+    mixed: options may follow other arguments.
     """
     try:
         read = getopt.gnu_getopt if mixed else getopt.getopt
         pairs, rest = read(list(words), letters, list(names))
     except getopt.GetoptError as error:
         name = error.opt or ""
-        if error.msg.endswith("recognized"):  # glibc names such a word as it stands
+        if error.msg.endswith("recognized"):  # glibc quotes the whole argument
             name = next((word[2:] for word in words if name[1:] and word.startswith(f"--{name}")), name)
         for ending, short, long in MESSAGES:
             if error.msg.endswith(ending):
@@ -73,5 +74,5 @@ def read_options(
 
 
 def help_of(tool: str, options: Iterable[str]) -> str:
-    """In words of our own."""
+    """Returns a help text of our own, not the real tool's."""
     return f"{tool} of a practice bench. It takes:\n" + "".join(f"{one.replace('=', ' VALUE')}\n" for one in options)

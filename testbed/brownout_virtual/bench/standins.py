@@ -1,8 +1,8 @@
-"""Stand-ins for the tools that switch power on a bench's gateways: the real tools' words in, their answers out.
+"""Stand-ins for the tools that switch power on a bench's gateways, with the real tools' arguments and output.
 
-uhubctl 2.5.0 and usbrelay 1.0, as Debian 12 ships them; gpioset and gpioget are in gpio_tools.py. Formats are those of
-their own sources: https://github.com/mvp/uhubctl, https://github.com/darrylb123/usbrelay. Help is in words of our own.
-Pure but for the supply that they switch. Must not know of namespaces or processes.
+They imitate uhubctl 2.5.0 and usbrelay 1.0 from Debian 12; gpioset and gpioget are in gpio_tools.py. Formats follow the
+source code: https://github.com/mvp/uhubctl, https://github.com/darrylb123/usbrelay. The help texts are our own. Pure,
+except for the supply that they switch. Must not know about namespaces or processes.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ USBRELAY = "1.0-2.1+b2"
 USBRELAY_OPTIONS = {
     "debug": "d", "quiet": "q", "export-id=": "e", "help": "?", "usage": "usage", "version": "V",
 }  # fmt: skip
-BAD_USAGE = 64  # argp's
+BAD_USAGE = 64  # argp's exit code
 
 
 def uhubctl(words: Sequence[str], supply: Supply, usb: Enumeration) -> Said:
@@ -72,7 +72,7 @@ def uhubctl(words: Sequence[str], supply: Supply, usb: Enumeration) -> Said:
 
 
 def _ports(text: str) -> set[int]:
-    """1,3-5 as numbers."""
+    """Parses a list of ports such as 1,3-5."""
     if text.lower() == "all" or not text:
         return set(range(1, MOST_PORTS + 1))
     ports: set[int] = set()
@@ -89,7 +89,7 @@ def _ports(text: str) -> set[int]:
 
 
 def _halves(hub: str, supply: Supply) -> list[str]:
-    """The hubs that Linux sees of one: a USB 3 hub is two."""
+    """The hubs that Linux sees for this hub; a USB 3 hub appears as two."""
     return list(supply.of(hub)[0].halves) or [hub]
 
 
@@ -104,7 +104,7 @@ def _work(
     toggles: bool,
     described: bool,
 ) -> str:
-    """Show a hub, switch it where it is to be switched, and show it again. exact: the one half that is meant."""
+    """Shows a hub's status; if asked to, switches it and shows it again. exact: act on this half only."""
     outlets = [outlet for outlet in supply.of(hub) if outlet.number in ports]
     halves = [exact] if exact else _halves(hub, supply)
     before = {half: _status(half, supply.of(hub), outlets, usb, described) for half in halves}
@@ -137,7 +137,7 @@ def _status(half: str, ports: Sequence[Outlet], shown: Sequence[Outlet], usb: En
 
 
 def _slow(outlet: Outlet, half: str, usb: Enumeration, described: bool) -> str:
-    """The USB 2 half of a port, where boards are."""
+    """The status of a port's USB 2 half, which is the one that boards use."""
     if not outlet.halves.get(half, outlet.on):
         return "0000 off"
     if outlet.board is None or not usb.present(outlet.board):
@@ -151,7 +151,7 @@ def _fast(outlet: Outlet, half: str) -> str:
 
 
 def usbrelay(words: Sequence[str], supply: Supply, usb: Enumeration) -> Said:
-    """usbrelay [-q] [SERIAL_NUMBER=0|1...]: prints the state of every relay, unless told to be quiet; then switches."""
+    """usbrelay [-q] [SERIAL_NUMBER=0|1...]: prints the state of every relay, unless -q is given, then switches."""
     try:
         options, actions = read_options("usbrelay", words, "dqe:?V", USBRELAY_OPTIONS)
     except Refused as error:
@@ -174,7 +174,7 @@ def usbrelay(words: Sequence[str], supply: Supply, usb: Enumeration) -> Said:
         name, _, value = action.partition("=")
         device, _, number = name.partition("_")
         if device not in modules:
-            code += at > 0  # the first is not counted: usbrelay says nothing, and 0
+            code += at > 0  # usbrelay ignores this in the first argument, and exits with 0
         elif not supply.switch(device, _number(number), _number(value) != 0):
             code += 1
             complaint += "operate_relay() Unable to write or unknown relay\nError: Success\n"

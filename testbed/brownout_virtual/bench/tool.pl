@@ -1,10 +1,10 @@
 #!/usr/bin/perl
-# A stand-in on a bench's gateway, under the name of the tool that it stands for: its words go to the bench's daemon.
+# A stand-in on a bench's gateway, named after the tool that it replaces. It sends its arguments to the bench's daemon.
 #
-# Installed as <gateway>/bin/<tool>. Output and exit codes are the daemon's. A tool that holds something runs on, in front
-# or detached, until it is ended: the daemon sees its connection close. In Perl, which starts in a fifth of Python's time,
-# for the real tools are small programs in C, and how fast a gateway switches is measured with these. Must not load a
-# module, and must not know any tool.
+# Installed as <gateway>/bin/<tool>. Output and exit codes come from the daemon. A tool that holds something keeps
+# running, in the foreground or detached, until it is killed; the daemon then sees its connection close. It is written
+# in Perl, which starts five times faster than Python, because the real tools are small C programs and a gateway's
+# switching speed is measured with these stand-ins. Must not load a module, and must not know about any particular tool.
 use strict;
 
 my ($AF_UNIX, $SOCK_STREAM) = (1, 1);
@@ -22,8 +22,8 @@ while (length $words) {
     my $sent = syswrite($socket, $words) or last;
     substr($words, 0, $sent) = "";
 }
-# First a line: exit code, bytes for each output, and `exits`, `stays`, `detaches` or `splits`, which detaches too; then
-# what the outputs get.
+# The reply's first line has the exit code, the lengths of stdout and stderr, and `exits`, `stays`, `detaches` or
+# `splits` (which also detaches). The contents of stdout and stderr follow.
 my $answer = "";
 while ($answer !~ /\n/) { sysread($socket, $answer, 65536, length $answer) or last }
 my ($code, $out, $err, $then) = $answer =~ /^(\d+) (\d+) (\d+) (\w+)\n/ or exit 4;
@@ -37,7 +37,7 @@ if ($then ne "stays") {
     exit $code if fork;
     setpgrp;
     open($_, "+<", "/dev/null") for *STDIN, *STDOUT, *STDERR;
-    # Others find it by its own words, as they do a program in C. Some of those write into them: `17=1` falls in two.
+    # Others find it by its arguments, as with a C program. Some of those modify them in place: `17=1` becomes `17 1`.
     $0 = join(" ", $0, map { $then eq "splits" ? tr/=/ /r : $_ } @ARGV);
 }
 syswrite($socket, "$$\n");

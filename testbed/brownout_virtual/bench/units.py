@@ -4,8 +4,8 @@
     systemctl --user enable|start|stop|restart|is-active|is-enabled|show [--quiet] [-p PROPERTY] NAME
     systemctl --user kill --signal=KILL NAME
 
-It reads only those keys of a unit that ours have: ExecStart, Environment, Type, Restart. Answers and exit codes are
-systemctl's. Must not know any unit by name.
+It reads only the keys that our units use: ExecStart, Environment, Type and Restart. Output and exit codes follow
+systemctl. Must not know any unit by name.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ from .standins import Answer
 
 READY_WITHIN_S = 20.0
 RESTART_S = 1.0
-LOOK_S = 0.1  # between two looks whether it has ended instead
+LOOK_S = 0.1  # interval for checking whether a starting unit has exited instead
 NOT_RUNNING, NOT_FOUND = 3, 5
 
 
 @dataclass
 class Unit:
-    """A unit file as it was loaded, and its process. wanted: it was started, and not stopped since."""
+    """A loaded unit file and its process. wanted: the unit was started, and has not been stopped since."""
 
     argv: list[str]
     variables: dict[str, str]
@@ -47,7 +47,7 @@ def read_unit(text: str) -> Unit:
     parser = configparser.RawConfigParser(strict=False, delimiters=("=",), comment_prefixes=("#", ";"))
     parser.optionxform = str  # type: ignore[assignment,method-assign]
     variables: dict[str, str] = {}
-    for line in text.split("\n"):  # a key that may stand several times
+    for line in text.split("\n"):  # this key may occur several times
         if line.startswith("Environment="):
             for entry in shlex.split(line.partition("=")[2]):
                 name, _, value = entry.replace("%%", "%").partition("=")
@@ -59,9 +59,9 @@ def read_unit(text: str) -> Unit:
 
 
 class Units:
-    """Everything is called from the event loop's thread of the bench's daemon. folder: where unit files lie.
+    """All methods run in the event loop thread of the bench's daemon. folder: contains the unit files.
 
-    runtime: the folder that the manager gives its units, empty after a boot.
+    runtime: the units' XDG_RUNTIME_DIR, which is empty after a boot.
     """
 
     def __init__(self, node: Node, folder: Path, log: BoundedLog, runtime: Path | None = None) -> None:
@@ -143,7 +143,7 @@ class Units:
             return (0, "") if await self._is_ready(notify, unit) else failed
 
     async def _is_ready(self, notify: socket.socket, unit: Unit) -> bool:
-        """Waits for READY=1 with a single read. One that is given up and repeated could lose it."""
+        """Waits for READY=1 with a single read, because cancelling and retrying a read could lose the message."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + READY_WITHIN_S
         heard = loop.create_task(loop.sock_recv(notify, 4096))
@@ -170,7 +170,7 @@ class Units:
 
     @property
     def last_words(self) -> str:
-        """The last line that a unit said, for an error message."""
+        """The last line of the units' log, for an error message."""
         return self._log.tail()
 
     @property
@@ -178,7 +178,7 @@ class Units:
         return {unit.process.pid for unit in self._units.values() if unit.process is not None}
 
     def check(self) -> None:
-        """Called when children have ended. Units that want a restart get it a moment later."""
+        """Called when child processes have ended. Units with Restart=always are restarted after a short delay."""
         for name, unit in self._units.items():
             if unit.process is not None and unit.process.poll() is not None:
                 unit.process = None

@@ -1,7 +1,7 @@
-"""Stand-ins for what a bench's builder wires up: systemctl for the broker's unit, and a jig at each board's pins.
+"""Stand-ins for what a bench's builder sets up: systemctl for the broker's unit, and a jig on each board's pins.
 
-boardjig is what a bench does with wires of its own (a reset pin, a trigger on the flash bus, a switch in the USB
-cable); rig files name it in `command` templates. Must not switch power.
+boardjig represents a bench's custom wiring (a reset pin, a trigger on the flash bus, a switch in the USB cable); rig
+files name it in `command` templates. Must not switch power.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from ..chip import Chip
 from ..process import CommandError
 from .standins import Answer
 
-MOST_STARTS, LIMIT_S = 5, 10.0  # systemd's own
+MOST_STARTS, LIMIT_S = 5, 10.0  # systemd's default start limit
 SIGNALS = ("SIGKILL", "KILL", "SIGSTOP", "STOP", "SIGCONT", "CONT")
 
 
 async def unit(broker: Broker, words: Sequence[str], starts: list[float] | None = None) -> Answer:
     """systemctl kill -s SIGNAL mosquitto | start | reset-failed | show -p MainPID -p ActiveState mosquitto
 
-    starts: when it was started, since the last reset; systemd's limit holds for those by hand, too.
+    starts: the times of starts since the last reset-failed. systemd's limit also applies to manual starts.
     """
     starts = [] if starts is None else starts
     words = [word for word in words if word not in ("--no-pager", "--")]
@@ -87,7 +87,7 @@ class Jig:
     @staticmethod
     def _do(action: str, chip: Chip) -> None:
         if action == "reset":
-            if chip.on:  # the pin of a board without power may be pulled as well; nothing comes of it
+            if chip.on:  # resetting an unpowered board is allowed, and does nothing
                 chip.reset()
         elif action == "unplug":
             chip.cable.unplug()

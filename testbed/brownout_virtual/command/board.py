@@ -1,8 +1,8 @@
-"""A board that is any command, such as an emulator: its standard input and output are the console, a file is its flash.
+"""A board that runs any command, such as an emulator. Its standard I/O is the console, and a file is its flash.
 
-Power off kills all that the command has started; power on runs it again with the same file. A command that ends by
-itself starts again, as a chip does after a reset. The serial port stays while the power is off, as an adapter's does.
-Must not know what the command is.
+Power-off kills every process that the command has started; power-on runs it again with the same file. A command that
+exits by itself is restarted, like a chip after a reset. The serial port remains while the power is off, as with an
+external adapter. Must not know what the command is.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ RESTART_AFTER_S = 0.5  # a command that fails at once must not take the whole pr
 
 
 def make_flash(path: Path, source: str, size: int) -> None:
-    """Copies `source`, or writes so many erased bytes. Without either, the command creates the file."""
+    """Copies `source`, or writes `size` erased bytes. With neither, the command creates the file."""
     path.parent.mkdir(exist_ok=True)
     try:
         if source:
@@ -76,7 +76,7 @@ class CommandBoard:
         found: list[int] = []
         pids = [] if self.pid is None else [str(self.pid)]
         for pid in pids:
-            with suppress(OSError):  # it has ended meanwhile
+            with suppress(OSError):  # it has already ended
                 for task in Path(f"/proc/{pid}/task").iterdir():
                     found.append(int(task.name))
                     pids += (task / "children").read_text(encoding="ascii").split()
@@ -87,7 +87,7 @@ class CommandBoard:
             self._start()
 
     def pull(self) -> None:
-        """Take power away without waiting; `power_off` must follow."""
+        """Cuts the power without waiting; `power_off` must follow."""
         self.on = False
         if self._restart is not None:
             self._restart.cancel()
@@ -101,7 +101,7 @@ class CommandBoard:
 
     def reset(self) -> None:
         self.power_off()
-        self._start(b"\n")  # ends a line that was cut short, which the next start would continue
+        self._start(b"\n")  # ends a line that was cut short, so that the next boot does not continue it
 
     def _start(self, first_line: bytes = b"") -> None:
         master, slave = board_agent.terminal()
@@ -126,7 +126,7 @@ class CommandBoard:
         assert self._socket is not None
         try:
             data = self._socket.recv(4096)
-        except ConnectionResetError:  # it has ended with an order unread; its own messages follow
+        except ConnectionResetError:  # it exited without reading a request; its own messages follow
             return self._hear()
         except TimeoutError:
             raise LabError(f"the processes of {self.name} do not respond within {ANSWERS_WITHIN_S:g} s") from None
@@ -136,7 +136,7 @@ class CommandBoard:
         return self._end
 
     def _bury(self) -> None:
-        """Wait until all its processes are gone, and keep how they ended."""
+        """Waits until all its processes are gone, and records how they ended."""
         if self._process is None or self._socket is None:
             return
         while self._hear() is not None:
@@ -149,24 +149,24 @@ class CommandBoard:
             self.on, self._armed, self._cut = False, None, {**self._end["cut"], "start": self.starts}
 
     def check(self) -> None:
-        """Called when a child has ended. If it was this board's, and not by a cut, the command starts again."""
+        """Called when a child has ended. If it was this board's, restarts the command, unless a cut ended it."""
         if self._process is None or self._process.poll() is None:
             return
         self._bury()
         if self._end.get("exit", 0) > 0 and time.monotonic() < self._refuses_until_s:
             return  # a wrong command line, not a crash: its error message stays the console's last line
-        if self.on:  # brownout/consoles/systems.py knows these two lines
+        if self.on:  # brownout/consoles/systems.py recognises these two lines
             self.cable.tell_host(f"\nbrownout: the command ended with {self._exit}\n".encode())
             again = b"brownout: the command starts again\n"
             self._restart = asyncio.get_running_loop().call_later(RESTART_AFTER_S, self._start, again)
 
     def arm_cut(self, operation: int, byte: int) -> None:
-        """Lose power inside the `operation`-th change of the flash file from now, after `byte` bytes; 0 disarms."""
+        """Arms a power cut after `byte` bytes of the `operation`-th change to the flash file from now; 0 disarms."""
         self._cut = None
         self._armed = {"operation": operation, "byte": byte} if operation else None
         if self._socket is None:
             return
-        with suppress(ConnectionError):  # it is just ending, and the next start is armed
+        with suppress(ConnectionError):  # it is exiting; the next start will be armed
             self._socket.send(json.dumps([operation, byte]).encode())
             if why := (self._hear() or {}).get("error"):
                 self._armed = None

@@ -1,10 +1,10 @@
-"""Runs a board's command once, and kills all that it has started when the power goes.
+"""Runs a board's command once, and kills every process that it has started when the power is cut.
 
     python -m brownout_virtual.command.supervisor SOCKET FLASH SEED COMMAND...
 
-The power is on while the other end of the socket is open, so nothing survives the lab, even if that is killed. A
-message [operation, byte] arms a cut inside a write and is answered; the last message says how the command has ended.
-Processes that detach themselves are adopted (PR_SET_CHILD_SUBREAPER). Starts with each boot, so must import little.
+The power is on while the other end of the socket is open, so no process outlives the lab, even if the lab is killed. A
+message [operation, byte] arms a cut inside a write and gets a reply; the last message reports how the command ended.
+Processes that detach are adopted (PR_SET_CHILD_SUBREAPER). This module starts on every boot, so it must import little.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ ALL_THREADS = 0x40000000  # __WALL of waitpid(2)
 def descendants() -> list[int]:
     children: dict[int, list[int]] = {}
     for folder in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError, IndexError):  # it has ended meanwhile
+        with suppress(OSError, IndexError):  # it has already ended
             parent = (folder / "stat").read_bytes().rpartition(b")")[2].split()[1]
             children.setdefault(int(parent), []).append(int(folder.name))
     found = [os.getpid()]
@@ -41,7 +41,7 @@ def descendants() -> list[int]:
 def start(words: list[str]) -> int:
     """Starts the command in a process group of its own."""
     if pid := os.fork():
-        with suppress(OSError):  # it has done so itself
+        with suppress(OSError):  # the child has already done it
             os.setpgid(pid, pid)
         return pid
     try:
@@ -57,7 +57,7 @@ def start(words: list[str]) -> int:
 
 
 def kill_all(group: int) -> None:
-    """Returns when all are gone. They are stopped first, so that none sees another end and saves its state."""
+    """Kills all descendants and waits for them. All are stopped first, so none can see another die and save state."""
     with suppress(ProcessLookupError):
         os.killpg(group, signal.SIGSTOP)
     while found := descendants():
@@ -74,7 +74,7 @@ def kill_all(group: int) -> None:
 
 
 def supervise(lab: socket.socket, child: int, tracer: Tracer, woken: int) -> dict[str, Any]:
-    """Returns when the power goes ({}), the command ends ({"exit": code}) or an armed cut is due ({"cut": True})."""
+    """Returns when power is cut ({}), the command ends ({"exit": code}) or an armed cut is due ({"cut": True})."""
     while True:
         while (waited := os.waitpid(-1, ALL_THREADS | os.WNOHANG))[0]:
             pid, status = waited
@@ -101,7 +101,7 @@ def supervise(lab: socket.socket, child: int, tracer: Tracer, woken: int) -> dic
 
 def main() -> None:
     descriptor, flash, seed, *words = sys.argv[1:]
-    libc.prctl(PR_SET_PDEATHSIG, 0)  # it outlives a killed lab for long enough to end the command
+    libc.prctl(PR_SET_PDEATHSIG, 0)  # outlive a killed lab for long enough to kill the command
     libc.prctl(PR_SET_CHILD_SUBREAPER, 1)
     lab = socket.socket(fileno=int(descriptor))
     lab.set_inheritable(False)

@@ -1,8 +1,8 @@
-"""Works out from a flash file before and after one change what a power cut inside that change leaves behind.
+"""Computes what a power cut inside one change to a flash file leaves behind, from the file before and after it.
 
-Bits that rose were erased, and bits that only fell were programmed; brownout_chip.torn says what becomes of the cells.
-A byte that the change left alone is never touched, since nobody knows the sectors of the emulated flash. Must not
-produce a state that real flash could not be in: correct firmware would be blamed for it.
+Bits that changed to 1 were erased; if bits only changed to 0, they were programmed. brownout_chip.torn models the
+cells. Bytes that the change left alone are never touched, since the emulated flash's sector layout is unknown. Must not
+produce a state that real flash could not be in, because correct firmware would be blamed for it.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from brownout_chip.torn import ERASE_PARTS, torn
 
 PAGE_BYTES = 256
 SECTOR_BYTES = 4096
-BLOCK_BYTES = 128 << 10  # a longer erase goes block by block, and power fails in the first
+BLOCK_BYTES = 128 << 10  # a longer erase proceeds block by block, and power fails in the first block
 ERASED = b"\xff"
 
 
@@ -43,7 +43,7 @@ def tear(before: bytes, after: bytes, byte: int, seed: int, *, is_one_write: boo
 
 
 def _span(bits: int) -> tuple[int, int]:
-    """The first byte that has one of these bits, and the byte after the last."""
+    """Returns the index of the first byte that has one of these bits, and the index after the last."""
     return ((bits & -bits).bit_length() - 1) // 8, (bits.bit_length() + 7) // 8
 
 
@@ -54,7 +54,7 @@ def _is_one_erase(risen: tuple[int, int], first: int, end: int) -> bool:
 
 
 def _erase(old: bytes, new: bytes, byte: int, seed: int) -> tuple[bytes, int]:
-    """Data that was overwritten in place has been erased first: the cut comes near the end of that erase."""
+    """Tears an erase. Data overwritten in place must have been erased first; the cut comes late in that erase."""
     part = min(byte, ERASE_PARTS)
     if any(was != now != 0xFF for was, now in zip(old, new, strict=True)):
         part = (ERASE_PARTS + part) // 2

@@ -1,9 +1,9 @@
-"""Stops a running command at the N-th change of its flash file, before it can tell anybody that the write is done.
+"""Stops a running command at the N-th change of its flash file, before it can report that the write is done.
 
-Emulated flash takes no time, so a process that only watches the file comes too late: the firmware has printed its
-promise by then, and tearing the write would blame it wrongly. So while a cut is armed, ptrace(2) stops each thread on
-entry to and exit from each system call, and the file is checked there. Nothing leaves a process without a system call.
-Must not depend on the processor or on the numbers of system calls.
+Emulated flash takes no time, so a process that only watches the file is too late: the firmware has printed its promise
+by then, and tearing the write would blame it wrongly. So while a cut is armed, ptrace(2) stops each thread on entry to
+and exit from each system call, and the file is checked there. A process cannot produce output without a system call.
+Must not depend on the processor architecture or on system call numbers.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ libc = ctypes.CDLL(None, use_errno=True)
 
 
 def _ptrace(request: int, thread: int, data: int = 0) -> int:
-    """Returns 0 or the error's number."""
+    """Returns 0 or the errno."""
     return ctypes.get_errno() if libc.ptrace(request, thread, None, ctypes.c_void_p(data)) else 0
 
 
@@ -44,10 +44,10 @@ class Tracer:
         self._flash = flash
         self._processes = processes
         self._traced: set[int] = set()
-        self._in_turns: set[int] = set()  # those of them that are QEMU's
+        self._in_turns: set[int] = set()  # the traced threads that belong to QEMU
         self._turns = Turns()
-        self._left = self._byte = 0  # changes until the cut, and how far into the last one it comes
-        self._lags_until_s = 0.0  # after arming: a change may be the late write of something that was promised
+        self._left = self._byte = 0  # changes until the cut, and the byte at which the last one is cut
+        self._lags_until_s = 0.0  # until then, a change may be the delayed write of something promised before arming
         self._inode, self._content = 0, b""
         self._is_mapped = False
         self._maps_read_s: dict[int, float] = {}
@@ -55,10 +55,10 @@ class Tracer:
         self._events = -1
 
     def arm(self, operation: int, byte: int) -> None:
-        """Stop at the `operation`-th change from now; 0 disarms. OSError where the system does not allow tracing."""
+        """Arms a stop at the `operation`-th change from now; 0 disarms. Raises OSError if tracing is not allowed."""
         self._left, self._byte = 0, byte
         if not operation:
-            return  # each thread is let go at its next stop
+            return  # each thread is detached at its next stop
         if self._events < 0:
             self._events = libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
             if libc.inotify_add_watch(self._events, bytes(self._flash.parent), IN_MODIFY | IN_MOVED_TO) < 0:
@@ -74,7 +74,7 @@ class Tracer:
 
     def _seize(self, thread: int) -> None:
         refused = _ptrace(SEIZE, thread, OPTIONS)
-        if not _ptrace(INTERRUPT, thread):  # it is ours, perhaps as the child of one that was seized before
+        if not _ptrace(INTERRUPT, thread):  # we trace it, perhaps as the child of a thread seized earlier
             self._note(thread)
         elif refused != errno.ESRCH and b"\nVmSize:" in proc(thread, "status"):  # a zombie has no memory
             raise OSError(refused, f"ptrace: {os.strerror(refused)}")
@@ -91,7 +91,7 @@ class Tracer:
         self._maps_read_s.pop(thread, None)
 
     def stopped(self, thread: int, status: int) -> bool:
-        """A thread has stopped. Returns True if power has to fail now."""
+        """Handles a thread's stop. Returns True if the power must be cut now."""
         number = os.WSTOPSIG(status)
         passed = 0 if number == AT_SYSCALL or status >> 16 else number  # a signal that is meant for the thread
         self._note(thread)
@@ -103,7 +103,7 @@ class Tracer:
         return bool(self._left) and not self._lags_until_s and self._is_last_change(thread)
 
     def go_on(self) -> bool:
-        """Resumes the stopped threads whose turn it is. Returns whether to call again soon, without a stop."""
+        """Resumes the stopped threads whose turn it is. Returns whether to call again soon, even if none stops."""
         if self._lags_until_s and (time.monotonic() > self._lags_until_s or self._turns.are_idle(self._in_turns)):
             self._lags_until_s = 0.0
             self._was_written()
@@ -116,7 +116,7 @@ class Tracer:
         return bool(held or self._lags_until_s)
 
     def settle(self) -> None:
-        """Before an ordinary cut. Threads that are traced have no work left over from before their last output."""
+        """Lets QEMU finish pending writes before an ordinary cut. Traced threads have done so before each output."""
         if not self._left or self._lags_until_s:
             self._turns.settle(threads_of(filter(is_of_qemu, self._processes())))
 
@@ -151,7 +151,7 @@ class Tracer:
         return 0, b""
 
     def _was_written(self) -> bool:
-        """Whether a system call has changed a file of the folder since the last look."""
+        """Whether a system call has changed a file in the folder since the last check."""
         try:
             return bool(os.read(self._events, 1 << 16))
         except BlockingIOError:
@@ -171,6 +171,6 @@ class Tracer:
         return [range(*(int(address, 16) for address in line.split()[0].split(b"-"))) for line in lines]
 
     def _syncs_mapping(self, thread: int) -> bool:
-        """Whether the thread's system call is about the mapping, as msync is. Its stores are then one write."""
+        """Whether the thread's system call targets the mapping, as msync does. Its stores then count as one write."""
         call = proc(thread, "syscall").split()
         return len(call) > 3 and any(int(call[1], 16) in mapping for mapping in self._mappings(thread))

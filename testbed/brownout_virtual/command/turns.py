@@ -1,10 +1,10 @@
-"""Lets each thread of QEMU finish the work that it was handed, before the thread that handed it over goes on.
+"""Lets each QEMU thread finish the work that it was given, before the thread that gave it the work continues.
 
-QEMU tells its guest that an SPI flash write is done at once, and leaves the write of the file to a worker thread. If
-the worker lags, a power cut loses or reorders writes that the firmware has completed. So traced threads take turns,
-and the one that woke up last goes first; and before an ordinary cut, threads that are awake get time to fall asleep.
-A thread that keeps computing, such as an emulated processor, is not waited for. Must not slow down or serialise
-other programs: one that promises before its own worker has written has a bug, which has to show.
+QEMU immediately tells its guest that an SPI flash write is done, and leaves writing the file to a worker thread. If the
+worker lags, a power cut loses or reorders writes that the firmware has completed. So traced threads take turns, and the
+one that woke up last goes first. Before an ordinary cut, threads that are awake get time to go to sleep. A thread that
+keeps computing, such as an emulated processor, is not waited for. Must not slow down or serialise other programs: one
+that makes a promise before its own worker has written has a bug, and that bug must show.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from dataclasses import dataclass
 from pathlib import Path
 
 AWAKE = (b"R", b"D", b"t")  # running or ready, waiting for a disk, stopped by its tracer
-BUSY_NS = 2_000_000  # of processor time without a stop
-BUSY_STOPS = 100  # without a sleep
+BUSY_NS = 2_000_000  # a thread is busy after this much processor time without a stop
+BUSY_STOPS = 100  # or after this many stops without sleeping
 LONGEST_WAIT_S = 0.25
 LOOK_S = 0.0002
 
 
 def proc(thread: int, name: str) -> bytes:
-    """A file of /proc; empty if the thread has ended."""
+    """Reads one of the thread's files in /proc; empty if the thread has ended."""
     try:
         with open(f"/proc/{thread}/task/{thread}/{name}", "rb", buffering=0) as file:  # noqa: PTH123 - at each stop
             return file.read()
@@ -44,7 +44,7 @@ def is_of_qemu(thread: int) -> bool:
 
 @dataclass
 class _Awake:
-    """A thread since it woke up. ran_ns: its processor time when the wait for it began."""
+    """A thread's activity since it woke up. ran_ns: its processor time when we began to wait for it."""
 
     since_s: float
     stops: int = 0
@@ -54,7 +54,7 @@ class _Awake:
 
 class Turns:
     def __init__(self) -> None:
-        self.held: dict[int, int] = {}  # stopped thread -> the signal that it gets when it goes on
+        self.held: dict[int, int] = {}  # stopped thread -> the signal to deliver when it resumes
         self._awake: dict[int, _Awake] = {}
 
     def hold(self, thread: int, signal: int) -> None:
@@ -64,9 +64,9 @@ class Turns:
         awake.is_busy |= awake.stops > BUSY_STOPS
 
     def due(self, threads: Collection[int]) -> list[int]:
-        """The held threads that may go on: those that woke up no earlier than any other that has work to finish.
+        """Returns the held threads that may resume: those that woke up last among the threads with unfinished work.
 
-        threads: those that take turns. All others go on at once.
+        threads: the threads that take turns. All others resume at once.
         """
         working = self._working(threads)
         if not working:
@@ -76,7 +76,7 @@ class Turns:
         return [thread for thread in self.held if thread in first or thread not in threads]
 
     def are_idle(self, threads: Collection[int]) -> bool:
-        """Whether none of these has work to finish for another."""
+        """Whether none of these threads has unfinished work from another."""
         return not self._working(threads)
 
     def settle(self, threads: Collection[int]) -> None:

@@ -1,12 +1,12 @@
-"""Stand-in for an ESP32's memory: Python's heap grows into what Wi-Fi, sockets and threads need.
+"""Models an ESP32's memory, in which Python's heap grows into the space that Wi-Fi, sockets and threads need.
 
-Python begins with 56 KiB. Where a request finds no place after a collection, the heap grows by its own size or by the
-system's largest free piece, whichever is smaller, and an area that is empty is given back (MicroPython's py/gc.c). The
-third time that is all that is left: from then on no socket finds memory, while `gc.mem_free()` counts what is the
-system's as free. Here both share the interpreter's heap, one behind the other, and `look` draws the line between them.
-Sizes are those of a chip with its radio on, for words of 64 bits. Firmware finds this as `esp32`, with `network`, and
-its own `gc`, `socket` and `_thread` in place of the interpreter's. One region stands for all of the chip's. Must not
-fail where a chip would not.
+Python starts with 56 KiB. If an allocation fails even after a collection, the heap grows by its own size or by the
+system's largest free block, whichever is smaller, and empty areas are returned (MicroPython's py/gc.c). The third
+growth takes all that is left: from then on sockets get no memory, although `gc.mem_free()` counts the system's memory
+as free. Here both lie in the interpreter's heap, one after the other, and `look` moves the boundary. Sizes are those of
+a chip with its radio on, scaled for 64-bit words. Firmware sees this module as `esp32`; it also provides `network`, and
+replaces `gc`, `socket` and `_thread`. One region stands for all of the chip's regions. Must not fail where a real chip
+would not.
 """
 
 import gc
@@ -21,25 +21,25 @@ HEAP_DATA = 4
 _KIB = 1024 * 10 // 7  # 1 KiB on 32 bits takes this much here
 _FIRST = 56 * _KIB
 _SYSTEM = 96 * _KIB  # left to ESP-IDF once the radio is on
-_SOCKET = 4 * _KIB  # of a connection
-_DATAGRAM = _KIB // 2  # of a socket without one
-_PACKET = 2 * _KIB  # on its way in or out
-_WAIT = _KIB // 2  # for a socket to be ready
-_MESSAGE = 200  # bytes: each comes in a packet of its own
-_MESSAGE_MS = 4  # that a chip takes for each
-_SOCKETS = 10  # that lwIP has
-_TABLES = 43  # Python keeps one of so many bytes of an area for its tables
-_REQUEST = 2 * _KIB  # what firmware asks for in one piece, again and again: what a socket has taken, a list of events
-_SPARE = 2 * _KIB  # an area is larger than the request by so much
-_LOOKS = 8  # calls of `look` from one that asks for so much to the next: it makes garbage
+_SOCKET = 4 * _KIB  # per TCP socket
+_DATAGRAM = _KIB // 2  # per connectionless socket
+_PACKET = 2 * _KIB  # per packet being sent or received
+_WAIT = _KIB // 2  # needed to poll a socket
+_MESSAGE = 200  # bytes per message; each arrives in its own packet
+_MESSAGE_MS = 4  # time that a chip takes per message
+_SOCKETS = 10  # lwIP's limit
+_TABLES = 43  # Python uses one in this many bytes of an area for its tables
+_REQUEST = 2 * _KIB  # a block that firmware allocates repeatedly, such as received data or a list of events
+_SPARE = 2 * _KIB  # an area must be this much larger than the request
+_LOOKS = 8  # `look` tries a _REQUEST allocation only once in this many calls, since it creates garbage
 
-_free = [(0, _SYSTEM)]  # (start, size) of the system's free pieces, in order
+_free = [(0, _SYSTEM)]  # (start, size) of the system's free blocks, in order
 _least = _SYSTEM
-_areas = []  # (piece, where it begins on the interpreter's heap) that Python's heap has taken, the oldest first
+_areas = []  # (block, its start in the interpreter's heap) for each area that Python's heap has taken, oldest first
 _size = _FIRST  # of Python's heap
-_end = _top = 0  # addresses: where Python's heap ends, and the interpreter's
-_own = 0  # of the interpreter's heap, used by the boot ROM
-_threshold = _SYSTEM  # what the firmware wants to be asked for between two collections
+_end = _top = 0  # end addresses of Python's heap and of the interpreter's heap
+_own = 0  # bytes of the interpreter's heap that the boot ROM uses
+_threshold = _SYSTEM  # the firmware's gc.threshold: bytes allocated between two collections
 _looks = 0
 _open = 0  # sockets
 
@@ -53,7 +53,7 @@ def _largest():
 
 
 def _take(size):
-    # The smallest piece that is large enough is cut; None without one.
+    # Allocates from the smallest free block that is large enough; returns None if there is none.
     global _least
     fitting = [(there, start) for start, there in _free if there >= size]
     if not fitting:
@@ -94,14 +94,14 @@ def _is_full():
 
 
 def collect():
-    """As `gc.collect`; areas that are empty go back to the system."""
+    """Like `gc.collect`; also returns empty areas to the system."""
     gc.collect()
     _shrink()
     _hurry()
 
 
 def _hurry():
-    # A heap that is full is collected before it grows.
+    # Collect a full heap before it grows.
     gc.threshold(min(_threshold, max(_room(), _REQUEST)))
 
 
@@ -110,10 +110,10 @@ def _shrink():
     while _areas:
         piece, begin = _areas[-1]
         try:
-            bytearray(_top - begin - 256)  # finds place where nothing is left from there on
+            bytearray(_top - begin - 256)  # succeeds only if nothing is allocated from `begin` on
         except MemoryError:
             return
-        gc.collect()  # that piece
+        gc.collect()  # frees that test block
         _areas.pop()
         _give(piece)
         _size -= piece[1]
@@ -121,7 +121,7 @@ def _shrink():
 
 
 def look(closely=False):
-    """Let Python's heap grow if it is full. Asked whenever the firmware looks at the clock or at a socket."""
+    """Grows Python's heap if it is full. Called whenever the firmware reads the clock or uses a socket."""
     global _looks, _size, _end
     _looks += 1
     if not closely and _fits(1 if _looks % _LOOKS else _REQUEST):
@@ -138,13 +138,13 @@ def look(closely=False):
 
 
 def idf_heap_info(_capabilities):
-    """(size, free, largest free block, least that ever was free) of each region."""
+    """(size, free, largest free block, minimum ever free) of each region."""
     look(True)
     return [(_SYSTEM, _left(), _largest(), _least)]
 
 
 class Socket(io.IOBase):
-    """A socket that fails as ESP-IDF's do where there is no memory."""
+    """A socket that fails like ESP-IDF's when memory runs out."""
 
     def __init__(self, family=socket.AF_INET, kind=socket.SOCK_STREAM, *protocol):
         global _open
@@ -160,7 +160,7 @@ class Socket(io.IOBase):
             setattr(self, name, getattr(self._real, name))
 
     def readinto(self, buffer):
-        """What has come waits in packets; those that find no memory are lost, and come again later."""
+        """Received data waits in packets. Packets for which there is no memory are dropped and resent later."""
         global _least
         look()
         room = sum([size // _PACKET for _start, size in _free]) * _MESSAGE
@@ -168,7 +168,7 @@ class Socket(io.IOBase):
         if count:
             packets = (count + _MESSAGE - 1) // _MESSAGE
             _least = min(_least, _left() - packets * _PACKET)
-            time.sleep_ms(packets * _MESSAGE_MS)  # more come meanwhile, and wait
+            time.sleep_ms(packets * _MESSAGE_MS)  # meanwhile more packets arrive and queue up
         return count
 
     def write(self, data):
@@ -181,8 +181,8 @@ class Socket(io.IOBase):
         if request == 4:
             self.close()
         elif _largest() < _WAIT:
-            return -5  # EIO, from whoever waits for it
-        elif request == 10:  # the file's number: a poll waits for that
+            return -5  # EIO, for the caller that polls it
+        elif request == 10:  # poll asks for the file descriptor
             return self._real.fileno()
         return argument if request == 3 else 0
 
@@ -206,7 +206,7 @@ class Sockets:
 
 
 class Lock:
-    """A lock that threads wait for: none runs before it is free, and each ends at once."""
+    """A lock that all threads wait for: they run only when it is released, and each ends at once."""
 
     def __enter__(self):
         return self
@@ -258,7 +258,7 @@ class Network:
 
 
 class Heap:
-    """The module `gc`, without what is the boot ROM's."""
+    """The module `gc`, excluding the boot ROM's own memory."""
 
     collect = collect
 
@@ -275,7 +275,7 @@ class Heap:
 
 
 def start():
-    """Takes up an interpreter's heap, but for what Python and the system have on a chip."""
+    """Fills the interpreter's heap, except for the amount that Python and the system have on a real chip."""
     global _own, _rest, _end, _top
     sys.modules["socket"] = Sockets
     sys.modules["gc"] = Heap
@@ -284,7 +284,7 @@ def start():
     gc.collect()
     first = _FIRST - _FIRST // _TABLES
     size = gc.mem_free()
-    while not _end:  # the last piece, behind what is the ROM's
+    while not _end:  # find the last free block, after the ROM's objects
         try:
             begin = addressof(bytearray(size)) + size - first - _SYSTEM
             _end, _top = begin + first, begin + first + _SYSTEM
@@ -292,7 +292,7 @@ def start():
             size -= _KIB
     gc.collect()
     _rest = bytearray(size - first - _SYSTEM)
-    for size in (1024, 128, 1):  # gaps between what is the ROM's
+    for size in (1024, 128, 1):  # fill the gaps between the ROM's objects
         while True:
             piece = bytearray(size)
             if addressof(piece) >= begin:

@@ -1,21 +1,22 @@
 """The boot ROM of a virtual board, run by MicroPython itself: NOR flash in a file, LittleFS on it, boot.py and main.py.
 
 Firmware sees it as the module `brownout_rom`: flash.filesystem and flash.journal (extended block devices with
-counters), reset_cause, heap_limit (0: memory is as esp32.py has it), power_off(), reset(cause), ticks_ms(). After `run`
-the board's root is the LittleFS: nothing of the host is in reach. Must not need heap that the firmware would miss (what
-serves only to boot forgets itself), and must not repair what a power cut left behind. Blocks are read, programmed and
-erased without a byte of the heap: the collector, during which nobody can have any, writes files that nobody closed.
+counters), reset_cause, heap_limit (0: esp32.py models the memory), power_off(), reset(cause), ticks_ms(). After `run`,
+the board's root is the LittleFS, and the host's files are out of reach. Must not use heap that the firmware would miss
+(boot-only code is deleted afterwards), and must not repair what a power cut left behind. Reading, programming and
+erasing blocks allocates no memory, because the garbage collector, during which allocation is impossible, flushes files
+that were never closed.
 
-The supervisor (chip.py) hands over three open files: the flash, the control page, and a pipe to the power switch.
-The control page, little-endian u32, which flash_image.py knows too:
+The supervisor (chip.py) passes in three open files: the flash, the control page, and a pipe to the power switch. The
+control page consists of little-endian u32 values; flash_image.py has the same layout:
     0   cut power at this operation (0: never), after this byte of it
     8   programs and erases of the file system's part, then of the journal's part
     24  signed: parts per million that the clock is too fast, milliseconds that it is ahead
-    32  how the journal fails (0 not, 1 no space, 2 I/O error, 3 silently), sectors as bits, from which operation, count
-    48  request about the heap: number << 8 | KiB to leave + 1 (0: all); KiB taken for it
-    56  look at the clock: monotonic microseconds (u64; 0: wanted), milliseconds told, and told first
-    72  the flash operation under way: where, and its bytes (0: none, 4096: an erase); then what it programs, 256 bytes
-    336 a weak supply: of so many bits one goes wrong that is read, has to fall, or has to rise (0: none)
+    32  how the journal fails (0 never, 1 no space, 2 I/O error, 3 silently), sector mask, first operation, count
+    48  heap request: number << 8 | KiB to leave + 1 (0: all); KiB taken for it
+    56  clock sample: monotonic microseconds (u64; 0: requested), the milliseconds returned then, and the first ones
+    72  the flash operation in progress: address and length (0: none, 4096: an erase); then its data, 256 bytes
+    336 a weak supply: one bit in N goes wrong in reads, programs and erases (0: none)
 """
 
 import builtins
@@ -43,7 +44,7 @@ class Region:
         self.name = name
         self._first = first
         self._blocks = blocks
-        self.programs = 0  # both count since the flash was made
+        self.programs = 0  # both count since the flash was created
         self.erases = 0
 
     def readblocks(self, block, buf, offset):
@@ -86,7 +87,7 @@ class Flash:
         self.control = control
         self._timings = real_timings
         self._noise = open("/dev/urandom", "rb")
-        self._word = array("I", (0,))  # what was read last of the page, or of the noise
+        self._word = array("I", (0,))  # the last word read from the control page or from /dev/urandom
         self._armed = array("I", (0, 0))
         self._counts = array("I", (0, 0, 0, 0))
         self._page = bytearray(_PAGE)
@@ -98,7 +99,7 @@ class Flash:
         self.filesystem.programs, self.filesystem.erases, self.journal.programs, self.journal.erases = self._counts
 
     def _begin(self):
-        # Count an operation; return whether power fails in it.
+        # Counts an operation, and returns whether power fails during it.
         counts, filesystem, journal = self._counts, self.filesystem, self.journal
         counts[0], counts[1] = filesystem.programs, filesystem.erases
         counts[2], counts[3] = journal.programs, journal.erases
@@ -108,7 +109,7 @@ class Flash:
         return 0 < self._armed[0] <= counts[0] + counts[1] + counts[2] + counts[3]
 
     def refuses(self, region, block):
-        # Does this operation do nothing? OSError where the chip says so.
+        # Returns whether this operation fails silently. Raises OSError if the chip reports the failure.
         words = bytearray(16)
         self.control.seek(32)
         self.control.readinto(words)
@@ -161,13 +162,13 @@ class Flash:
             self._works(0, 0)
 
     def _is_weak(self, what):
-        # Of how many bits one goes wrong that is read (0), has to fall (1) or has to rise (2); 0: none.
+        # Returns N, where one bit in N goes wrong in reads (0), programs (1) or erases (2); 0: none.
         self.control.seek(336 + 4 * what)
         self.control.readinto(self._word)
         return self._word[0]
 
     def stray(self, what, data, size, at):
-        # Bits that a weak supply reads wrong turn over; what it cannot change stays as the cells from `at` on have it.
+        # Applies a weak supply's errors: misread bits flip, and stuck bits keep the value of the cells at `at`.
         one_in = self._is_weak(what)
         if not one_in:
             return
@@ -185,14 +186,14 @@ class Flash:
         return self._word[0] % below
 
     def _works(self, at, size):
-        # Where power fails meanwhile, the supervisor tears these cells: no process can, once it is killed.
+        # Records the operation in progress, so that the supervisor can tear it: a killed process cannot do that.
         self._armed[0], self._armed[1] = at, size
         self.control.seek(72)
         self.control.write(self._armed)
 
 
 def halt(what):
-    """Say one line to the power switch and do nothing any more: it ends this process."""
+    """Sends one line to the power switch, then waits for the supervisor to end this process."""
     power.write(what)
     while True:
         try:
@@ -202,17 +203,17 @@ def halt(what):
 
 
 def power_off():
-    """Let go of the supply; it stays off until somebody switches it on."""
+    """Switches the board off until it is switched on from outside."""
     halt("off\n")
 
 
 def reset(cause="reset"):
-    """Start anew, with `cause` as the next boot's reset_cause."""
+    """Restarts the board, with `cause` as the next boot's reset_cause."""
     halt("reset %s\n" % cause)
 
 
 def ticks_ms():
-    """time.ticks_ms by this board's own oscillator. It never falls: after a step back it stands still for a while."""
+    """time.ticks_ms on this board's own oscillator. It never decreases: after a step back it pauses instead."""
     if not heap_limit:
         esp32.look()
     file = flash.control
@@ -228,7 +229,7 @@ def ticks_ms():
     _clock[2] = max(_clock[2], _clock[1] // 1000 + ahead)
     if _clock[3] < 0:
         _clock[3] = _clock[2]
-    if not at:  # asked for; told each time, it took boards half of their time
+    if not at:  # only on request; recording every reading took half of a board's time
         struct.pack_into("<QII", _words, 32, now, _clock[2], _clock[3])
         file.seek(56)
         file.write(memoryview(_words)[32:])
@@ -236,9 +237,9 @@ def ticks_ms():
 
 
 def press(file):
-    """Takes up heap as the last request says, or gives it back. A request from before this boot is ignored.
+    """Takes or releases heap, according to the last request. A request from before this boot is ignored.
 
-    What becomes garbage later is taken too, piece by piece, until no more than the requested KiB can be free.
+    Memory that becomes garbage later is taken too, block by block, until no more than the requested KiB are free.
     """
     if _words[25] != _memory[0]:
         _memory[0] = _words[25]
@@ -251,7 +252,7 @@ def press(file):
             _memory[2] = (bytearray(1024), _memory[2])
             _memory[3] += 1
     except MemoryError:
-        return  # what is left is in smaller pieces
+        return  # the rest is in smaller blocks
     finally:
         if _memory[1]:
             struct.pack_into("<I", _words, 28, _memory[3])
@@ -260,13 +261,13 @@ def press(file):
 
 
 _words = bytearray(48)
-_memory = [0, 0, None, 0]  # the last wish's number, KiB to leave + 1, pieces taken and their number
+_memory = [0, 0, None, 0]  # the last request's number, KiB to leave + 1, the blocks taken, and their count
 # ticks_us() at the last reading, the board's own microseconds, the last and the first ms returned
 _clock = [time.ticks_us(), 0, 0, -1]
 
 
 def mount(region):
-    """Make the LittleFS on `region` the whole of what there is: root, working folder and path of imports."""
+    """Mounts the LittleFS on `region` as the only file system: the root, working folder and import path."""
     try:
         filesystem = vfs.VfsLfs2(region, progsize=_PAGE, readsize=_PAGE)
         vfs.umount("/")
@@ -279,7 +280,7 @@ def mount(region):
 
 
 def _slow_down(us):
-    # Whatever a program does, it asks for lengths.
+    # Slow down len(), because every program calls it.
     def slow_len(thing, length=len):
         time.sleep_us(us)
         return length(thing)
@@ -288,9 +289,9 @@ def _slow_down(us):
 
 
 def start(argv):
-    """Take the supervisor's words, mount, become the module `brownout_rom`, and forget what is not needed any more."""
+    """Parses the supervisor's arguments, mounts the flash, becomes `brownout_rom`, and drops boot-only code."""
     global flash, power, heap_limit, reset_cause, esp32
-    numbers, reset_cause = argv[1:]  # every word is kept on the heap for good: numbers come in one
+    numbers, reset_cause = argv[1:]  # each argument stays on the heap forever, so all numbers share one
     file, control, pipe, blocks, journal_blocks, timings, heap_limit, slow_us = [
         int(word) for word in numbers.split(",")
     ]
@@ -314,7 +315,7 @@ def start(argv):
 
 
 def run(names):
-    """Run boot.py and main.py in the REPL's own name space `names`, as a board does; SystemExit is a soft reset."""
+    """Runs boot.py and main.py in the REPL's namespace `names`, as a board does. SystemExit is a soft reset."""
     try:
         files = os.listdir()
         for name in ("boot.py", "main.py"):

@@ -1,4 +1,4 @@
-"""What a chip's `machine` has and that of MicroPython's unix port lacks. Pins and buses have nothing at their ends."""
+"""The parts of a chip's `machine` module that MicroPython's unix port lacks. Pins and buses are not connected."""
 
 import _thread
 import time
@@ -37,7 +37,7 @@ def lightsleep(time_ms=0):
 
 
 def idle():
-    """Nothing to save."""
+    """Does nothing: there is no power to save."""
 
 
 class Pin:
@@ -65,7 +65,7 @@ class Pin:
         self._value = 1 - self._value
 
     def irq(self, handler=None, trigger=0):
-        """It never comes."""
+        """Does nothing: the interrupt never fires."""
 
 
 class ADC:
@@ -79,7 +79,7 @@ class ADC:
 
 
 class WDT:
-    """Bites as on a chip: a program that does not feed it in time starts anew."""
+    """A watchdog, as on a real chip: a program that does not feed it in time is restarted."""
 
     def __init__(self, id=0, timeout=5000):
         self._timeout_ms = timeout

@@ -1,4 +1,4 @@
-"""A radio that is always in its network, for programs that were written for boards with one."""
+"""A radio that is always connected, for programs written for boards with Wi-Fi."""
 
 STA_IF, AP_IF = 0, 1
 STAT_IDLE, STAT_CONNECTING, STAT_GOT_IP = 0, 1, 3
@@ -22,7 +22,7 @@ class WLAN:
         self._active = True
 
     def disconnect(self):
-        """It stays in its network."""
+        """Does nothing: the radio stays connected."""
 
     def isconnected(self):
         return self._active
