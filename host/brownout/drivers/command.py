@@ -8,7 +8,7 @@
     off = ["rackswitch", "{device}", "{outlet}", "off"]
     state = ["rackswitch", "{device}", "{outlet}"]    # optional; prints 1 or on, 0 or off
 
-Proves: what `state` prints; nothing without it.
+Proves: the state that `state` prints. Without `state`, it proves nothing.
 """
 
 from __future__ import annotations
@@ -22,17 +22,17 @@ from ..errors import RigError, UsageError
 OPTIONS = ("on", "off", "state")
 PROVES = "the output of `state`, if that is set"
 STATES = {"1": True, "on": True, "0": False, "off": False}
-NAMES = ("device", "outlet", "board", "port", "operation", "byte")  # all names that templates of any kind may have
+NAMES = ("device", "outlet", "board", "port", "operation", "byte")  # the placeholders of every kind of template
 _NAMED = re.compile(r"\{(\w+)\}", re.ASCII)
 
 
 def fill(template: Sequence[str], values: Mapping[str, str]) -> list[str]:
-    """A template's words with each `{name}` replaced. A word stays one argument, whatever comes into it."""
+    """Replaces each `{name}` in a template. Each word stays a single argument, whatever is substituted into it."""
     return [_NAMED.sub(lambda named: values.get(named[1], named[0]), word) for word in template]
 
 
 def unknown(template: Sequence[str], known: Sequence[str]) -> str:
-    """The first `{name}` that nothing would fill; empty where there is none. Braces of others, as awk's, are theirs."""
+    """Returns the first unknown `{name}`, or an empty string. Braces meant for other tools, such as awk, pass."""
     for word in template:
         for name in _NAMED.findall(word):
             if name not in known and (name in NAMES or word == f"{{{name}}}"):

@@ -7,12 +7,12 @@
     libgpiod = 2              # see `gpioset --version`; the two versions take different options
     active_low = false        # true if a low level powers the board
 
-A pin keeps its level for as long as somebody holds it: a gpioset stays in the background for each, until the next one
-takes its place. Where the gateway restarts, or logind ends it (`KillUserProcesses=yes`), pins are as after its boot:
-wire them so that boards have power then.
+A pin keeps its level only while a process holds it, so one gpioset per pin stays in the background until the next one
+replaces it. If the gateway restarts, or logind kills that process (`KillUserProcesses=yes`), the pins return to their
+state at boot. Wire them so that the boards have power in that state.
 
-Proves: that the pin's gpioset holds it still, and at which level. Of a pin that nobody holds libgpiod 2 reads the
-level; libgpiod 1 would make an input of it, and so nobody asks.
+Proves: that the pin's gpioset still holds it, and at which level. If no process holds the pin, libgpiod 2 reads its
+level. libgpiod 1 would turn the pin into an input, so it is not queried.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from ..errors import RigError
 OPTIONS = ("libgpiod", "active_low")
 PROVES = "whether the pin is driven, and at which level"
 UDEV = ('SUBSYSTEM=="gpio", KERNEL=="gpiochip*", MODE="0660", GROUP="dialout"',)
-# Finds the process that holds a pin by our own words, whatever the level, and prints its id and level.
-# gpioset of libgpiod 2 ends the pin's number inside its own arguments: others see `17 1` where it was told `17=1`.
+# Finds the process that holds a pin by its command line, at either level, and prints its id and the level.
+# libgpiod 2's gpioset overwrites the `=` in its own arguments, so pgrep shows `17 1` for `17=1`.
 _HOLDERS = """\
 tool=$(command -v gpioset) || { echo 'gpioset: not found' >&2; exit 127; }
 running=$(pgrep -a -f gpioset)
@@ -35,7 +35,7 @@ holders() {
     done
 }
 """
-# The pin is free a moment after its holder was told to end.
+# Retries while the pin is busy: it is released only a moment after its holder is killed.
 _SWITCH = f"""\
 {_HOLDERS}
 all=$*
@@ -85,7 +85,7 @@ class Gpioset:
         self._words = ["--mode=signal", "--background"] if self.version == 1 else ["--daemonize", "-c"]
 
     def switch(self, numbers: Sequence[int], on: bool) -> list[list[str]]:
-        """One gpioset a pin, so that each can be taken over alone."""
+        """Returns one gpioset command per pin, so that each pin can be switched independently later."""
         level = int(on != self.active_low)
         return [["sh", "-c", _SWITCH, "sh", *self._words, self.device, f"{number}={level}"] for number in numbers]
 

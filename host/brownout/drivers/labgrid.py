@@ -7,7 +7,7 @@
     backend = "netio"         # a module of labgrid.driver.power
     python = "python3"        # on the gateway; if it lacks labgrid, the Python of `labgrid-client` is used
 
-Proves: what the back end's power_get answers.
+Proves: the state that the back end's power_get returns.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ if value == "?":
 else:
     backend.power_set(host, port, index, value == "1")
 """
-# Not isolated (-I), which would hide what a user has installed for himself; only the folder that a session begins in is
-# left out. Sessions without a login have no ~/.local/bin on their path, where pip and pipx put labgrid's client: its
-# first line names the Python that has labgrid.
+# Python does not run in isolated mode (-I), which would hide the user's own packages; only the working directory is
+# removed from sys.path. pip and pipx put labgrid-client in ~/.local/bin, which is not on the PATH of a non-login
+# session. The client's shebang line names the Python that has labgrid.
 FIND = """\
 import sys
 sys.path[:] = [path for path in sys.path if path]

@@ -6,7 +6,7 @@
     device = "pdu01"          # its name in PDUDaemon's configuration
     url = "http://localhost:16421"
 
-Proves: nothing; the daemon queues requests and answers before they are carried out.
+Proves: nothing, because the daemon queues requests and replies before it carries them out.
 """
 
 from __future__ import annotations

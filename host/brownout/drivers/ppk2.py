@@ -7,9 +7,9 @@
     volts = 3.3               # 0.8 to 5.0 V, in steps of a millivolt, 1 A at most
     python = "/home/pi/ppk2/bin/python"
 
-Its one outlet is 1. The kit takes the power away as soon as its port closes, so a process on the gateway keeps it open,
-from the first `on` to a minute after the last `off`; `KillUserProcesses=yes` in logind.conf would end it. Proves: what
-the kit was told, the voltage that it says it is set to, and the current that it measures.
+The kit has one outlet, number 1. It cuts the power as soon as its port closes, so a process on the gateway keeps the
+port open from the first `on` until a minute after the last `off`. `KillUserProcesses=yes` in logind.conf would kill
+that process. Proves: the last command sent to the kit, the voltage setting it reports, and the current it measures.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ from ..errors import RigError, UsageError
 
 OPTIONS = ("volts", "python")
 PROVES = "the last command sent to the kit, its voltage setting, and the measured current"
-LEAST_V, MOST_V = 0.8, 5.0  # ppk2-api sets the nearest of these instead, and does not say so
+LEAST_V, MOST_V = 0.8, 5.0  # outside this range, ppk2-api silently sets the nearest limit
 HOLDER = Path(__file__).parent.parent / "on_gateway" / "ppk2_holder.py"
-# Asks the process that holds the kit. Without one the kit gives no power.
+# Sends a request to the process that holds the kit's port. If there is no such process, the output is off.
 ASK = """\
 import os, socket, sys
 place = "~/.brownout/ppk2-" + os.path.basename(os.path.realpath(sys.argv[1]))

@@ -6,7 +6,7 @@
     device = "192.0.2.8"      # if it has a password, put that in ~/.netrc on the gateway, for the user admin
     generation = 2            # 1: /relay/N, 2 and later: /rpc
 
-Outlets count from 0, as the device does. Proves: the device's own word.
+Outlets are numbered from 0, as on the device. Proves: the state that the device reports.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Shelly:
         self.first = options.get("generation", 2) == 1
 
     def _get(self, path: str) -> list[str]:
-        """Uses the authentication that the device asks for: basic in the first generation, SHA-256 digests later."""
+        """Uses whichever authentication the device asks for: basic in generation 1, SHA-256 digest in later ones."""
         url = f"http://{quote(self.device, safe='.:[]-')}{path}"
         return ["curl", "--globoff", "-fsS", "--anyauth", "--netrc-optional", "--max-time", "5", "--", url]
 

@@ -9,9 +9,9 @@
     channels = false          # true if outlets are channels, as with scpi-pps
     volts = 3.3
 
-The output stays as it is when sigrok-cli ends. Each command looks for the supply anew: at a Korad it waits a hundred
-times for the rest of its name, 5 s in all, so voltages go in few large steps. Proves: the supply's own word, and the
-voltage and current that it measures.
+The output keeps its state when sigrok-cli exits. Every command scans for the supply again. With a Korad, the scan waits
+100 times for the rest of the model name, 5 s in total, so voltages change in a few large steps. Proves: the output
+state that the supply reports, and the voltage and current that it measures.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from ..errors import RigError
 OPTIONS = ("model", "serial", "channels", "volts")
 PROVES = "the output state that the supply reports, and the measured voltage and current"
 ASKED = ("enabled", "voltage", "current")
-NOTHING_A = 0.005  # that a supply may measure at an output that is off
-# sigrok knows serial ports by the kernel's names, and takes the colons in other names for its own.
+NOTHING_A = 0.005  # a supply may measure up to this current at an output that is off
+# sigrok needs the kernel's name for a serial port: it reads the colons in other names as its own separators.
 CALL = """\
 port=$1
 model=$2
@@ -54,7 +54,7 @@ class Sigrok:
         self._channels = bool(options.get("channels", False))
 
     def _call(self, number: int, **settings: str) -> list[str]:
-        """Settings go in this order, and what follows one that fails is left out. Then it reads the supply back."""
+        """Builds a command that applies the settings in order, up to the first failure, then reads the state back."""
         channel = f"channel_group={number}:" if self._channels else ""
         words = [word for key, value in settings.items() for word in ("--config", f"{channel}{key}={value}")]
         asked = [word for key in ASKED for word in ("--get", f"{channel}{key}")]
@@ -76,7 +76,7 @@ class Sigrok:
     def measure(self, number: int) -> list[str]:
         return self._call(number)
 
-    record = measure  # a supply keeps nothing of what it measured before
+    record = measure  # these supplies keep no history of measurements
 
     def measured(self, text: str, number: int) -> Reading:
         on, volts, amperes = self._said(text)
@@ -86,13 +86,13 @@ class Sigrok:
         return [(0.0, self.measured(text, number))]
 
     def _said(self, text: str) -> list[str]:
-        """Whether it is on, volts and amperes, a line each."""
+        """Parses sigrok-cli's three lines of output: whether the supply is on, volts and amperes."""
         words = text.split()
         try:
             if len(words) == len(ASKED) and words[0] in ("true", "false") and float(words[1]) >= 0:
                 if words[0] == "true" or float(words[2]) < NOTHING_A:
                     return words
-                # libsigrok makes up a state where the supply has not answered that question.
+                # libsigrok makes up a state if the supply did not answer the query.
                 raise RigError(f"sigrok {self.device}: off, and gives {float(words[2]):.3f} A", definite=False)
         except ValueError:
             pass

@@ -6,8 +6,8 @@
     device = "192.0.2.7"      # the plug's address, or its topic if over = "mqtt"
     over = "http"             # or "mqtt"; put a password in ~/.netrc or ~/.config/mosquitto_pub on the gateway
 
-From 15.5 on it answers commands by HTTP only if they come from its own pages, as far as it can tell: `device` has to be
-its address, or the host name that it goes by. Proves: the socket's own word, by HTTP; nothing by MQTT.
+From version 15.5, Tasmota accepts HTTP commands only if they appear to come from its own web pages, so `device` must be
+the plug's address or its own host name. Proves: over HTTP, the state that the plug reports; over MQTT, nothing.
 """
 
 from __future__ import annotations

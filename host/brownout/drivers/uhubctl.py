@@ -5,9 +5,9 @@
     gateway = "east"
     device = "1-1"            # the hub's location; `uhubctl` lists it
 
-A USB 3 hub is two hubs to Linux, 1-1 and 2-1, and has one supply: a port is off once both halves of it are, and uhubctl
-switches both by itself. Proves: the hub's word for each port, and whether a device is connected behind it. A hub may
-say `off` and go on feeding: that is what `brownout rig qualify` finds out.
+Linux sees a USB 3 hub as two hubs, such as 1-1 and 2-1, which share one supply. A port is off only if both halves are
+off, and uhubctl switches both automatically. Proves: the state that the hub reports for each port, and whether a device
+is connected to it. Some hubs report `off` but keep supplying power; `brownout rig qualify` detects that.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ..errors import RigError
 
 OPTIONS: tuple[str, ...] = ()
 PROVES = "the port state that the hub reports, and whether the device has left the bus"
-UDEV = (  # hubs as such, and from Linux 6.0 on the files by which their ports are switched
+UDEV = (  # access to the hubs and, from Linux 6.0, to the sysfs files that switch their ports
     'SUBSYSTEM=="usb", DRIVER=="hub|usb", MODE="0664", GROUP="dialout"',
     'SUBSYSTEM=="usb", DRIVER=="hub|usb", '
     "RUN+=\"/bin/sh -c 'cd $sys$devpath; chgrp -f dialout *port*/disable; chmod -f 660 *port*/disable; true'\"",
@@ -41,7 +41,7 @@ class Uhubctl:
         self.device = device
 
     def _call(self, numbers: Sequence[int], *action: str) -> list[list[str]]:
-        """-N: no descriptions of devices, as one that hangs would block it. Never `-e`: it leaves half a port on."""
+        """-N skips device descriptions, which block on a hung device. Never use `-e`: it leaves half a port on."""
         return [["uhubctl", "-N", "-l", self.device, "-p", ",".join(str(number) for number in numbers), *action]]
 
     def switch(self, numbers: Sequence[int], on: bool) -> list[list[str]]:

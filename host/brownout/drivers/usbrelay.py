@@ -6,8 +6,8 @@
     device = "BRLY1"          # the module's serial number; `usbrelay` lists it
     inverted = false          # true if the board is powered through the normally closed contact
 
-Proves: the relay's own word. That the contact carries the board's supply is for `brownout rig qualify`. Modules that
-cannot say how they stand (`HIDRelay`, for which usbrelay prints -1) prove nothing.
+Proves: the state that the relay reports. `brownout rig qualify` checks that the contact really carries the board's
+supply. Modules that cannot report their state (`HIDRelay`, for which usbrelay prints -1) prove nothing.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class Usbrelay:
         return [["usbrelay", "-q", *(f"{self.device}_{number}={value}" for number in numbers)]]
 
     def query(self, numbers: Sequence[int]) -> list[list[str]]:
-        """Without -q, which keeps it from printing any state."""
+        """Runs usbrelay without -q, which would suppress the states."""
         return [["usbrelay"]]
 
     def read(self, texts: Sequence[str], numbers: Sequence[int]) -> dict[int, bool | None]:
@@ -44,7 +44,7 @@ class Usbrelay:
         wanted = {number: states.get(f"{self.device}_{number}") for number in numbers}
         missing = [str(number) for number, value in wanted.items() if value not in ("0", "1", "-1")]
         if missing:
-            # usbrelay passes over what it may not open, with exit code 0.
+            # usbrelay silently skips modules that it has no permission to open, and exits with 0.
             raise RigError(
                 f"usbrelay: no relay {', '.join(missing)} on {self.device} that its user may open; "
                 "docs/reference/power-drivers.md has udev's rules for it",
