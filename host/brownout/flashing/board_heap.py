@@ -1,6 +1,6 @@
-"""Compares the heap that a board has with what its protocols need, and says what to do where it is too small.
+"""Compares a board's heap with what its protocols need, and suggests remedies if it is too small.
 
-Must not know what protocols need (heap_needs.py does), nor talk to a board.
+Must not know what protocols need (heap_needs.py does), or talk to a board.
 """
 
 from __future__ import annotations
@@ -13,23 +13,25 @@ from ..errors import RigError
 from .heap_needs import SPARE_KIB, TLS_KIB
 
 OF_64_BITS = 0.70  # heap of a 32-bit board / heap of a 64-bit one, for the same firmware
-CONNECTION_KIB = 36  # free system memory with which ESP32s kept their broker: packets come in bursts of up to 7
-ROMFS_SHARE = 0.6  # of the 54 KiB that freezing saves, modules in ROMFS still need so much: a Pico gains 21
-TABLES = 3 / 128  # share of each area of the heap that MicroPython's own tables take
+CONNECTION_KIB = 36  # free system memory with which ESP32s stayed connected; packets come in bursts of up to 7
+ROMFS_SHARE = 0.6  # the share of the 54 KiB saved by freezing that modules in ROMFS still need: a Pico gains 21 KiB
+TABLES = 3 / 128  # the share of each heap area that MicroPython's own tables take
 
 
 class NeedKib(Protocol):
-    """Returns the KiB of heap that 32-bit boards need for these protocols, the firmware frozen in or as files."""
+    """Returns the KiB of heap that a 32-bit board needs for these protocols, with the firmware frozen or in files."""
 
     def __call__(self, protocols: Sequence[str], *, frozen: bool, boards: int) -> int: ...
 
 
 @dataclass(frozen=True)
 class BoardHeap:
-    """A board's heap as it reports it, with what it may still grow to.
+    """The heap that a board reports, including the room it can still grow into.
 
-    bits: the size of a word. system: of an ESP32, (free bytes, largest block) of each region of system memory, which
-    Wi-Fi, sockets and the growing heap share. romfs: its modules run from ROMFS.
+    bits: the word size.
+    system: on an ESP32, (free bytes, largest block) for each region of system memory, which Wi-Fi, sockets and the
+        growing heap share.
+    romfs: whether the board's modules run from ROMFS.
     """
 
     size_bytes: int
@@ -42,7 +44,7 @@ class BoardHeap:
         return self.size_bytes // 1024
 
     def needs(self, kib: int) -> int:
-        """Converts a need in KiB on 32 bits to this board."""
+        """Scales a requirement in KiB from a 32-bit board to this board's word size."""
         return kib if self.bits == 32 else -int(-kib // OF_64_BITS)
 
     def left_kib(self, kib: int) -> int:
@@ -73,7 +75,8 @@ def refuse_small_heap(
 ) -> None:
     """Raises RigError, with the figures and what to try, if the board would run out of memory.
 
-    firmware: (release frozen into its image or "", release to run). mqtt: its connection to the broker.
+    firmware: (the release frozen into the board's image or "", the release to run).
+    mqtt: the board's settings for its connection to the broker.
     """
     there, wanted = firmware
     frozen = bool(there) and there == wanted
@@ -88,7 +91,7 @@ def refuse_small_heap(
         return heap.needs(kib + (0 if shared else tls_kib))
 
     def left(frozen: bool) -> int:
-        return heap.left_kib(needs(frozen) - heap.needs(SPARE_KIB))  # the last area that is added has more than needed
+        return heap.left_kib(needs(frozen) - heap.needs(SPARE_KIB))  # the last area added is larger than needed
 
     def lives(frozen: bool) -> bool:
         return needs(frozen) <= heap.kib and (not shared or left(frozen) >= keeps)

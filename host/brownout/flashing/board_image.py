@@ -1,10 +1,10 @@
-"""Makes flash images of a board's files and of its fresh journal, to be written in one go instead of file by file.
+"""Builds flash images of a board's files and of a fresh journal, so that each can be written in a single operation.
 
     files = littlefs_image({"main.py": b"..."}, blocks=512)      # esptool at the partition "vfs", or as UF2 blocks
     journal = journal_image(cluster=7, board=3, blocks=32)       # the partition "journal"
 
-The file system is made by littlefs-python (extra `flash`), with the geometry that MicroPython mounts. Must not talk to
-a board, nor decide whether it may get a new journal.
+littlefs-python (extra `flash`) builds the file system, with the geometry that MicroPython expects. Must not talk to a
+board, or decide whether a board may get a new journal.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from brownout_node.storage.journal import format_genesis
 from ..errors import RigError, UsageError, to_install
 
 BLOCK_BYTES = 4096
-CACHE_BYTES = 1024  # no part of the format
+CACHE_BYTES = 1024  # does not affect the on-disk format
 DISK_VERSION = 0x00020000  # a version that every MicroPython mounts
 FEWEST_BLOCKS = 8
-JOURNAL_BLOCKS = 32  # as brownout_node.ports.common has it
+JOURNAL_BLOCKS = 32  # must match brownout_node.ports.common
 GEOMETRY = {"block_size": BLOCK_BYTES, "read_size": 32, "prog_size": 32, "cache_size": CACHE_BYTES}
 
 
@@ -56,7 +56,7 @@ def littlefs_image(files: Mapping[str, bytes], blocks: int) -> bytes:
 
 
 def read_image(image: bytes) -> dict[str, bytes]:
-    """The files of a LittleFS; RigError where it is none."""
+    """Returns the files in a LittleFS image. Raises RigError if the image cannot be mounted."""
     littlefs = _littlefs()
     blocks = len(image) // BLOCK_BYTES
     context = littlefs.UserContext(len(image))
@@ -89,7 +89,7 @@ class MemoryRegion:
     def writeblocks(self, block: int, buffer: Any, offset: int = 0) -> None:
         at = block * BLOCK_BYTES + offset
         for place, value in enumerate(bytes(buffer)):
-            self.data[at + place] &= value  # flash turns ones into zeros and no more
+            self.data[at + place] &= value  # programming flash can only clear bits
 
     def ioctl(self, operation: int, argument: int) -> int:
         if operation == 4:
@@ -102,7 +102,7 @@ class MemoryRegion:
 
 
 def journal_image(cluster: int, board: int, blocks: int) -> bytes:
-    """An erased journal region with the genesis record of this board."""
+    """Returns an erased journal region that holds only this board's genesis record."""
     region = MemoryRegion(b"\xff" * (blocks * BLOCK_BYTES))
     format_genesis(region, cluster, board)
     return bytes(region.data)

@@ -1,10 +1,10 @@
-"""Writes images to boards: the ESP32 family by esptool, RP2 boards by picotool; many at once, verified.
+"""Writes and verifies images on many boards at once, with esptool for the ESP32 family and picotool for RP2 boards.
 
     write_images([ImageTarget("b1", "/dev/serial/by-id/...", "esp32", Path("firmware.bin"))])
 
-Each board has a process of the tool, so that a port that hangs does not hold up the others. `done` records which boards
-have which image, so that an interrupted batch can be resumed. A board starts only after its flash was verified, because
-MicroPython makes a file system at its first start. Must not touch a board's flash beyond what an image overwrites.
+Each board gets its own process of the tool, so that a hung port does not hold up the others. `done` records which
+boards have which image, so that an interrupted batch can be resumed. A board is started only after verification,
+because MicroPython creates a file system when it first starts. Must not touch any flash that the image does not cover.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ from ..replacing import write_text
 from .prompt import BoardPrompt
 
 WITHIN_S = 300.0
-# Chip -> where its image begins.
+# Chip -> the flash address of its image.
 FAMILY = {"esp32": 0x1000, "esp32s2": 0x1000, "esp32s3": 0, "esp32c3": 0, "esp32c6": 0}
 PICO = ("rp2040", "rp2350")
-PORTS = Path("/dev/serial/by-id")  # where USB serial numbers are part of ports' names
-NO_DEVICE = 249  # picotool's exit code while there is no board in its boot loader
+PORTS = Path("/dev/serial/by-id")  # port names in this folder include the USB serial number
+NO_DEVICE = 249  # picotool's exit code if no board is in its boot loader
 BOOT_LOADER_WITHIN_S = 15.0
 LOOK_S = 0.5
 _MAC = re.compile(r"^MAC: +([0-9a-f:]+)", re.MULTILINE)
@@ -42,10 +42,12 @@ _MAC = re.compile(r"^MAC: +([0-9a-f:]+)", re.MULTILINE)
 
 @dataclass(frozen=True)
 class ImageTarget:
-    """One board. port: a path or socket://HOST:PORT; of an RP2 board its USB serial number.
+    """A board and the image to write to it.
 
-    offset: the image's address in flash, if not the chip's default. reset: bring the board into its boot loader and out
-    of it (by DTR and RTS, at MicroPython's prompt or over USB); otherwise it is there already, and stays.
+    port: a path or socket://HOST:PORT; for an RP2 board, its USB serial number.
+    offset: the image's address in flash, if it is not the chip's default.
+    reset: put the board into its boot loader and restart it afterwards (by DTR and RTS, at MicroPython's prompt, or
+        over USB). If False, the board must already be in its boot loader, and stays there.
     """
 
     board: str
@@ -60,13 +62,13 @@ class ImageTarget:
 class ImageResult:
     board: str
     error: str | None = None
-    skipped: bool = False  # it has this image already
+    skipped: bool = False  # the board already had this image
 
 
 class Done:
-    """Records in a file beside the rig which boards have which image. A board is recorded once it was verified.
+    """Records which boards have which image, in a file next to the rig. A board is recorded only after verification.
 
-    number: the board's MAC or USB serial number, to notice another board in its place; empty if it does not answer.
+    number: the board's MAC or USB serial number, which reveals a swapped board; empty if the board does not answer.
     """
 
     def __init__(self, path: Path) -> None:
@@ -114,7 +116,7 @@ def write_images(
     done: Done | None = None,
     ports: Path = PORTS,
 ) -> list[ImageResult]:
-    """Writes and verifies all images. Results are in the order of the targets; failures are in their `error`.
+    """Writes and verifies all images. Returns one result per target, in order, with any failure in its `error`.
 
     ports: the folder where an RP2 board that runs MicroPython is found by its USB serial number.
     """
@@ -134,7 +136,7 @@ def write_images(
 
 
 def command(target: ImageTarget, verb: str, *, starts: bool = True) -> list[str]:
-    """esptool's arguments; `verb` is write-flash, verify-flash or read-mac. starts: the board runs afterwards."""
+    """Returns an esptool command. verb: write-flash, verify-flash or read-mac. starts: start the board afterwards."""
     before = "default-reset" if target.reset else "no-reset"
     after = "hard-reset" if target.reset and starts else "no-reset"
     where = ["--chip", target.chip, "--port", target.port, "--before", before, "--after", after]
@@ -150,26 +152,27 @@ def steps(target: ImageTarget) -> dict[str, list[str]]:
 
 
 def picotool_command(target: ImageTarget) -> list[str]:
-    """picotool's arguments (https://github.com/raspberrypi/picotool): load, verify, and start the board again.
+    """Returns the picotool command (https://github.com/raspberrypi/picotool) that loads, verifies and restarts.
 
-    `-f` gets programs of Raspberry Pi's own SDK into the boot loader, and does nothing to a board that is there.
+    `-f` forces a program built with the Raspberry Pi SDK into the boot loader. It has no effect on a board already
+    there.
     """
     kind = "uf2" if target.image.suffix == ".uf2" else "bin"
     where = [] if target.offset is None else ["-o", hex(target.offset)]
-    # MicroPython tells the number in small letters, the boot loader in capitals, and picotool takes them for different.
+    # MicroPython reports the serial number in lower case, the boot loader in upper case; picotool is case-sensitive.
     board = ["--ser", target.port.upper(), *(["-f"] if target.reset else [])]
     return ["picotool", "load", "-v", "-x", str(target.image.absolute()), "-t", kind, *where, *board]
 
 
 def leave_micropython(target: ImageTarget, ports: Path = PORTS) -> bool:
-    """Send an RP2 board that runs MicroPython into its boot loader; False where none with that number runs it.
+    """Sends an RP2 board from MicroPython into its boot loader. Returns False if no port has its serial number.
 
-    picotool cannot: MicroPython lacks the USB interface that it uses for this.
+    picotool cannot do this, because MicroPython lacks the USB interface that picotool uses for it.
     """
     names = [path for path in ports.glob("*") if f"_{target.port}-".lower() in path.name.lower()]
     if not names:
         return False
-    # Its port goes with it; if anything else is wrong, picotool will say so.
+    # The port disappears as the board restarts. picotool will report any other problem.
     with suppress(OSError, TransportError), BoardPrompt(target.board, str(names[0])) as prompt:
         prompt.run("import machine\nmachine.bootloader()")
     return True
@@ -180,9 +183,9 @@ def _write_or_skip(target: ImageTarget, done: Done | None, ports: Path) -> Image
         return _write_one(target, ports)
     number = _number(target, starts=False)
     if done.has(target, number):
-        _number(target)  # asked once more, to let the board start
+        _number(target)  # a second query, which also starts the board
         return ImageResult(target.board, skipped=True)
-    done.forget(target)  # from here on it may hold half an image
+    done.forget(target)  # from now on the board may hold a partial image
     result = _write_one(target, ports)
     if result.error is None:
         done.keep(target, number)
@@ -227,7 +230,7 @@ def _write_one(target: ImageTarget, ports: Path) -> ImageResult:
 
 
 def run_tool(argv: list[str], patience_s: float = 0.0, within_s: float = WITHIN_S) -> subprocess.CompletedProcess[str]:
-    """Runs a tool. Tries again for `patience_s` while no board has come up in the boot loader."""
+    """Runs a tool, and retries for up to `patience_s` while no board has appeared in the boot loader."""
     deadline = time.monotonic() + patience_s
     while True:
         result = subprocess.run(

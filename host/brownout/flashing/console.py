@@ -1,6 +1,6 @@
-"""Connects a terminal with a board: keys go to it, its text comes back, without the frames meant for the host.
+"""Connects a terminal to a board: forwards keys, and prints the board's text without the frames meant for the host.
 
-Must not talk to a board on its own account, other than to run what the user gave it.
+Must not talk to a board on its own initiative, except to run what the user asked for.
 """
 
 from __future__ import annotations
@@ -24,17 +24,17 @@ from ..wire.cable import open_port
 from .prompt import BoardPrompt
 
 LEAVE = b"\x1d"  # Ctrl-]
-QUIET_S = 0.5  # the session ends after so much silence, once piped input is over
+QUIET_S = 0.5  # after piped input ends, the session ends once the board is silent for this long
 READ_BYTES = 4096
-LOOK_S, PAUSE_S = 0.6, 0.2  # first, what a board says is read: for LOOK_S at most, or until it pauses for PAUSE_S
+LOOK_S, PAUSE_S = 0.6, 0.2  # the initial read lasts at most LOOK_S, or until the board pauses for PAUSE_S
 AT_REST_S = 5.0  # idle firmware sends its metrics every few seconds
-MOST_LINES = 20  # of the board's earlier text that are shown
-ENTER = b"\r"  # a prompt answers it with another, and the firmware drops it
+MOST_LINES = 20  # how many lines of the board's earlier output are shown
+ENTER = b"\r"  # a prompt responds with a new prompt, and the firmware ignores it
 Greet = Callable[[bytes, list[bytes]], str]
 
 
 def execute(board: str, port: str, program: str, *, restart: bool = True) -> tuple[str, str]:
-    """Run a program at the board's prompt: what it printed, and Python's complaint if it failed."""
+    """Runs a program at the board's prompt. Returns its output, and Python's error text if it failed."""
     try:
         with BoardPrompt(board, port) as prompt:
             prompt.exec_raw_no_follow(program)
@@ -49,12 +49,12 @@ def execute(board: str, port: str, program: str, *, restart: bool = True) -> tup
 
 @contextlib.contextmanager
 def _raw_keyboard() -> Iterator[None]:
-    """Every key goes to the board, Ctrl-C included."""
+    """Puts the terminal into raw mode, so that every key goes to the board, including Ctrl-C."""
     if not sys.stdin.isatty():
         yield
         return
     before = termios.tcgetattr(sys.stdin)
-    tty.setraw(sys.stdin, termios.TCSADRAIN)  # keeps what was typed meanwhile
+    tty.setraw(sys.stdin, termios.TCSADRAIN)  # keeps input that was already typed
     try:
         yield
     finally:
@@ -62,13 +62,13 @@ def _raw_keyboard() -> Iterator[None]:
 
 
 def interact(board: str, port: str, greet: Greet | None = None) -> None:
-    """Join terminal and board until Ctrl-], the end of piped input, or the end of the cable.
+    """Connects the terminal to the board until Ctrl-] is pressed, piped input ends, or the port disappears.
 
-    greet: makes lines about the board's state from the first text and frames.
+    greet: describes the board's state, given the first text and frames received.
     """
     try:
         with open_port(port, 115_200) as opened, _raw_keyboard():
-            # Printed only now: before, the terminal would have kept the key until the end of a line.
+            # Printed only in raw mode: before that, the terminal would buffer Ctrl-] until the end of the line.
             print(f"console of {board}; Ctrl-] leaves it", end="\r\n", file=sys.stderr, flush=True)
             decoder = HostDecoder()
             if greet is not None:
@@ -92,7 +92,7 @@ def _show_first(opened: serial.Serial, decoder: HostDecoder, greet: Greet) -> No
 
 
 def _listen(opened: serial.Serial, decoder: HostDecoder, first_s: float = PAUSE_S) -> tuple[bytes, list[bytes]]:
-    """Text and payloads until the board pauses. first_s: how long its first word may take."""
+    """Reads text and frame payloads until the board pauses. first_s: how long to wait for the first byte."""
     text, payloads = b"", []
     select.select([opened], [], [], first_s)
     end_s = time.monotonic() + LOOK_S
@@ -107,7 +107,7 @@ def _listen(opened: serial.Serial, decoder: HostDecoder, first_s: float = PAUSE_
 
 def _join(opened: serial.Serial, decoder: HostDecoder) -> None:
     with selectors.PollSelector() as selector:
-        # Not by epoll, which refuses files and /dev/null as input.
+        # Uses poll because epoll rejects regular files and /dev/null as input.
         selector.register(opened.fileno(), selectors.EVENT_READ, "board")
         selector.register(sys.stdin.fileno(), selectors.EVENT_READ, "keys")
         wait_s: float | None = None
@@ -126,7 +126,7 @@ def _join(opened: serial.Serial, decoder: HostDecoder) -> None:
 
 
 def _show(decoder: HostDecoder, data: bytes) -> None:
-    """Print the text among the frames."""
+    """Prints the text in `data`, and drops the frames."""
     for is_frame, payload in decoder.feed(data):
         if not is_frame:
             sys.stdout.buffer.write(payload)

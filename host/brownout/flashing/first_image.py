@@ -1,6 +1,6 @@
-"""Tells users how to get MicroPython onto a board that has none: which image, and the command that writes it.
+"""Tells users how to install MicroPython on a board: which image to use, and the command that writes it.
 
-An ESP32 is restarted to ask its boot loader for the chip's name. Must not write to a board.
+An ESP32 is restarted in order to ask its boot loader for the chip's name. Must not write to a board.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ _CHIP = re.compile(r"Connected to (ESP[0-9A-Z-]+) on")
 
 
 def how_to_write(model: Model, board: str, port: str) -> str:
-    """Says how to get MicroPython onto a board. port: at this machine; empty if its cable leads to another one."""
+    """Returns advice on installing MicroPython. port: the local port; empty if the board is on another machine."""
     if not model.image:
         return ""
-    if model.chip in PICO:  # without a program of its own it has no serial port, only a drive
+    if model.chip in PICO:  # without a program, it appears only as a drive and has no serial port
         how = f"hold BOOTSEL while it gets power, then `brownout chip uf2 {model.image}.uf2` writes it"
     else:
         place = shlex.quote(f"{board}={port or 'PORT'}")
@@ -37,7 +37,7 @@ def how_to_write(model: Model, board: str, port: str) -> str:
 
 
 def how_to_erase(model: Model | None, port: str) -> str:
-    """Says how to erase a board whose program cannot be interrupted, not even after a reset."""
+    """Returns advice on erasing a board whose program cannot be interrupted, even after a reset."""
     pico = f"hold BOOTSEL while it gets power and copy {NUKE} to its drive"
     esp32 = f"`esptool --port {shlex.quote(port)} erase-flash`"
     if model is None:
@@ -50,7 +50,7 @@ def how_to_erase(model: Model | None, port: str) -> str:
 
 
 def waiting(roots: Sequence[Path] = MOUNTED) -> list[str]:
-    """A sentence for each RP2 board that waits for an image as a drive."""
+    """Returns a message for each RP2 board that is mounted as a drive, waiting for an image."""
     models = [load_model(name) for name in resources.shipped(resources.models_directory())]
     said = []
     for drive, chip in drives(roots).items():
@@ -63,7 +63,7 @@ def waiting(roots: Sequence[Path] = MOUNTED) -> list[str]:
 
 
 def model_at(port: str) -> Model | None:
-    """The model whose image an ESP32 at this port takes; None where no boot loader answers."""
+    """Returns a model that matches the ESP32 chip at this port, or None if no boot loader answers."""
     words = [sys.executable, "-m", "esptool", "--port", port, "--connect-attempts", "1", "--no-stub", "read-mac"]
     try:
         said = run_tool(words, within_s=BOOT_LOADER_WITHIN_S).stdout

@@ -1,6 +1,6 @@
-"""Flashes boards through their serial ports, many at once: unchanged files are skipped, written ones verified.
+"""Flashes many boards at once through their serial ports. Skips unchanged files, and verifies those that it writes.
 
-Boards that restart, hang or ignore Ctrl-C are tried again, a few times. session.py flashes one board. Must not decide
+Boards that restart, hang or ignore Ctrl-C are retried a few times. session.py flashes a single board. Must not decide
 what a board runs.
 """
 
@@ -22,11 +22,11 @@ from .first_image import how_to_erase
 from .prompt import BoardPrompt, Busy, Deaf, NoPrompt, Stuck, catch
 from .session import FlashResult, FlashTarget, Session
 
-WORKERS = 32  # at once: a board at the end of a real cable mostly waits for it
+WORKERS = 32  # boards flashed in parallel; with a real cable, a worker spends most of its time waiting
 TRIES = 3
-SETTLE_S = 1.5  # a board has booted by then, and interrupting it is safe again
-LOOK_S = 0.05  # between looks for a port that comes back
-SLOW_S = 2.0  # a board that takes longer is reported by itself, with its steps
+SETTLE_S = 1.5  # after this long a board has booted, and can safely be interrupted again
+LOOK_S = 0.05  # the polling interval while waiting for a port to reappear
+SLOW_S = 2.0  # after this long, each unfinished board's progress is reported separately
 TELL_EVERY_S = 0.5
 Work = Callable[[Session], None]
 Rescue = Callable[[str], None]
@@ -42,12 +42,15 @@ def flash(
     progress: Progress = quiet,
     workers: int = WORKERS,
 ) -> list[FlashResult]:
-    """Flash all targets; the results are in their order, and failures in them.
+    """Flashes all targets. Returns one result per target, in order, with any failure in its `error`.
 
-    genesis: "first", "always" or "never". reset: start the boards anew afterwards, or leave them at the prompt.
-    rescue: brings a board that hangs back to life (a reset, a power cycle); it is then tried again. need_kib: the heap
-    that a set of protocols needs; boards with less are refused. progress: called with "flashing" and the number of
-    boards that are done. KeyboardInterrupt says what is on the boards then.
+    genesis: when to format the journal: "first", "always" or "never".
+    reset: restart the boards afterwards, instead of leaving them at the prompt.
+    rescue: revives a hung board, by a reset or a power cycle, before it is retried.
+    need_kib: returns the heap that a set of protocols needs. Boards with less are refused.
+    progress: called with "flashing" and the number of finished boards.
+
+    On Ctrl-C, the KeyboardInterrupt's message describes the state in which each board was left.
     """
     work = partial(Session.run, genesis=genesis, reset=reset, need_kib=need_kib)
     return _on_all(targets, work, "flashing", rescue, progress, workers)
@@ -56,7 +59,7 @@ def flash(
 def give_back(
     targets: Sequence[FlashTarget], *, rescue: Rescue | None = None, progress: Progress = quiet
 ) -> list[FlashResult]:
-    """Removes our files from the boards, and gives their owners' files their names back."""
+    """Removes Brownout's files from the boards, and restores the owners' files to their original names."""
     return _on_all(targets, Session.give_back, "giving back", rescue, progress, WORKERS)
 
 
@@ -78,14 +81,14 @@ def _on_all(
                 steps.tell()
         except KeyboardInterrupt as interrupt:
             stop.set()
-            pool.shutdown(cancel_futures=True)  # each board stops between two files, as its result says
+            pool.shutdown(cancel_futures=True)  # each board stops between two files, and its result records that
             interrupt.args = ("; ".join(_left(target, job) for target, job in zip(targets, jobs, strict=True)),)
             raise
     return [job.result() for job in jobs]
 
 
 class _Steps:
-    """Tells what boards do that take long, each by itself. sessions: those that are under way, by board."""
+    """Reports the current step of each slow board. sessions: the sessions in progress, by board."""
 
     def __init__(self, progress: Progress) -> None:
         self.sessions: dict[str, Session] = {}
@@ -108,8 +111,8 @@ def _left(target: FlashTarget, job: Future[FlashResult]) -> str:
 
 
 def raise_failures(results: Sequence[FlashResult]) -> None:
-    """RigError that names every board which could not be flashed."""
-    failed: dict[str, list[FlashResult]] = {}  # error without the board's name -> results, to name equal errors once
+    """Raises a RigError that names every board that could not be flashed, if there are any."""
+    failed: dict[str, list[FlashResult]] = {}  # keyed by the error without the board's name, to merge duplicates
     for result in results:
         if result.error:
             failed.setdefault(result.error.replace(result.board, ""), []).append(result)
@@ -145,8 +148,8 @@ def _on_one(
 
 
 def _push(target: FlashTarget, error: Stuck, rescue: Rescue | None, progress: Progress, *, first: bool) -> bool:
-    """Bring a board back to where it can be tried again; False where nothing here can."""
-    if isinstance(error, Deaf) and not (isinstance(error, Busy) and first):  # one that is busy may be ready next time
+    """Gets a board into a state in which it can be retried. Returns False if there is no way to do so."""
+    if isinstance(error, Deaf) and not (isinstance(error, Busy) and first):  # a busy board may be ready next time
         if rescue is None:
             return False
         progress(f"{_deaf(target, error)}: it is started anew, and interrupted before that begins", 1, 1)
@@ -154,14 +157,14 @@ def _push(target: FlashTarget, error: Stuck, rescue: Rescue | None, progress: Pr
         return True
     if isinstance(error, NoPrompt) and rescue is None:
         return False
-    if rescue is not None and (isinstance(error, NoPrompt) or not first):  # one that restarted needs no rescue
+    if rescue is not None and (isinstance(error, NoPrompt) or not first):  # a restarted board needs no rescue
         rescue(target.board)
     _settle(target)
     return True
 
 
 def _settle(target: FlashTarget) -> None:
-    """Wait until a board that was reset has its port again, and has booted."""
+    """Waits until a board that was reset has booted and its port is back."""
     until = time.monotonic() + target.model.boots_within_s
     time.sleep(SETTLE_S)
     while not Path(target.port).exists() and time.monotonic() < until:
@@ -169,7 +172,7 @@ def _settle(target: FlashTarget) -> None:
 
 
 def _try(target: FlashTarget, work: Work, stop: Event, steps: _Steps) -> tuple[FlashResult, Stuck | None]:
-    """Works on one board once. Returns its result, and the error if another try may help."""
+    """Makes one attempt on a board. Returns the result, and the error if a retry may help."""
     result = FlashResult(target.board)
     try:
         with BoardPrompt(target.board, target.port, target.model.baud_rate, enter=False) as prompt:
@@ -177,7 +180,7 @@ def _try(target: FlashTarget, work: Work, stop: Event, steps: _Steps) -> tuple[F
             work(steps.sessions[target.board])
     except RigError as error:
         result.error = _about(target, error)
-        # Not Stuck if the port is missing or in use: another program may work with this board.
+        # A port that is missing or in use does not count as Stuck: another program may be using this board.
         return result, error if isinstance(error, Stuck) else None
     except (TransportError, OSError) as error:
         result.error = f"board {target.board} at {target.port}: lost while it was flashed ({error}); flash it again"

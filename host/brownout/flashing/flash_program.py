@@ -1,30 +1,30 @@
-"""The program that the flasher runs at a board's raw prompt: says what there is, takes new files, verifies.
+"""The program that the flasher runs at a board's raw prompt to list, receive and verify files.
 
-It speaks in lines and takes base64: no byte of the stream means anything to a console. Every block is acknowledged,
-since boards without flow control lose what comes while they write. Must run on any MicroPython since 1.24, in little
-memory.
+The protocol is line-based and sends data as base64, so the stream contains no console control characters. Every block
+is acknowledged, because boards without flow control lose input while they write. Must run on MicroPython 1.24 or later,
+in little memory.
 
 Board to host, at the start:
-    a                             what came before is not ours
+    a                             start marker; earlier output is not from this program
     f PATH SIZE SHA256            a file. `f FOLDER/ 0 -`: an empty folder, which would hide frozen modules.
                                   `f NAME 0 -`: a file of the board's owner that an earlier flash has renamed
-    h BYTES BITS [FREE BLOCK]...  the whole heap, the size of a word; free and largest block of an ESP32's regions
-    z VERSION HASH                our firmware, if it is frozen into the image
-    o BYTES                       room for our modules in ROMFS (romfs.py); 0 if it holds files of the board's owner
+    h BYTES BITS [FREE BLOCK]...  total heap, word size; free bytes and largest block of each ESP32 memory region
+    z VERSION HASH                Brownout's firmware, if it is frozen into the image
+    o BYTES                       room for the modules in ROMFS (romfs.py); 0 if it holds files of the board's owner
     r VERSION                     ready
-Host to board: the length of what follows, in 4 digits, and an order:
-    x, b                          end; restart
-    p LENGTH                      run more program, which follows: WRITE (only if there is something to write), ROOM...
+Host to board: the length of the command in 4 digits, then the command:
+    x, b                          exit; restart
+    p LENGTH                      execute the code that follows: WRITE (only if there is something to write), ROOM...
     w SIZE BLOCK PATH             write a file, whose blocks follow
     d PATH, m PATH PATH, t PATH   delete; rename; send the file in lines of base64 before the `ok`
     g CLUSTER BOARD               format the journal
-The board answers `.` to each block, and at the end `ok ...`, `no WHY` (there is no place for a journal, or the errno of
-the file system) or an error of Python.
+The board answers each block with `.`, and each command with `ok ...`, `no WHY` or a Python error. WHY is the file
+system's errno, or the reason why there is no place for a journal.
 """
 
-# Frees the heap of interrupted firmware for this program, and lets reads of the terminal wait again, a setting that
-# outlives the process. For boards that are processes; chips are reset instead. The second part is compiled only once
-# there is room for that.
+# Frees the heap that the interrupted firmware used, and makes terminal reads block again (that setting outlives the
+# process). Only for boards that are processes; chips are reset instead. The second part is wrapped in exec() so that it
+# is compiled only after the memory is freed.
 FORGET = r"""
 import gc, sys
 for _name in list(sys.modules):
@@ -48,8 +48,8 @@ except (ImportError, OSError):
 ''')
 """
 
-# A chip's watchdog survives a soft reset, but the program that fed it does not. An RP2's is switched off by a bit of
-# its register; an ESP32's gets six days.
+# A chip's watchdog survives a soft reset, but the program that fed it does not. On an RP2, this disables the watchdog
+# through a register bit; on an ESP32, it sets the timeout to six days.
 GUARD = r"""
 import machine, sys
 if sys.platform == "rp2":
@@ -225,7 +225,7 @@ except SystemExit:
     pass
 """
 
-# Adds the order `u`: `ok FREE TOTAL SIZE NAME` in KiB, with the largest entry of the root folder that is not ours.
+# Adds the command `u`, which answers `ok FREE TOTAL SIZE NAME` in KiB. NAME is the owner's largest top-level entry.
 ROOM = r"""
 def _size(path):
     about = os.stat(path)
@@ -239,7 +239,7 @@ def _order_u():
     _say("ok %d %d %d %s\n" % (there[0] * there[3] >> 10, there[1] * there[2] >> 10, size >> 10, name))
 """
 
-# Removes a journal that lies in files, as where the file system covers all of a board's flash (storage/files.py).
+# Removes a journal that is stored in files, as on boards whose file system covers all the flash (storage/files.py).
 JOURNAL = r"""
 try:
     for _name in os.listdir("journal"):

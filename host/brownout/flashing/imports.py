@@ -1,7 +1,7 @@
 """Follows imports among the firmware's modules, so that a board gets every module that it can import, and no other.
 
-Imports inside functions count, and so does `__import__("brownout_node.ports." + name)`, for the board's platform and
-protocols as names. Must not read or write a file.
+Imports inside functions count. So does `__import__("brownout_node.ports." + name)`, where `name` can be the board's
+platform or one of its protocols. Must not read or write a file.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ PACKAGE = "brownout_node"
 
 
 def needed(sources: Mapping[str, bytes], entry: Iterable[bytes], names: Sequence[str]) -> set[str]:
-    """Returns the paths of the modules (path -> text) that the texts of `entry` import, directly or not.
+    """Returns the paths of the modules in `sources` (path -> text) that `entry` imports, directly or indirectly.
 
     names: the values that `name` may have in `__import__("brownout_node.ports." + name)`.
     """
@@ -39,14 +39,14 @@ def _imports(path: str, source: bytes, names: tuple[str, ...]) -> tuple[str, ...
     try:
         tree = parse(source)
     except SyntaxError:
-        return ()  # the compiler says so, with the file and the line
+        return ()  # the compiler will report the error, with file and line
     nodes = ast.walk(tree) if b"__import__" in source else _statements(tree)
     found = [name.replace(".", "/") for node in nodes for name in _named(path, node, names)]
     return tuple(file for name in found for file in (f"{name}.py", f"{name}/__init__.py"))
 
 
 def _statements(node: ast.AST) -> Iterator[ast.AST]:
-    """Yields the statements only: a tenth of the tree, and every flash and every start of boards waits for this."""
+    """Yields only the statements, a tenth of the tree. Speed matters: every flash and board start waits for this."""
     yield node
     for part in ("body", "orelse", "finalbody", "handlers"):
         for below in getattr(node, part, ()):
@@ -54,7 +54,7 @@ def _statements(node: ast.AST) -> Iterator[ast.AST]:
 
 
 def _named(path: str, node: ast.AST, names: Sequence[str]) -> Iterator[str]:
-    """The modules that one piece of code may import, by their full names."""
+    """Yields the full names of the modules that a node may import."""
     if isinstance(node, ast.Import):
         yield from (alias.name for alias in node.names)
     elif isinstance(node, ast.ImportFrom):
@@ -71,9 +71,9 @@ def _named(path: str, node: ast.AST, names: Sequence[str]) -> Iterator[str]:
 
 
 def absolute(path: str, source: bytes, stems: Collection[str], package: str) -> bytes:
-    """Makes a module's relative imports absolute, so that it can lie elsewhere.
+    """Makes a module's relative imports absolute, so that it can be moved. Line numbers are preserved.
 
-    stems: the modules that move with it into `package`. Lines keep their numbers.
+    stems: the modules that move with it into `package`.
     """
     try:
         nodes = list(ast.walk(parse(source)))
@@ -90,7 +90,7 @@ def absolute(path: str, source: bytes, stems: Collection[str], package: str) -> 
 
 
 def _in_full(path: str, node: ast.ImportFrom, stems: Collection[str], package: str) -> Iterator[str]:
-    """One relative import as absolute ones."""
+    """Yields the absolute imports that replace one relative import."""
     place = ".".join(path.split("/")[: -node.level])
     moves = node.level == 1  # True: it imports from the module's own folder
     names = {alias: f"{alias.name} as {alias.asname}" if alias.asname else alias.name for alias in node.names}

@@ -1,8 +1,8 @@
-"""Makes a firmware that stands for the next release, to test upgrades: each message has more fields, one kind is new.
+"""Builds a mock next release of the firmware to test upgrades. Messages get extra fields, and one kind is new.
 
-Made by exact replacements in this release's text, so that an upgrade in mid-campaign flashes a build that differs, on
-the wire too. The simulator's boards share one firmware, so `as_next` changes the bytes of their messages instead. Must
-not change what a board decides.
+It is made by exact replacements in this release's source, so that an upgrade during a campaign flashes a build that
+really differs, on the wire too. Simulated boards share one firmware, so there `as_next` rewrites their messages
+instead. Must not change what a board decides.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from .. import resources
 from ..errors import RigError
 
 RELEASE = 2
-NEWS = 199  # a kind of message that this release has no row for
-MORE_FIELDS = b"\x02\x64next"  # RELEASE and a text, as CBOR: what each message ends with
+NEWS = 199  # a message kind that this release's schema does not have
+MORE_FIELDS = b"\x02\x64next"  # RELEASE and a string, in CBOR; appended to each message
 
-# (file below brownout_node, this release's text, the next one's)
+# (file in brownout_node, text in this release, text in the next release)
 CHANGES = (
     (
         "core/codec.py",
@@ -46,7 +46,7 @@ CHANGES = (
 
 
 def make(folder: Path, source: Path | None = None) -> Path:
-    """Write the next release's firmware into `folder`, and return it; `source` is this one's, if it is not ours."""
+    """Writes the next release into `folder` and returns `folder`. source: the firmware, if not the bundled one."""
     shutil.copytree(source or resources.firmware_directory(), folder)
     package = folder / "brownout_node"
     if not package.is_dir():
@@ -61,7 +61,7 @@ def make(folder: Path, source: Path | None = None) -> Path:
 
 
 def as_next(data: bytes) -> bytes:
-    """Converts a message of this release to the next one's; a message without room for more fields stays as it is."""
+    """Converts a message to the next release's format. A message with no room for more fields is left unchanged."""
     if len(data) > MAX_MESSAGE - len(MORE_FIELDS):
         return data
     return bytes([data[0] + 2]) + data[1:] + MORE_FIELDS

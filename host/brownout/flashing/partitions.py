@@ -1,9 +1,9 @@
-"""Makes room for a journal in a stock MicroPython image of an ESP32: a partition `journal` in front of the files.
+"""Adds a `journal` partition to a stock MicroPython image for an ESP32, in front of the file system.
 
-Such an image is the boot loader, the partition table at 0x8000 and the application, in one piece. Its file system is
-the partition `vfs` (or `ffat`); where the table has none, MicroPython makes `vfs` at every start, of the flash behind
-the last partition. Either way the journal takes the beginning of that room and `vfs` the rest, so that the image fits
-a flash of any size. Must not write to a board, nor change anything but the table and the flash behind the application.
+Such an image holds the boot loader, the partition table at 0x8000 and the application. The file system is the partition
+`vfs` (or `ffat`). If the table has neither, MicroPython creates `vfs` at every start from the flash after the last
+partition. In both cases the journal takes the start of that space and `vfs` the rest, so the image fits any flash size.
+Must not write to a board, or change anything except the table and the flash after the application.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from ..errors import UsageError
 from .board_image import BLOCK_BYTES, JOURNAL_BLOCKS
 from .chip_image import FAMILY
 
-JOURNAL = "journal"  # by this name the firmware finds it
+JOURNAL = "journal"  # the firmware finds the partition by this name
 JOURNAL_BYTES = JOURNAL_BLOCKS * BLOCK_BYTES
 FILES = ("vfs", "ffat")
-LEAST_FILES_BYTES = 256 * 1024  # needed for files, most of them the firmware
-SUPERBLOCKS = 2  # of LittleFS; MicroPython makes a new file system only where it finds them erased
+LEAST_FILES_BYTES = 256 * 1024  # the minimum space for files, most of which are the firmware
+SUPERBLOCKS = 2  # LittleFS superblocks; MicroPython creates a new file system only if they are erased
 
 
 @dataclass(frozen=True)
@@ -44,9 +44,10 @@ class Partition:
 
 @dataclass(frozen=True)
 class Roomy:
-    """An image with a journal. changed: it had none before; writing it then empties the board's file system.
+    """An image with a journal partition.
 
-    partitions: those of its table, and `vfs` without a size where MicroPython makes it of the rest of the flash.
+    partitions: those in the table, plus `vfs` without a size if MicroPython creates it from the remaining flash.
+    changed: the partition was added, so writing the image empties the board's file system.
     """
 
     image: bytes
@@ -56,9 +57,9 @@ class Roomy:
 
 
 def make_room(image: bytes, source: str) -> Roomy:
-    """Adds a partition for the journal to an image. One that has it already comes back as it is.
+    """Adds a journal partition to an image. An image that already has one is returned unchanged.
 
-    source: the file's name, for errors (UsageError), which say what was found instead.
+    source: the file's name, for the UsageError that is raised if the image is unsuitable.
     """
     with _explained(f"{source}: no MicroPython image of an ESP32"):
         header = ImageHeader.from_bytes(image)
@@ -85,7 +86,7 @@ def make_room(image: bytes, source: str) -> Roomy:
         table.verify()
         table.verify_size_fits(flash_bytes)
         changed = image[:at] + table.to_binary() + image[at + MAX_PARTITION_LENGTH :]
-    # Overwrite old data where the journal and the file system begin: MicroPython would not start with it.
+    # Erase any old data in the journal and at the start of the file system, or MicroPython would not start.
     end = journal_at + JOURNAL_BYTES + SUPERBLOCKS * BLOCK_BYTES - begins
     changed = changed[: journal_at - begins].ljust(end, b"\xff") + changed[end:]
     return Roomy(changed, chip, _partitions(table), changed=True)
@@ -102,7 +103,7 @@ def _check_whole(image: bytes, begins: int, table: PartitionTable, source: str) 
 
 
 def _insert(table: PartitionTable, flash_bytes: int, source: str) -> int:
-    """Put the journal where files began; return where that is."""
+    """Inserts the journal where the file system began, and returns its offset."""
     files = next((row for row in table if row.name in FILES), None)
     begins: int = table.flash_size() if files is None else files.offset
     room = flash_bytes - begins if files is None else files.size

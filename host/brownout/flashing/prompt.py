@@ -1,7 +1,7 @@
 """Drives a board's raw prompt over its serial port, through mpremote's transport as a library, without polling.
 
-Interrupts whatever runs on the board. Every wait is bounded, even if a device never stops talking. Must not know what
-is done at the prompt: flashing and the console do.
+Interrupts whatever is running on the board. Every wait has a time limit, even if the device never stops sending. Must
+not know what is done at the prompt; that is up to the flasher and the console.
 """
 
 from __future__ import annotations
@@ -23,40 +23,40 @@ from ..errors import RigError
 from ..wire.cable import open_port
 
 PROMPT_WITHIN_S = 8.0
-TALKER_WITHIN_S = 4.0  # a device that talks all the time counts after this as one without a prompt
-SLOW_WITHIN_S = 20.0  # for the prompt of a board that has said that it was interrupted
-FIRST_ATTEMPT_S = 0.3  # each wait is longer than the last: a board that starts loses early input
-OPEN_WITHIN_S = 2.0  # a board that starts anew takes its port away for a moment
+TALKER_WITHIN_S = 4.0  # a device that sends output but no prompt is given up on after this long
+SLOW_WITHIN_S = 20.0  # the limit for a board that has acknowledged the interrupt
+FIRST_ATTEMPT_S = 0.3  # each attempt waits longer than the last, because a booting board loses early input
+OPEN_WITHIN_S = 2.0  # a board's port disappears briefly when the board restarts
 BANNER_WITHIN_S = 0.5
 START_WITHIN_S = 3.0  # a program's start is acknowledged at once
 STARTS = 2
 ANSWER_WITHIN_S = 30.0
 WRITE_WITHIN_S = 30.0
-RESET_WITHIN_S = 10.0  # a soft reset of a chip, with what boot.py does
-BLANK = (b"invalid header", b"flash read err", b"waiting for download")  # words of an ESP32 without a program
+RESET_WITHIN_S = 10.0  # for a chip's soft reset, including boot.py
+BLANK = (b"invalid header", b"flash read err", b"waiting for download")  # output of an ESP32 without a program
 READ_BYTES = 4096
 PROMPT = b">>> "
 RAW_BANNER = b"raw REPL; CTRL-B to exit\r\n"
 INTERRUPT = b"\r\x03"
-BOOT_S = 2.0  # a board's program has begun by then
+BOOT_S = 2.0  # after this long, a board's program has started
 RESET_S = 0.1  # how long the reset pin is pulled low
-MANY, APART_S = 200, 0.001  # sent one by one: a board's driver makes a single interrupt of those that come at once
-LAST_WORDS = 1000  # bytes of what a device says, kept to quote it and to see whether MicroPython says it
+MANY, APART_S = 200, 0.001  # Ctrl-Cs are spaced out, because a board's driver merges those that arrive together
+LAST_WORDS = 1000  # bytes of recent output that are kept, to quote in errors and to recognise MicroPython
 INTERRUPTED = re.compile(rb"KeyboardInterrupt|MPY: |MicroPython v\d|raw REPL")
-LEAVE_RAW = b"\x02"  # a board that an earlier session left at its raw prompt answers no interrupt
+LEAVE_RAW = b"\x02"  # a board that an earlier session left at the raw prompt does not respond to Ctrl-C
 END = b"\x04"
 
 
 class Stuck(RigError):
-    """A board that does not obey. A reset may help."""
+    """The board does not respond as expected. A reset may help."""
 
 
 class NoPrompt(Stuck):
-    """Nothing there answers as MicroPython does."""
+    """Nothing on the port responds like MicroPython."""
 
 
 class Deaf(Stuck):
-    """Something talks there, and takes no Ctrl-C. said: its last whole line."""
+    """The device sends output but ignores Ctrl-C. said: its last complete line."""
 
     def __init__(self, text: str, said: str) -> None:
         super().__init__(text, definite=False)
@@ -64,13 +64,13 @@ class Deaf(Stuck):
 
 
 class Busy(Deaf):
-    """MicroPython is there, and had no time for a prompt. Nothing is wrong with its image."""
+    """MicroPython is running, but gave no prompt in time. Nothing is wrong with the board's image."""
 
 
 def catch(path: str, baud_rate: int, restart: Callable[[], None]) -> None:
-    """Restarts a board and interrupts it all the time, to get in before its program can ignore Ctrl-C.
+    """Restarts a board while sending Ctrl-C continuously, to reach the prompt before its program can disable Ctrl-C.
 
-    restart: restarts the board. The cable's control lines are pulled too, for boards that have them at their reset pin.
+    restart: restarts the board. DTR and RTS are toggled too, for boards that have them wired to the reset pin.
     """
     over = threading.Event()
 
@@ -116,7 +116,7 @@ class _Port:
         self.buffer = bytearray()
 
     def fill(self) -> bool:
-        """Take in what has come, waiting a moment for the first byte."""
+        """Reads the available input into the buffer, waiting briefly for the first byte."""
         data = self.serial.read(max(1, self.serial.in_waiting))
         self.buffer += data
         return bool(data)
@@ -163,14 +163,14 @@ def _open(path: str, baud_rate: int) -> serial.Serial:
         except RigError:
             if Path(path).exists() or time.monotonic() > deadline:
                 raise
-            time.sleep(0.05)  # nothing tells us when a port appears
+            time.sleep(0.05)  # there is no notification when a port appears
 
 
 class BoardPrompt(SerialTransport):
-    """Use as a context manager: inside, the board stands at its raw prompt, unless `enter` is False."""
+    """A context manager that holds the board at its raw prompt. With `enter=False` it only opens the port."""
 
     def __init__(self, board: str, path: str, baud_rate: int = 115_200, *, enter: bool = True) -> None:
-        # SerialTransport's own __init__ opens the port in its own way; these are the attributes that it sets.
+        # SerialTransport.__init__ is skipped because it opens the port itself. These are the attributes that it sets.
         self.board = board
         self._enter = enter
         self.device_name = path
@@ -178,7 +178,7 @@ class BoardPrompt(SerialTransport):
         self.use_raw_paste = True
         self.mounted = False
         self.is_pty = False
-        self._said = b""  # the last of what was skipped on the way to a prompt
+        self._said = b""  # the most recent output that was skipped while waiting for a prompt
         self.serial: Any = _Port(path, baud_rate)
 
     def __enter__(self) -> BoardPrompt:
@@ -191,7 +191,7 @@ class BoardPrompt(SerialTransport):
         return self
 
     def __exit__(self, *_error: object) -> None:
-        # A board that starts anew may be gone already, and its port with it.
+        # If the board is restarting, its port may already be gone.
         with contextlib.suppress(OSError):
             if self.in_raw_repl:
                 self.exit_raw_repl()
@@ -201,12 +201,12 @@ class BoardPrompt(SerialTransport):
         self.serial.close()
 
     def enter_raw_repl(self, soft_reset: bool = False, timeout_overall: float = PROMPT_WITHIN_S) -> None:
-        """Interrupt what runs and get the raw prompt.
+        """Interrupts the running program and enters the raw prompt.
 
-        Firmware reads the same bytes as the prompt, so what follows Ctrl-C may be swallowed: wait for the prompt first,
-        and try again.
+        The firmware reads the same input as the prompt, so it may swallow the bytes that follow Ctrl-C. This therefore
+        waits for the normal prompt first, and retries.
         """
-        del soft_reset  # would end what is there to be looked at
+        del soft_reset  # a reset would destroy the state that the caller wants to inspect
         for attempt_s in self._prompts(timeout_overall):
             self.serial.write(b"\r\x01")
             if self._wait_for((RAW_BANNER,), attempt_s):
@@ -214,9 +214,9 @@ class BoardPrompt(SerialTransport):
                 return
 
     def _prompts(self, within_s: float) -> Iterator[float]:
-        """Interrupts until a prompt seems to come, yields the seconds that its next answer may take, and repeats.
+        """Interrupts the board repeatedly. At each apparent prompt, yields the seconds to wait for the next answer.
 
-        Raises NoPrompt or Deaf when the time is over.
+        Raises NoPrompt or Deaf when the time runs out.
         """
         began = time.monotonic()
         attempt_s = FIRST_ATTEMPT_S
@@ -235,20 +235,20 @@ class BoardPrompt(SerialTransport):
         return self._said + bytes(self.serial.buffer)
 
     def _obeys(self) -> bool:
-        """True if the board has answered an interrupt as MicroPython does; a slow one then still takes its time."""
+        """True if the board has responded to an interrupt like MicroPython. A slow board's prompt may come later."""
         return INTERRUPTED.search(self._heard()) is not None
 
     def _insist(self) -> bytes:
-        """Sends many interrupts: a program that catches one gets the next while it still handles the first."""
+        """Sends a burst of interrupts, so that a program that catches one is hit by the next inside its handler."""
         for _ in range(MANY):
             self.serial.write(b"\x03")
             time.sleep(APART_S)
         return LEAVE_RAW
 
     def start_anew(self) -> None:
-        """Resets softly, back to the raw prompt: memory is as after power-on, and main.py is not started.
+        """Soft-resets the board at the raw prompt, which clears its memory without starting main.py.
 
-        Only chips do that: on a computer the process ends.
+        This works only on chips. On a computer, the process would exit.
         """
         self.serial.write(END)
         if not self._wait_for((RAW_BANNER,), RESET_WITHIN_S):
@@ -267,7 +267,7 @@ class BoardPrompt(SerialTransport):
         return Deaf(f"board {self.board} at {self.device_name} talks and gives no prompt", last)
 
     def _wait_for(self, endings: tuple[bytes, ...], within_s: float) -> bool:
-        """Skip up to and including the first of these that comes."""
+        """Skips input up to and including the first of `endings` to arrive. Returns False on timeout."""
         buffer = self.serial.buffer
 
         def found() -> bool:
@@ -287,9 +287,9 @@ class BoardPrompt(SerialTransport):
         data_consumer: Any = None,
         timeout_overall: float | None = None,
     ) -> bytes:
-        """Returns what comes up to and including `ending`, or what has come when the time is over.
+        """Returns the input up to and including `ending`, or whatever has arrived when the time runs out.
 
-        timeout: for the whole. None: a program may say things for as long as it likes, with pauses.
+        timeout: the total time. With None, only pauses are limited, so a program can print for as long as it likes.
         """
         del min_num_bytes, timeout_overall
         buffer = self.serial.buffer
@@ -308,7 +308,7 @@ class BoardPrompt(SerialTransport):
         return data
 
     def run(self, program: str) -> None:
-        """Start a program at the raw prompt; its output follows."""
+        """Starts a program at the raw prompt, without waiting for its output."""
         for attempt in range(1, STARTS + 1):
             try:
                 self.exec_raw_no_follow(program)
@@ -319,16 +319,16 @@ class BoardPrompt(SerialTransport):
                 self.enter_raw_repl(timeout_overall=PROMPT_WITHIN_S / 2)
 
     def run_at_once(self, program: str, first: str = "") -> None:
-        """Interrupts the board and starts a program in one write, for boards that make a sender wait.
+        """Interrupts the board and starts a program in a single write. Only for boards with flow control.
 
-        The prompt reads byte by byte, so it gets only a short line, which reads the program much faster. first: a
-        program that runs before that, to make room.
+        The prompt reads byte by byte, so it is sent only a short loader, which reads the program much faster.
+        first: code that runs before the loader, to free memory.
         """
         data = program.encode()
         start = f"{first}\nimport sys;exec(sys.stdin.buffer.read({len(data)}))".encode()
         for attempt_s in self._prompts(PROMPT_WITHIN_S):
             self.serial.write(b"\r\x01" + start + END + data)
-            # What looks like a prompt may be a piece of the firmware's frames: then no banner follows.
+            # An apparent prompt may be part of one of the firmware's frames, in which case no banner follows.
             if self._wait_for((RAW_BANNER,), max(BANNER_WITHIN_S, attempt_s)) and self._wait_for(
                 (b">OK",), START_WITHIN_S
             ):
@@ -336,14 +336,14 @@ class BoardPrompt(SerialTransport):
                 return
 
     def read_mark(self, mark: str) -> None:
-        """Reads one character; Stuck if it is not `mark`."""
+        """Reads one character, and raises Stuck if it is not `mark`."""
         byte = self._read_byte()
         if byte != mark.encode():
             rest = byte + self.read_until(1, b"\n", timeout=0.2)
             raise Stuck(f"board {self.board}: unexpected answer {rest[:80]!r}", definite=False)
 
     def read_line(self) -> str:
-        """One line of what the program says."""
+        """Returns the next line of the program's output."""
         buffer = self.serial.buffer
         if not self.serial.until(lambda: b"\n" in buffer or END in buffer, ANSWER_WITHIN_S):
             raise TransportError(f"no answer within {ANSWER_WITHIN_S:.0f} s")
@@ -355,7 +355,7 @@ class BoardPrompt(SerialTransport):
         return bytes(self.serial.take(at + 1)).decode(errors="replace").strip()
 
     def _read_byte(self) -> bytes:
-        """Reads one byte. If the program failed, raises Python's error: RigError for an OSError (flash), else Stuck."""
+        """Reads one byte. If the program failed, raises its error: RigError for an OSError (flash), else Stuck."""
         byte: bytes = self.serial.read(1)
         if byte == END:
             error = self.read_until(1, END)[:-1].decode(errors="replace").strip()

@@ -1,7 +1,7 @@
 """ROMFS: a read-only file system in a board's flash, from which MicroPython runs modules without loading them.
 
-Images have it where they were built with MICROPY_VFS_ROM; stock images lack it. The flasher sends the whole file system
-as one ordinary file, and PROGRAM copies that into its partition. Must not talk to a board.
+Only images built with MICROPY_VFS_ROM have it; stock images do not. The flasher sends the whole file system as one
+ordinary file, and PROGRAM copies that file into the ROMFS partition. Must not talk to a board.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from .build import FirmwareFile
 
 MOUNTED = "/rom/"
 
-# Adds the order `o SIZE PATH`, which fills ROMFS from that file; size 0 empties it. It answers `ok` or `worn`.
-# The first page is erased first and written last: MicroPython mounts nothing without it, so a power cut never leaves a
-# part of the modules.
+# Adds the command `o SIZE PATH`, which fills ROMFS from that file, or empties it if SIZE is 0. It answers `ok` or
+# `worn`. The first page is erased first and written last. MicroPython mounts nothing without that page, so a power cut
+# never leaves a partial set of modules.
 PROGRAM = r"""
 import vfs
 def _order_o(size, path):
@@ -48,7 +48,7 @@ def _order_o(size, path):
 
 
 def image(files: Iterable[FirmwareFile]) -> bytes:
-    """The file system with these files, whose paths begin with MOUNTED."""
+    """Returns a ROMFS image of these files, whose paths begin with MOUNTED."""
     tree: dict[str, Any] = {}
     for file in files:
         *folders, name = file.path.removeprefix(MOUNTED).split("/")

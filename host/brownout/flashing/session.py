@@ -1,10 +1,12 @@
 """Flashes one board, or removes what was flashed, through the program in flash_program.py at its raw prompt.
 
-A power cut at any time does no harm: modules come first, then the journal's genesis, then the files that the board
-starts with. Each of these is written whole and then renamed, just after an owner's file in its place was. Genesis is
-written only where the board has promised nothing yet (first flash, another cluster or board number), or when asked. If
-the image has the same firmware frozen in, only the files beside it are written; if it has a ROMFS with room and
-without an owner's files, the modules go there. Must not try again: flash.py does.
+A power cut at any point is harmless. Modules are written first, then the journal's genesis record, then the startup
+files. Each startup file is written under a temporary name and renamed into place, just after any file of the owner's
+has been moved aside. The genesis record is written only on request, or if the board has made no promises yet (first
+flash, or a different cluster or board number).
+
+If the image has the same firmware frozen in, only the additional files are written. If it has a ROMFS with enough room
+and none of the owner's files, the modules go there. Must not retry: flash.py does.
 """
 
 from __future__ import annotations
@@ -33,17 +35,17 @@ from .flash_program import FORGET, GUARD, JOURNAL, LOOK, RADIO, ROOM, SERVE, WRI
 from .ours import CONFIG, LARGEST_BYTES, STARTS, configuration, free_name, is_ours, latest_kept
 from .prompt import BoardPrompt, Stuck
 
-COMPUTER = "unix"  # the platform whose boards are processes: nothing frozen starts by itself there, and no soft reset
-FROZEN = ".frozen/brownout_node"  # as a board names the firmware of its image
-DRAFT = "brownout_node.new"  # a file is written under this name and renamed when it is whole
+COMPUTER = "unix"  # the platform whose boards are processes: it has no soft reset, and starts no frozen main.py
+FROZEN = ".frozen/brownout_node"  # the path under which a board reports its frozen firmware
+DRAFT = "brownout_node.new"  # a file is written under this name and renamed once it is complete
 FILE_BLOCK_BYTES = 4096  # each file takes whole blocks
-MOST_SAID = 100  # lines that are not ours, before the board answers
+MOST_SAID = 100  # the most lines of unrelated output that may precede the program's report
 BLOCK, ORDER = ".", "line"  # kinds of answers
 
 
 @dataclass(frozen=True)
 class FlashTarget:
-    """One board to be flashed. config: its config.json. no_prompt: what to do where it has no MicroPython."""
+    """A board to flash. config: its config.json. no_prompt: advice to show if it has no MicroPython."""
 
     board: str
     port: str
@@ -55,17 +57,17 @@ class FlashTarget:
 
 @dataclass
 class FlashResult:
-    """What was done to one board, or why not."""
+    """What was done to one board, or why flashing failed."""
 
     board: str
     written: list[str] = field(default_factory=list)
     removed: list[str] = field(default_factory=list)
-    kept: dict[str, str] = field(default_factory=dict)  # a file of the board's owner -> its name from now on
+    kept: dict[str, str] = field(default_factory=dict)  # the owner's files that were moved aside: old name -> new name
     given_back: list[str] = field(default_factory=list)
     unchanged: int = 0
     sent_bytes: int = 0
     genesis: bool = False
-    version: str = ""  # of the interpreter, as it reports it
+    version: str = ""  # the version that the interpreter reports
     frozen: str = ""  # the firmware that its image has frozen in
     hashes: dict[str, str] = field(default_factory=dict)  # path -> hash, as in the board's `file` events
     duration_s: float = 0.0
@@ -73,14 +75,14 @@ class FlashResult:
 
 
 def config_file(config: Mapping[str, Any]) -> FirmwareFile:
-    """The bytes of a board's config.json, the same for the same configuration."""
+    """Returns a board's config.json. The same configuration always gives the same bytes."""
     data = (json.dumps(config, sort_keys=True, separators=(",", ":")) + "\n").encode()
     return FirmwareFile(CONFIG, data, hashlib.sha256(data).hexdigest())
 
 
 @dataclass
 class Session:
-    """stop: set when the user interrupts. step: what the board does now, and how many of how many files it has got."""
+    """One attempt on one board. stop: set on Ctrl-C. step: (current activity, files done, files in total)."""
 
     prompt: BoardPrompt
     target: FlashTarget
@@ -91,13 +93,13 @@ class Session:
     def __post_init__(self) -> None:
         self.heap = BoardHeap(0, 32)
         self._files: dict[str, tuple[int, str]] = {}
-        self._rom_bytes = 0  # of its ROMFS, if that is ours to fill
-        self._in_rom: dict[str, tuple[int, str]] = {}  # as _files
-        self._kept: set[str] = set()  # names of an owner's files beside ours
+        self._rom_bytes = 0  # the size of the board's ROMFS, or 0 if it cannot be used
+        self._in_rom: dict[str, tuple[int, str]] = {}  # path -> (size, hash), like _files
+        self._kept: set[str] = set()  # the backup names of the owner's files
         self._texts: dict[str, bytes] = {}
-        self._refused = 0  # why the file system took no more: a number of errno
-        self._can_write = False  # the part of the program that writes is there
-        self._under_way: deque[tuple[int, str, FirmwareFile | None]] = deque()  # bytes, the answer's kind, its file
+        self._refused = 0  # the errno of the first write that failed
+        self._can_write = False  # whether the board has received WRITE
+        self._under_way: deque[tuple[int, str, FirmwareFile | None]] = deque()  # (size, kind of answer, file)
         self._under_way_bytes = 0
 
     def run(self, genesis: str, reset: bool, need_kib: NeedKib | None = None) -> None:
@@ -133,7 +135,7 @@ class Session:
         self.result.hashes |= {file.path: file.sha256[:16] for file in (*wanted, *modules)}
 
     def give_back(self) -> None:
-        """Removes our files, and gives the owner's files their names back."""
+        """Removes Brownout's files, and restores the owner's files to their original names."""
         self._start()
         self._look()
         for path in STARTS:
@@ -153,11 +155,11 @@ class Session:
     # The program on the board.
 
     def _start(self) -> None:
-        """Frees the heap of whatever ran, and starts our program."""
+        """Frees the heap that the previous program used, and starts the flash program."""
         model, prompt = self.target.model, self.prompt
         if model.platform != COMPUTER:
             prompt.enter_raw_repl()
-            prompt.exec_raw(GUARD)  # at once: a program that was interrupted feeds its watchdog no more
+            prompt.exec_raw(GUARD)  # immediately, because the interrupted program no longer feeds its watchdog
             prompt.start_anew()
             prompt.run(GUARD + (RADIO if "wifi" in self.target.config else "") + LOOK + WRITE + SERVE)
         elif model.window_bytes > len(LOOK + SERVE):
@@ -169,16 +171,16 @@ class Session:
         self._can_write = True
 
     def _end(self, reset: bool) -> None:
-        """Let the board start anew, or stay at its prompt."""
+        """Ends the flash program, and either restarts the board or leaves it at its prompt."""
         self._take_answers()
         self.prompt.in_raw_repl = not reset
         self._send(_order("b" if reset else "x"), ORDER)
-        # A board with USB of its own may be gone before its last word has left it.
+        # A board with native USB may disconnect before it has sent its last answer.
         with contextlib.suppress(*((OSError, TransportError) if reset else ())):
             self._take_answers()
 
     def _look(self) -> None:
-        """Reads the program's report of what is on the board. Text of interrupted firmware may come before it."""
+        """Reads the program's report of what is on the board, skipping output from the interrupted firmware."""
         self.step = ("reading its files", 0, 0)
         said = 0
         while (line := self.prompt.read_line()) != "a":
@@ -210,7 +212,7 @@ class Session:
                 raise self._unexpected(line)
 
     def _unexpected(self, answer: str) -> Stuck:
-        """Happens if the board has restarted meanwhile, for example."""
+        """Returns the error for an unexpected answer, which can mean that the board has restarted."""
         return Stuck(f"board {self.target.board}: unexpected answer {answer[:80]!r}", definite=False)
 
     # The files that the board should have.
@@ -221,18 +223,18 @@ class Session:
         return bool(self.result.frozen) and self.result.frozen == self.target.firmware.release
 
     def _wanted(self) -> tuple[FirmwareFile, ...]:
-        """The files that the board must have. Firmware in files wins over another one that is frozen in."""
+        """Returns the files that the board must have. Firmware in files overrides a different frozen release."""
         firmware = self.target.firmware
         files = firmware.files
         if self._is_frozen:
             self.result.hashes[FROZEN] = firmware.release.rpartition("+")[2]
             files = (*firmware.beside_frozen, *(file for file in files if file.path in ENTRY))
         if self.result.frozen and self.target.model.platform != COMPUTER:
-            return tuple(file for file in files if file.path not in ENTRY)  # a frozen main.py wins over a file
+            return tuple(file for file in files if file.path not in ENTRY)  # a frozen main.py overrides the file
         return files
 
     def _for_rom(self) -> tuple[FirmwareFile, ...]:
-        """The modules that the board runs from ROMFS; none where they do not fit, or frozen ones would hide them."""
+        """Returns the modules to run from ROMFS: none if they do not fit, or if frozen modules would hide them."""
         as_written = self.target.firmware.as_written
         if not self._rom_bytes or self.result.frozen or as_written is None:
             return ()
@@ -241,7 +243,7 @@ class Session:
         return modules if len(romfs.image(modules)) <= self._rom_bytes else ()
 
     def _fill_rom(self, modules: Sequence[FirmwareFile]) -> list[str]:
-        """Makes these the content of ROMFS, unless they are; returns the paths that it has written."""
+        """Writes these modules to ROMFS, unless it already holds exactly them. Returns the paths written."""
         content = {file.path: (len(file.data), file.sha256) for file in modules}
         if content == self._in_rom:
             return []
@@ -257,7 +259,7 @@ class Session:
             raise self._unexpected(answer)
         self._write(_order(f"d {DRAFT}"))
         if answer == "worn":
-            self._end(reset=False)  # it has no modules to start with
+            self._end(reset=False)  # no restart, because the board has no modules to run
             raise RigError(f"board {self.target.board}: ROMFS reads back as something else; is its flash worn?")
         self._in_rom = content
         return list(content)
@@ -275,11 +277,11 @@ class Session:
                 config.get("mqtt"),
             )
         except RigError:
-            self._end(reset)  # it goes on with what it had
+            self._end(reset)  # the board keeps its old firmware
             raise
 
     def _make_journal(self, reset: bool) -> None:
-        """Formats the journal. RigError if the board has no place for one; what this session wrote is then removed."""
+        """Formats the journal. If the board has no place for one, undoes this session's writes and raises RigError."""
         self._can_write_now()
         self._take_answers()
         self.step = ("making its journal", 0, 0)
@@ -299,13 +301,13 @@ class Session:
         return self._files.get(file.path) == (len(file.data), file.sha256)
 
     def _is_new(self) -> bool:
-        """True if the board has promised nothing here: no configuration, or another cluster or board number."""
+        """True if the board has made no promises yet: it has no configuration, or another cluster or board number."""
         if CONFIG not in self._files:
             return True
         old = configuration(self._text(CONFIG))
         return any(old.get(key) != self.target.config[key] for key in ("cluster", "board"))
 
-    # Whose a file is.
+    # File ownership.
 
     def _is_ours(self, path: str) -> bool:
         size, _digest = self._files[path]
@@ -326,7 +328,7 @@ class Session:
         return self._texts[path]
 
     def _clear(self, path: str) -> None:
-        """Deletes a file if it is ours, else renames it."""
+        """Deletes a file if it is Brownout's, and otherwise moves it to a backup name."""
         if self._is_ours(path):
             self._write(_order(f"d {path}"))
             self.result.removed.append(path)
@@ -339,7 +341,7 @@ class Session:
     # Writing.
 
     def _put(self, file: FirmwareFile, path: str = "") -> None:
-        """Write one file. path: where, if not in its place."""
+        """Writes one file. path: where to write it, if not at its own path."""
         self._may_go_on()
         self._can_write_now()
         block = self.target.model.block_bytes // 3 * 3
@@ -350,7 +352,7 @@ class Session:
         self._send(b"" if blocks else head, ORDER, file)
 
     def _place(self, file: FirmwareFile) -> None:
-        """Writes a file that the board starts with, and renames an owner's file in its place."""
+        """Writes a startup file, and moves aside any file of the owner's that has the same name."""
         self._put(file, DRAFT)
         self._settle()
         if file.path in self._files and not self._is_ours(file.path):
@@ -358,12 +360,12 @@ class Session:
         self._write(_order(f"m {DRAFT} {file.path}"))
 
     def _settle(self) -> None:
-        """Waits until all that was sent is written."""
+        """Waits until everything that was sent has been written."""
         self._take_answers()
         self._may_go_on()
 
     def _may_go_on(self) -> None:
-        """Between two files: RigError if the board refused one or the user interrupts. A first flash is then undone."""
+        """Called between files. Raises RigError after a failed write or Ctrl-C, and undoes a first flash."""
         if not self._refused and not self.stop.is_set():
             return
         self._take_answers()
@@ -380,7 +382,7 @@ class Session:
         raise RigError(f"{board}: {why}", definite=False)
 
     def _take_back(self) -> None:
-        """Undo what this session wrote."""
+        """Undoes this session's writes."""
         for path in (*self.result.written, DRAFT):
             self._write(_order(f"d {path}"))
         for path, name in self.result.kept.items():
@@ -392,7 +394,7 @@ class Session:
         self.result.kept.clear()
 
     def _is_ours_already(self) -> bool:
-        """True if the board had our firmware when this session began: it may have promised something."""
+        """True if the board already had Brownout's firmware before this session, and so may have made promises."""
         return (CONFIG in self._files and self._is_ours(CONFIG)) or any(
             path.startswith("brownout_node/") for path in self._files
         )
@@ -401,7 +403,7 @@ class Session:
         self._write(_order(f"p {len(JOURNAL)}") + JOURNAL.encode())
 
     def _room(self) -> str:
-        """Says how full the file system is, and what takes the most."""
+        """Describes how full the file system is, and names the owner's largest file or folder."""
         self._write(_order(f"p {len(ROOM)}") + ROOM.encode())
         self._take_answers()
         self.prompt.serial.write(_order("u"))
@@ -411,12 +413,12 @@ class Session:
         return f"its file system is full ({free} of {total} KiB free, {ours} needed); {name} has {size} KiB"
 
     def _write(self, order: bytes) -> None:
-        """Sends an order that WRITE defines."""
+        """Sends a command, preceded by WRITE if the board does not have that yet."""
         self._can_write_now()
         self._send(order, ORDER)
 
     def _can_write_now(self) -> None:
-        """Sends WRITE, unless the board has it."""
+        """Sends WRITE, unless the board already has it."""
         if not self._can_write:
             self._can_write = True
             self._send(_order(f"p {len(WRITE)}") + WRITE.encode(), ORDER)
@@ -436,7 +438,7 @@ class Session:
         self.result.sent_bytes += len(data)
 
     def _take_answer(self) -> None:
-        """Reads the answer to the oldest order. For a file, compares its hash."""
+        """Reads the answer to the oldest pending command. For a file, verifies its size and hash."""
         size, answer, file = self._under_way.popleft()
         self._under_way_bytes -= size
         if answer == BLOCK:

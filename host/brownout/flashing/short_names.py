@@ -1,13 +1,13 @@
-"""Renames what the firmware's modules define, to save heap: a board keeps each name that is not in its flash.
+"""Shortens the names in the firmware's modules to save heap: a board keeps in RAM every name that is not in flash.
 
-Names that only these modules know become words that every MicroPython has in flash (words_in_flash.py), or one or two
-letters when those run out. Private fields (`self._x`), arguments and private functions (`_x`) may get the same name in
-every module; a name that modules share has one new name in all. Fields of objects keep their order, and lines their
-numbers, so that tracebacks name places in the sources. What the modules do must not change: a name in doubt stays.
+Names that only these modules use are replaced by words that every MicroPython has in flash (words_in_flash.py), or by
+one or two letters when those run out. Private fields (`self._x`), arguments and private functions (`_x`) can reuse the
+same new names in every module; a shared name gets one new name everywhere. Fields keep their sort order, and line
+numbers are preserved for tracebacks. Behaviour must not change, so any doubtful name is left alone.
 
-MicroPython's table of names doubles at the 621st, which takes 7.5 KiB. This keeps boards below. By
-`tools/heap.py --minutes 1` an ESP32 with the default protocols holds on to 84 KiB, and to 93 with the names of the
-sources; its bound is 85. Once the firmware has room for those names, this file can go.
+MicroPython's name table doubles at the 621st name, which costs 7.5 KiB. Renaming keeps boards below that. According to
+`tools/heap.py --minutes 1`, an ESP32 with the default protocols retains 84 KiB, or 93 KiB with the original names; its
+limit is 85 KiB. Once the firmware has room for the original names, this file can be removed.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from .syntax import Edit, asked_for, edited, nodes, parse
 from .words_in_flash import LOOKED_FOR, WORDS
 
 PACKAGE = "brownout_node"
-# Modules of MicroPython whose objects have names that are in flash. Objects of all others may have any.
+# MicroPython modules whose objects use only names that are in flash. Objects from other modules may use any name.
 PLAIN = (
     "asyncio array binascii builtins collections errno gc hashlib io json micropython os random select struct sys time"
 )
@@ -36,34 +36,34 @@ IN_FLASH = frozenset((*FREE, *LOOKED_FOR.split()))
 
 @dataclass
 class Module:
-    """The names in one module. fixed: those that must stay."""
+    """The names in one module. fixed: those that must not be renamed."""
 
     tree: ast.Module
-    nodes: list[ast.AST]  # all of the tree
+    nodes: list[ast.AST]  # every node of the tree
     arguments: set[str] = field(default_factory=set)
-    private: set[str] = field(default_factory=set)  # of self._x
+    private: set[str] = field(default_factory=set)  # names used as self._x
     names: set[str] = field(default_factory=set)  # all `x`
     attributes: set[str] = field(default_factory=set)  # all `object.x` but self._x
-    globals: set[str] = field(default_factory=set)  # private ones of the module, but for constants
-    shared: set[str] = field(default_factory=set)  # its public ones, and those that it imports one by one
+    globals: set[str] = field(default_factory=set)  # the module's private globals, except constants
+    shared: set[str] = field(default_factory=set)  # its public globals, and names from `from ... import`
     public: set[str] = field(default_factory=set)  # functions, classes, methods and fields that other modules may use
-    fields: set[str] = field(default_factory=set)  # public ones of objects, as in `self.x = 1`
-    imported: set[str] = field(default_factory=set)  # from any other module, one by one
+    fields: set[str] = field(default_factory=set)  # public instance fields, as in `self.x = 1`
+    imported: set[str] = field(default_factory=set)  # names from `from ... import`, of any module
     fixed: set[str] = field(default_factory=set)
-    parts: set[str] = field(default_factory=set)  # of names that are put together at run time
+    parts: set[str] = field(default_factory=set)  # fragments of names that are built at run time
     bases: set[str] = field(default_factory=set)  # modules that this one takes base classes from
 
 
 def shortened(modules: Mapping[str, bytes], entry: Iterable[bytes] = ()) -> dict[str, bytes]:
-    """Renames in all modules of a board, path -> text. entry: sources that run beside them and keep their names."""
+    """Shortens the names in a board's modules (path -> text). entry: other sources, whose names are kept."""
     folders = {part for path in modules for part in path.removesuffix(".py").split("/")}
     try:
         read = {path: _read(parse(text), folders) for path, text in modules.items()}
         others = [_read(parse(text), folders) for text in entry]
     except SyntaxError:
-        return dict(modules)  # the compiler says so, with the file and the line
+        return dict(modules)  # the compiler will report the error, with file and line
     if any(isinstance(node, ast.keyword) and node.arg is None for one in read.values() for node in one.nodes):
-        return dict(modules)  # f(**table): an argument's name may be any text
+        return dict(modules)  # with f(**table), any string could be an argument name
     every = list(read.values())
     kept = _all(one.fixed for one in every) | set(dir(builtins)) | {"self"}
     for one in others:  # their local names do not matter here
@@ -71,7 +71,7 @@ def shortened(modules: Mapping[str, bytes], entry: Iterable[bytes] = ()) -> dict
     parts = _all(one.parts for one in every)
     kept |= {name for one in every for name in one.public | one.private if any(part in name for part in parts)}
     public = _public(every, kept)
-    # An object whose class is derived from another module's has the private fields of both.
+    # An instance of a class derived from another module's class has the private fields of both.
     families = {path: _all(read[name].private for name in _family(path, read)) - IN_FLASH for path in read}
     private = _private(families, kept, _all(one.attributes for one in every))
     result = {}
@@ -91,13 +91,13 @@ def _all(names: Iterable[Collection[str]]) -> set[str]:
 
 
 def _public(modules: Sequence[Module], kept: Collection[str]) -> dict[str, str]:
-    """New names for what modules share."""
+    """Returns new names for the names that modules share."""
     defined = {name for name in _all(one.public for one in modules) if not name.startswith("_")}
     public = {name for name in defined - IN_FLASH if name not in kept and not name.endswith("Error")}
     taken = _all(one.names | one.arguments | one.attributes | one.public for one in modules) | set(kept)
     fields = _all(one.fields for one in modules)
     result = _in_order(fields & public, fields - public, taken)
-    # Capitals are left to private names, which sort before all others.
+    # Names that start with a capital are reserved for private fields, which must sort before all others.
     rest = (word for word in _free(taken | set(result.values())) if word > "`")
     return result | dict(zip(sorted(public - fields), rest, strict=False))
 
@@ -105,12 +105,12 @@ def _public(modules: Sequence[Module], kept: Collection[str]) -> dict[str, str]:
 def _private(
     families: Mapping[str, Collection[str]], kept: Collection[str], elsewhere: Collection[str]
 ) -> dict[str, dict[str, str]]:
-    """path -> new names for the private fields of its objects, in the old order: capitals, the same in every module.
+    """Returns path -> new names for private fields. They keep their order, start with capitals and recur in modules.
 
-    elsewhere: fields that other code uses. These have one new name in all modules, and the others keep their places.
+    elsewhere: fields that other code accesses. Each gets one new name in all modules, and the rest sort around them.
     """
     every = _all(families.values())
-    first_kept = min(every & set(kept), default="`")  # names that sort behind it stay: capitals sort before
+    first_kept = min(every & set(kept), default="`")  # later names are kept, since capitals would sort before this one
     marks = sorted(name for name in every & set(elsewhere) if name < first_kept)
     free = chain(sorted(word for word in FREE if word < "_"), map("_{}".format, sorted(ascii_letters)))
     words = (word for word in free if not hasattr(builtins, word))
@@ -131,13 +131,15 @@ def _words(taken: Collection[str]) -> Iterator[str]:
 
 
 def _free(taken: Collection[str]) -> Iterator[str]:
-    """Yields free names that hide no builtin."""
+    """Yields free names that do not shadow a builtin."""
     return (word for word in _words(taken) if not hasattr(builtins, word))
 
 
 def _in_order(names: Collection[str], fences: Iterable[str], taken: Collection[str]) -> dict[str, str]:
-    """New names in small letters that sort like the old ones, also among `fences`, which stay: a board's flight
-    recorder and its replay on the host go through an object's fields in that order."""
+    """Returns new lower-case names that sort like the old ones, also relative to `fences`, which are not renamed.
+
+    A board's flight recorder and its replay on the host both visit an object's fields in sorted order.
+    """
     result: dict[str, str] = {}
     for begin, end in pairwise(["`", *sorted(fence for fence in fences if fence > "`"), "{"]):
         between = sorted(name for name in names if begin < name < end)
@@ -214,7 +216,7 @@ def _read_attribute(module: Module, node: ast.Attribute, theirs: Collection[str]
 
 
 def _named_types(annotation: ast.expr | None) -> set[str]:
-    """The types that machine code goes by, such as `ptr8` in `def copy(data: ptr8)`: its compiler knows their names."""
+    """Returns the types in an annotation, such as `ptr8`. The machine code compiler recognises them by name."""
     return {node.id for node in nodes(annotation) if isinstance(node, ast.Name)} if annotation else set()
 
 
@@ -227,7 +229,7 @@ def _is_ours(node: ast.ImportFrom) -> bool:
 
 
 def _theirs(node: ast.AST) -> list[tuple[str, str]]:
-    """(name, module) of what one statement imports from MicroPython's own modules."""
+    """Returns (name, module) for everything that a statement imports from MicroPython's own modules."""
     if isinstance(node, ast.Import):
         names = [(alias.asname or alias.name, alias.name) for alias in node.names]
     elif isinstance(node, ast.ImportFrom) and not _is_ours(node):
@@ -238,7 +240,7 @@ def _theirs(node: ast.AST) -> list[tuple[str, str]]:
 
 
 def _is_global(node: ast.AST) -> bool:
-    """True for a module's own function, class or table. `_X = const(1)` is none: the compiler inlines it."""
+    """True if the node defines a module's function, class or variable. `_X = const(1)` does not: it is inlined."""
     if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
         return True
     if not isinstance(node, ast.Assign) or not isinstance(node.targets[0], ast.Name) or len(node.targets) > 1:
@@ -247,20 +249,20 @@ def _is_global(node: ast.AST) -> bool:
 
 
 def _bound(statement: ast.stmt) -> set[str]:
-    """The names that a statement gives its module or class."""
+    """Returns the names that a statement binds in its module or class."""
     if isinstance(statement, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
         return {statement.name}
     return {node.id for node in nodes(statement) if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)}
 
 
 def _meant(node: ast.AST) -> set[str]:
-    """The names in a node that must stay: keywords, inner functions, exceptions, globals, and names in f-strings."""
+    """Returns a node's names that must be kept: keywords, inner functions, exceptions, globals, names in f-strings."""
     if isinstance(node, ast.keyword | ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef | ast.ExceptHandler):
         name = node.arg if isinstance(node, ast.keyword) else node.name
         return {name} if name else set()
     if isinstance(node, ast.Global | ast.Nonlocal):
         return set(node.names)
-    if isinstance(node, ast.JoinedStr):  # before 3.12, Python does not say where in the file its parts stand
+    if isinstance(node, ast.JoinedStr):  # before 3.12, Python gives no source positions for an f-string's parts
         return {name.id for name in nodes(node) if isinstance(name, ast.Name)} | {
             name.attr for name in nodes(node) if isinstance(name, ast.Attribute)
         }
@@ -268,7 +270,7 @@ def _meant(node: ast.AST) -> set[str]:
 
 
 def _texts(nodes: Sequence[ast.AST]) -> set[str]:
-    """Words in texts, which getattr may be asked for. Of texts for people only single words and _names count."""
+    """Returns the words in strings, which may be passed to getattr. In prose, only lone words and _names count."""
     prose: set[ast.AST] = set()
     for node in nodes:
         if isinstance(node, ast.Expr):
@@ -305,7 +307,7 @@ def _bases(nodes: Sequence[ast.AST]) -> set[str]:
 
 
 def _family(path: str, read: Mapping[str, Module]) -> set[str]:
-    """The modules whose classes are derived from each other, this one's among them."""
+    """Returns this module and all modules that are related to it by class inheritance."""
     family = {path}
     while True:
         bases = set(chain.from_iterable(read[name].bases for name in family))
@@ -322,7 +324,7 @@ def _family(path: str, read: Mapping[str, Module]) -> set[str]:
 
 
 def _edits(module: Module, bare: Mapping[str, str], others: Mapping[str, str]) -> Iterator[Edit]:
-    """bare: new names for `x`; others: for `object.x` and `module.x`."""
+    """Yields the renaming edits. bare: new names for `x`. others: new names for `object.x` and `module.x`."""
     methods = {one for node in module.nodes if isinstance(node, ast.ClassDef) for one in node.body}
     top = set(module.tree.body)
     for node in module.nodes:

@@ -1,8 +1,8 @@
-"""Strips the firmware's modules of what boards do not need, before they are compiled: saves 13 KiB of a board's heap.
+"""Strips what boards do not need from the firmware's modules before compilation, which saves 13 KiB of heap.
 
-Removes the names of rows and fields, which only hosts and people use, and rows of protocols that a board does not load;
-replaces the names of schema.py's numbers by the numbers. Lines keep their numbers, so that tracebacks name places in
-the sources. What the modules do must not change.
+Removes the names of schema rows and fields, which only hosts and people use, and the rows of protocols that a board
+does not load. Inlines the integer constants of schema.py. Line numbers are preserved, so that tracebacks match the
+sources. Behaviour must not change.
 """
 
 from __future__ import annotations
@@ -16,16 +16,16 @@ from .syntax import edited, nodes, parse, replace
 
 CORE = "brownout_node/core/"
 SCHEMA = CORE + "schema.py"
-HOSTS = CORE + "__init__.py"  # which lets hosts find protocols
-# The kinds of messages and of events that schema.py names for protocols which a board may or may not load.
+HOSTS = CORE + "__init__.py"  # emptied for boards; it lets hosts find protocols
+# The message and event kinds that schema.py defines for optional protocols.
 SCHEMA_KINDS = {"membership": range(16, 32), "gossip": range(32, 48), "vote": range(48, 64)}
-READS_TEXT = b"def _types("  # in a codec that takes its rows as one text; those of the first two releases do not
+READS_TEXT = b"def _types("  # marks a codec that reads its rows from one string; the first two releases do not
 FIELD = re.compile(rb"\b([a-z][a-z0-9_]*):(?=[a-z\[])")
 ROW_NAME = re.compile(rb'(\(\s*\w+,\s*|^\s*)"[a-z_]+"(?=,)')
 
 
 def slimmed(modules: Mapping[str, bytes], entry: Iterable[bytes] = ()) -> dict[str, bytes]:
-    """Strips all modules of a board, path -> text. entry: sources that run beside them."""
+    """Strips all of a board's modules (path -> text). entry: other sources that run alongside them."""
     modules = {**modules, **({HOSTS: b""} if HOSTS in modules else {})}
     named = {word for text in modules.values() for word in _named(text)}
     left_out = _left_out(modules)
@@ -44,7 +44,7 @@ def slimmed(modules: Mapping[str, bytes], entry: Iterable[bytes] = ()) -> dict[s
 
 
 def _own(source: bytes, asked: Collection[str]) -> bytes:
-    """Inlines a module's own numbers, and removes the names that no other module asks for."""
+    """Inlines a module's own integer constants, and removes those that no other module uses."""
     numbers = _numbers(source)
     return _without(fold(source, numbers, own=True), set(numbers) - set(asked))
 
@@ -95,7 +95,7 @@ def _not_imported(source: bytes, numbers: Mapping[str, int]) -> bytes:
 
 
 def fold(source: bytes, numbers: Mapping[str, int], *, own: bool = False) -> bytes:
-    """`schema.NAME` becomes its number; in schema.py itself (`own`) NAME does."""
+    """Replaces `schema.NAME` by its value. With `own`, replaces a module's own bare NAME instead."""
     found = []
     for node in _walk(source):
         if own:
@@ -125,7 +125,7 @@ def _walk(source: bytes) -> tuple[ast.AST, ...]:
 
 
 def _named(source: bytes) -> list[str]:
-    """The names of fields that a module looks for at run time: its FIELD_NAMES."""
+    """Returns a module's FIELD_NAMES: the field names that it looks up at run time."""
     for node in _assignments(source, ("FIELD_NAMES",)):
         if isinstance(node.value, ast.Constant):
             return str(node.value.value).split()
@@ -133,10 +133,10 @@ def _named(source: bytes) -> list[str]:
 
 
 def slim(source: bytes, named: Collection[str] = (), left_out: Collection[int] = ()) -> bytes:
-    """Strips a module of the names in its rows, except those of `named` fields, and of tables that only hosts read.
+    """Removes the names in a module's rows, except for `named` fields, and empties tables that only hosts read.
 
-    Lines keep their numbers. In MESSAGES and EVENTS `(3, "ping", "probe:u")` becomes `(3, "", ":u")`; the rows of kinds
-    that are `left_out` become empty lines.
+    Line numbers are preserved. In MESSAGES and EVENTS, `(3, "ping", "probe:u")` becomes `(3, "", ":u")`, and the rows
+    of the kinds in `left_out` become empty lines.
     """
     lines = source.splitlines(keepends=True)
     for node in _assignments(source, ("MESSAGES", "EVENTS")):
@@ -154,7 +154,7 @@ def slim(source: bytes, named: Collection[str] = (), left_out: Collection[int] =
 
 
 def _with_rows_as_text(source: bytes) -> bytes:
-    """Packs a module's rows, kinds and types, into one text, a sixth of their heap: " 16:u[uuu]8 17:u "."""
+    """Packs a module's rows (kinds and types) into one string like " 16:u[uuu]8 17:u ", in a sixth of the heap."""
     constants = {
         node.targets[0].id: node.value.value
         for node in _assignments(source)
@@ -187,7 +187,7 @@ def _left_out(modules: Collection[str]) -> set[int]:
 
 
 def _kind(source: bytes, row: ast.expr) -> int | None:
-    """The kind in a row's first column, a constant of the module; None for a row of another form."""
+    """Returns the kind in a row's first column, which must be a constant of the module; otherwise None."""
     first = row.elts[0] if isinstance(row, ast.Tuple) and row.elts else None
     if not isinstance(first, ast.Name):
         return None
@@ -198,7 +198,7 @@ def _kind(source: bytes, row: ast.expr) -> int | None:
 
 
 def _rows(source: bytes) -> list[ast.Assign]:
-    """The assignments of rows, and of texts that are the fields of one."""
+    """Returns the assignments of row tables, and of strings that list a row's fields."""
     texts = [
         node
         for node in _assignments(source)
@@ -210,7 +210,7 @@ def _rows(source: bytes) -> list[ast.Assign]:
 
 
 def _assignments(source: bytes, names: Collection[str] | None = None) -> list[ast.Assign]:
-    """A module's top-level assignments to these names, or all."""
+    """Returns a module's top-level assignments to these names, or all of them if `names` is None."""
     return [
         node
         for node in parse(source).body

@@ -1,7 +1,7 @@
-"""Parses modules of the firmware, one thread at a time. The steps of a build share the trees, so nobody may change one.
+"""Parses firmware modules, one thread at a time. The build steps share the trees, so none may modify them.
 
-CPython up to 3.12 counts recursion in ast.parse for all threads together. A second call during the first, as from a
-finalizer, ends it with a SystemError (CPython issue 106905), and several threads build for boards at once.
+Up to 3.12, CPython keeps one recursion counter in ast.parse for all threads. A second call during the first, as from a
+finalizer, makes it fail with a SystemError (CPython issue 106905), and builds run in several threads at once.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _TURN = threading.Lock()
 
 @cache  # until the build clears it
 def parse(source: bytes) -> ast.Module:
-    """The tree of a module. SyntaxError where it is none."""
+    """Returns a module's syntax tree. Raises SyntaxError if the source is invalid."""
     with _TURN:
         return ast.parse(source)
 
@@ -30,13 +30,13 @@ def nodes(tree: ast.AST) -> tuple[ast.AST, ...]:
 
 
 def forget() -> None:
-    """Frees all trees, some MB for each module."""
+    """Frees all cached trees, which take a few MB per module."""
     parse.cache_clear()
     nodes.cache_clear()
 
 
 def asked_for(tree: ast.AST) -> Iterator[str]:
-    """Parts of names that code puts together to ask an object for: getattr(self, "on_" + kind) gives on_."""
+    """Yields the fixed parts of attribute names built at run time: getattr(self, "on_" + kind) yields on_."""
     for node in nodes(tree):
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id in ASKING:
             made = [part for part in node.args[1:2] if not isinstance(part, ast.Constant | ast.Name)]
@@ -45,7 +45,7 @@ def asked_for(tree: ast.AST) -> Iterator[str]:
 
 
 def replace(lines: list[bytes], node: ast.stmt | ast.expr, text: str = "") -> None:
-    """Puts one line in the place of a statement, and empty ones behind it: other lines keep their numbers."""
+    """Replaces a statement by one line, padded with empty lines so that other lines keep their numbers."""
     first = min([node.lineno, *(one.lineno for one in getattr(node, "decorator_list", ()))])
     last = node.end_lineno or node.lineno
     lines[first - 1 : last] = [b" " * node.col_offset + text.encode() + b"\n", *[b"\n"] * (last - first)]

@@ -1,7 +1,7 @@
-"""UF2, the format that RP2 boards take as a USB drive: made, checked block by block, and copied onto a board's drive.
+"""Creates and checks UF2 files, and copies them to the USB drive of an RP2 board.
 
-https://github.com/microsoft/uf2 has the format; a drive of that kind holds INFO_UF2.TXT. Must not write to a folder
-without it, nor a file for another chip: the boot loader would ignore every block and say nothing.
+The format is described at https://github.com/microsoft/uf2. A board's drive contains INFO_UF2.TXT. Must not write to a
+folder without that file, or write an image for another chip: the boot loader would silently ignore every block.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _LOOK_S = 0.02
 
 
 def to_uf2(data: bytes, address: int, chip: str) -> bytes:
-    """Data for that place of the chip's flash, such as a LittleFS image, as UF2."""
+    """Converts data, such as a LittleFS image, to a UF2 file that writes it at this flash address."""
     pieces = [data[at : at + PAYLOAD_BYTES] for at in range(0, len(data), PAYLOAD_BYTES)]
     blocks = []
     for number, piece in enumerate(pieces):
@@ -39,7 +39,7 @@ def to_uf2(data: bytes, address: int, chip: str) -> bytes:
 
 
 def check(data: bytes, name: str) -> str:
-    """Checks every block, and returns the chip that they are for. UsageError names the first block that is wrong."""
+    """Checks every block, and returns the chip that they are for. Raises UsageError at the first bad block."""
     if not data or len(data) % BLOCK_BYTES:
         raise UsageError(f"{name}: {len(data)} bytes are no whole blocks of {BLOCK_BYTES}; was it loaded completely?")
     chips: set[str] = set()
@@ -77,7 +77,7 @@ def from_uf2(data: bytes, name: str) -> list[tuple[int, bytes]]:
 
 
 def drives(roots: Sequence[Path]) -> dict[Path, str]:
-    """The drives of boards that wait for a UF2 below these folders, and their chips."""
+    """Finds the drives of boards in UF2 mode under these folders. Returns drive -> chip."""
     found = {}
     for root in roots:
         for info in [*root.glob(INFO), *root.glob(f"*/{INFO}"), *root.glob(f"*/*/{INFO}")]:
@@ -93,7 +93,7 @@ def drives(roots: Sequence[Path]) -> dict[Path, str]:
 
 
 def copy(path: Path, drive: Path, *, gone_within_s: float = _GONE_WITHIN_S) -> int:
-    """Copies a UF2 onto a board's drive, until the drive goes away. Returns the number of blocks."""
+    """Copies a UF2 file to a board's drive, and waits until the drive disappears. Returns the number of blocks."""
     data = path.read_bytes()
     chip = check(data, str(path))
     there = drives([drive]).get(drive)
@@ -107,7 +107,7 @@ def copy(path: Path, drive: Path, *, gone_within_s: float = _GONE_WITHIN_S) -> i
                 file.write(data[at : at + BLOCK_BYTES])
             os.fsync(file.fileno())
     except OSError as error:
-        if (drive / INFO).exists():  # else it has started already: the last block was enough
+        if (drive / INFO).exists():  # otherwise the board has the last block and has already restarted
             raise RigError(f"{drive}: {error}; block by block it took less than the whole", definite=False) from error
     until_s = time.monotonic() + gone_within_s
     while (drive / INFO).exists():

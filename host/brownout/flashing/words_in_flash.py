@@ -1,11 +1,11 @@
-"""Names that every MicroPython has in its flash, so that they take none of a board's heap.
+"""Names that every MicroPython has in flash, and that therefore take no heap on a board.
 
-Ports for RP2, Linux and WebAssembly, releases 1.25 to 1.28, all have these: names of builtins, of errors, of modules in
-every image, and of what those offer. First come those that a compiled module refers to by a number, then the others,
-short ones first.
+The RP2, Linux and WebAssembly ports of releases 1.25 to 1.28 all have them. They name builtins, errors, the modules in
+every image, and the contents of those modules. Names that a compiled module refers to by number come first, then the
+others, shortest first.
 """
 
-# The interpreter and the compiler look for these by name: nothing else may be called that.
+# The interpreter and the compiler look these up by name, so nothing may be renamed to one of them.
 LOOKED_FOR = """
 args close const coro count data done errno flush ioctl keys message name ph_key read readblocks readinto seek send
 state sync throw value write writeblocks
