@@ -1,9 +1,9 @@
 """Makes the bench's certificate authority, the broker's certificate, and a password for each user of the broker.
 
-passwords.json has the passwords, which the host gives to boards; `users`, mosquitto's password_file, has PBKDF2 hashes
-of them. All lies in one folder of mode 700, in files of mode 600. What is there already is kept. A certificate that
-boards refuse, or soon will, is made anew with its old key, so that whoever knows the authority goes on trusting it.
-Must not print or log a key or a password.
+passwords.json holds the passwords, which the host gives to boards. `users`, mosquitto's password_file, holds their
+PBKDF2 hashes. Everything is in one folder with mode 700, in files with mode 600. Existing files are kept. A certificate
+that boards reject, or soon will, is reissued with its old key, so that clients that trust the authority continue to do
+so. Must not print or log a key or a password.
 """
 
 from __future__ import annotations
@@ -27,25 +27,25 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from ..errors import UsageError
 from ..replacing import write_bytes
 
-# Boards check dates, and those without a battery wake in 2000 (ESP32) or 2021 (Pico), some computers in 1970.
+# Boards check validity dates, and without a battery they boot in 2000 (ESP32), 2021 (Pico) or 1970 (some computers).
 VALID_FROM = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 VALID_DAYS = 3650
-RENEWED_DAYS = 365  # a certificate is renewed by a call within so many days of its end
+RENEWED_DAYS = 365  # a certificate is renewed if it expires within this many days
 PASSWORD_BYTES = 18
-SALT_BYTES = 12  # this and the next are mosquitto_passwd's; our passwords are too long to be guessed
+SALT_BYTES = 12  # salt size and iterations match mosquitto_passwd; the passwords are too long to guess
 ITERATIONS = 101
-# What the key of a certificate may be allowed to do.
+# All X.509 key usages.
 USES = """
 digital_signature content_commitment key_encipherment data_encipherment key_agreement key_cert_sign crl_sign
 encipher_only decipher_only
 """
-SERVER_NAME = "broker"  # the name that boards check, as their TLS compares names, not addresses
+SERVER_NAME = "broker"  # the name that boards verify, because their TLS checks only names, not addresses
 
 
 def private(path: Path, data: bytes) -> None:
-    """Write a file that only its owner may read, from its first byte on. One that is read-only is replaced as well."""
+    """Writes a file that only its owner can read, even while it is being written. Replaces a read-only file too."""
     if path.exists():
-        path.chmod(0o600)  # many protect their keys by 0400, and would have to undo that for each new board
+        path.chmod(0o600)  # many users protect keys with mode 0400, and would have to undo that for each new board
     write_bytes(path, data, private=True)
 
 
@@ -69,7 +69,7 @@ def _builder(subject: str, issuer: str, key: ec.EllipticCurvePublicKey) -> x509.
 
 
 def _key(path: Path) -> ec.EllipticCurvePrivateKey:
-    """The key in that file, which is made if there is none."""
+    """Returns the key in this file, creating it first if necessary."""
     if not path.exists():
         private(path, _key_bytes(ec.generate_private_key(ec.SECP256R1())))
     key = serialization.load_pem_private_key(path.read_bytes(), None)
@@ -79,12 +79,12 @@ def _key(path: Path) -> ec.EllipticCurvePrivateKey:
 
 
 def is_young(certificate: Path) -> bool:
-    """True if boards without a clock refuse it as not valid yet, which happens to those of earlier releases."""
+    """True if boards without a clock may reject the certificate as not yet valid, as with those of earlier releases."""
     return x509.load_pem_x509_certificate(certificate.read_bytes()).not_valid_before_utc > VALID_FROM
 
 
 def _serves(certificate: Path, authority: Path) -> bool:
-    """True if boards, even without a clock, accept this certificate of the authority for RENEWED_DAYS more."""
+    """True if this authority issued the certificate, and boards will accept it for another RENEWED_DAYS."""
     try:
         own, above = (x509.load_pem_x509_certificate(path.read_bytes()) for path in (certificate, authority))
         own.verify_directly_issued_by(above)
@@ -155,13 +155,13 @@ def make_passwords(folder: Path, users: Iterable[str]) -> list[str]:
 
 
 def _hashed(password: str, salt: bytes, iterations: int) -> str:
-    """Mosquitto 2's hash of a password: `$7$`, and PBKDF2 with SHA-512."""
+    """Hashes a password in Mosquitto 2's `$7$` format: PBKDF2 with SHA-512."""
     made = hashlib.pbkdf2_hmac("sha512", password.encode(), salt, iterations)
     return f"$7${iterations}${base64.b64encode(salt).decode()}${base64.b64encode(made).decode()}"
 
 
 def _is_of(line: str, password: str) -> bool:
-    """True if this is a hash of that password."""
+    """True if `line` is a hash of this password."""
     try:
         _, kind, iterations, salt, _made = line.split("$")
         return kind == "7" and hmac.compare_digest(_hashed(password, base64.b64decode(salt), int(iterations)), line)
@@ -170,7 +170,7 @@ def _is_of(line: str, password: str) -> bool:
 
 
 def make_users(folder: Path) -> bool:
-    """Writes `users`, mosquitto's password_file, from passwords.json. True if it is new."""
+    """Writes `users`, mosquitto's password_file, from passwords.json. Returns True if the file changed."""
     path = folder / "users"
     passwords: dict[str, str] = json.loads((folder / "passwords.json").read_text(encoding="utf-8"))
     lines = path.read_text(encoding="utf-8").splitlines() if path.exists() else []
@@ -188,7 +188,7 @@ def make_users(folder: Path) -> bool:
 
 
 def access_list(bed: str, boards: Iterable[str]) -> str:
-    """mosquitto's acl_file: each board speaks as itself alone and hears what is meant for it; the host hears all."""
+    """Returns mosquitto's acl_file. A board publishes only as itself and reads only its topics; the host reads all."""
     lines = ["user host", f"topic readwrite {bed}/#", "topic read $SYS/#"]
     for board in boards:
         lines += ["", f"user {board}"]

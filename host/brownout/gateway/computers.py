@@ -3,8 +3,8 @@
     <tools>/brownout-serial, <tools>/brownout-board, <tools>/board/files, <tools>/board/run
     ~/.config/systemd/user/brownout-board.service
 
-Firmware, configuration and journal come by the serial port that the unit opens there, as at any board. Idempotent, as
-`brownout rig setup-gateway` is. Must not flash, and must not install packages.
+The unit opens a serial port, through which firmware, configuration and journal arrive as on any other board.
+Idempotent, like `brownout rig setup-gateway`. Must not flash, and must not install packages.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from .service import Service, python_of, start_service
 from .setup import ON_GATEWAY, SERIAL_TOOL, GatewayFile, lay_down, serial_agent
 
 NAME = "brownout-board"
-REFUSES_S = 16.0  # the fifth login, since each is tried later than the last
+REFUSES_S = 16.0  # long enough for five logins, with the growing delay between them
 AGAIN_S = 0.2
 OLDEST_MICROPYTHON = (1, 24)
-# A reset is the sudden end of all that the unit runs; systemd starts it again a second later.
+# A reset kills all of the unit's processes. systemd restarts the unit a second later.
 JIG = {"reset": ("systemctl", "--user", "kill", "--signal=KILL", f"{NAME}.service")}
 ADVICE = (
     "build the unix port of MicroPython there (`make -C mpy-cross`, `make -C ports/unix submodules all`) and copy "
@@ -36,7 +36,7 @@ _ASK = (
 
 
 def wait_for_computer(gateway: Gateway, within_s: float) -> RigError | None:
-    """Waits until the computer lets us in; returns the last error if it does not. Booting ones refuse (pam_nologin)."""
+    """Waits until a login succeeds, or returns the last error. A booting computer refuses logins (pam_nologin)."""
     began_s = time.monotonic()
     while True:
         try:
@@ -49,7 +49,7 @@ def wait_for_computer(gateway: Gateway, within_s: float) -> RigError | None:
 
 
 def micropython_of(gateway: Gateway) -> tuple[str, str]:
-    """(path, version) of the computer's interpreter. RigError says how to get one."""
+    """Returns (path, version) of the computer's MicroPython, or raises RigError with installation advice."""
     script = 'p=$(command -v micropython) && printf "%s\\n" "$p" && "$p" -c "$1"'
     found = gateway.run(["sh", "-c", script, "sh", _ASK], check=False)
     path, _, said = found.stdout.partition("\n")
@@ -65,7 +65,7 @@ def micropython_of(gateway: Gateway) -> tuple[str, str]:
 
 
 class Computers:
-    """The boards of a rig that are computers. gateways: all of the rig, open or to be opened."""
+    """The boards of a rig that are computers. gateways: all of the rig's gateways, connected or not."""
 
     def __init__(self, rig: Rig, gateways: Mapping[str, Gateway]) -> None:
         self._rig = rig
@@ -86,7 +86,7 @@ class Computers:
         return [name for name in boards if name in self._away]
 
     def why_missing(self, boards: Sequence[str]) -> str:
-        """Says why ports are missing, for those boards that are computers."""
+        """Explains why ports are missing, for those of the boards that are computers."""
         silent = f"its {NAME}.service opens no port: `journalctl --user -u {NAME}` there says why"
         return "; ".join(
             str(self._away.get(name, f"{name}: {silent}")) for name in boards if name in self._rig.computers
@@ -94,7 +94,7 @@ class Computers:
 
 
 def setup_computer(gateway: Gateway, tools: str, *, dry_run: bool = False) -> list[str]:
-    """Make a board of a computer; sentences about what was done, none where all was well."""
+    """Sets up a computer as a board. Returns a message for each change, so none if it was already set up."""
     micropython, _version = micropython_of(gateway)
     python = python_of(gateway)
     folder = gateway.run(

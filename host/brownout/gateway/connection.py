@@ -1,9 +1,9 @@
-"""Gateways: the hosts that reach power switches and links. The only importer of Fabric and of invoke.
+"""Runs commands on gateways, the hosts that control power switches and links. Only this imports Fabric and invoke.
 
-LocalGateway runs commands on this machine through invoke's Context, SshGateway on another through Fabric's Connection;
-both quote every argument, bound every command in time on the far side too (`timeout`), and keep what ran. Fabric takes
-unknown hosts, uses whatever keys an agent offers and leaves commands running after a time-out: none of that here. Must
-not know what the commands do.
+LocalGateway runs commands on this machine through invoke's Context; SshGateway runs them remotely through Fabric's
+Connection. Both quote every argument, enforce the time limit on the gateway too (`timeout`), and record every command.
+By default Fabric accepts unknown hosts, uses any key that an agent offers, and leaves commands running after a timeout;
+this module does none of that. Must not know what the commands do.
 """
 
 from __future__ import annotations
@@ -34,42 +34,42 @@ from ..rig.lock import user_name
 from .trust import KnownHost, OtherHost, RevokedHost, UnknownHost, own_key
 
 CONNECT_TIMEOUT_S = 5.0
-LOGIN_TIMEOUT_S = 30.0  # PAM, a slow disk or a name that nobody resolves may take long; sshd itself waits for 120 s
+LOGIN_TIMEOUT_S = 30.0  # PAM, a slow disk or a failing DNS lookup can take long; sshd itself waits for 120 s
 CHANNEL_TIMEOUT_S = 5.0  # on a dead link a new command would otherwise wait for an hour
 KEEP_ALIVE_S = 5
-GRACE_S = 1  # from SIGTERM to SIGKILL, for a command that takes too long
-BACKSTOP_S = 3.0  # then this side gives up: the far side should have ended the command
-MOST_SESSIONS = 8  # at once on one connection; sshd allows ten
+GRACE_S = 1  # between SIGTERM and SIGKILL, for a command that has timed out
+BACKSTOP_S = 3.0  # extra time before the host gives up; the gateway should have killed the command by then
+MOST_SESSIONS = 8  # concurrent sessions per connection; sshd allows ten
 NO_ROOM_PAUSE_S = 0.02
 LOOK_AT = "is its link up, is sshd alive there, or did it restart? brownout rig doctor tells"
-# Waits between refused logins: OpenSSH from 9.8 on punishes each with 5 s, and locks out a client that owes 15.
+# The delays between refused logins. OpenSSH 9.8 and later adds a 5 s penalty for each, and blocks a client at 15 s.
 FIRST_WAIT_S, LONGEST_WAIT_S = 1.0, 8.0
 ENDED_BY_TIMEOUT = (124, 137)
-LONGEST_SHOWN = 60  # characters of each word in an error; a driver's words may be whole scripts
-# Debian's folders of uhubctl, nft and hostapd_cli, which are not on a user's path.
+LONGEST_SHOWN = 60  # characters of each argument shown in an error; a driver's arguments may be whole scripts
+# Debian installs uhubctl, nft and hostapd_cli in folders that are not on an ordinary user's PATH.
 PATH = 'PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"'
 _LOOK_AT_READERS_S = 0.5  # between checks whether a thread that reads the command's output has failed
-_POLL_S = 0.001  # invoke looks for the end of a command every 10 ms unless told otherwise
+_POLL_S = 0.001  # by default, invoke polls for the end of a command every 10 ms
 QUIETLY = {"hide": True, "warn": True, "echo": False, "in_stream": False, "encoding": "utf-8"}  # how commands run
 
-# The errors raised here say what paramiko logs. Without a handler, its tracebacks would be printed.
+# The errors raised here repeat what paramiko logs. Without a handler, its tracebacks would be printed.
 logging.getLogger("paramiko").addHandler(logging.NullHandler())
 
 
 class Away(RigError):
-    """The gateway does not answer now; one that has just got power may do so later."""
+    """The gateway is not answering. If it was just powered on, it may answer later."""
 
 
 class LoginRefused(RigError):
-    """The gateway answers and does not let us in."""
+    """The gateway answered but refused the login."""
 
 
 class _NotStarted(Exception):
-    """The connection failed before the command could have begun."""
+    """The connection failed before the command could have started."""
 
 
 class _NoRoom(Exception):
-    """The far side has as many sessions as it allows; the connection itself is fine."""
+    """sshd has reached its session limit. The connection itself is fine."""
 
 
 _REFUSALS = (
@@ -78,12 +78,12 @@ _REFUSALS = (
 
 
 def _is_slow(error: Exception) -> bool:
-    """Whether nobody has answered the login yet; paramiko calls that a refusal."""
+    """True if the login timed out, which paramiko reports as an authentication failure."""
     return isinstance(error, paramiko.AuthenticationException) and "timeout" in str(error).lower()
 
 
 def _notice_silence(connection: socket.socket, after_s: float) -> None:
-    """End a connection whose far side says nothing any more, not even that it has got a byte: tcp(7)."""
+    """Makes the kernel drop the connection once the peer has acknowledged nothing for `after_s`; see tcp(7)."""
     for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL):
         connection.setsockopt(socket.IPPROTO_TCP, option, 1)
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -95,7 +95,7 @@ class _QuickLocal(Local):
 
 
 class _QuickRemote(Remote):
-    """Woken by the end of the command, where Fabric would look for it again and again."""
+    """Waits on an event for the command to exit, instead of polling as Fabric does."""
 
     def wait(self) -> None:
         while not self.channel.status_event.wait(_LOOK_AT_READERS_S) and not self.has_dead_threads:
@@ -103,13 +103,13 @@ class _QuickRemote(Remote):
 
 
 class _Connection(fabric.Connection):
-    """Opens once only. Fabric would open a dead connection again from all threads that use it, all at once."""
+    """A connection that opens only once. Fabric would reopen a dead one from all its threads at the same time."""
 
     def __init__(self, *args: Any, **settings: Any) -> None:
         super().__init__(*args, **settings)
         # Plain assignment would write into the configuration, which is copied for each command.
         self._set(was_opened=False)
-        # Only one thread opens a session: paramiko keeps the reason of a refusal in one place for all.
+        # Only one thread opens a session at a time, because paramiko stores the reason for a refusal in shared state.
         self._set(opening=threading.Lock())
 
     def open(self) -> Any:
@@ -131,15 +131,15 @@ class _Connection(fabric.Connection):
 
 
 def quoted(argv: Sequence[str], timeout_s: float) -> str:
-    """One line for a POSIX shell that runs exactly `argv`, ends it after the time, and gives it no input."""
+    """Returns a POSIX shell line that runs exactly `argv`, with a time limit and no input."""
     _check(argv)
     return f"{PATH} {shlex.join(['timeout', '-k', str(GRACE_S), f'{timeout_s:g}', *argv])} </dev/null"
 
 
 def lasting(argv: Sequence[str]) -> str:
-    """Like `quoted`, for a command that we talk to: without a time limit, and with the session as its input.
+    """Like `quoted`, but for an interactive command: it has no time limit, and reads the session's input.
 
-    The first word is quoted whatever it is, or a shell takes `PATH=/x/tool` for an assignment and runs the next word.
+    The first word is always quoted. Otherwise a shell would read `PATH=/x/tool` as an assignment and run the next word.
     """
     _check(argv)
     first = "'" + argv[0].replace("'", "'\"'\"'") + "'"
@@ -165,7 +165,7 @@ class _CommandLine:
         self._lock = threading.Lock()
 
     def run(self, argv: Sequence[str], *, timeout_s: float = 10.0, check: bool = True) -> CommandResult:
-        """Run one command; RigError when the gateway cannot be reached, in time, or (check) the command fails."""
+        """Runs a command. Raises RigError if the gateway is unreachable, on timeout, or (with `check`) on failure."""
         line = quoted(argv, timeout_s)
         shown = shlex.join(word if len(word) <= LONGEST_SHOWN else f"{word[:LONGEST_SHOWN]}..." for word in argv)
         began = time.monotonic()
@@ -194,11 +194,11 @@ class _CommandLine:
         raise NotImplementedError
 
     def close(self) -> None:
-        """Let go of the gateway."""
+        """Closes the connection to the gateway, if there is one."""
 
 
 class LocalGateway(_CommandLine):
-    """This machine, by invoke."""
+    """Runs commands on this machine, through invoke."""
 
     transport = "local"
 
@@ -212,23 +212,23 @@ class LocalGateway(_CommandLine):
 
 
 class Stream:
-    """The two ends of a command that goes on: bytes in, bytes out. Closing it ends the command's input."""
+    """The input and output of a long-running command. Closing the stream ends the command's input."""
 
     def __init__(self, channel: Any) -> None:
         self._channel = channel
 
     def receive(self, most: int = 65536) -> bytes:
-        """Waits for data; empty when the command is over."""
+        """Waits for data. Returns empty bytes once the command has ended."""
         return self._channel.recv(most)
 
     def complaint(self) -> str:
         return self._channel.recv_stderr(4096).decode(errors="replace") if self._channel.recv_stderr_ready() else ""
 
     def send(self, data: bytes) -> None:
-        """OSError where the far side is gone."""
+        """Sends all the data. Raises OSError if the session has ended."""
         try:
             self._channel.sendall(data)
-        except (EOFError, paramiko.SSHException) as error:  # paramiko's words for a connection that just broke
+        except (EOFError, paramiko.SSHException) as error:  # what paramiko raises when the connection breaks
             raise BrokenPipeError(f"the session has ended: {error}") from error
 
     def close(self) -> None:
@@ -236,7 +236,7 @@ class Stream:
 
 
 class SshGateway(_CommandLine):
-    """Another machine, by Fabric: one connection, opened at first use, shared by all threads."""
+    """Runs commands on another machine through Fabric. All threads share one connection, opened on first use."""
 
     transport = "ssh"
 
@@ -247,7 +247,7 @@ class SshGateway(_CommandLine):
         self._connecting = threading.Lock()
         self._sessions = threading.BoundedSemaphore(MOST_SESSIONS)
         self._connection: _Connection | None = None
-        self._refused = ""  # why the last login was
+        self._refused = ""  # why the last login was refused
         self._wait_s = FIRST_WAIT_S
         self._again_s = 0.0  # when to try to connect next
 
@@ -271,7 +271,7 @@ class SshGateway(_CommandLine):
         except (paramiko.SSHException, EOFError, OSError) as error:
             self._give_up(connection)
             raise RigError(f"gateway {self.name}: lost {self._where}: {error}; {LOOK_AT}", definite=False) from error
-        if outcome.exited < 0:  # paramiko's word for a connection that ended before the command
+        if outcome.exited < 0:  # paramiko's exit code if the connection ended before the command did
             self._give_up(connection)
             raise RigError(
                 f"gateway {self.name}: lost {self._where} in the middle of a command; {LOOK_AT}", definite=False
@@ -279,7 +279,7 @@ class SshGateway(_CommandLine):
         return outcome
 
     def _when_there_is_room(self, connection: _Connection, line: str, backstop_s: float) -> Any:
-        """Runs a command when sshd has room: it counts a session until the process is reaped, a moment too long."""
+        """Runs a command, retrying at sshd's session limit: a finished session counts until its process is reaped."""
         deadline = time.monotonic() + CHANNEL_TIMEOUT_S
         while True:
             try:
@@ -303,9 +303,9 @@ class SshGateway(_CommandLine):
             return self._connection
 
     def _connect(self) -> _Connection:
-        """Logs in. For a while after a refusal it repeats the error at once and leaves the gateway alone.
+        """Logs in. For a while after a refusal, it raises the same error without contacting the gateway.
 
-        A computer that boots refuses everybody for some seconds, and sshd from 9.8 on shuts out who fails too often.
+        A booting computer refuses all logins for a few seconds, and sshd 9.8 and later blocks clients that fail often.
         """
         if time.monotonic() < self._again_s:
             raise LoginRefused(self._refused)
@@ -325,7 +325,7 @@ class SshGateway(_CommandLine):
             if not Path(path).is_file():
                 raise RigError(f"gateway {self.name}: its file of {what} does not exist: {path}")
         host, key = KnownHost(spec.known_hosts, spec.host, spec.port), own_key(spec)
-        os.environ.setdefault("LOGNAME", user_name())  # Fabric wants to know it, though the rig file says who logs in
+        os.environ.setdefault("LOGNAME", user_name())  # Fabric needs it, even though the rig file names the user
         connection = _Connection(
             spec.host,
             user=spec.user,
@@ -346,7 +346,7 @@ class SshGateway(_CommandLine):
         try:
             connection.open()
         except Exception as error:
-            # Fabric closes only what has logged in. Left open, ten failed attempts make sshd turn new ones away.
+            # Fabric closes only connections that logged in. With ten failed ones left open, sshd refuses new ones.
             connection.client.close()
             kind = LoginRefused if isinstance(error, paramiko.AuthenticationException) else RigError
             is_refusal = isinstance(error, _REFUSALS) and not _is_slow(error)
@@ -385,7 +385,7 @@ class SshGateway(_CommandLine):
         return f"{start}: no connection: {str(error) or type(error).__name__}; try: ssh -p {spec.port} -i {spec.key}"
 
     def stream(self, argv: Sequence[str]) -> Stream:
-        """Start a command that talks for as long as it lasts, in a session of its own on the same connection."""
+        """Starts a long-running interactive command, in a separate session on the same connection."""
         line = lasting(argv)
         try:
             channel = self._connected().transport.open_session(timeout=CHANNEL_TIMEOUT_S)

@@ -1,6 +1,6 @@
-"""Disturbs links on gateways (tc, hostapd) through the program `brownout-lease` there, which ends it after a while.
+"""Disrupts links (tc, hostapd) through `brownout-lease` on a gateway, which undoes each change when its lease ends.
 
-Must not know rules or boards, and must not leave anything without a lease.
+Must not know about rules or boards, and must not make any change without a lease.
 """
 
 from __future__ import annotations
@@ -16,26 +16,26 @@ from ..errors import RigError, each
 from .renewals import Renewal
 
 TIMEOUT_S = 20.0
-NOT_STANDING = 3  # the program's exit code if something that it should renew has ended
+NOT_STANDING = 3  # brownout-lease's exit code if a change that it should renew has already ended
 
 
 class Leased(NamedTuple):
-    """One thing on one gateway: `line,DEVICE`, `air,DEVICE` or `air,DEVICE,MAC`."""
+    """The target of a lease on one gateway: `line,DEVICE`, `air,DEVICE` or `air,DEVICE,MAC`."""
 
     gateway: str
     what: str
 
 
 class GatewayLeases:
-    """gateways: name -> gateway. tools: gateway -> path of brownout-lease. lease_s: how long things last without us."""
+    """gateways: by name. tools: gateway -> path of brownout-lease. lease_s: how long changes last if not renewed."""
 
     def __init__(self, gateways: Mapping[str, Gateway], tools: Mapping[str, str], lease_s: float) -> None:
         self._gateways = gateways
         self._tools = tools
         self._lease = f"{lease_s:g}"
-        # Gateway -> what is set there. Sets are replaced, never changed: threads that renew read them.
+        # Gateway -> its leased targets. The sets are replaced, never modified, because the renewal threads read them.
         self._standing: dict[str, frozenset[str]] = dict.fromkeys(tools, frozenset())
-        self._turns = {name: threading.Lock() for name in tools}  # so that `clear` does not undo what is set meanwhile
+        self._turns = {name: threading.Lock() for name in tools}  # keeps `clear` from undoing a concurrent `set`
 
     def _run(self, gateway: str, *words: str, check: bool = True) -> CommandResult:
         return self._gateways[gateway].run([self._tools[gateway], *words], timeout_s=TIMEOUT_S, check=check)
@@ -56,17 +56,17 @@ class GatewayLeases:
         return grouped
 
     def set(self, how: str, things: Iterable[Leased]) -> None:
-        """Sets these things for one lease. Those that are set already are renewed."""
+        """Applies `how` to these targets for one lease period. Targets that are already set are renewed."""
         for gateway, names in self._by_gateway(things).items():
             with self._turns[gateway]:
-                self._standing[gateway] |= set(names)  # also where it fails half-way
+                self._standing[gateway] |= set(names)  # recorded first, in case the call fails half-way
                 self._ask(gateway, "set", self._lease, how, *names)
 
     def renewals(self) -> list[Renewal]:
         return [Renewal(self._gateways[name], partial(self._renew, name)) for name in self._tools]
 
     def _renew(self, gateway: str) -> None:
-        """Renews all that is set there. What has ended is not set again: `counts` reports it."""
+        """Renews all leases on the gateway. An expired change is not reapplied; `counts` reports it."""
         names = sorted(self._standing[gateway])
         if not names:
             return
@@ -75,7 +75,7 @@ class GatewayLeases:
             raise RigError(f"gateway {gateway}: {done.stderr.strip()[-300:]}", definite=False)
 
     def clear(self, things: Iterable[Leased], unless: Callable[[], Collection[Leased]] = tuple) -> None:
-        """Ends these things. unless: returns those that others want by now, which stay."""
+        """Undoes the changes to these targets. unless: returns the targets that others now need, which are kept."""
         each(partial(self._let_go, gateway, names, unless) for gateway, names in self._by_gateway(things).items())
 
     def _let_go(self, gateway: str, names: Iterable[str], unless: Callable[[], Collection[Leased]]) -> None:
@@ -87,7 +87,7 @@ class GatewayLeases:
                 self._ask(gateway, "clear", *gone)
 
     def clear_all(self) -> int:
-        """Ends whatever any host has set on the gateways, and returns the number of things."""
+        """Undoes every leased change on the gateways, whichever host made it, and returns how many there were."""
         return sum(each(partial(self._clear_gateway, gateway) for gateway in self._tools))
 
     def _clear_gateway(self, gateway: str) -> int:
@@ -96,7 +96,7 @@ class GatewayLeases:
             return len(self._ask(gateway, "clear"))
 
     def counts(self, things: Iterable[Leased]) -> dict[Leased, dict[str, Any]]:
-        """Returns what the gateway's tools count for each thing; RigError if one has ended."""
+        """Returns the gateway's counters for each target. Raises RigError if a change is no longer in effect."""
         found: dict[Leased, dict[str, Any]] = {}
         for gateway, names in self._by_gateway(things).items():
             answer = self._ask(gateway, "counts", *names)

@@ -1,7 +1,7 @@
-"""Renews what gateways do for a time, for as long as this process lives: the host's half of the dead man's switch.
+"""Renews the leases on gateways for as long as this process lives. This is the host's half of the dead man's switch.
 
-Each renewal has a thread of its own: a gateway that hangs blocks its thread for longer than a lease, and leases on the
-others must not run out meanwhile. Must not know what is renewed.
+Each renewal has its own thread, because a hung gateway blocks a thread for longer than a lease, and the leases on other
+gateways must not expire meanwhile. Must not know what is being renewed.
 """
 
 from __future__ import annotations
@@ -15,19 +15,19 @@ from ..contracts import Gateway
 from ..errors import RigError
 
 IN_ONE_LEASE = 3
-ENDS_WITHIN_S = 2.0  # how long stopping waits for calls under way
+ENDS_WITHIN_S = 2.0  # how long `close` waits for calls in progress
 AGAIN_S = 0.5
 
 
 class Renewal(NamedTuple):
-    """renew: renews all that shares one lease on the gateway, if there is anything."""
+    """renew: renews everything that shares one lease on the gateway, if there is anything."""
 
     gateway: Gateway
     renew: Callable[[], object]
 
 
 class Renewals:
-    """Begins with `start`, which may be called again; `close` leaves no thread behind."""
+    """The renewal threads. `start` may be called more than once, and `close` leaves no thread running."""
 
     def __init__(self, lease_s: float, renewals: Iterable[Renewal]) -> None:
         self._every_s = lease_s / IN_ONE_LEASE
@@ -49,16 +49,16 @@ class Renewals:
             try:
                 renewal.renew()
                 self._failures.pop(renewal, None)
-            except RigError as error:  # the first tells the cause, later ones only that a lease ran out
+            except RigError as error:  # keep the first error: later ones only show that a lease expired
                 self._failures.setdefault(renewal, str(error))
 
     @property
     def failed(self) -> str | None:
-        """Why leases are not renewed now, gateway by gateway; None where all are."""
+        """Why renewals are currently failing, for each gateway; None if all succeed."""
         return "; ".join(dict.fromkeys(self._failures.copy().values())) or None
 
     def close(self) -> None:
-        """Stops renewing. Closes a gateway that hangs, to end the call that waits for it."""
+        """Stops renewing. Closes any hung gateway, to abort the call that is waiting for it."""
         self._over.set()
         if not self._started.locked():
             return

@@ -1,8 +1,8 @@
 """Makes the serial ports of a gateway's boards appear on this machine. One SSH session per gateway carries them all.
 
-Each board has a pseudo-terminal here. A folder has a link to it while the gateway has the board's port, so that
-flasher, console and serial hub see boards come and go as if they were plugged in here. A session that breaks is opened
-again. Must not look into the bytes.
+Each board gets a local pseudo-terminal. A symlink to it exists while the gateway has the board's port, so the flasher,
+the console and the serial hub see boards come and go as if they were plugged in locally. A broken session is reopened.
+Must not interpret the bytes.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ if TYPE_CHECKING:
     from .connection import SshGateway, Stream
 
 PIECE = 16384
-MOST_WAITING = 1 << 20  # bytes for a program here that does not read; the oldest are dropped
+MOST_WAITING = 1 << 20  # bytes buffered for a local program that is not reading; the oldest are dropped
 RETRY_S = 0.2
-LAST_WORDS_S = 1.0  # to send what was written just before the end; a session may hang
+LAST_WORDS_S = 1.0  # how long `close` waits to send the last bytes, since a session may hang
 FIRST_WITHIN_S = 5.0
 
 
@@ -62,9 +62,11 @@ class _Terminal:
 
 
 class SerialTunnel:
-    """ports: board -> path of its port on the gateway. directory: where the links of this machine go.
+    """Carries the serial ports of one gateway.
 
-    patience_s: how long the gateway may be away, if it is a board itself; None: it has to answer at once.
+    ports: board -> the path of its port on the gateway.
+    directory: where to create the local symlinks.
+    patience_s: how long the gateway may be unreachable, if it is a board itself. None: it must answer at once.
     """
 
     def __init__(
@@ -81,7 +83,7 @@ class SerialTunnel:
         directory.mkdir(parents=True, exist_ok=True)
         self._terminals = [_Terminal(directory / board) for board in ports]
         self._stream: Stream | None = None
-        self._lock = threading.Lock()  # of the terminals
+        self._lock = threading.Lock()  # guards the terminals
         self._over = threading.Event()
         self._ready = threading.Event()
         self._wake, self._waker = os.pipe()
@@ -92,7 +94,7 @@ class SerialTunnel:
         ]
 
     def start(self) -> None:
-        """Opens the session; RigError if the gateway cannot carry its ports. With `patience_s` it is opened later."""
+        """Opens the session, or raises RigError. With `patience_s`, the session is opened later, in the background."""
         if self._patience_s is None:
             self._stream = self._open()
         for thread in self._threads:
@@ -104,7 +106,7 @@ class SerialTunnel:
         return stream
 
     def wait_for(self, boards: Sequence[str]) -> list[str]:
-        """The boards whose ports are still missing when the time is out."""
+        """Waits for these boards' ports, and returns the boards whose ports are still missing at the timeout."""
         until_s = time.monotonic() + (self._patience_s or FIRST_WITHIN_S)
         while True:
             missing = [
@@ -117,7 +119,7 @@ class SerialTunnel:
             self._ready.wait(0.05)
 
     def plug(self, board: str, plugged: bool) -> None:
-        """Pulls a board's cable, or plugs it in again: its port here goes away or comes back."""
+        """Emulates unplugging or plugging in a board's cable: its local port disappears or comes back."""
         with self._lock:
             for terminal in self._terminals:
                 if terminal.link.name == board:
@@ -127,7 +129,7 @@ class SerialTunnel:
     # From the gateway.
 
     def _stay(self) -> None:
-        """Carry what comes, and open the session again whenever it breaks."""
+        """Forwards data from the gateway, and reopens the session whenever it breaks."""
         while not self._over.is_set():
             stream = self._stream
             if stream is not None:
@@ -139,9 +141,9 @@ class SerialTunnel:
                     terminal.show(False)
             if self._over.wait(RETRY_S):
                 return
-            with contextlib.suppress(RigError):  # the gateway is away: that is what its boards' silence says too
+            with contextlib.suppress(RigError):  # the gateway is unreachable, which its boards' silence already shows
                 self._stream = self._open()
-        if self._stream is not None:  # opened while the tunnel was closed
+        if self._stream is not None:  # it was opened while the tunnel was closing
             self._stream.close()
 
     def _carry(self, stream: Stream) -> None:
@@ -202,7 +204,7 @@ class SerialTunnel:
             return
         stream = self._stream
         if stream is not None and self._terminals[number].plugged:
-            with contextlib.suppress(OSError):  # the session has broken: the bytes fall off the cable's end
+            with contextlib.suppress(OSError):  # the session has broken, so the bytes are lost
                 stream.send(HEAD.pack(number, DATA, len(data)) + data)
 
     def close(self) -> None:

@@ -2,8 +2,8 @@
 
     systemctl --user daemon-reload | enable | restart | start | is-active | is-enabled    NAME.service
 
-The unit belongs to the user that we log in as, so it needs no root, but `loginctl enable-linger USER` once, to run
-while nobody is logged in. Must not know what the program does.
+The unit belongs to the login user, so it needs no root access. To keep running while that user is logged out, it needs
+a one-time `loginctl enable-linger USER`. Must not know what the program does.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ ADVICE = "is `loginctl enable-linger` on for its user (once, as root), and is it
 
 @dataclass(frozen=True)
 class Service:
-    """One unit. variables: of its environment. notifies: it says when it is ready (Type=notify)."""
+    """A systemd unit. variables: its environment. notifies: the program reports when it is ready (Type=notify)."""
 
     name: str
     description: str
@@ -42,7 +42,7 @@ class Service:
 
 
 def word(text: str, *, command: bool = False) -> str:
-    """One word of a unit file, whatever is in it: systemd reads quotes, backslashes, % and, in commands, $."""
+    """Quotes text as one word of a unit file. systemd interprets quotes, backslashes, % and, in commands, $."""
     if any(ord(character) < 32 or "\ud800" <= character <= "\udfff" or ord(character) == 127 for character in text):
         raise UsageError(f"a unit of systemd cannot hold {text!r}: it has control characters")
     text = text.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
@@ -50,7 +50,7 @@ def word(text: str, *, command: bool = False) -> str:
 
 
 def python_of(gateway: Gateway) -> str:
-    """The path of the gateway's Python, new enough for what we lay down."""
+    """Returns the path of the gateway's Python. Raises RigError if it is missing or too old for Brownout's programs."""
     script = 'p=$(command -v python3) && "$p" -IS -c "$1" && printf %s "$p"'
     check = f"import sys; sys.exit(sys.version_info < {OLDEST_PYTHON})"
     found = gateway.run(["sh", "-c", script, "sh", check], check=False)
@@ -74,7 +74,7 @@ def _systemctl(gateway: Gateway, *words: str) -> None:
 
 
 def start_service(gateway: Gateway, service: Service, *, changed: bool, dry_run: bool = False) -> list[str]:
-    """Installs the unit, and (re)starts it if needed. changed: its program is new. Returns what was done."""
+    """Installs the unit, and (re)starts it if needed. changed: its program was updated. Returns what was done."""
     unit = f"{service.name}.service"
     path = f"{unit_folder(gateway)}/{unit}"
     done = lay_down(gateway, [GatewayFile(path, service.text.encode(), "644")], dry_run=dry_run)

@@ -1,7 +1,7 @@
-"""Copies our programs to gateways, for `brownout rig setup-gateway`.
+"""Copies Brownout's programs to gateways, for `brownout rig setup-gateway`.
 
-Idempotent: a file whose bytes are there already is left alone. Must not install packages or change a gateway's system
-files; docs/bench.md lists what its owner installs and which rights it takes.
+Idempotent: a file that already has the right content is left alone. Must not install packages or change a gateway's
+system files; docs/bench.md lists what its owner has to install, and which permissions are needed.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 SERIAL_TOOL = "brownout-serial"
 LEASE_TOOL = "brownout-lease"
-PIECE = 60_000  # characters of a file in one argument: Linux takes 128 KiB
+PIECE = 60_000  # characters of a file sent in one argument; Linux allows 128 KiB
 NO_SPACE = "No space left on device"
 PROGRAMS = ("python3", "timeout", "sh")
 ON_GATEWAY = Path(__file__).parent.parent / "on_gateway"
@@ -32,7 +32,7 @@ ON_GATEWAY = Path(__file__).parent.parent / "on_gateway"
 
 @dataclass(frozen=True)
 class GatewayFile:
-    """One file for a gateway. secret: never an argument of a command, which others on the gateway could read."""
+    """A file to install on a gateway. secret: never pass it as a command argument, which other users could read."""
 
     path: str
     data: bytes
@@ -41,22 +41,22 @@ class GatewayFile:
 
 
 def serial_agent() -> Path:
-    """The program that carries serial ports, as it ships."""
+    """The bundled program that carries serial ports."""
     return ON_GATEWAY / "serial_agent.py"
 
 
 def lease_tool() -> Path:
-    """The program that bends links for a time, as it ships."""
+    """The bundled program that disrupts links for a limited time."""
     return ON_GATEWAY / "lease.py"
 
 
 def control_command() -> Path:
-    """The command that talks to the links of a gateway, or to a virtual lab, as it ships."""
+    """The bundled command that controls a gateway's links or a virtual lab."""
     return ON_GATEWAY / "control.py"
 
 
 def setup_gateway(gateway: Gateway, directory: str, *, dry_run: bool = False) -> list[str]:
-    """Lay our programs down in `directory` on a gateway; sentences about what was done, none where all was there."""
+    """Installs Brownout's programs in `directory` on a gateway. Returns a message for each file that changed."""
     missing = [program for program in PROGRAMS if not has_program(gateway, program)]
     if missing:
         raise RigError(f"gateway {gateway.name}: install {', '.join(missing)} there")
@@ -66,7 +66,7 @@ def setup_gateway(gateway: Gateway, directory: str, *, dry_run: bool = False) ->
 
 
 def lacks_netem(gateway: Gateway, directory: str) -> str:
-    """A sentence if a gateway's kernel has no netem, or if that cannot be told; else empty."""
+    """Returns a warning if the gateway's kernel has no netem, or if that cannot be determined; else an empty string."""
     done = gateway.run([f"{directory}/{LEASE_TOOL}", "netem"], check=False)
     try:
         found = json.loads(done.stdout)
@@ -85,7 +85,7 @@ def has_program(gateway: Gateway, program: str) -> bool:
 
 
 def lay_down(gateway: Gateway, files: Sequence[GatewayFile], *, dry_run: bool = False) -> list[str]:
-    """Lay down the files that are not there as they should be; a sentence about each of those."""
+    """Installs the files that are missing or differ, and returns a message for each of them."""
     done = []
     for file in files:
         there = gateway.run(["sha256sum", "--", file.path], check=False)
@@ -125,7 +125,7 @@ def _send(gateway: Gateway, path: str, data: bytes) -> None:
 
 
 def _send_secret(gateway: Gateway, path: str, data: bytes) -> None:
-    """Sends a file as the input of a session; on this machine, writes it."""
+    """Sends a file through a session's standard input, or writes it directly if the gateway is this machine."""
     if gateway.transport == "local":
         write_bytes(Path(path), data, private=True)
         return

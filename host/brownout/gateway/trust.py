@@ -1,7 +1,7 @@
-"""Decides by known_hosts which hosts to trust, and finds the key that we log in with.
+"""Decides from known_hosts which hosts to trust, and loads the login key.
 
-known_hosts is read as ssh reads it (sshd(8), "SSH_KNOWN_HOSTS FILE FORMAT"). Lines that we cannot use, such as those of
-authorities or of SSH 1, are skipped. Must not connect.
+known_hosts is parsed as ssh parses it (sshd(8), "SSH_KNOWN_HOSTS FILE FORMAT"). Unusable lines, such as those for
+certificate authorities or SSH 1, are skipped. Must not connect.
 """
 
 from __future__ import annotations
@@ -27,19 +27,19 @@ ALGORITHMS = ("ssh-ed25519", "ecdsa-sha2-nistp256", "ecdsa-sha2-nistp384", "ecds
 
 
 class UnknownHost(paramiko.SSHException):
-    """known_hosts has no key of it."""
+    """known_hosts has no key for this host."""
 
 
 class OtherHost(paramiko.SSHException):
-    """known_hosts has another key of it."""
+    """known_hosts has a different key for this host."""
 
 
 class RevokedHost(paramiko.SSHException):
-    """known_hosts says that this key is in wrong hands."""
+    """known_hosts marks this key as revoked."""
 
 
 class KnownHost(paramiko.MissingHostKeyPolicy):
-    """The keys that known_hosts has of one host. paramiko knows no file, so it asks here about every key."""
+    """The keys in known_hosts for one host. paramiko is given no file, so it asks this policy about every key."""
 
     def __init__(self, path: str, host: str, port: int) -> None:
         name = (host if port == SSH_PORT else f"[{host}]:{port}").lower()
@@ -55,13 +55,13 @@ class KnownHost(paramiko.MissingHostKeyPolicy):
 
     @property
     def disabled(self) -> list[str]:
-        """Algorithms to disable, so that the host shows a key that the file has."""
+        """The algorithms to disable, so that the host presents a type of key that the file has."""
         kinds = set(self.trusted.values())
         wanted = {name for name in ALGORITHMS if name in kinds or (name in RSA and "ssh-rsa" in kinds)}
         return [name for name in ALGORITHMS if wanted and name not in wanted]
 
     def missing_host_key(self, client: Any, hostname: str, key: Any) -> None:
-        """Names the fingerprint, so that somebody can compare it."""
+        """Raises unless the key is trusted. The error includes the fingerprint, for the user to compare."""
         told = f"{key.get_name()} {key.fingerprint}"
         if key.asbytes() in self.revoked:
             raise RevokedHost(told)
@@ -70,11 +70,11 @@ class KnownHost(paramiko.MissingHostKeyPolicy):
 
 
 def _lines(path: str) -> Iterator[tuple[str, str, str, bytes]]:
-    """(marker or nothing, names, type, key) of each line that has a key."""
+    """Yields (marker or "", names, type, key) for each line that has a key."""
     data = Path(path).read_bytes()
     wide = data.startswith((b"\xff\xfe", b"\xfe\xff"))  # UTF-16, as PowerShell writes the output of ssh-keyscan
     for line in data.removeprefix(b"\xef\xbb\xbf").decode("utf-16" if wide else "latin-1", "replace").split("\n"):
-        words = line.split()  # ssh allows blanks before the first, too
+        words = line.split()  # ssh also allows leading whitespace
         marker = words.pop(0) if words and words[0].startswith("@") else ""
         if len(words) < 3 or words[0].startswith("#"):
             continue
@@ -105,13 +105,13 @@ def _is_named(name: str, names: str) -> bool:
 
 
 def own_key(spec: GatewaySpec) -> Any:
-    """The key that lets us in: from its file, or, where the rig file says so, as ssh-agent holds it."""
+    """Returns the login key: from its file, or from ssh-agent if the rig file asks for that."""
     if spec.agent:
         return _from_agent(spec)
     start = f"gateway {spec.name}: the private key {spec.key}"
     try:
         return paramiko.PKey.from_path(spec.key)
-    except (TypeError, paramiko.PasswordRequiredException):  # cryptography's word for it, and paramiko's
+    except (TypeError, paramiko.PasswordRequiredException):  # cryptography's and paramiko's errors for an encrypted key
         raise RigError(
             f"{start} has a passphrase, which nobody is asked for: say `agent = true` beside it in the rig file, and "
             f"give it to ssh-agent (ssh-add {spec.key}), or name a key without one"
