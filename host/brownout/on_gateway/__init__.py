@@ -1,1 +1,1 @@
-"""What `brownout rig setup-gateway` lays down on a gateway: programs for Python 3.9, and the links' proxy."""
+"""The code that `brownout rig setup-gateway` installs on a gateway: programs for Python 3.9, and the link proxy."""

@@ -1,16 +1,16 @@
 #!/usr/bin/env -S python3 -IS
-"""Makes a board of a Linux computer such as a Raspberry Pi: MicroPython's unix port behind a serial port of its own.
+"""Turns a Linux computer such as a Raspberry Pi into a board: MicroPython's unix port behind its own serial port.
 
     brownout-board FOLDER MICROPYTHON        as the unit brownout-board.service runs it
 
-FOLDER/files is the board's file system, with its journal; FOLDER/run/console is its serial port, a terminal that is
-there for as long as this program lives. Whatever opens it (brownout-serial, or a terminal program on the computer)
-finds what it would find at a chip's cable: the firmware's frames and text, and a prompt after Ctrl-C. Bytes that nobody
-reads are dropped, the oldest first. Two terminals, because the board's changes with each start while its port stays.
+FOLDER/files is the board's file system, including its journal. FOLDER/run/console is its serial port, a pseudo-terminal
+that exists while this program runs. A client (brownout-serial, or a local terminal program) sees the same as on a
+chip's cable: the firmware's frames and text, and a prompt after Ctrl-C. Unread bytes are dropped, oldest first. The
+interpreter gets a second terminal, new at each start, so that the port can stay the same.
 
-The firmware sees the module `brownout_rom` with reset_cause, reset(cause), power_off() and ticks_ms, and says by a pipe
-what it wants. An interpreter that ends is started again; one that let go of its power stays dark, without a port, until
-the unit is started again. Needs Python 3.9 and nothing else. Must not look into the bytes, but for Ctrl-C.
+The firmware gets a module `brownout_rom` with reset_cause, reset(cause), power_off() and ticks_ms, which sends requests
+through a pipe. An interpreter that exits is restarted. After power_off() the board stays off, without a port, until the
+unit is restarted. Needs only Python 3.9. Must not interpret the bytes, except for Ctrl-C.
 """
 
 import ctypes
@@ -57,13 +57,13 @@ MOST_TO_HOST = 65536  # beyond that the oldest bytes are dropped
 MOST_TO_BOARD = 65536  # beyond that the host has to wait
 CTRL_C = b"\x03"
 RESTART_S = 0.2  # limits the restart rate of an interpreter that exits at once
-LOOKS_AFTER_S = (0.1, 0.5, 2.0)  # an interrupt may lock the interpreter up: see `locked_up`
+LOOKS_AFTER_S = (0.1, 0.5, 2.0)  # an interrupt can deadlock the interpreter; see `locked_up`
 PR_SET_PDEATHSIG = 1
-LFLAG, CC = 3, 6  # places in what termios.tcgetattr returns
+LFLAG, CC = 3, 6  # indexes into the result of termios.tcgetattr
 
 
 def terminal():
-    """(our end, the other end) of a terminal that passes every byte untouched."""
+    """Returns (master, slave) of a new pseudo-terminal in raw mode."""
     ours, theirs = os.openpty()
     tty.setraw(theirs)
     os.set_blocking(ours, False)
@@ -71,7 +71,7 @@ def terminal():
 
 
 def only_interrupts(file):
-    """Lets Ctrl-C alone mean something at this terminal, and keeps it from discarding bytes in flight."""
+    """Makes Ctrl-C the terminal's only special character, and keeps it from discarding bytes in flight."""
     attributes = termios.tcgetattr(file)
     attributes[LFLAG] = termios.ISIG | termios.NOFLSH
     for name in ("VQUIT", "VSUSP"):
@@ -91,7 +91,7 @@ def write_some(file, waiting):
 
 
 def locked_up(process):
-    """True if its only thread waits for a lock, as after an interrupt in the middle of an allocation."""
+    """True if the process's only thread waits for a lock, as happens after an interrupt during an allocation."""
     try:
         with open("/proc/%d/wchan" % process, encoding="utf-8") as file:
             return len(os.listdir("/proc/%d/task" % process)) == 1 and "futex" in file.read()
@@ -103,22 +103,22 @@ class Board:
     def __init__(self, folder, micropython):
         self.folder = folder
         self.micropython = micropython
-        self.port, self.port_end = terminal()  # its other end stays open, so that the port outlives its readers
-        self.console = None  # our end of the interpreter's terminal
+        self.port, self.port_end = terminal()  # port_end stays open, so that the port outlives its readers
+        self.console = None  # the master end of the interpreter's terminal
         self.process = self.pipe = None
         self.said = b""
         self.ready = False
         self.to_host = bytearray()
         self.to_board = bytearray()
-        self.looks = []  # when to see whether an interrupt has locked the interpreter up
+        self.looks = []  # the times at which to check whether an interrupt has deadlocked the interpreter
         self.started_s = 0.0
         self.cause = "reset"
         self.on = True
 
     def show_port(self):
-        """Links the port's name to a path of this process, so that a stale link never leads to another terminal.
+        """Links the port's name to a /proc path of this process, so that a stale link never leads to another terminal.
 
-        XDG_RUNTIME_DIR is empty after a boot, so there the name ends with the power too.
+        The link is in XDG_RUNTIME_DIR, which is empty after a boot, so it does not survive a power cut either.
         """
         running = os.path.join(os.environ["XDG_RUNTIME_DIR"], "brownout-board")
         if not os.path.isdir(running):
@@ -131,7 +131,7 @@ class Board:
         os.unlink(os.path.join(self.folder, "run", "console"))
 
     def start(self):
-        """Starts the interpreter at a new terminal."""
+        """Starts the interpreter on a new terminal."""
         self.console, end = terminal()
         only_interrupts(end)
         self.pipe, pipe_end = os.pipe()
@@ -140,7 +140,7 @@ class Board:
 
         def become_the_terminals():
             fcntl.ioctl(0, termios.TIOCSCTTY, 0)  # so that Ctrl-C becomes SIGINT
-            libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL)  # two interpreters must never have one journal
+            libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL)  # two interpreters must never share a journal
 
         self.process = subprocess.Popen(
             [self.micropython, "-i", "-c", BOOT, str(pipe_end), self.cause],
@@ -159,7 +159,7 @@ class Board:
         self.said, self.ready, self.cause = b"", False, "reset"
 
     def end(self):
-        """Kills the interpreter, and passes on what it said last."""
+        """Kills the interpreter, and forwards its remaining output."""
         self.process.kill()
         self.process.wait()
         while self.from_board():
@@ -171,7 +171,7 @@ class Board:
         self.looks = []
 
     def obey(self):
-        """Does what the firmware asks for by its pipe, which ends with it."""
+        """Handles the firmware's requests on the pipe, which closes when the interpreter exits."""
         try:
             data = os.read(self.pipe, PIECE)
         except BlockingIOError:
@@ -194,7 +194,7 @@ class Board:
     def from_board(self):
         try:
             data = os.read(self.console, PIECE)
-        except OSError:  # nothing there, or the interpreter's end is closed: its pipe says so too
+        except OSError:  # no data, or the interpreter has exited, which the pipe also shows
             return False
         self.to_host += data
         write_some(self.port, self.to_host)
@@ -210,7 +210,7 @@ class Board:
             self.forward(data)
 
     def forward(self, data):
-        """Sends to the interpreter, once it is ready: before, it would die of a Ctrl-C."""
+        """Sends data to the interpreter once it is ready. Before that, a Ctrl-C would kill it."""
         self.to_board += data
         if self.ready:
             if CTRL_C in data:
@@ -219,7 +219,7 @@ class Board:
             write_some(self.console, self.to_board)
 
     def look(self):
-        """Starts an interpreter that is due, or ends one that has locked itself up."""
+        """Starts the interpreter if that is due, or kills it if it has deadlocked."""
         now = time.monotonic()
         if self.process is None:
             if self.on and now >= self.started_s + RESTART_S:
@@ -250,13 +250,13 @@ class Board:
             if self.process is not None and self.console in writable:
                 write_some(self.console, self.to_board)
             if self.process is not None and self.console in readable and not self.from_board():
-                self.end()  # its terminal is closed at the other end
+                self.end()  # the interpreter has closed its terminal
             elif self.process is not None and self.pipe in readable:
                 self.obey()
 
 
 def replace_link(target, path):
-    """Makes a link of that name, or replaces it atomically."""
+    """Creates a symlink, or replaces an existing one atomically."""
     fresh = path + ".new"
     if os.path.lexists(fresh):
         os.unlink(fresh)

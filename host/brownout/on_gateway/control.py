@@ -1,9 +1,9 @@
 #!/usr/bin/env -S python3 -IS
-"""The gateway's one command: hands its arguments to the lab that it lies in and prints the answer, JSON on one line.
+"""The control command: passes its arguments to the lab it is installed in, and prints the answer, one line of JSON.
 
-Installed as <lab>/bin/labctl, and beside a gateway's links as bin/linkctl. `labctl help` lists the commands. Exit
-codes: 0 done, 1 refused, 2 no such command, 4 no lab. Must start fast, so it imports nothing that is written in Python,
-and must not know a single command itself.
+Installed as <lab>/bin/labctl, and as bin/linkctl in a gateway's links folder. `labctl help` lists the commands. Exit
+codes: 0 done, 1 refused, 2 no such command, 4 no lab. Must start fast, so it imports only built-in modules. Must not
+know any of the commands itself.
 """
 
 import sys
@@ -17,7 +17,7 @@ STARTED_BY = {"labctl": "brownout lab up", "linkctl": "systemctl --user start br
 def ask(arguments: list[str]) -> tuple[int, str]:
     connection = socket(AF_UNIX, SOCK_STREAM)
     try:
-        # From inside: a socket's address is at most 108 bytes long, a folder's may be longer.
+        # Uses a relative path, because a socket address is limited to 108 bytes and the folder's path may be longer.
         chdir((__file__.rpartition("/")[0] or ".") + "/..")
         connection.connect("control.sock")
     except OSError as error:

@@ -1,19 +1,19 @@
 #!/usr/bin/env -S python3 -IS
-"""Runs on a gateway: does something to links for a time, and undoes it by itself when nobody renews it.
+"""Runs on a gateway: changes links for a limited time, and undoes each change automatically unless it is renewed.
 
-    brownout-lease set LEASE_S rate=BYTES_PER_S line,DEVICE...    a thin line for what leaves the device: tc-tbf(8)
-    brownout-lease set LEASE_S delay=MS|loss=PERCENT line,DEVICE...    the same by tc-netem(8), where the kernel has it
-    brownout-lease set LEASE_S off air,DEVICE...           hostapd's access point there goes: all its stations
-    brownout-lease set LEASE_S off air,DEVICE,MAC...       one station is thrown out, and denied until it is over
-    brownout-lease renew LEASE_S WHAT...    so much longer; exit 3 where something stands no more
-    brownout-lease clear [WHAT...]          what was set here, by whomever; prints what stood
-    brownout-lease counts WHAT...           JSON: what stands -> what the kernel, or hostapd, says of it
-    brownout-lease netem                    JSON: whether the kernel has netem, and what tc said
+    brownout-lease set LEASE_S rate=BYTES_PER_S line,DEVICE...    limits the device's outgoing bandwidth: tc-tbf(8)
+    brownout-lease set LEASE_S delay=MS|loss=PERCENT line,DEVICE...    delay or loss by tc-netem(8), if available
+    brownout-lease set LEASE_S off air,DEVICE...           disables hostapd's access point, for all its stations
+    brownout-lease set LEASE_S off air,DEVICE,MAC...       disconnects one station, and denies it for the lease
+    brownout-lease renew LEASE_S WHAT...    extends the leases; exits with 3 if a change is no longer in effect
+    brownout-lease clear [WHAT...]          undoes changes, whoever made them; prints those that it undid
+    brownout-lease counts WHAT...           JSON: each change in effect -> what the kernel or hostapd reports
+    brownout-lease netem                    JSON: whether the kernel has netem, and tc's error output
 
-Nothing stands without an end (the dead man's switch): each thing has two guards, processes that outlive the session,
-undo it when its lease runs out, and replace each other where one is killed. What is left all the same, the next call
-undoes. Needs Python 3.9, tc or hostapd_cli, and the right to call them. Must not touch what has no lease, and must not
-know boards.
+Every change expires (a dead man's switch). Each has two guards: processes that outlive the session and undo the change
+when its lease runs out. If one is killed, the other replaces it. The next call undoes anything that is still left over.
+Needs Python 3.9, tc or hostapd_cli, and permission to run them. Must not touch anything that has no lease, and must not
+know about boards.
 """
 
 import contextlib
@@ -31,23 +31,23 @@ DEVICE = "[A-Za-z0-9_][A-Za-z0-9_.@:-]{0,14}"
 STATION = "[0-9a-f]{2}(?::[0-9a-f]{2}){5}"
 WHAT = re.compile("(line|air),(%s)(?:,(%s))?" % (DEVICE, STATION), re.ASCII)
 LONGEST_LEASE_S = 3600.0
-QUEUE = "500ms"  # what waits longer than this is dropped, as a router would
-LEAST_BURST = 4096  # bytes: two packets, or the bucket never fills for one
+QUEUE = "500ms"  # packets queued for longer are dropped, as in a router
+LEAST_BURST = 4096  # bytes: two packets; a smaller bucket might never hold enough tokens for one
 BURST_S = 0.02
 NOT_STANDING = 3
-OVERDUE_S = 1.0  # a lease that ended so long ago has lost its guards
-AGAIN_S = 1.0  # a guard that could not undo its thing tries again, for so many times
+OVERDUE_S = 1.0  # a lease that expired this long ago has lost its guards
+AGAIN_S = 1.0  # a guard that fails to undo its change retries at this interval, up to TRIES times
 TRIES = 300
-KERNELS = "0:"  # handle of each discipline that a device has without anybody's doing
-NO_NETEM = ("kind is unknown", "No such file or directory")  # how tc says so, since and before Linux 4.17
+KERNELS = "0:"  # the handle of the kernel's default queueing disciplines
+NO_NETEM = ("kind is unknown", "No such file or directory")  # tc's messages since and before Linux 4.17
 
 
 class Failed(Exception):
-    """What a tool or a user did wrong, for people."""
+    """A tool failed, or the arguments are wrong. The message is shown to the user."""
 
 
 def call(*words):
-    """(exit code, output, complaint) of a tool; those of an administrator are not on everybody's path."""
+    """Runs a tool and returns (exit code, stdout, stderr). Adds the sbin folders, which not every user has on PATH."""
     environment = dict(os.environ, PATH=os.environ.get("PATH", "/usr/bin:/bin") + ":/usr/sbin:/sbin")
     try:
         done = subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, env=environment, timeout=15)
@@ -57,7 +57,7 @@ def call(*words):
 
 
 class Line:
-    """What leaves a network device."""
+    """The outgoing traffic of a network device."""
 
     kept = ""
 
@@ -82,29 +82,29 @@ class Line:
             raise Failed(said + (': this kernel has no netem; say %s = "proxy" in [links]' % name if lacks else ""))
 
     def root(self):
-        """What the kernel says of the discipline that all packets go through."""
+        """Returns the kernel's description of the device's root queueing discipline."""
         code, shown, _ = call("tc", "-s", "-j", "qdisc", "show", "dev", self.device)
         return next((entry for entry in json.loads(shown or "[]") if entry.get("root")), {}) if not code else {}
 
     def taken(self):
-        """Why nothing can be set: `tc qdisc replace` takes away for good what an owner has set."""
+        """Returns why the device is off limits, or "". `tc qdisc replace` would destroy an owner's discipline."""
         root = self.root()
         if root.get("handle", KERNELS) == KERNELS:
             return ""
         return 'its owner has given it the discipline %s; say "proxy" in [links] instead of tc' % root.get("kind")
 
     def keep(self):
-        """A device without an owner's discipline gets the kernel's back by itself."""
+        """Saves nothing, because the kernel restores its default discipline automatically."""
 
     def look(self):
-        """What the kernel says of our discipline there; None where there is none."""
+        """Returns the counters of the device's tbf or netem discipline, or None if it has neither."""
         root = self.root()
         if root.get("kind") not in ("tbf", "netem"):
             return None
         return {key: root.get(key, 0) for key in ("packets", "bytes", "overlimits", "drops")}
 
     def undo(self):
-        """Removes what was set. A device that has gone took it along."""
+        """Removes the discipline. If the device has disappeared, so has the discipline."""
         if self.look() is not None:
             code, _, said = call("tc", "qdisc", "del", "dev", self.device, "root")
             if code and self.look() is not None:
@@ -112,10 +112,10 @@ class Line:
 
 
 class Air:
-    """An access point of hostapd's, or one of its stations. hostapd_cli's exit code is 0 whatever it was answered.
+    """A hostapd access point, or one of its stations. hostapd_cli exits with 0 whatever hostapd answers.
 
-    hostapd asks its list of accepted stations before that of denied ones, so a station has to leave the first. `kept`
-    is how it stood there, VLAN_ID=0 for example, and outlives this process in the lease.
+    hostapd checks its accept list before its deny list, so a station has to be removed from the accept list too. `kept`
+    is the station's former entry there, such as VLAN_ID=0. It is stored in the lease, to outlive this process.
     """
 
     kept = ""
@@ -153,7 +153,7 @@ class Air:
             self.tell("disable")
 
     def listed(self, name):
-        """How the station stands in that list; empty where it does not."""
+        """Returns the station's entry in that access list, or an empty string if it is not listed."""
         return dict(re.findall("^(%s) (\\S*)$" % STATION, self.ask(name, "SHOW"), re.MULTILINE)).get(self.station, "")
 
     def taken(self):
@@ -197,12 +197,12 @@ def folder():
 
 
 def ending():
-    """The end of lease files' names, by network namespace: another one may have a device of the same name."""
+    """Returns the suffix of lease files. It names the network namespace, since device names can recur in others."""
     return "@%d.lease" % os.stat("/proc/self/ns/net").st_ino
 
 
 def leases():
-    """The names of all that has, or had, a lease here."""
+    """Returns the names of all targets that have, or had, a lease in this network namespace."""
     return sorted(name[: -len(ending())] for name in os.listdir(folder()) if name.endswith(ending()))
 
 
@@ -211,7 +211,7 @@ def now_s():
 
 
 class Lease:
-    """The lease file of one thing, locked: `token deadline`, what the thing keeps, if anything, or nothing at all."""
+    """A target's locked lease file. It holds `token deadline` and the target's `kept`, or is empty without a lease."""
 
     def __init__(self, what):
         self.thing = thing(what)
@@ -239,7 +239,7 @@ class Lease:
 
 
 def put(lease_s, how, what):
-    """Sets a thing. Its guard starts first, so that a call that is killed half-way leaves nothing for good."""
+    """Applies a change. Its guard starts first, so that a call killed half-way leaves nothing permanent behind."""
     with Lease(what) as lease:
         token, was = os.urandom(8).hex(), lease.token
         if not was:
@@ -270,7 +270,7 @@ def guard(what, token):
     nothing = os.open(os.devnull, os.O_RDWR)
     for stream in (0, 1, 2):
         os.dup2(nothing, stream)
-    os.closerange(3, 256)  # the lease's lock is its parent's
+    os.closerange(3, 256)  # drops the inherited lock on the lease, which belongs to the parent
     os.chdir("/")
     try:
         watch(what, token)
@@ -279,7 +279,7 @@ def guard(what, token):
 
 
 def watch(what, token):
-    """Undo the thing when its time is out, unless another lease has taken over; have a second guard until then."""
+    """Undoes the change when its lease expires, unless a newer lease replaced it. Keeps a second guard alive."""
     peer, failures = None, 0
     while failures < TRIES:
         with Lease(what) as lease:
@@ -290,18 +290,18 @@ def watch(what, token):
                 try:
                     lease.end()
                     return
-                except Failed:  # there is nobody to tell; hostapd may be restarting
+                except Failed:  # a guard has nowhere to report this; hostapd may be restarting
                     failures += 1
                     left_s = AGAIN_S
         if peer is None:
             peer = second()
-        if select.select([peer], [], [], left_s)[0]:  # readable only at its end: the peer was killed, or is done
+        if select.select([peer], [], [], left_s)[0]:  # readable only when the peer has exited or was killed
             peer.close()
             peer = None
 
 
 def second():
-    """Forks another guard that goes on from here; each end of the pair tells when the other dies."""
+    """Forks a second guard that continues from here. Each guard's socket closes when the other guard dies."""
     mine, its = socket.socketpair()
     child = os.fork()
     if child:
@@ -315,16 +315,16 @@ def second():
 
 
 def sweep():
-    """Undo what has outlived its lease: its guards were killed together."""
+    """Undoes changes that have outlived their leases, which happens if both guards are killed together."""
     for what in leases():
         with Lease(what) as lease:
             if lease.token and lease.until_s < now_s() - OVERDUE_S:
-                with contextlib.suppress(Failed):  # a command about this thing will report it
+                with contextlib.suppress(Failed):  # a command for this target will report the failure
                     lease.end()
 
 
 def each(do, names):
-    """Calls `do` for each, and returns the results. Failures are raised together at the end."""
+    """Calls `do` for each name, and returns the results. Failures are raised together at the end."""
     given, failures = [], []
     for what in names:
         try:
@@ -354,7 +354,7 @@ def clear(what):
 
 
 def netem():
-    """Tells whether the kernel has netem, by a try in a network namespace that ends with the command."""
+    """Tests whether the kernel has netem, by trying it in a temporary network namespace."""
     options = "-n" if os.geteuid() == 0 else "-rn"
     code, _, said = call("unshare", options, "tc", "qdisc", "add", "dev", "lo", "root", "netem", "delay", "1ms")
     lacks = any(word in said for word in NO_NETEM) and "unshare:" not in said

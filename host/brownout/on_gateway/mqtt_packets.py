@@ -1,7 +1,7 @@
-"""MQTT 3.1.1 packets as bytes: cut a stream into whole packets, take a PUBLISH apart, build what a small client sends.
+"""Parses and builds MQTT 3.1.1 packets: splits a stream into packets, parses a PUBLISH, and builds a client's packets.
 
-Shared by the bridge of serial boards and by the virtual lab's proxy. Must not do any input or output, and must not
-believe a length before checking it: the bytes may come from anywhere.
+Shared by the bridge for serial boards and the link proxy. Must not do any I/O, and must not trust a length before
+checking it, because the bytes may come from anywhere.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 CONNECT, CONNACK, PUBLISH, PUBACK, PUBREC = 1, 2, 3, 4, 5
 SUBSCRIBE, SUBACK, PINGREQ, DISCONNECT = 8, 9, 12, 14
-MAX_PACKET = 256 * 1024  # bytes; ours stay below 5 KB, and a stream that announces more is not ours
+MAX_PACKET = 256 * 1024  # bytes; Brownout's own packets stay below 5 KB
 PROTOCOL_LEVEL = 4  # 3.1.1; version 5 puts properties before the payload and is refused
 
 
@@ -28,7 +28,7 @@ class Publish(NamedTuple):
 
 
 def packet_end(data: bytes, start: int) -> tuple[int, int]:
-    """(offset of the body, offset behind the packet) of the packet at `start`; the latter is 0 until it is whole."""
+    """Returns (offset of the body, end offset) of the packet at `start`. The end is 0 until the packet is complete."""
     available = len(data)
     if start < available and not 1 <= data[start] >> 4 <= 14:
         raise PacketError(f"packet type {data[start] >> 4}")
@@ -48,13 +48,13 @@ def packet_end(data: bytes, start: int) -> tuple[int, int]:
 
 
 class PacketStream:
-    """Cuts a stream of bytes, in whatever chunks it comes, into whole packets."""
+    """Splits a byte stream, received in arbitrary chunks, into whole packets."""
 
     def __init__(self) -> None:
         self._rest = b""
 
     def feed(self, data: bytes) -> list[tuple[bytes, int]]:
-        """The packets that are complete now, each as (packet, offset of its body). PacketError on anything else."""
+        """Returns (packet, offset of its body) for each newly completed packet. Raises PacketError on invalid data."""
         if self._rest:
             data = self._rest + data
         packets: list[tuple[bytes, int]] = []
@@ -69,7 +69,7 @@ class PacketStream:
 
 
 def parse_publish(packet: bytes, body: int) -> Publish:
-    """Take a whole PUBLISH apart; `body` is the offset of its body."""
+    """Parses a complete PUBLISH. `body` is the offset of its body."""
     qos = packet[0] >> 1 & 3
     if qos == 3:
         raise PacketError("QoS 3")
@@ -86,7 +86,7 @@ def parse_publish(packet: bytes, body: int) -> Publish:
 
 
 def credentials(packet: bytes, body: int) -> tuple[str, str]:
-    """(user, password) of a whole CONNECT; empty where it names none. `body` is the offset of its body."""
+    """Returns (user, password) of a complete CONNECT, each empty if absent. `body` is the offset of its body."""
     flags, at = packet[body + 7], body + 10
     fields = [True, flags & 4, flags & 4, flags & 128, flags & 64]  # client, will's topic and message, user, password
     texts = []
@@ -101,11 +101,11 @@ def credentials(packet: bytes, body: int) -> tuple[str, str]:
 
 def client_id(packet: bytes, body: int) -> str:
     """The client identifier of a whole CONNECT of MQTT 3.1, 3.1.1 or 5; empty if the packet is something else."""
-    at = body + 2 + int.from_bytes(packet[body : body + 2], "big")  # behind the protocol's name
+    at = body + 2 + int.from_bytes(packet[body : body + 2], "big")  # after the protocol name
     if packet[0] >> 4 != CONNECT or at + 6 > len(packet):
         return ""
     has_properties, at = packet[at] == 5, at + 4
-    if has_properties:  # their length is written as that of a packet is
+    if has_properties:  # their length is encoded like a packet's
         end = packet_end(packet[:1] + packet[at:], 0)[1]
         at = at + end - 1 if end else len(packet)
     return packet[at + 2 : at + 2 + int.from_bytes(packet[at : at + 2], "big")].decode(errors="replace")

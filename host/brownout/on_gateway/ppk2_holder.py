@@ -1,13 +1,13 @@
 """Keeps the port of a Nordic Power Profiler Kit II open, so that its board keeps its power between two commands.
 
-    python3 ppk2_holder.py PORT            leaves a process behind that holds the kit, unless there is one already
+    python3 ppk2_holder.py PORT            starts a background process that holds the port, unless one is running
 
-The kit switches its output off half a second after its port closes. So a process stays, and takes commands by a socket
-in ~/.brownout, each a line, which it answers by a line of JSON:
+The kit switches its output off half a second after its port closes. A background process therefore keeps it open, and
+accepts one-line commands on a socket in ~/.brownout. It answers each with a line of JSON:
 
     on MILLIVOLTS    set MILLIVOLTS    off    state    measure    samples
 
-It ends a minute after `off`. Runs on gateways, with their Python 3.9 and ppk2-api; must not import anything of ours.
+It exits a minute after `off`. Runs on gateways, with Python 3.9 and ppk2-api; must not import anything from Brownout.
 """
 
 from __future__ import annotations
@@ -22,26 +22,26 @@ import sys
 import time
 from typing import Any
 
-STRIDE = 47  # one sample in so many is taken: all 100,000 a second would keep a Raspberry Pi busy
-NEIGHBOURS = 3  # samples before it that matter to one, just after a change of range
-RANGE_AT = 14  # bit of a sample from which on it has its range
-MEAN_S = 0.02  # over which samples are averaged
-MOST_MEANS = 3000  # that wait for somebody to ask
-STAYS_S = 60.0  # without power
-TRIES = 5  # of asking it
-ENDS_WITHIN_S = 1.0  # its stream
-QUIET_S = 0.05  # without a byte: a stream that was stopped has ended
-ASKS_WITHIN_S = 5.0  # whoever has connected; on a busy machine that takes a while
+STRIDE = 47  # only every 47th sample is used: all 100,000 per second would keep a Raspberry Pi busy
+NEIGHBOURS = 3  # preceding samples that affect a sample just after a change of range
+RANGE_AT = 14  # the lowest bit of a sample's range field
+MEAN_S = 0.02  # the period over which samples are averaged
+MOST_MEANS = 3000  # averages that are kept until they are fetched
+STAYS_S = 60.0  # how long the process lives on with the output off
+TRIES = 5  # attempts to read the kit's settings
+ENDS_WITHIN_S = 1.0  # how long to wait for the kit to stop streaming
+QUIET_S = 0.05  # the stream has ended after this long without a byte
+ASKS_WITHIN_S = 5.0  # how long a client may take to send its command, which is slow on a busy machine
 
 
 class Kit:
-    """The kit at a port, as the supply of its board. Raises OSError where it is gone."""
+    """The kit at a port, used as a board's power supply. Raises OSError if the kit is gone."""
 
     def __init__(self, port: str) -> None:
         from ppk2_api.ppk2_api import PPK2_API
 
         self.api = PPK2_API(port, timeout=1, write_timeout=1, exclusive=True)
-        self.api.modifiers["VDD"] = None  # ppk2-api keeps what the kit says of the keys that stand here
+        self.api.modifiers["VDD"] = None  # ppk2-api stores the kit's values only for keys that are already in this dict
         self.on = False
         self.ends = time.monotonic() + STAYS_S
         self.means: collections.deque[tuple[float, int, float]] = collections.deque(maxlen=MOST_MEANS)  # when, mV, uA
@@ -51,9 +51,9 @@ class Kit:
         self.api.use_source_meter()
 
     def millivolts(self) -> int:
-        """What the kit itself says that it is set to. It tells only while it does not stream."""
+        """Returns the voltage setting that the kit reports. Stops the stream, since the kit answers only then."""
         for _ in range(TRIES):
-            self.api.stop_measuring()  # somebody who was killed may have left it streaming
+            self.api.stop_measuring()  # a killed process may have left it streaming
             until_s = time.monotonic() + ENDS_WITHIN_S
             while select.select([self.api.ser.fileno()], [], [], QUIET_S)[0] and time.monotonic() < until_s:
                 self.api.get_data()
@@ -64,7 +64,7 @@ class Kit:
         raise OSError("it does not say how it is calibrated; is this the first of its two ports?")
 
     def take(self) -> None:
-        """Read what has come, and average it."""
+        """Reads the available samples, and averages them."""
         data = self._rest + self.api.get_data()
         samples = memoryview(data[: len(data) // 4 * 4]).cast("I")
         while self._skip < len(samples):
@@ -79,27 +79,27 @@ class Kit:
             self._sum, self._count, self._began = 0.0, 0, now
 
     def _add(self, samples: memoryview) -> None:
-        """Add the last of these, which came one after the other.
+        """Adds the last of these consecutive samples to the average.
 
-        ppk2-api smooths what follows a change of range with what came before. That has to be what came just before, or
-        a short burst counts as little as the sleep around it.
+        After a change of range, ppk2-api smooths samples with the preceding ones. It must be given the immediately
+        preceding ones, or a short burst would be smoothed down to the sleep current around it.
         """
         if len({sample >> RANGE_AT & 7 for sample in samples}) == 1:
             samples = samples[-1:]  # nothing to smooth
         self.api.prev_range = self.api.rolling_avg = self.api.rolling_avg4 = None
         self.api.after_spike = 0
         currents = self.api.get_samples(samples.tobytes())
-        currents = currents[0] if isinstance(currents, tuple) else currents  # beside the digital inputs
+        currents = currents[0] if isinstance(currents, tuple) else currents  # a tuple also holds the digital inputs
         if currents:
             self._sum += currents[-1]
             self._count += 1
 
     def do(self, action: str, *words: str) -> dict[str, Any]:
-        """Carry out one command; what it answers."""
+        """Executes one command, and returns its answer."""
         if action in ("on", "set"):
             self.api.set_source_voltage(int(words[0]))
         if action in ("on", "off"):
-            self.means.append((time.monotonic(), 0, 0.0))  # nothing flows up to here, or from here on
+            self.means.append((time.monotonic(), 0, 0.0))  # no current flows before `on` or after `off`
             self.api.toggle_DUT_power(action.upper())
             self.on = action == "on"
             self.ends = time.monotonic() + STAYS_S
@@ -146,7 +146,7 @@ def _answer(kit: Kit, words: list[str]) -> dict[str, Any]:
 
 
 def hold(port: str, told: int) -> None:
-    """Become the process that stays. told: a pipe that gets what went wrong, and ends when the kit can be asked."""
+    """Becomes the background process. told: a pipe that receives any error, and is closed once the kit is ready."""
     os.setsid()
     nowhere = os.open(os.devnull, os.O_RDWR)
     for stream in (0, 1, 2):
@@ -172,7 +172,7 @@ def hold(port: str, told: int) -> None:
 
 
 def main(port: str) -> str:
-    """What went wrong; empty where the kit can be asked."""
+    """Starts the background process if necessary. Returns an error message, or an empty string on success."""
     with socket.socket(socket.AF_UNIX) as probe:
         if probe.connect_ex(place(port)) == 0:
             return ""
@@ -182,7 +182,7 @@ def main(port: str) -> str:
             os.close(reading)
             hold(port, writing)
         finally:
-            os._exit(0)  # ppk2-api would restart the kit where Python ends in order
+            os._exit(0)  # on a normal exit, ppk2-api would restart the kit
     os.close(writing)
     with os.fdopen(reading, encoding="utf-8") as told:
         return told.read()

@@ -1,17 +1,17 @@
 #!/usr/bin/env -S python3 -IS
 """Runs on a gateway: carries the bytes of its boards' serial ports over one SSH session, and watches ports come and go.
 
-    brownout-serial carry PORT...        frames on standard input and output until that ends
-    brownout-serial look PORT            whether it is there, or carried
-    brownout-serial reset PORT           pull EN by RTS, with IO0 high by DTR, as esptool does
+    brownout-serial carry PORT...        relays frames on standard input and output, until input ends
+    brownout-serial look PORT            checks that the port is open or can be opened
+    brownout-serial reset PORT           pulls EN low by RTS, with IO0 high by DTR, as esptool does
 
-A PORT is a device's path, or rfc2217://HOST:PORT of a server that this gateway reaches (ser2net, esp_rfc2217_server): a
-board behind it is carried as one at a cable. A reset goes through whoever holds the port.
+A PORT is a device path, or rfc2217://HOST:PORT for a server that this gateway can reach (ser2net, esp_rfc2217_server);
+both are carried in the same way. A reset goes through the process that holds the port.
 
-A frame is `port number, kind, length` (one byte, one byte, two bytes, big end first) and its data. To the host: 0 data,
-1 the port is open, 2 it has gone. From the host: 0 data, 1 DTR and RTS (two bytes), 2 a break. A port is held for this
-program alone, opened again when it comes back under its path, and let go of when the session ends. Needs Python 3.9 and
-nothing else. Must not look into the bytes.
+A frame is `port number, kind, length` (one byte, one byte, two bytes, big-endian), followed by the data. Kinds to the
+host: 0 data, 1 port opened, 2 port gone. From the host: 0 data, 1 DTR and RTS (two bytes), 2 break. Each port is held
+exclusively, reopened when its path reappears, and released when the session ends. Needs only Python 3.9. Must not
+interpret the bytes.
 """
 
 import contextlib
@@ -31,7 +31,7 @@ DATA, OPEN, GONE = 0, 1, 2
 LINES, BREAK = 1, 2
 LOOK_EVERY_S = 0.04
 PIECE = 32768
-MOST_WAITING = 2 * 1024 * 1024  # towards a board that does not read; what comes beyond is lost
+MOST_WAITING = 2 * 1024 * 1024  # bytes buffered for a board that is not reading; the oldest are dropped
 SPEED, BAUD = termios.B115200, 115200
 RESET_S = 0.1
 NETWORK = "rfc2217://"
@@ -48,7 +48,7 @@ BREAK_S = 0.25
 NO_RESET = "its chip has a USB port of its own, without a reset behind DTR and RTS: wire its RUN or EN pin"
 
 
-# Makers of chips with USB (Raspberry Pi, Espressif) -> their devices that reset a chip by RTS all the same.
+# USB vendor ids of chips with native USB (Raspberry Pi, Espressif) -> the product ids that RTS can still reset.
 CHIPS = {"2e8a": (), "303a": ("1001", "1002")}
 
 
@@ -63,7 +63,7 @@ class Port:
         self.waiting = bytearray()
 
     def look(self):
-        """Open it, or let it go; OPEN or GONE where that changed, None where it did not."""
+        """Opens the port if it has appeared, or closes it if it is gone. Returns OPEN, GONE, or None if unchanged."""
         if self.file is not None:
             if os.path.exists(self.path):
                 return None
@@ -73,8 +73,8 @@ class Port:
         except OSError:
             return None
         try:
-            # All of it, whatever somebody else left set: eight bits, no parity, one stop bit, no flow control. Without
-            # HUPCL, since a board must not be reset because somebody closes its port.
+            # Overrides all earlier settings: eight bits, no parity, one stop bit, no flow control. HUPCL is off,
+            # because closing the port must not reset the board.
             bits = termios.CS8 | termios.CREAD | termios.CLOCAL
             characters = termios.tcgetattr(file)[6]
             characters[termios.VMIN], characters[termios.VTIME] = 1, 0
@@ -98,7 +98,7 @@ class Port:
         return GONE
 
     def read(self):
-        """Reads what has come; None if the port has gone."""
+        """Returns the available bytes, or None if the port is gone."""
         try:
             return os.read(self.file, PIECE) or None
         except BlockingIOError:
@@ -123,7 +123,7 @@ class Port:
         except OSError as error:
             if error.errno not in (errno.EIO, errno.ENXIO, errno.ENODEV):
                 raise
-            self.waiting.clear()  # it has gone; the next look says so
+            self.waiting.clear()  # the device is gone, which the next `look` reports
 
     def set_lines(self, dtr, rts):
         for wanted, bit in ((dtr, termios.TIOCM_DTR), (rts, termios.TIOCM_RTS)):
@@ -134,7 +134,7 @@ class Port:
         termios.tcsendbreak(self.file, 0)
 
     def is_the_chip(self):
-        """True if the chip itself is the USB device (Pico, ESP32-S3), not a UART whose RTS leads to its reset."""
+        """True if the chip itself is the USB device (Pico, ESP32-S3), instead of a UART with RTS wired to reset."""
         vendor, product, maker = (self.says(name) for name in ("idVendor", "idProduct", "manufacturer"))
         return maker == "MicroPython" or (vendor in CHIPS and product not in CHIPS[vendor])
 
@@ -149,7 +149,7 @@ class Port:
 
 
 class NetworkPort(Port):
-    """A port behind an RFC 2217 server. Open when the server has agreed to be one; a lost connection is a port gone."""
+    """A port on an RFC 2217 server. It is open once the server agrees to COM_PORT, and gone if the connection drops."""
 
     def __init__(self, path):
         super().__init__(path)
@@ -163,9 +163,9 @@ class NetworkPort(Port):
 
     def clear(self):
         self.agreed = self.told = False
-        self.command = None  # bytes of a telnet command that has not ended
-        self.escaped = False  # in a subnegotiation: whether an IAC came before
-        self.answered = set()  # (verb, option) that have been said, so that no two sides go on answering each other
+        self.command = None  # the bytes of an incomplete telnet command
+        self.escaped = False  # in a subnegotiation: whether the previous byte was IAC
+        self.answered = set()  # (verb, option) pairs already sent, to prevent negotiation loops
 
     def look(self):
         now = time.monotonic()
@@ -218,7 +218,7 @@ class NetworkPort(Port):
         return data if not data else self.take(data)
 
     def take(self, data):
-        """Takes telnet commands out of what the server sent, and answers them. Returns the board's bytes."""
+        """Removes telnet commands from the server's data, and answers them. Returns the board's bytes."""
         said = bytearray()
         for byte in data:
             if self.command is None:
@@ -228,7 +228,7 @@ class NetworkPort(Port):
                     said.append(byte)
                 continue
             if self.command[:1] == bytes((SB,)):
-                if self.escaped and byte != IAC:  # SE: the server's notes, and its echo of what was set, say nothing
+                if self.escaped and byte != IAC:  # SE; the server's notifications and confirmations are ignored
                     self.command = None
                 self.escaped = byte == IAC and not self.escaped
                 continue
@@ -282,14 +282,14 @@ def door_of(path):
 
 
 class Door:
-    """Takes requests of `brownout-serial reset` while the port is carried. The kernel says whose they are."""
+    """Accepts `brownout-serial reset` requests while the port is carried. SO_PEERCRED identifies the caller."""
 
     def __init__(self, port):
         self.port = port
         self.listener = None
 
     def look(self):
-        """Listens, as soon as no other session has the name."""
+        """Starts listening, as soon as no other session holds the socket's name."""
         if self.listener is None:
             listener = socket.socket(socket.AF_UNIX)
             try:
@@ -324,7 +324,7 @@ def not_open(port):
 
 
 def pull(port):
-    """Resets a board whose port is open. Returns what is wrong, or nothing."""
+    """Resets a board whose port is open. Returns an error message, or empty bytes on success."""
     if not_open(port):
         return not_open(port)
     if port.is_the_chip():
@@ -418,7 +418,7 @@ class Carrier:
 
 
 def ask(word, path):
-    """Asks the session that carries the port; without one, does it here."""
+    """Sends a request to the session that carries the port, or handles it here if there is none."""
     with socket.socket(socket.AF_UNIX) as holder:
         holder.settimeout(AGREED_WITHIN_S)
         try:
@@ -440,7 +440,7 @@ def alone(word, port):
             return b"it cannot be opened"
         hear_out(port, LOOK_EVERY_S)
     wrong = pull(port) if word == b"reset" else b""
-    hear_out(port, RESET_S)  # reads a server's answers: closing too early may lose our last commands
+    hear_out(port, RESET_S)  # reads a server's answers, since closing too early may lose the last commands
     port.lose()
     return wrong or b"done"
 

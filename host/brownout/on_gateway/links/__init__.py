@@ -1,1 +1,1 @@
-"""The links' proxy, for gateways and for the virtual lab: Python 3.9 and its own library, nothing else."""
+"""The link proxy, for gateways and the virtual lab. Needs only Python 3.9 and its standard library."""

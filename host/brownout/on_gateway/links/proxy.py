@@ -1,10 +1,10 @@
-"""The links of boards that share a broker: one MQTT-parsing proxy, with a listener of its own for each board.
+"""An MQTT-aware proxy that applies link faults between boards that share a broker. Each board has its own listener.
 
-It acts on whole PUBLISH packets and lets everything else pass. A message between boards is judged once, on its way
-down to the receiver, by the sender that its topic names: so group topics can be cut pair by pair, and one way. What
-a board says to the host (re, ev, up) is judged on its way up, what the host says to it (cmd) on its way down.
+It acts on whole PUBLISH packets and lets everything else pass. A message between boards is judged once, on its way down
+to the receiver, and its topic identifies the sender. Group topics can therefore be cut per pair and in one direction.
+Messages from a board to the host (re, ev, up) are judged on the way up, and those from the host (cmd) on the way down.
 
-Must not invent or reorder messages of a pair, and must not know why a rule stands. What QoS 1 needs:
+Must not invent or reorder a pair's messages, and must not know why a rule was set. At QoS 1, if a message is:
 - dropped on the way up: no PUBACK comes, so the board keeps the message and sends it again;
 - dropped or held on the way down: the proxy acknowledges it to the broker itself, because the broker would otherwise
   fill its window of unacknowledged messages and stop serving the board; a held one is then delivered at QoS 0.
@@ -25,8 +25,8 @@ from .rules import HOST, Row, RuleBook
 from .session import MAX_HELD, Message, Session, Side
 
 LOOPBACK = "127.0.0.1"
-STRANGER = ""  # who connects to a port that boards share, and is none of them
-MOST_ATTEMPTS = 100_000  # to connect, that are remembered until somebody asks
+STRANGER = ""  # the board name for an unknown client on a shared port
+MOST_ATTEMPTS = 100_000  # connection attempts that are remembered until `attempts` is called
 
 
 class Held(NamedTuple):
@@ -37,7 +37,7 @@ class Held(NamedTuple):
 
 
 class Proxy:
-    """All links of one bed. Everything but `start` and `stop` is synchronous and belongs to the event loop's thread."""
+    """All links of one bed. Except for `start` and `stop`, methods are synchronous and run in the loop's thread."""
 
     def __init__(
         self,
@@ -55,14 +55,15 @@ class Proxy:
         foreign: bool = False,
         addresses: Mapping[str, str] | None = None,
     ) -> None:
-        """messages: kind -> its row, of all that rules may name. listen: the address for boards, or board -> address.
-        tls: for boards; the broker is reached without. passwords: board -> password; other boards need none.
+        """Sets up the proxy, without listening yet.
 
-        foreign: boards' firmware is not ours: all that it says goes to the host and comes from there; see stream.py.
-        addresses: address or MQTT client identifier -> board, for boards that share a port, perhaps with strangers.
-
-        routes: board -> site -> that broker's address, if there are several, the board's own first. Each has a port of
-        its own, `route_ports`.
+        messages: kind -> row, for every kind that rules may name.
+        listen: the address to listen on, or board -> address.
+        passwords: board -> password. Boards that are not listed need none.
+        tls: for connections from boards. The connection to the broker is unencrypted.
+        routes: with several brokers, board -> site -> address, own site first. Each gets a port in `route_ports`.
+        foreign: the boards run third-party firmware, so all their traffic counts as to or from the host; see stream.py.
+        addresses: address or MQTT client identifier -> board, to identify boards on a shared port.
         """
         self._passwords = dict(passwords or {})
         self._tls = tls
@@ -77,7 +78,7 @@ class Proxy:
         self.ports: dict[str, int] = {}
         self.route_ports: dict[str, dict[str, int]] = {board: {} for board in self.boards}
         self._routes = dict(routes or {})
-        self._parted: set[tuple[str, str]] = set()  # (board, site) whose link has died
+        self._parted: set[tuple[str, str]] = set()  # (board, site) pairs whose link is cut
         self._servers: list[asyncio.Server] = []
         self._sessions: dict[str, list[Session]] = {board: [] for board in (*self.boards, STRANGER)}
         self._held: deque[Held] = deque()
@@ -85,12 +86,12 @@ class Proxy:
         self._pairs: dict[tuple[str, bool, bytes], tuple[str, str] | None] = {}
 
     async def start(self, ports: Mapping[str, int] | None = None) -> dict[str, int]:
-        """Listen, on `ports` where given and on free ones else; return board -> port."""
+        """Starts listening, on `ports` if given and otherwise on free ports. Returns board -> port."""
         loop = asyncio.get_running_loop()
         fixed = {board: port for board, port in (ports or {}).items() if port}
         known = {*self._addresses.values()}
         shared = [board for board, port in fixed.items() if board in known or [*fixed.values()].count(port) > 1]
-        for port in {fixed[board] for board in shared}:  # who connects there is told by address or client identifier
+        for port in {fixed[board] for board in shared}:  # clients are identified by address or client identifier
             await self._share([board for board in shared if fixed[board] == port], port)
         for board in [board for board in self.boards if board not in shared]:
             routes: list[tuple[str, tuple[str, int] | None]] = list(self._routes.get(board, {}).items())
@@ -106,7 +107,7 @@ class Proxy:
         return dict(self.ports)
 
     async def _share(self, boards: list[str], port: int) -> None:
-        """Listens at one port for several boards, as for firmware that knows one address of its broker."""
+        """Listens on one port for several boards, as needed for firmware with a fixed broker address."""
         loop = asyncio.get_running_loop()
         accept = partial(self._accept, STRANGER, "", None)
         server = await loop.create_server(accept, self._hosts(boards[0], port), port, backlog=128, ssl=self._tls)
@@ -115,19 +116,19 @@ class Proxy:
             self.ports[board] = self.route_ports[board][""] = port
 
     def _hosts(self, board: str, port: int) -> list[str]:
-        """Where to listen. The port of other people's firmware is on loopback too, for the owner's own tools."""
+        """Returns the addresses to listen on. With third-party firmware these include loopback, for local tools."""
         host = self._listen[board]
         return [host, LOOPBACK] if self.foreign and port and host not in (LOOPBACK, "0.0.0.0") else [host]
 
     def whose(self, address_or_client: str) -> str:
-        """The board with that address or client identifier; STRANGER for any other, whose messages nobody touches."""
+        """Returns the board with this address or client identifier, or STRANGER, whose messages pass untouched."""
         return self._addresses.get(address_or_client, STRANGER)
 
     def _accept(self, board: str, site: str, upstream: tuple[str, int] | None) -> Side:
         return Session(self, board, site, upstream).up_side
 
     async def stop(self) -> None:
-        """Stop listening and reset every connection."""
+        """Stops listening and resets every connection."""
         for server in self._servers:
             server.close()
         for session in self._all_sessions():
@@ -146,17 +147,17 @@ class Proxy:
         return wanted is None or (user == board and hmac.compare_digest(wanted.encode(), password.encode()))
 
     def connected(self) -> dict[str, bool]:
-        """board -> whether the broker has accepted a connection of it that stands."""
+        """Returns board -> whether it has an open connection that the broker has accepted."""
         return {board: any(session.established for session in self._sessions[board]) for board in self.boards}
 
     def attempts(self) -> list[tuple[str, int]]:
-        """(board, how many ms ago) of each connection that a board has begun since the last call."""
+        """Returns (board, milliseconds ago) for each connection attempt since the last call."""
         now_s, found = time.monotonic(), list(self._attempts)
         self._attempts.clear()
         return [(board, round(1000 * (now_s - at_s))) for board, at_s in found]
 
     def part(self, site: str, boards: Iterable[str]) -> None:
-        """Cuts these boards off from that site's broker: resets their connections, and new ones."""
+        """Cuts these boards off from that site's broker, by resetting their current and future connections."""
         for board in boards:
             self._parted.add((board, site))
             for session in list(self._sessions[board]):
@@ -164,7 +165,7 @@ class Proxy:
                     session.close()
 
     def rejoin(self, boards: Iterable[str] | None = None, site: str | None = None) -> None:
-        """Undoes `part`; all of it if nothing is named."""
+        """Undoes `part` for these boards and this site, or for all if `boards` is None."""
         kept = () if boards is None else tuple(boards)
         gone = {pair for pair in self._parted if boards is None or (pair[0] in kept and pair[1] == site)}
         self._parted -= gone
@@ -175,7 +176,7 @@ class Proxy:
     # Rules.
 
     def apply(self, rules: Iterable[Mapping[str, Any]]) -> None:
-        """Set rules (contracts.LinkRule as plain data), all or, with ValueError, none."""
+        """Sets rules (contracts.LinkRule as plain data). If any is invalid, raises ValueError and sets none."""
         parsed = self.rules.parse(rules)
         self._release_held(self.rules.clear([rule.id for rule in parsed]))
         self.rules.apply(parsed)
@@ -183,18 +184,18 @@ class Proxy:
         self._bend_connections()
 
     def clear(self, ids: Iterable[str] | None = None) -> None:
-        """Lift these rules, or all; what they held is delivered in the order in which it came."""
+        """Lifts these rules, or all. The messages that they held are delivered in order of arrival."""
         gone = self.rules.clear(None if ids is None else list(ids))
         self._release_delayed()
         self._release_held(gone)
         self._bend_connections()
 
     def counts(self) -> list[dict[str, Any]]:
-        """For each rule and directed pair, since the rule was set: messages it met, and those it let pass."""
+        """Returns, for each rule and directed pair, how many messages it has matched and how many it let pass."""
         return self.rules.counts()
 
     def _bend_connections(self) -> None:
-        """Make every connection stalled, reset or free, as the rules that stand say."""
+        """Stalls, resets or resumes every connection, according to the current rules."""
         for session in self._all_sessions():
             self._bend(session)
 
@@ -220,7 +221,7 @@ class Proxy:
         """(source, target) of a topic on this board's link; None if it is not judged here."""
         key = (board, down, topic)
         if key not in self._pairs:
-            if len(self._pairs) > 100_000:  # replies go to topics of ever new clients
+            if len(self._pairs) > 100_000:  # reply topics name the client, so new ones keep appearing
                 self._pairs.clear()
             self._pairs[key] = self._read_topic(board, down, topic)
         return self._pairs[key]
@@ -245,7 +246,7 @@ class Proxy:
     # Held messages.
 
     def hold(self, session: Session, message: Message, holders: set[str], seen: set[str] | None = None) -> None:
-        """Keep a message until every rule in `holders` is lifted; lost where all of them are full."""
+        """Holds a message until every rule in `holders` is lifted. Drops it if all of them have reached MAX_HELD."""
         holders = {rule for rule in holders if self._held_by.get(rule, 0) < MAX_HELD}
         if not holders:
             return
@@ -268,7 +269,7 @@ class Proxy:
                 self._let_go(held)
 
     def _let_go(self, held: Held) -> None:
-        """Deliver a held message, unless a rule that was set since it was held is in its way."""
+        """Delivers a held message, unless a rule that was set in the meantime drops or holds it."""
         message = held.message
         payload = message.packet[message.publish.payload_at :]
         verdict = self.rules.judge(
@@ -281,7 +282,7 @@ class Proxy:
             return
         session = held.session
         if session.closed:
-            # The network outlives a board's connection; what the board sent at QoS 1 it sends again by itself.
+            # Held messages outlive a connection. A board resends its own QoS 1 messages, so those are dropped here.
             standing = [other for other in self._sessions[session.board] if other.established]
             if not standing or (message.publish.qos and not message.down):
                 return

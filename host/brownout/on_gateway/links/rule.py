@@ -1,4 +1,4 @@
-"""A rule of the links as plain data, the same on every rung. Runs on gateways too: Python 3.9, no other module."""
+"""A link rule as plain data, the same on every rung. Also runs on gateways, with Python 3.9 and no other module."""
 
 from __future__ import annotations
 
@@ -7,13 +7,15 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class LinkRule:
-    """One thing done to the messages between boards.
+    """An action to apply to messages between boards.
 
     action: drop | hold | duplicate | delay | loss | bandwidth | stall | reset
     sources, targets: board names; "host" is the controller with its clients; "*" is everything else.
-    kinds: names of schema messages, empty for all; height: only messages of that height; nth: only the n-th match, from
-    1; amount: loss in percent, delay in ms, bandwidth in bytes per second, duplicates, by action. body: a pattern as
-    JSON, for messages of programs.
+    kinds: names of schema messages, or empty for all.
+    height: match only messages of this height.
+    nth: apply only to the n-th match, counting from 1.
+    amount: loss in percent, delay in ms, bandwidth in bytes per second, or number of duplicates, by action.
+    body: a JSON pattern that a program's message must match.
     """
 
     id: str

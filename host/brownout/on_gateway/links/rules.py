@@ -1,10 +1,11 @@
-"""Decides by link rules what happens to a message of one directed pair, and counts what each rule has met.
+"""Decides from the link rules what happens to a message of a directed pair, and counts each rule's matches.
 
-Pure: no sockets and no clock of its own; the proxy asks `judge` for every PUBLISH and carries the verdict out. Every
-rule that matches a message counts it, also where another rule decides: two overlapping faults must both be provable. A
-drop outranks a hold, a hold outranks everything else; delays add up and copies add up. `nth` counts in each directed
-pair by itself, because the order in which messages of different pairs meet is chance. Runs on gateways too, where the
-table of messages comes with the settings: Python 3.9 and its own library.
+Pure: no sockets and no clock. The proxy calls `judge` for every PUBLISH and carries out the verdict. Every matching
+rule counts the message, even if another rule decides its fate, because two overlapping faults must both be provable. A
+drop outranks a hold, and a hold outranks everything else; delays add up, and so do copies. `nth` counts separately for
+each directed pair, because the order of messages from different pairs is arbitrary.
+
+Also runs on gateways (Python 3.9, standard library only), where the table of messages comes with the settings.
 """
 
 from __future__ import annotations
@@ -19,12 +20,12 @@ from .rule import LinkRule
 HOST = "host"
 REST = "*"
 ACTIONS = ("drop", "hold", "duplicate", "delay", "loss", "bandwidth", "stall", "reset")
-CONNECTION_ACTIONS = ("stall", "reset")  # done to connections, not to messages
+CONNECTION_ACTIONS = ("stall", "reset")  # these act on connections, not on messages
 NEEDS_AMOUNT = ("delay", "loss", "bandwidth")
-HEIGHT_FIELDS = ("height:", "first:")  # as a first field: the height that a message is about
-Row = tuple[int, str, str]  # of a table of messages: kind, name, fields
+HEIGHT_FIELDS = ("height:", "first:")  # a first field with one of these names is the message's height
+Row = tuple[int, str, str]  # a row of the table of messages: kind, name, fields
 UNSIGNED, ARRAY = 0, 4  # major types of CBOR
-KIND_AT = 5  # element of the message's array; its fields follow
+KIND_AT = 5  # the index of the kind in a message's array; the fields follow
 
 
 @dataclass
@@ -34,7 +35,7 @@ class PairState:
     matched: int = 0
     passed: int = 0
     candidates: int = 0  # messages that fit kinds and height, of which `nth` picks one
-    free_at_s: float = 0.0  # bandwidth: when the line is idle again
+    free_at_s: float = 0.0  # for bandwidth rules: when the line is next idle
     random: random.Random | None = None
 
 
@@ -60,7 +61,7 @@ class Verdict:
 
 
 def parse_rule(document: Mapping[str, Any], boards: Iterable[str], messages: Mapping[int, Row]) -> LinkRule:
-    """A LinkRule from plain data. ValueError says which key is wrong and what is allowed."""
+    """Builds a LinkRule from plain data. Raises ValueError, naming the wrong key and the allowed values."""
     known = {entry.name for entry in fields(LinkRule)}
     unknown = sorted(set(document) - known)
     if unknown:
@@ -91,7 +92,7 @@ def parse_rule(document: Mapping[str, Any], boards: Iterable[str], messages: Map
 
 
 def expand(rule: LinkRule, boards: Iterable[str]) -> list[tuple[str, str]]:
-    """The directed pairs that a rule is about. "*" is every endpoint that the other side does not name."""
+    """Returns the directed pairs that a rule covers. "*" is every endpoint that the other side does not name."""
     everybody = [*boards, HOST]
 
     def side(names: tuple[str, ...], others: tuple[str, ...]) -> list[str]:
@@ -104,9 +105,9 @@ def expand(rule: LinkRule, boards: Iterable[str]) -> list[tuple[str, str]]:
 
 
 def touched_boards(rule: LinkRule, boards: Iterable[str]) -> tuple[set[str], set[str]]:
-    """For stall and reset: the boards whose uplink, and those whose downlink, a rule is about.
+    """For stall and reset rules, returns the boards whose uplink is affected and those whose downlink is.
 
-    One connection carries all pairs of a board, so only boards that are named count; "*" opposite a name adds none.
+    One connection carries all of a board's pairs, so only named boards count; a "*" opposite a name adds none.
     """
     everybody = set(boards)
 
@@ -124,9 +125,10 @@ def ends_connections(rules: Sequence[LinkRule]) -> bool:
 
 
 class RuleBook:
-    """The rules that stand, and their counts. messages: kind -> its row, of all that rules may name.
+    """The rules in effect, and their counts.
 
-    has_body(payload, pattern): whether that is a program's message whose body matches a rule's pattern.
+    messages: kind -> row, for every kind that rules may name.
+    has_body(payload, pattern): whether the payload is a program's message whose body matches the pattern.
     """
 
     def __init__(
@@ -147,7 +149,7 @@ class RuleBook:
         return [parse_rule(document, self.boards, self._messages) for document in documents]
 
     def apply(self, rules: Iterable[LinkRule]) -> None:
-        """Set rules; one with a known id takes the old one's place and counts from zero."""
+        """Sets rules. A rule with an existing id replaces the old one, and its counts start from zero."""
         ids = {row[1]: kind for kind, row in self._messages.items()}
         for rule in rules:
             active = ActiveRule(rule, frozenset(ids[kind] for kind in rule.kinds))
@@ -166,7 +168,7 @@ class RuleBook:
         return [(board, HOST) for board in sorted(up)] + [(HOST, board) for board in sorted(down)]
 
     def clear(self, ids: Iterable[str] | None) -> list[str]:
-        """Lift these rules, or all; return the ids of those that stood."""
+        """Lifts these rules, or all. Returns the ids of those that were in effect."""
         gone = [name for name in (list(self._rules) if ids is None else ids) if name in self._rules]
         for name in gone:
             del self._rules[name]
@@ -187,23 +189,23 @@ class RuleBook:
         return (source, target) in self._by_pair
 
     def pairs(self) -> frozenset[tuple[str, str]]:
-        """The directed pairs whose messages any rule looks at."""
+        """Returns the directed pairs that any message rule covers."""
         return frozenset(self._by_pair)
 
     def whole_pairs(self) -> set[tuple[str, str]]:
-        """Those of which a rule looks at every message, whatever is in it and however many came before."""
+        """Returns the pairs for which a rule applies to every message, regardless of its content or position."""
         whole = [active for active in self._rules.values() if not active.looks_inside and active.rule.nth is None]
         return {pair for active in whole for pair in active.pairs if pair in self._by_pair}
 
     @property
     def judges(self) -> bool:
-        """True if any rule looks at messages."""
+        """True if any rule applies to messages."""
         return bool(self._by_pair)
 
     def judge(
         self, source: str, target: str, payload: bytes, size: int, now_s: float, seen: set[str] | None = None
     ) -> Verdict | None:
-        """The verdict on one message of `size` bytes; None: no rule matches. Rules in `seen` judged it before."""
+        """Returns the verdict on a message of `size` bytes, or None if no rule matches. Skips the rules in `seen`."""
         entries = self._by_pair.get((source, target))
         if entries is None:
             return None
@@ -256,7 +258,7 @@ class RuleBook:
     # Stalls and resets.
 
     def directions(self, action: str) -> tuple[set[str], set[str]]:
-        """The boards whose uplink, and whose downlink, rules of this action (stall or reset) stand on."""
+        """Returns the boards whose uplink, and those whose downlink, a rule with this action (stall, reset) covers."""
         up: set[str] = set()
         down: set[str] = set()
         for active in self._rules.values():
@@ -267,7 +269,7 @@ class RuleBook:
         return up, down
 
     def count_connection(self, action: str, source: str, target: str) -> None:
-        """Note that a connection was stalled, reset or refused."""
+        """Records that a connection was stalled, reset or refused."""
         for active in self._rules.values():
             if active.rule.action == action and (source, target) in active.pairs:
                 active.pairs[source, target].matched += 1
@@ -280,12 +282,12 @@ class RuleBook:
         ]
 
 
-# First byte of an unsigned number's head -> how many bytes it takes.
+# The first byte of a CBOR unsigned integer -> the integer's size in bytes.
 _SPANS = {**dict.fromkeys(range(24), 1), 24: 2, 25: 3, 26: 5, 27: 9}
 
 
 def read_header(payload: bytes, messages: Mapping[int, Row]) -> tuple[int, int | None]:
-    """(kind, height or None) of a protocol message; kind 0 for bytes that do not begin as one."""
+    """Returns (kind, height or None) of a protocol message. The kind is 0 if the bytes do not start like one."""
     try:
         length, at = _begin(payload)
         if length <= KIND_AT:
@@ -302,7 +304,7 @@ def read_header(payload: bytes, messages: Mapping[int, Row]) -> tuple[int, int |
 
 
 def said(payload: bytes) -> bytes:
-    """Kind and fields of a protocol message as bytes, the same when it is sent again; empty for other bytes."""
+    """Returns a protocol message's encoded kind and fields, which a resend does not change; empty for other data."""
     try:
         return payload[_begin(payload)[1] :]
     except (_NotOurs, KeyError, IndexError):
@@ -310,7 +312,7 @@ def said(payload: bytes) -> bytes:
 
 
 def numbers(payload: bytes, count: int) -> tuple[int, ...]:
-    """Up to `count` numbers at the beginning of what `said` returns, the kind first."""
+    """Returns up to `count` integers from the start of `said(payload)`. The first is the kind."""
     found: list[int] = []
     try:
         _length, at = _begin(payload)
@@ -323,7 +325,7 @@ def numbers(payload: bytes, count: int) -> tuple[int, ...]:
 
 
 def _begin(payload: bytes) -> tuple[int, int]:
-    """(length, offset of the kind) of a message's array; an error of some kind where it does not begin as one."""
+    """Returns (length, offset of the kind) of a message's array. May raise _NotOurs, KeyError or IndexError."""
     length, at = payload[0] - (ARRAY << 5), 1
     if not 0 <= length < 24:
         length, at = _head(payload, 0, ARRAY)
@@ -333,7 +335,7 @@ def _begin(payload: bytes) -> tuple[int, int]:
 
 
 def _head(data: bytes, at: int, major: int) -> tuple[int, int]:
-    """(number, offset behind it) of one CBOR head of this major type."""
+    """Returns (value, offset after it) of the CBOR head at `at`, which must have this major type."""
     if at >= len(data) or data[at] >> 5 != major or data[at] & 31 > 27:
         raise _NotOurs
     short = data[at] & 31
@@ -346,4 +348,4 @@ def _head(data: bytes, at: int, major: int) -> tuple[int, int]:
 
 
 class _NotOurs(Exception):
-    """Bytes that no board of ours sends."""
+    """The bytes are not a message of Brownout's firmware."""

@@ -2,10 +2,10 @@
 
     python3 brownout-links.pyz DIRECTORY
 
-Boards connect by TLS, the broker is reached on loopback; DIRECTORY/settings.json says where, and which messages rules
-may name. Rules live as long as the host renews them: a host that vanishes leaves no partition behind. Commands come
-through DIRECTORY/control.sock, as `linkctl` sends them: link apply JSON [LEASE_S], link clear [ID...], link counts,
-link renew LEASE_S, link state. Must not know why a rule stands, and must not write files.
+Boards connect with TLS, and the broker is reached over loopback. DIRECTORY/settings.json holds the addresses, and the
+messages that rules may name. Rules last only while the host renews them, so a vanished host leaves no partition behind.
+`linkctl` sends commands through DIRECTORY/control.sock: link apply JSON [LEASE_S], link clear [ID...], link counts,
+link renew LEASE_S, link state. Must not know why a rule was set, and must not write files.
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ LONGEST_LEASE_S = 3600.0
 MAX_REQUEST_BYTES = 1 << 20
 ANSWER_WITHIN_S = 5.0
 BEAT_S = 0.5
-STANDSTILL_S = 2.0  # between two beats: then this process did not run, and nothing passed the links
+STANDSTILL_S = 2.0  # a longer gap between beats means that this process was stalled, and relayed nothing
 MOST_STANDSTILLS = 1000
 
 
 class CommandError(Exception):
-    """A command that makes no sense here (exit code 2). Says what is allowed."""
+    """An invalid command (exit code 2). The message says what is allowed."""
 
 
 def _seconds(word: str) -> float:
@@ -49,17 +49,17 @@ def _seconds(word: str) -> float:
 
 
 class Links:
-    """Everything runs in the event loop's thread."""
+    """Executes `link` commands and keeps the lease. Everything runs in the event loop's thread."""
 
     def __init__(self, proxy: Proxy) -> None:
         self._proxy = proxy
         self._expiry: asyncio.TimerHandle | None = None
         self.expired = 0
         self._began_s = time.monotonic()
-        self._standstills: deque[tuple[float, float]] = deque(maxlen=MOST_STANDSTILLS)  # in seconds since it began
+        self._standstills: deque[tuple[float, float]] = deque(maxlen=MOST_STANDSTILLS)  # in seconds since the start
 
     def beat(self, before_s: float = 0.0) -> None:
-        """Notes when this process did not run, so that the host blames no board for that time. Repeats itself."""
+        """Records when this process was stalled, so that the host blames no board for it. Reschedules itself."""
         now_s = time.monotonic() - self._began_s
         if now_s - before_s > STANDSTILL_S:
             self._standstills.append((before_s, now_s))
@@ -146,7 +146,7 @@ def say_ready() -> None:
 
 
 def rows(table: list[list[Any]]) -> dict[int, tuple[int, str, str]]:
-    """The table of messages, as it comes in the settings."""
+    """Converts the table of messages in the settings to kind -> row."""
     return {kind: (kind, name, fields) for kind, name, fields in table}
 
 
@@ -177,7 +177,7 @@ def main() -> int:
         print(__doc__, file=sys.stderr)
         return 2
     os.umask(0o077)
-    os.chdir(sys.argv[1])  # so that the socket's name is short, and the settings' paths start there
+    os.chdir(sys.argv[1])  # keeps the socket's path short; paths in the settings are relative to this folder
     settings = json.loads(Path("settings.json").read_text(encoding="utf-8"))
     Path("control.sock").unlink(missing_ok=True)
     try:

@@ -1,8 +1,8 @@
-"""What a bad network does to one direction of a connection whose bytes nobody reads, as of firmware that is not ours.
+"""Emulates a bad network on one direction of a connection that is not parsed, such as one of third-party firmware.
 
-TCP sends again what was lost, so no rule takes a byte out of a connection: a lost segment comes late, and all behind it
-waits for it. Where the same one is lost again and again, its sender gives the connection up. Must not know what the
-bytes mean. Runs on gateways too: Python 3.9 and its own library.
+TCP retransmits lost data, so no rule removes bytes from a connection. A lost segment arrives late, and delays
+everything after it. If the same segment is lost repeatedly, the sender gives up the connection. Must not know what the
+bytes mean. Also runs on gateways: Python 3.9, standard library only.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from typing import Protocol
 
 from .rules import RuleBook
 
-SEGMENT = 1460  # bytes that a packet of Ethernet has room for
-SENT_AGAIN_S = 0.2  # after a loss; each further time takes twice as long
-MOST_LOST = 5  # times that a segment gets lost until the connection ends, 6.2 s after it was sent
-WINDOW = 256 * 1024  # bytes under way before the sender has to wait
+SEGMENT = 1460  # bytes of TCP payload in an Ethernet packet
+SENT_AGAIN_S = 0.2  # the first retransmission delay; it doubles with each further loss
+MOST_LOST = 5  # losses of one segment that end the connection, 6.2 s after it was first sent
+WINDOW = 256 * 1024  # bytes in flight before the sender has to wait
 
 
 class End(Protocol):
@@ -32,7 +32,7 @@ class End(Protocol):
 
 
 class Stream:
-    """pair: what rules call the sender and the receiver. close: ends the connection."""
+    """pair: the names of the sender and the receiver in rules. close: closes the connection."""
 
     def __init__(
         self, rules: RuleBook, pair: tuple[str, str], sender: End, receiver: End, close: Callable[[], None]
@@ -63,7 +63,7 @@ class Stream:
         self.deliver()
 
     def _transmit(self, size: int, now_s: float) -> tuple[float, bool]:
-        """How late a segment comes, and whether it does before its sender gives up."""
+        """Returns a segment's delay, and whether it arrives before the sender gives up."""
         late_s = 0.0
         for lost in range(MOST_LOST):
             verdict = self._rules.judge(*self._pair, b"", size, now_s + late_s)
@@ -73,7 +73,7 @@ class Stream:
         return late_s, False
 
     def deliver(self) -> None:
-        """Hand out what is due; everything, once no rule is about this direction any more."""
+        """Delivers the segments that are due, or all of them if no rule covers this direction any more."""
         self.stop()
         is_free = not self._rules.concerns(*self._pair)
         while self._under_way and (is_free or self._under_way[0][0] <= time.monotonic()):
@@ -92,7 +92,7 @@ class Stream:
             self._sender.resume("window")
 
     def end(self) -> bool:
-        """Its sender is gone. Whether something of it is still under way, after which the connection ends."""
+        """Notes that the sender is gone. Returns True if data is still in flight; the connection closes after that."""
         self._has_ended = True
         return bool(self._under_way)
 
