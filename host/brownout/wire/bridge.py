@@ -1,8 +1,9 @@
-"""Joins a board that has only a cable to the cluster: its own MQTT connection, kept on the host on its behalf.
+"""Connects a serial-only board to the cluster, through an MQTT connection that the host keeps on its behalf.
 
-The connection goes to the board's own port of the links, so that link faults meet this board like any other. Its last
-will speaks for the board. It stands only while the board is heard; for a board that has a network of its own, and its
-cable as a last route, only while that board sends by its cable. Must not read the messages that it relays.
+The connection goes to the board's own port on the link proxy, so link faults affect this board like any other. Its last
+will reports the board as down. It stays open only while the board is sending. If the board has its own network and uses
+the cable only as a last resort, it stays open only while the board uses the cable. Must not read the messages that it
+relays.
 """
 
 from __future__ import annotations
@@ -20,15 +21,16 @@ from . import broker_keys
 KEEP_ALIVE_S = 10
 RETRY_S = 0.1
 ACCEPT_WITHIN_S = 5.0
-MAX_WAITING_BYTES = 64 * 1024  # towards a broker that does not read; messages beyond that are lost, as on any link
+MAX_WAITING_BYTES = 64 * 1024  # for a broker that is not reading; further messages are lost, as on any link
 
 
 @dataclass(eq=False)
 class BoardBridge(asyncio.Protocol):
-    """deliver(payload) takes a frame's payload for the board. Everything runs in the hub's event loop.
+    """The MQTT connection of one board. Everything runs in the serial hub's event loop.
 
-    addresses: of the brokers, tried in turn. stands_in: the board itself speaks to brokers otherwise, so this
-    connection has a client id of its own, and says nothing of the board's presence.
+    addresses: the brokers' addresses, tried in turn.
+    deliver(payload): sends a frame's payload to the board.
+    stands_in: the board normally connects itself, so the bridge uses another client id and publishes no presence.
     """
 
     bed: str
@@ -48,16 +50,16 @@ class BoardBridge(asyncio.Protocol):
         self._ended = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
-    # Life of the connection.
+    # The connection's life cycle.
 
     def attach(self) -> None:
-        """The board is heard: connect, and stay connected."""
+        """Connects and stays connected. Called when the board is sending."""
         if self._task is None:
             self._at = 0
             self._task = asyncio.get_running_loop().create_task(self._stay_connected())
 
     def detach(self) -> None:
-        """The board is not there any more: go without a word, so that the broker sends the will."""
+        """Drops the connection without a DISCONNECT, so that the broker publishes the will."""
         if self._task is not None:
             self._task.cancel()
             self._task = None
@@ -65,7 +67,7 @@ class BoardBridge(asyncio.Protocol):
 
     async def _stay_connected(self) -> None:
         loop, task = asyncio.get_running_loop(), asyncio.current_task()
-        # Python 3.11's wait_for may swallow a cancellation that comes together with what it waits for (mended in 3.12).
+        # Python 3.11's wait_for can swallow a cancellation that coincides with the result (fixed in 3.12).
         while self._task is task:
             self._ended.clear()
             try:
@@ -80,7 +82,7 @@ class BoardBridge(asyncio.Protocol):
                 if not self.established.is_set():
                     raise ConnectionAbortedError("the connection ended before the broker had accepted it")
                 await self._keep_alive()
-            except (OSError, TimeoutError) as error:  # the broker is down or stalled: a fault of this bed, or its end
+            except (OSError, TimeoutError) as error:  # the broker is down or stalled: an injected fault, or shutdown
                 self.trouble = f"{':'.join(map(str, self._address))}: {error or 'no answer'}"
                 self._end()
                 self._at = (self._at + 1) % len(self.addresses)
@@ -172,7 +174,7 @@ class BoardBridge(asyncio.Protocol):
         levels = topic[len(self.bed) + 1 :].split("/")
         if levels[0] == "cmd":
             self.deliver(bytes((serial.CLIENT,)) + message)
-        elif levels[0] == "g" and levels[1] != self.board:  # a group's topic gives a board its own messages back
+        elif levels[0] == "g" and levels[1] != self.board:  # a group topic echoes a board's own messages
             self.deliver(serial.mesh_payload(levels[1], message))
         else:
             return
@@ -181,11 +183,11 @@ class BoardBridge(asyncio.Protocol):
     # From the board.
 
     def relay_up(self, payload: bytes) -> None:
-        """Take a MESH or CLIENT frame's payload from the board."""
+        """Publishes the payload of a MESH or CLIENT frame from the board."""
         try:
             topic, message = self._route(payload)
         except (ValueError, IndexError, serial.struct.error):
-            self.dropped += 1  # whole by its CRC, and still not a frame of the table: nothing to relay
+            self.dropped += 1  # the CRC was valid, but the frame is malformed
             return
         if self.established.is_set() and self._write(mqtt_packets.publish(topic.encode(), message)):
             self.relayed_up += 1

@@ -1,7 +1,7 @@
-"""The keyring of brokers: which user, password and certificate authority go with which broker's address.
+"""The keyring that maps a broker's address to a user, a password and a certificate authority.
 
-Whoever opens a connection to a broker looks its address up here; a broker that is not here is met in the clear and
-without a name. Filled by whoever read the rig. Must not print, log or write down what it holds.
+Code that connects to a broker looks up its address here. For an address that is not listed, it connects without TLS or
+a password. The code that reads the rig fills the keyring. Must not print, log or save its contents.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from functools import cached_property
 
 @dataclass(frozen=True)
 class BrokerKey:
-    """`ca` is the path of the authority's certificate; `server` the name that the broker's own must carry."""
+    """ca: the path of the authority's certificate. server: the name that the broker's certificate must have."""
 
     user: str
     password: str = field(repr=False)

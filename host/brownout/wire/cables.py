@@ -1,7 +1,7 @@
 """Reads all serial cables of a testbed in one thread: console text to logs, events to telemetry, messages to bridges.
 
-A port that vanishes (power, a pulled cable) is opened again when it comes back under its path. At the start a port that
-is missing or in use is an error; later it is a fault of the testbed that the log shows. Must not interpret events.
+A port that vanishes (power cut, pulled cable) is reopened when its path reappears. At the start, a port that is missing
+or in use is an error; later, it is only noted in the log. Must not interpret events.
 """
 
 from __future__ import annotations
@@ -20,22 +20,26 @@ from .bridge import BoardBridge
 from .cable import Cable
 from .telemetry import Telemetry
 
-LOOK_EVERY_S = 0.05  # at paths that have gone or come
+LOOK_EVERY_S = 0.05  # how often to check for ports that have appeared or gone
 CALL_WITHIN_S = 10.0
-OPEN_WITHIN_S = 2.0  # more for each port: one behind a gateway is opened through its tunnel
+OPEN_WITHIN_S = 2.0  # extra time per port, since ports behind a gateway are opened through its tunnel
 
 Result = TypeVar("Result")
 LineCallback = Callable[[str, str], None]
 
 
 class SerialHub:
-    """ports: board -> path of its serial port. bridged: board -> (host, port) of the broker's end of its link; several
-    where there are several brokers. standing_in: those of them whose cable is only a last route.
+    """Owns the cables and bridges of all boards, and the thread in which they run.
 
-    directory: where `<board>.log` files go. on_line(board, text): each line of console text. clock: as telemetry's.
-    on_sent(message): what the host says to a board by its cable. call_within_s: how long a question to the
-    thread of the cables may take; one that takes longer is a RigError, and is not carried out later. starting: boards
-    that have power and no port yet. framed: as a cable's.
+    ports: board -> the path of its serial port.
+    bridged: board -> (host, port) of each broker, as reached through the board's link.
+    standing_in: the bridged boards that use their cable only as a last resort.
+    directory: where to write `<board>.log` files.
+    on_line(board, text): called with each line of console text.
+    on_sent(message): called with each message that the host sends to a board by cable.
+    call_within_s: the time limit for calls into the thread. A late call raises RigError, and is not run afterwards.
+    starting: boards that have power but no port yet.
+    clock, framed: as in Telemetry and Cable.
     """
 
     def __init__(
@@ -57,7 +61,7 @@ class SerialHub:
         starting: Collection[str] = (),
         framed: bool = True,
     ) -> None:
-        self.on_late: Callable[[int, int], None] = lambda _from_ns, _until_ns: None  # how late all cables were read
+        self.on_late: Callable[[int, int], None] = lambda _from_ns, _until_ns: None  # reports delays in reading cables
         self._clock = clock
         self._starting = starting
         self._changed = threading.Condition()
@@ -79,9 +83,9 @@ class SerialHub:
             self.bridges[board] = cable.bridge
 
     def start(self) -> None:
-        """Open every port. RigError, with all of them closed again, if one is missing or in use.
+        """Opens every port. If one is missing or in use, closes them all and raises RigError.
 
-        Those of boards that are starting are opened when they come.
+        The ports of boards in `starting` are opened when they appear.
         """
         self._thread.start()
         try:
@@ -107,30 +111,30 @@ class SerialHub:
 
     @staticmethod
     async def _settle() -> None:
-        """Let cancelled tasks end."""
+        """Lets cancelled tasks finish."""
         others = asyncio.all_tasks() - {asyncio.current_task()}
         await asyncio.gather(*others, return_exceptions=True)
 
-    # What a campaign asks.
+    # The interface for campaigns.
 
     def is_open(self, board: str) -> bool:
         return self.cables[board].is_open
 
     def opened_ns(self, board: str) -> int:
-        """When the board's port was opened the last time."""
+        """Returns when the board's port was last opened."""
         return self.cables[board].opened_ns
 
     def last_byte_ns(self, board: str) -> int | None:
-        """When the last byte came from the board; None if none ever did."""
+        """Returns when the last byte arrived from the board, or None if none has."""
         return self.cables[board].last_byte_ns
 
     def wait_open(self, board: str, opened: bool, within_s: float) -> bool:
-        """Wait until the board's port is there, or is gone."""
+        """Waits until the board's port is open (or closed, if `opened` is False). Returns False on timeout."""
         with self._changed:
             return self._changed.wait_for(lambda: self.cables[board].is_open is opened, within_s)
 
     def wait_silent(self, board: str, for_s: float, within_s: float) -> bool:
-        """Whether within the time there was a spell of `for_s`, from now on, without a byte from the board."""
+        """Waits until the board has sent nothing for `for_s`, counting from now. Returns False on timeout."""
         cable = self.cables[board]
         began_s = time.monotonic()
         while True:
@@ -143,7 +147,7 @@ class SerialHub:
             time.sleep(left_s)
 
     def wait_bridged(self, within_s: float) -> dict[str, str]:
-        """Wait until the broker has every board that reaches it by its cable; of the others board -> why it has not."""
+        """Waits until all serial-only boards are connected to the broker. Returns board -> reason for any that fail."""
         bridges = {board: bridge for board, bridge in self.bridges.items() if not bridge.stands_in}
 
         async def wait() -> dict[str, str]:
@@ -158,28 +162,28 @@ class SerialHub:
         return asyncio.run_coroutine_threadsafe(wait(), self._loop).result(within_s + self._call_within_s)
 
     def send(self, board: str, message: bytes) -> bool:
-        """Send one message of a client or the controller by cable; False where the port is not open."""
+        """Sends a message from a client or the controller by cable. Returns False if it was dropped."""
         return self._call(lambda: self.cables[board].send_message(message))
 
     def write(self, board: str, data: bytes) -> bool:
-        """Send bytes as they are, for firmware that is not ours; False where the port is not open."""
+        """Sends raw bytes, for third-party firmware. Returns False if they were dropped, as when the port is closed."""
         return self._call(lambda: self.cables[board].write(data))
 
     def end_line(self, board: str) -> None:
-        """What the board says from now on is no continuation: it has lost power. Does not wait."""
+        """Ends the board's current console line, because it has lost power. Does not wait."""
         if not self._closed:
             self._loop.call_soon_threadsafe(self.cables[board].end_line)
 
     def release(self, board: str) -> None:
-        """Let go of a board's port, so that another program can take it, until `reclaim`."""
+        """Releases a board's port for another program to use, until `reclaim`."""
         self._call(lambda: self.cables[board].release())
 
     def reclaim(self, board: str) -> None:
-        """Take the port again. RigError where it is missing or still in use."""
+        """Reopens the port. Raises RigError if it is missing or still in use."""
         self._call(lambda: self.cables[board].open())
 
     def expect(self, board: str) -> None:
-        """Take the port again as soon as it is there."""
+        """Reopens the port as soon as it appears."""
         self._call(lambda: self.cables[board].expect())
 
     def counts(self) -> dict[str, dict[str, int]]:
@@ -207,7 +211,7 @@ class SerialHub:
             cable.release()
 
     def _look_at_paths(self, due_ns: int | None = None) -> None:
-        """due_ns: when this was to be. What boards said since then has waited as long."""
+        """Polls all cables. due_ns: when this poll was due; input from boards has been delayed just as long."""
         now_ns = self._clock()
         if due_ns is not None:
             self.on_late(due_ns, now_ns)
@@ -217,9 +221,9 @@ class SerialHub:
         self._look = self._loop.call_later(LOOK_EVERY_S, self._look_at_paths, next_ns)
 
     def _call(self, function: Callable[[], Result], within_s: float | None = None) -> Result:
-        """Run a function in the hub's thread and return what it returns; not from a callback in that thread.
+        """Runs a function in the hub's thread and returns its result. Must not be called from that thread.
 
-        RigError where the thread does not get to it in time; it is not run any more then.
+        Raises RigError if the thread does not get to it in time, in which case the function is never run.
         """
         future: Future[Result] = Future()
 
@@ -236,7 +240,7 @@ class SerialHub:
             return future.result(self._call_within_s if within_s is None else within_s)
         except FutureTimeoutError:
             if future.done():
-                raise  # what the function itself met
+                raise  # the function itself raised the timeout
             future.cancel()
             raise self._late("answer") from None
 

@@ -42,7 +42,7 @@ class EventError(Exception):
         self.numbers = numbers
 
 
-MOST = 2**63 - 1  # of any number on the wire, and in a column of the record
+MOST = 2**63 - 1  # the largest number on the wire, and in a column of the record
 MOST_BOOT = 2**30  # a board that has lost its boot count restarts it between 2**28 and 2**29
 # Letter -> types, least, most: of a number, or of the length of a text or bytes.
 _TYPES: dict[str, tuple[tuple[type, ...], int, int]] = {

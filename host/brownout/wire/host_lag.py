@@ -1,11 +1,9 @@
-"""Whether the host keeps up, and whether its broker is there.
+"""Monitors whether the host keeps up with the boards' events, and whether its broker is reachable.
 
-It measures how long what boards tell waits between the broker and the host's record.
-
-A message that the host sends itself through the broker, at QoS 1 as events come, waits in the same queues behind the
-same events and is taken by the same thread. So its delay is theirs, whatever faults the boards are under. A broker that
-is down or stalled delays it too; checkers know of that fault. The thread that sends it also notes when it did not run
-itself: then the host stood still, or the machine was suspended. Must not judge.
+The host sends itself probes through the broker, at QoS 1 like events. A probe waits in the same queues and is handled
+by the same thread, so its delay equals that of the events, whatever faults the boards are under. A broker that is down
+or stalled also delays it; the checkers know about that fault. The sending thread also notes when it did not get to run,
+which means that the host stalled or the machine was suspended. Must not judge.
 """
 
 from __future__ import annotations
@@ -17,19 +15,21 @@ from collections.abc import Callable
 from ..history.types import Trouble
 
 PERIOD_S = 0.25
-GONE_S = 0.5  # a connection that was away for less may have been renewed
-BOUND_S = 2.0  # what is seen later than that says little about when it happened
+GONE_S = 0.5  # a shorter outage may be just a reconnection
+BOUND_S = 2.0  # with more delay, an event's arrival time says little about when it happened
 MOST_UNDER_WAY = 64
 STOPPED = "there and did not answer"
 
-Late = tuple[int, int]  # (sent, taken), nanoseconds of the run
+Late = tuple[int, int]  # (sent, received), in nanoseconds since the run began
 
 
 class HostLag:
-    """publish(data): sends it to where `arrived` is called with it; False where it cannot. clock: as telemetry's.
+    """Measures the host's lag, and records outages of the broker and the host.
 
-    Without `publish`, only the host and the machine are watched.
-    answers(): whether the broker takes a new connection, which tells one that has stopped from a host that is slow.
+    publish(data): sends a probe, which comes back through `arrived`; returns False if it cannot. Without `publish`,
+    only the host and the machine are monitored.
+    clock: as in Telemetry.
+    answers(): whether the broker accepts a new connection, which distinguishes a stalled broker from a slow host.
     """
 
     def __init__(
@@ -44,7 +44,7 @@ class HostLag:
         self._worst_ns = 0
         self._late: list[Late] = []
         self._troubles: list[Trouble] = []
-        self._gone_ns: int | None = None  # since when there is no connection
+        self._gone_ns: int | None = None  # when the connection was lost
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, name="host lag", daemon=True)
 
@@ -57,26 +57,26 @@ class HostLag:
             self._thread.join()
 
     def arrived(self, data: bytes) -> None:
-        """In the thread that takes events. What is not one of ours changes nothing."""
+        """Records a returned probe, and ignores other data. Called in the thread that receives events."""
         with self._lock:
             sent_ns = self._under_way.pop(data, None)
             if sent_ns is not None:
                 self._took(sent_ns, self._clock())
-                # They come in order: what was sent before and is not here went with a connection or a broker.
+                # Probes arrive in order, so any earlier ones were lost with a connection or a broker.
                 self._under_way = {other: at_ns for other, at_ns in self._under_way.items() if at_ns > sent_ns}
 
     def took(self, from_ns: int, until_ns: int) -> None:
-        """What came from then on was taken no sooner: of another way than the broker's."""
+        """Records a delay on a channel other than the broker: input that came at `from_ns` waited until `until_ns`."""
         with self._lock:
             self._took(from_ns, until_ns)
 
     def lost(self) -> None:
-        """The connection is gone, and what was under way with it."""
+        """Forgets the probes in flight, because the connection was lost."""
         with self._lock:
             self._under_way.clear()
 
     def found(self) -> tuple[int, list[Late]]:
-        """The longest delay so far, and each spell in which it was above the bound; what is still under way counts."""
+        """Returns the longest delay so far, and each period above the bound. Overdue probes in flight count too."""
         with self._lock:
             now_ns = self._clock()
             for sent_ns in self._under_way.values():
@@ -94,7 +94,7 @@ class HostLag:
             self._late.append((sent_ns, now_ns))
 
     def troubles(self) -> list[Trouble]:
-        """When the broker was gone, and when this host stood still or slept."""
+        """Returns the periods in which the broker was down or stalled, or this host was stalled or suspended."""
         with self._lock:
             now_ns = self._clock()
             is_gone = self._gone_ns is not None and now_ns - self._gone_ns >= GONE_S * 1e9
@@ -115,7 +115,7 @@ class HostLag:
             before_ns, slept_ns = now_ns, now_slept_ns
 
     def woke(self, before_ns: int, now_ns: int, slept_ns: int) -> None:
-        """The thread runs again. slept_ns: how long the machine was suspended, which `clock` does not count."""
+        """Records a late wake-up. slept_ns: how long the machine was suspended, which `clock` does not count."""
         if slept_ns > self.bound_ns:
             how = f"asleep for {slept_ns / 1e9:.0f} s"
             with self._lock:
@@ -125,7 +125,7 @@ class HostLag:
                 self._troubles.append(Trouble("host", "at a standstill", before_ns, now_ns))
 
     def probe(self) -> None:
-        """Send one; as often as every PERIOD_S once it is started."""
+        """Sends one probe. After `start`, this is called every PERIOD_S."""
         if self._publish is None:
             return
         sent_ns = self._clock()
@@ -150,7 +150,7 @@ class HostLag:
 
 
 def _slept_ns() -> int:
-    """How long this machine has been suspended since it started; 0 where the system does not say."""
+    """Returns how long this machine has been suspended since it booted, or 0 if the system does not report that."""
     if not hasattr(time, "CLOCK_BOOTTIME"):
         return 0
     return time.clock_gettime_ns(time.CLOCK_BOOTTIME) - time.clock_gettime_ns(time.CLOCK_MONOTONIC)

@@ -1,8 +1,8 @@
-"""The host's connections to brokers, by paho-mqtt: subscribed again and at once whenever a broker is back.
+"""The host's connections to brokers, using paho-mqtt. They resubscribe as soon as a broker comes back.
 
-A broker that was killed forgets its subscribers. Events that boards publish before the host has subscribed again are
-acknowledged and lost, so the host tries every few milliseconds, far more often than a board does. Must not know topics,
-and must not load paho before somebody connects.
+A broker that was killed forgets its subscribers. Events that boards publish before the host has resubscribed are
+acknowledged and lost, so the host retries every few milliseconds, far more often than a board does. Must not know
+topics, and must not import paho before the first connection.
 """
 
 from __future__ import annotations
@@ -22,35 +22,35 @@ from . import broker_keys
 from .stream import PIECE, Streams
 
 RETRY_S = 0.004
-REFUSED_RETRY_S = 1.0  # a broker that knows us and says no will not be asked hundreds of times a second
-KEEP_ALIVE_S = 10  # silent for twice as long, a broker is gone; one that stalls for less keeps what it has for us
+REFUSED_RETRY_S = 1.0  # a broker that refuses the host is not retried hundreds of times a second
+KEEP_ALIVE_S = 10  # a broker counts as gone after twice this long; a shorter stall loses no queued messages
 OPEN_WITHIN_S = 5.0
-GATHER_MS = 1  # for what is told by many
-LEISURE_MS = 20  # for what is only recorded
-LOOK_MS = 1000  # between two looks at how long the broker has been silent
+GATHER_MS = 1  # the batching delay for messages from many senders
+LEISURE_MS = 20  # the batching delay for messages that are only recorded
+LOOK_MS = 1000  # how often to check how long the broker has been silent
 
 Handler = Callable[[str, bytes], None]
 _numbers = itertools.count(1)
 
 
 class Connection(Protocol):
-    """What somebody who talks to boards through the broker holds."""
+    """A connection for talking to boards through the broker."""
 
     def publish(self, topic: str, payload: bytes, qos: int = 1) -> bool: ...
 
     def close(self) -> None: ...
 
 
-Connect = Callable[[Sequence[tuple[str, int]], Handler], Connection]  # (topic, qos) to subscribe to, who takes them
+Connect = Callable[[Sequence[tuple[str, int]], Handler], Connection]  # takes (topic, qos) subscriptions and a handler
 
 
 def by_broker(client: str, host: str, port: int, within_s: float = 5.0) -> Connect:
-    """Connections to one broker; making one is a RigError where it does not answer in time."""
+    """Returns a function that connects to one broker, and raises RigError if that does not answer in time."""
     return by_brokers(client, [(host, port)], within_s)
 
 
 def by_brokers(client: str, addresses: Sequence[tuple[str, int]], within_s: float = 5.0) -> Connect:
-    """Connections to all of these brokers at once: what is published goes to each, what any of them says is heard."""
+    """Like `by_broker`, for several brokers at once: a connection publishes to all and receives from all."""
     return lambda subscriptions, handler: connected(client, addresses, subscriptions, handler, within_s)
 
 
@@ -62,7 +62,7 @@ def connected(
     within_s: float = 5.0,
     gather_ms: int = 0,
 ) -> MqttConnection | ManyConnections:
-    """A connection to the only broker, or one to each; gather_ms: see MqttConnection. RigError where none answers."""
+    """Connects to each broker, and raises RigError if none answers. gather_ms: see MqttConnection."""
     connection: MqttConnection | ManyConnections
     if len(addresses) == 1:
         connection = MqttConnection(client, *addresses[0], subscriptions, handler, gather_ms)
@@ -73,7 +73,7 @@ def connected(
 
 
 class ManyConnections:
-    """One MqttConnection to each of several brokers, as if they were one. The handler is called by one at a time."""
+    """Makes connections to several brokers look like one. Calls to the handler are serialised."""
 
     def __init__(
         self,
@@ -92,7 +92,7 @@ class ManyConnections:
         self._each = [MqttConnection(client, *address, subscriptions, handle, gather_ms) for address in addresses]
 
     def start(self, within_s: float = 5.0) -> None:
-        """Connect to all, as far as they are up. RigError where none answers in time."""
+        """Connects to all brokers that are up. Raises RigError if none answers in time."""
         failed: list[RigError] = []
         for connection in self._each:
             try:
@@ -108,7 +108,7 @@ class ManyConnections:
         return any(connection.ready for connection in self._each)
 
     def publish(self, topic: str, payload: bytes, qos: int = 1) -> bool:
-        """Hand the message to every broker that is there; False where none is."""
+        """Publishes the message to every connected broker. Returns False if there is none."""
         taken = [connection.publish(topic, payload, qos) for connection in self._each]
         return any(taken)
 
@@ -119,12 +119,12 @@ class ManyConnections:
 
 @dataclass(eq=False)
 class MqttConnection:
-    """Calls `handler(topic, payload)` in the thread of the connection for everything subscribed to.
+    """Calls `handler(topic, payload)` in the connection's thread for each message received.
 
-    client: what this connection is for. Its client id has the process's number and one of its own as well: a broker
-    ends the older of two connections of one id, and both would come back for ever. gather_ms: how long messages may
-    wait for others behind one that was just handled; with thousands a second, to take each by itself costs twice as
-    much.
+    client: the connection's purpose. The client id adds the process id and a counter, because a broker closes the older
+        of two connections with the same id, and the two would displace each other for ever.
+    gather_ms: how long to let messages accumulate after a batch. At thousands per second, handling them one by one
+        costs twice as much.
     """
 
     client: str
@@ -143,7 +143,7 @@ class MqttConnection:
         self._thread = threading.Thread(target=self._run, name=f"mqtt {self.client}", daemon=True)
 
     def start(self, within_s: float = 5.0, *, keep: bool = False) -> None:
-        """Connect and subscribe; RigError where the broker does not answer in time. keep: go on trying all the same."""
+        """Connects and subscribes, or raises RigError on timeout. keep: keep trying in the background even then."""
         self._session = _Session(self)
         self._thread.start()
         if not self.subscribed.wait(within_s):
@@ -166,9 +166,9 @@ class MqttConnection:
         return self.subscribed.wait(within_s)
 
     def publish(self, topic: str, payload: bytes, qos: int = 1) -> bool:
-        """Hand a message over for sending; False, and nothing will be sent, where there is no connection.
+        """Queues a message for sending. Returns False, and sends nothing, if there is no connection.
 
-        What is under way when the connection ends is lost, at either QoS: whoever wants an answer asks again.
+        Messages in flight when the connection ends are lost, at either QoS. A caller that needs an answer must retry.
         """
         session = self._session
         return session is not None and self.subscribed.is_set() and session.publish(topic, payload, qos)
@@ -187,7 +187,7 @@ class MqttConnection:
                 for messages in session.batches():
                     for topic, payload in messages:
                         self.handler(topic, payload)
-            finally:  # what the handler raises ends the connection, and is told by the thread
+            finally:  # an exception from the handler ends the connection, and the thread reports it
                 self.subscribed.clear()
                 session.end()
             self._refused = session.refused
@@ -196,7 +196,7 @@ class MqttConnection:
 
 
 class _Session:
-    """One connection, up to its end. Each has a client of paho's to itself, which would send again what was under way.
+    """A single connection. Each gets a new paho client, because a reused one would resend messages in flight.
 
     Only `publish` and `wake` may be called by other threads.
     """
@@ -204,7 +204,7 @@ class _Session:
     def __init__(self, owner: MqttConnection) -> None:
         from paho.mqtt import client as paho
 
-        self.refused = False  # by the broker, which is there
+        self.refused = False  # the broker is up, but rejected the login or a subscription
         self._owner = owner
         self._messages: list[tuple[str, bytes]] = []
         self._woken, self._waker = socket.socketpair()
@@ -218,11 +218,11 @@ class _Session:
         if key is not None:
             client.username_pw_set(key.user, key.password)
         client.connect_timeout = OPEN_WITHIN_S
-        client.max_inflight_messages_set(0)  # as many as there are
+        client.max_inflight_messages_set(0)  # unlimited
         client.on_connect = self._on_connect
         client.on_subscribe = self._on_subscribe
         client.on_message = self._on_message
-        client.on_socket_register_write = lambda *_arguments: None  # without it, whoever publishes would write as well
+        client.on_socket_register_write = lambda *_arguments: None  # otherwise publishers would write to the socket too
         client.connect_async(owner.host, owner.port, KEEP_ALIVE_S)
 
     def _on_connect(self, _client: Any, _data: Any, _flags: Any, reason: Any, _properties: Any) -> None:
@@ -243,10 +243,10 @@ class _Session:
         self._messages.append((message.topic, message.payload))
 
     def batches(self) -> Iterator[list[tuple[str, bytes]]]:
-        """Connect as soon as the broker is there; then all messages that have arrived, each time that some have.
+        """Connects as soon as the broker is up, then yields batches of the messages that have arrived.
 
-        All are acknowledged before any is handed on, so that the broker sends the next meanwhile. What dies with this
-        process is lost either way: the broker keeps nothing for a client that is gone.
+        A batch is acknowledged before it is yielded, so that the broker can send more meanwhile. If this process dies,
+        those messages are lost either way, because the broker keeps nothing for a disconnected client.
         """
         if not self._connect():
             return
@@ -260,7 +260,7 @@ class _Session:
             if self._messages:
                 messages, self._messages = self._messages, []
                 yield messages
-                pause.poll(self._owner.gather_ms)  # not if there is something to send
+                pause.poll(self._owner.gather_ms)  # ends early if there is something to send
                 continue
             if client.socket() is None or self.refused or self._owner.closed.is_set():
                 return
@@ -276,7 +276,7 @@ class _Session:
 
     def _connect(self) -> bool:
         while not self._owner.closed.is_set():
-            with contextlib.suppress(OSError):  # refused: the broker is down, which is nothing new on this bed
+            with contextlib.suppress(OSError):  # refused: the broker is down, which is normal under faults
                 self._client.reconnect()
                 return True
             self._owner.closed.wait(RETRY_S)
@@ -288,11 +288,11 @@ class _Session:
         return sent
 
     def wake(self) -> None:
-        with contextlib.suppress(OSError):  # it is full, or has ended
+        with contextlib.suppress(OSError):  # the socket is full or closed
             self._waker.send(b"\0")
 
     def end(self) -> None:
-        """Say goodbye. What a broker that does not read has not been sent yet is dropped."""
+        """Disconnects. Unsent data is dropped if the broker is not reading."""
         self._client.disconnect()
         self._client.loop_write()
         self._woken.close()

@@ -1,31 +1,31 @@
-"""Frames that wait for a board's cable, in order and bounded. Where the cable is behind, old news gives way to new.
+"""A bounded, ordered queue of frames for a board's cable. If it is full, old frames make way for new ones.
 
-What boards say to each other is worth little once it is old: those frames are dropped first, the oldest of them first.
-What a client or the controller says is kept as long as there is room. Must not cut a frame of which a part has left.
+Board-to-board messages lose their value with age, so those frames are dropped first, oldest first. Frames from a client
+or the controller are kept as long as there is room. Must not drop a frame that has been partly sent.
 """
 
 from __future__ import annotations
 
 from collections import deque
 
-AT_ONCE_BYTES = 4096  # as much as a terminal takes
+AT_ONCE_BYTES = 4096  # as much as a terminal accepts at once
 
 
 class Outbox:
-    """put() frames, write what `next_bytes` returns, and say with `left` how much of it went."""
+    """Usage: `put` frames, write what `next_bytes` returns, then call `left` with the number of bytes written."""
 
     def __init__(self, most_bytes: int) -> None:
         self._most_bytes = most_bytes
-        self._frames: deque[tuple[bytes, bool]] = deque()  # (frame, whether it may give way)
-        self._begun = 0  # bytes of the first frame that have left
+        self._frames: deque[tuple[bytes, bool]] = deque()  # (frame, whether it may be dropped)
+        self._begun = 0  # bytes of the first frame that have been sent
         self._size = 0
 
     def __len__(self) -> int:
-        """Bytes that wait."""
+        """Returns the number of bytes waiting to be sent."""
         return self._size - self._begun
 
     def put(self, frame: bytes, *, gives_way: bool) -> list[bytes]:
-        """Take a frame; returns those that are dropped for it, or the frame itself where nothing gave way."""
+        """Queues a frame. Returns the frames dropped to make room, or the frame itself if there is no room."""
         dropped = self._make_room(len(self) + len(frame) - self._most_bytes)
         if dropped is None:
             return [frame]
@@ -34,7 +34,7 @@ class Outbox:
         return dropped
 
     def _make_room(self, wanted: int) -> list[bytes] | None:
-        """Drop as many as it takes, or none at all."""
+        """Drops enough frames to free `wanted` bytes and returns them. If it cannot, drops none and returns None."""
         going: list[int] = []
         for place, (frame, gives_way) in enumerate(self._frames):
             if wanted <= 0:
@@ -51,7 +51,7 @@ class Outbox:
         return dropped
 
     def next_bytes(self) -> bytes:
-        """What to write next; empty where nothing waits."""
+        """Returns the bytes to write next, which are empty if nothing is waiting."""
         parts: list[bytes] = []
         size = -self._begun
         for frame, _ in self._frames:
@@ -62,7 +62,7 @@ class Outbox:
         return b"".join(parts)[self._begun :]
 
     def left(self, count: int) -> None:
-        """So many bytes have left."""
+        """Records that `count` bytes have been sent."""
         self._begun += count
         while self._frames and self._begun >= len(self._frames[0][0]):
             frame, _ = self._frames.popleft()

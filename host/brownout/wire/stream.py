@@ -37,10 +37,10 @@ class Streams:
 
 
 class Stream:
-    """`fill` takes what has arrived, for paho to read; `flush` sends what paho has written."""
+    """`fill` buffers incoming data for paho to read, and `flush` sends what paho has written."""
 
     def __init__(self, inner: socket.socket) -> None:
-        self.unread = False  # whether there is something that paho has not read; that may be the stream's end
+        self.unread = False  # whether paho has data, or the end of the stream, still to read
         self.fileno = inner.fileno
         self.settimeout = inner.settimeout
         self.setblocking = inner.setblocking
@@ -58,7 +58,7 @@ class Stream:
         except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):
             return
         except OSError:
-            self._arrived = b""  # as at its end
+            self._arrived = b""  # treated as the end of the stream
         self._at, self.unread = 0, True
 
     def recv(self, size: int) -> bytes:

@@ -1,7 +1,7 @@
-"""What the boards report, from all channels into one record, while the run goes on.
+"""Collects the boards' events from all channels into one record during a run.
 
-Serial ports hand their event frames to `ingest`; what comes by MQTT it collects itself. Thread-safe. Every new event is
-given to subscribers once, in batches, in the thread that it came by. Must not judge.
+Serial ports pass their event frames to `ingest`; MQTT events are collected here directly. Thread-safe. Subscribers get
+every new event once, in batches, in the thread that received it. Must not judge.
 """
 
 from __future__ import annotations
@@ -21,18 +21,21 @@ from .host_lag import BOUND_S, HostLag
 from .mqtt import GATHER_MS, ManyConnections, MqttConnection, connected
 
 MAX_MALFORMED = 100  # kept with their text; beyond that they are only counted
-MOST_TOLD = 5  # of them in a run's manifest
+MOST_TOLD = 5  # how many of them a run's manifest quotes
 LONGEST_NAME = 32
-LARGEST_BATCH = 16 * 1024  # bytes; a board sends a thousand at once
-MOST_KEPT = 50_000  # events, for those who wait and look; a run's folder has them all
+LARGEST_BATCH = 16 * 1024  # bytes; a board sends about 1,000 at a time
+MOST_KEPT = 50_000  # events kept in memory for `wait_for` and `events`; the run's folder has them all
 
 Callback = Callable[[list[BoardEvent]], None]
 
 
 class Telemetry:
-    """clock: nanoseconds since the run began. lag_bound_s: a host that takes events later than that is too slow.
+    """The telemetry of one run.
 
-    boards: whose events are taken; everybody's if None. decode: does what decode_events does.
+    clock: returns nanoseconds since the run began.
+    lag_bound_s: the host counts as too slow if it receives events later than this.
+    boards: the boards whose events are accepted, or None for all.
+    decode: a replacement for decode_events.
     """
 
     def __init__(
@@ -46,8 +49,8 @@ class Telemetry:
     ) -> None:
         self.bed = bed
         self._boards = None if boards is None else frozenset(boards)
-        self.spares: frozenset[str] = frozenset()  # boards of the rig that the run leaves alone, and that may talk
-        self.lag: HostLag | None = None  # once it is connected
+        self.spares: frozenset[str] = frozenset()  # boards of the rig outside this run; their events are ignored
+        self.lag: HostLag | None = None  # set by `connect`
         self.presence: dict[str, bool] = {}
         self.pair_counts: Counter[tuple[str, str]] = Counter()  # what the tap saw: (from, to) -> messages
         self.malformed: list[tuple[str, str, str]] = []  # (board, channel, what was wrong)
@@ -59,7 +62,7 @@ class Telemetry:
         self._arrived: deque[BoardEvent] = deque(maxlen=MOST_KEPT)
         self._arrived_count = 0
         self._lock = threading.RLock()
-        self._changed = threading.Condition(self._lock)  # entered by its lock where that happens often
+        self._changed = threading.Condition(self._lock)  # hot paths take `_lock` directly
         self._delivery = threading.RLock()  # one batch at a time to the subscribers, in order of arrival
         self._subscribers: list[Callback] = []
         self._connection: MqttConnection | ManyConnections | None = None
@@ -75,9 +78,10 @@ class Telemetry:
         client: str = "telemetry",
         others: Sequence[tuple[str, int]] = (),
     ) -> None:
-        """Collect what boards send by MQTT; with `tap`, count messages between boards as well. RigError: no broker.
+        """Starts collecting what boards send by MQTT. Raises RigError if no broker answers.
 
-        others: further brokers that boards may send by.
+        tap: also count the messages between boards.
+        others: further brokers that boards may use.
         """
         topics = [(f"{self.bed}/ev/+", 1), (f"{self.bed}/up/+", 1)]
         if tap:
@@ -117,9 +121,9 @@ class Telemetry:
     def ingest(
         self, board: str, data: bytes, channel: str = SERIAL, *, previous: int | None = None
     ) -> list[BoardEvent]:
-        """Take concatenated events; return the new ones. previous: as the serial frame says, see EventRecord.
+        """Records concatenated events, and returns the new ones. previous: from the serial frame; see EventRecord.
 
-        What is no event of a board of this run is counted as malformed, and costs nothing else.
+        Anything that is not a valid event from a board of this run is counted as malformed, and otherwise ignored.
         """
         now_ns = self._clock()
         if board in self.spares:
@@ -151,7 +155,7 @@ class Telemetry:
         return fresh
 
     def acknowledged(self, board: str) -> tuple[int, int] | None:
-        """(boot, number) up to which everything that went by this board's cable has arrived; None: none of it has."""
+        """Returns (boot, number) up to which all events sent over this board's cable have arrived; None if none has."""
         with self._lock:
             return self._record.acknowledged(board)
 
@@ -159,7 +163,7 @@ class Telemetry:
         return self._boards is None or board in self._boards
 
     def _refusal(self, board: str, data: bytes) -> str | None:
-        """Why nothing of a message is taken; None where it may hold events."""
+        """Returns why a whole message is rejected, or None if it may hold events."""
         if not self._knows(board):
             return "no board of this run"
         if not data:
@@ -173,7 +177,7 @@ class Telemetry:
                 self.malformed.append((board[:LONGEST_NAME], channel, text))
 
     def refused(self) -> dict[str, Any]:
-        """What was malformed, for the manifest; empty where nothing was."""
+        """Returns a summary of malformed input for the manifest; empty if there was none."""
         with self._changed:
             if not self.malformed_count:
                 return {}
@@ -183,7 +187,7 @@ class Telemetry:
     # Watching.
 
     def subscribe(self, callback: Callback) -> Callable[[], None]:
-        """Give every new batch to `callback` from now on; returns the function that ends it."""
+        """Passes every new batch to `callback` from now on. Returns a function that unsubscribes."""
         with self._delivery, self._changed:
             self._subscribers.append(callback)
 
@@ -195,14 +199,14 @@ class Telemetry:
         return end
 
     def mark(self) -> int:
-        """Where the record stands now, for `wait_for(since=...)`."""
+        """Returns the current position in the record, for `wait_for(since=...)`."""
         with self._changed:
             return self._arrived_count
 
     def wait_for(
         self, predicate: Callable[[BoardEvent], bool], timeout_s: float, *, since: int = 0
     ) -> BoardEvent | None:
-        """The first event that arrived at or after mark `since` and fits; None if none came in time."""
+        """Returns the first matching event that arrived at or after mark `since`, or None on timeout."""
         deadline_s = time.monotonic() + timeout_s
         at = since
         while True:
@@ -219,28 +223,28 @@ class Telemetry:
                     return event
 
     def wait_for_presence(self, board: str, up: bool, timeout_s: float) -> bool:
-        """Wait until the broker says that the board is there, or is not."""
+        """Waits until the broker reports the board as up (or down, if `up` is False). Returns False on timeout."""
         with self._changed:
             return self._changed.wait_for(lambda: self.presence.get(board) is up, timeout_s)
 
     # The record.
 
     def events(self) -> list[BoardEvent]:
-        """The newest events, up to MOST_KEPT: by board, then order of boots, then number."""
+        """Returns the newest events, up to MOST_KEPT, sorted by board, boot and event number."""
         with self._changed:
             return self._record.in_order(self._arrived)
 
     def is_whole(self) -> bool:
-        """Whether no event is missing that a board may still send again."""
+        """True if no event is missing that a board could still resend."""
         with self._changed:
             return self._record.is_whole()
 
     def gaps(self) -> list[Gap]:
-        """What never arrived, as far as it can be known now; ask at the end of a run, when all is drained."""
+        """Returns the events known to be missing. Call it at the end of a run, after all channels are drained."""
         with self._changed:
             return self._record.gaps()
 
     def boots(self, board: str) -> list[int]:
-        """The boots heard of, in order."""
+        """Returns the board's known boots, in order."""
         with self._changed:
             return self._record.boots(board)
