@@ -152,7 +152,7 @@ def test_a_bucket_that_somebody_took_away_is_not_counted_as_standing(lab: BenchL
     link = lab.switches().link
     link.apply([LinkRule("t.2", "bandwidth", ("b1",), ("b3",), amount=16_000.0)])
     lab.gateways["west"].run(["tc", "qdisc", "del", "dev", "b1", "root"])
-    with pytest.raises(RigError, match="what was done to line,b1 ended before its time"):
+    with pytest.raises(RigError, match="the fault on line,b1 ended early"):
         link.counts()
     link.clear()
     assert link.counts() == []
@@ -304,8 +304,8 @@ def test_a_rig_that_asks_for_netem_is_told_whether_the_kernel_has_it(bench: Test
     tried = lab.gateways["west"].run(["brownout-lease", "set", "0.5", "delay=5", "line,b1"], check=False)
     has = tried.exit_code == 0
     assert ("the kernel of west has it" in told) == has, (told, tried)
-    assert ('its kernel has no netem; until it has, say delay = "proxy"' in told) != has
-    assert ('this kernel has no netem; say delay = "proxy" in [links]' in tried.stderr) != has
+    assert ('its kernel has no netem; for now, set delay = "proxy"' in told) != has
+    assert ('this kernel has no netem; set delay = "proxy" in [links]' in tried.stderr) != has
     assert "wlan0 on west is on" in told
 
 
@@ -349,11 +349,11 @@ def test_links_are_laid_down_started_cut_and_end_their_cuts_by_themselves(
     (links / "server.key").unlink()
     before = brownout(*words, "--dry-run")
     assert (before.returncode, (links / "server.key").exists()) == (0, False), before
-    assert "server.key would be laid down" in before.stdout
+    assert "server.key would be installed" in before.stdout
     assert "brownout-links.service would be enabled and started" in before.stdout
     first = brownout(*words)
     assert first.returncode == 0, first
-    assert "brownout-links.pyz laid down" in first.stdout and "brownout-serial laid down" in first.stdout
+    assert "brownout-links.pyz installed" in first.stdout and "brownout-serial installed" in first.stdout
     assert "brownout-links.service restarted" in first.stdout
     assert (links / "server.key").stat().st_mode & 0o777 == 0o600
     assert (links / "server.key").read_bytes() == (bench.folder / "secrets" / "server.key").read_bytes()

@@ -74,14 +74,14 @@ def test_an_image_reads_back_and_micropython_imports_from_it(tmp_path: Path) -> 
 
 
 def test_files_that_do_not_fit_are_refused() -> None:
-    with pytest.raises(UsageError, match="1 files of 65536 bytes do not go into a file system of 8 blocks"):
+    with pytest.raises(UsageError, match="1 files of 65536 bytes do not fit in a file system of 8 blocks"):
         littlefs_image({"big": bytes(65536)}, 8)
     with pytest.raises(UsageError, match="8 or more"):
         littlefs_image({}, 1)
 
 
 def test_what_is_no_image_is_named() -> None:
-    with pytest.raises(RigError, match="no LittleFS of 16 blocks"):
+    with pytest.raises(RigError, match="not a LittleFS of 16 blocks"):
         read_image(b"\xff" * (16 * BLOCK_BYTES))
 
 

@@ -124,7 +124,7 @@ REFUSED = {
     "a UF2 file": (b"UF2\n" + bytes(508), "0x55"),
     "an empty file": (b"", "got 0"),
     "an application without a boot loader": (program("esp32", 0x9000), "no partition table at 0x8000"),
-    "a boot loader alone": (program("esp32", 0x2000), "end before that"),
+    "a boot loader alone": (program("esp32", 0x2000), "the file has only"),
     "a chip that is not written": (stock(chip="esp32p4"), "esp32p4"),
     "cut in the application": (stock()[:-1000], "cut short"),
     "a damaged table": (spoilt_table(), "MD5"),

@@ -129,7 +129,7 @@ def test_a_pi_that_cannot_serve_is_named_with_what_to_do(bench: TestBench, lab: 
     program.write_text("#!/bin/sh\necho 1 19 MicroPython v1.19.1\n")
     program.chmod(0o700)
     try:
-        with pytest.raises(RigError, match=f"board {PI}: .*v1.19.1; 1.24 is the oldest that serves: build the unix"):
+        with pytest.raises(RigError, match=f"board {PI}: .*v1.19.1; 1.24 or later is needed: build the unix"):
             lab.missing_ports([PI])
     finally:
         program.unlink()

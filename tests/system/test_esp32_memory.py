@@ -103,7 +103,7 @@ def run(campaign: str, rig: Path, *words: str) -> int:
 
 def test_protocols_that_would_take_it_are_refused(rig: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run("byzantine", rig) == 4
-    assert "for Wi-Fi and its broker" in capsys.readouterr().err
+    assert "for Wi-Fi and MQTT" in capsys.readouterr().err
 
 
 def checks_of(

@@ -61,8 +61,8 @@ def test_a_blank_board_is_told_the_very_command_that_writes_its_image(
         assert main(["rig", "new", "--ask", "--port", second]) == 4
         told = " ".join(capsys.readouterr().err.split())
         assert f"port {second}: an ESP32-C3 without MicroPython. Its image is ESP32_GENERIC_C3 from https://" in told
-        assert f"`{command}{second}` writes it" in told
-        assert f"`{command}{first}` writes it" in refused.result()
+        assert f"write it with `{command}{second}`" in told
+        assert f"write it with `{command}{first}`" in refused.result()
         (tmp_path / "ESP32_GENERIC_C3.bin").write_bytes(HEAD + bytes(4080))
         assert main(f"{command}{first}".split()[1:]) == 0
     assert "written and verified" in capsys.readouterr().out
@@ -70,8 +70,8 @@ def test_a_blank_board_is_told_the_very_command_that_writes_its_image(
 
 def test_a_pico_has_a_drive_until_it_has_micropython(tmp_path: Path) -> None:
     assert "hold BOOTSEL" in how_to_write(load_model("pico-w"), "b1", "/dev/ttyACM0")
-    assert "`brownout chip uf2 RPI_PICO_W.uf2` writes it" in how_to_write(load_model("pico-w"), "b1", "")
-    assert "b1=PORT` at the machine with its cable" in how_to_write(load_model("esp32"), "b1", "")
+    assert "then run `brownout chip uf2 RPI_PICO_W.uf2`" in how_to_write(load_model("pico-w"), "b1", "")
+    assert "b1=PORT` on the machine it is plugged into" in how_to_write(load_model("esp32"), "b1", "")
     assert how_to_write(load_model("virtual"), "b1", "/dev/pts/1") == ""
     drive = tmp_path / "RPI-RP2"
     drive.mkdir()

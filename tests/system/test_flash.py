@@ -259,7 +259,7 @@ def test_a_board_that_can_keep_no_journal_says_why_and_is_not_flashed(lab: Lab, 
     wanted = target(lab, build(MODEL, folder))
     (result,) = flash([wanted], rescue=lambda board: pytest.fail(f"{board} was reset"), reset=False)
     assert str(result.error) == (
-        "board b1 can keep no journal, so it was not flashed: no partition, and the file system is full"
+        "board b1 cannot store a journal, so it was not flashed: no partition, and the file system is full"
     )
     assert ask(lab, "import os; print(os.listdir())") == "[]"
 
@@ -332,7 +332,8 @@ def test_a_board_that_cannot_hold_it_says_so(lab: Lab) -> None:
     file = FirmwareFile("brownout_node/big.bin", data, sha256(data).hexdigest())
     (result,) = flash([target(lab, Firmware((file,), ""))], genesis="never")
     assert str(result.error) == (
-        "b1: its file system is full (212 of 1024 KiB free, 296 needed); full has 800 KiB; it has what it had before"
+        "b1: its file system is full (212 of 1024 KiB free, 296 needed); full has 800 KiB; "
+        "its previous files are unchanged"
     )
     assert ask(lab, "import os; print(os.listdir())") == "['full']"
 

@@ -89,7 +89,7 @@ def test_files_of_the_owner_stay_in_it(lab: Lab, board: FlashTarget) -> None:
 def test_one_that_was_written_in_part_is_not_mounted_and_is_filled_again(lab: Lab, board: FlashTarget) -> None:
     ask(lab, "partition.pages_left = 100")
     (result,) = flash([board], reset=False)
-    assert result.error == "board b1: ROMFS reads back as something else; is its flash worn?"
+    assert result.error == "board b1: ROMFS failed verification; is its flash worn?"
     assert ask(lab, "print(partition[:4].hex())") == "ffffffff"
     ask(lab, "partition.pages_left = -1")
     assert flash_one(board, reset=False).genesis

@@ -97,7 +97,7 @@ def test_a_command_gets_no_input_and_does_not_wait_for_any(gateway: Gateway) -> 
 def test_a_command_that_takes_too_long_is_ended_on_the_far_side(gateway: Gateway, tmp_path: Path) -> None:
     script = f"trap '' TERM; echo $$ > {tmp_path}/pid; while :; do sleep 0.05; done"
     began = time.monotonic()
-    with pytest.raises(RigError, match=r"not done after 0\.3 s") as caught:
+    with pytest.raises(RigError, match=r"timed out after 0\.3 s") as caught:
         gateway.run(["sh", "-c", script], timeout_s=0.3)
     assert time.monotonic() - began < 4
     assert not caught.value.definite
@@ -170,7 +170,7 @@ def test_an_unknown_host_is_refused_and_its_fingerprint_named(sshd: Sshd, tmp_pa
 def test_a_host_with_another_key_is_refused(sshd: Sshd) -> None:
     sshd.trust("other_key")
     try:
-        assert "another machine answers" in refused(sshd.spec)
+        assert "is it another machine" in refused(sshd.spec)
     finally:
         sshd.trust("host_key")
 

@@ -103,7 +103,7 @@ def test_a_campaign_runs_on_kits_and_says_what_it_costs(desk: Shell) -> None:
     refused = " ".join(desk.run("run", "short.toml", "--rig", "rig.toml", code=2).stderr.split())
     assert "fault f02 (sag) would set 3.7 V, and b2 may get 3.6 V at most" in refused
     (desk.home / "short.toml").write_text(SHORT.replace("to_v = 2.4", "to_v = 0.5"))
-    assert "0.5; the kit gives 0.8 to 5.0 V" in desk.run("run", "short.toml", "--rig", "rig.toml", code=2).stderr
+    assert "0.5; the kit supplies 0.8 to 5.0 V" in desk.run("run", "short.toml", "--rig", "rig.toml", code=2).stderr
     (desk.home / "short.toml").write_text(SHORT)
     document = desk.document("run", "short.toml", "--rig", "rig.toml", "--seed", "1")
     assert document["verdict"] == "valid", document

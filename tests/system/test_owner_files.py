@@ -140,7 +140,7 @@ def interrupted(wanted: FlashTarget, files: int) -> str:
 @pytest.mark.parametrize("files", [0, 5, 36])
 def test_who_interrupts_it_is_told_what_is_on_the_board(board: Board, firmware: Firmware, files: int) -> None:
     board.hold(OWN)
-    assert interrupted(target(board.lab, firmware), files) == "b1: it has what it had before"
+    assert interrupted(target(board.lab, firmware), files) == "b1: its previous files are unchanged"
     assert board.files == OWN
 
 
@@ -187,7 +187,7 @@ def test_a_program_that_takes_no_ctrl_c_is_named_and_caught_as_it_begins(board: 
         progress=lambda what, done, total: said.append(what),
     )
     assert result.kept == {"main.py": "main.py.before"}
-    assert "a program runs on b1 that takes no Ctrl-C ('temperature 21.5'): it is started anew" in " ".join(said)
+    assert "a program on b1 ignores Ctrl-C ('temperature 21.5'): restarting it" in " ".join(said)
 
 
 def test_a_board_that_restarts_meanwhile_is_flashed_all_the_same(board: Board, firmware: Firmware) -> None:

@@ -267,7 +267,7 @@ def test_a_cable_that_is_brought_to_no_broker_is_named_with_the_address(bench):
         taken.bind(("127.0.0.1", 0))  # and nobody listens
         address = taken.getsockname()
         hub = bench.start(bridged={"b1": [address]})
-        assert hub.wait_bridged(0) == {"b1": "the board was not heard yet"}
+        assert hub.wait_bridged(0) == {"b1": "the board has not sent anything yet"}
         bench.boards["b1"].events(0, boot(1))
         wait_until(lambda: str(address[1]) in hub.wait_bridged(0)["b1"], "the address is named")
 

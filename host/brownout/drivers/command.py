@@ -49,12 +49,12 @@ class Command:
         for name in OPTIONS:
             template = options.get(name, [])
             if not isinstance(template, list) or not all(isinstance(word, str) for word in template):
-                raise UsageError(f"power driver command, {name}: a list of words")
+                raise UsageError(f"power driver command, {name}: must be a list of strings")
             if strange := unknown(template, ("device", "outlet")):
                 raise UsageError(f"power driver command, {name}: {strange}; allowed: {{device}}, {{outlet}}")
             self._templates[name] = template
         if not self._templates["on"] or not self._templates["off"]:
-            raise UsageError("power driver command: needs `on` and `off`, lists of words")
+            raise UsageError("power driver command: needs `on` and `off`, each a list of strings")
 
     def _filled(self, name: str, number: int) -> list[str]:
         return fill(self._templates[name], {"device": self.device, "outlet": str(number)})
@@ -69,7 +69,7 @@ class Command:
         states = {number: STATES.get(text.strip().lower()) for number, text in zip(numbers, texts, strict=True)}
         for number, state in states.items():
             if state is None:
-                raise RigError(f"{self.device}, outlet {number}: its state is none of 0, 1, on, off", definite=False)
+                raise RigError(f"{self.device}, outlet {number}: state is not 0, 1, on or off", definite=False)
         return states
 
 

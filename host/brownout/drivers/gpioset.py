@@ -73,9 +73,9 @@ class Gpioset:
     """Satisfies contracts.Outlets."""
 
     advice = {
-        "unrecognized option '--daemonize'": "libgpiod 1 is there: say `libgpiod = 1` in its [power] table",
-        "unrecognized option '--mode": "libgpiod 2 is there: say `libgpiod = 2` in its [power] table",
-        "Permission denied": "its user has no right to; docs/reference/power-drivers.md has udev's rules for it",
+        "unrecognized option '--daemonize'": "the gateway has libgpiod 1: set `libgpiod = 1` in its [power] table",
+        "unrecognized option '--mode": "the gateway has libgpiod 2: set `libgpiod = 2` in its [power] table",
+        "Permission denied": "the user lacks permission; see the udev rules in docs/reference/power-drivers.md",
     }
 
     def __init__(self, device: str, options: Mapping[str, object]) -> None:

@@ -44,7 +44,7 @@ class Ppk2:
 
     advice = {
         "No module named 'ppk2_api'": "pip install ppk2-api for that Python, or name the one that has it as `python`",
-        "Permission denied": "its user has no right to; docs/reference/power-drivers.md has udev's rules for it",
+        "Permission denied": "the user lacks permission; see the udev rules in docs/reference/power-drivers.md",
     }
 
     def __init__(self, device: str, options: Mapping[str, object]) -> None:
@@ -95,7 +95,7 @@ class Ppk2:
 
 def _millivolts(volts: float) -> str:
     if not LEAST_V <= volts <= MOST_V:
-        raise UsageError(f"power driver ppk2, volts: {volts:g}; the kit gives {LEAST_V} to {MOST_V} V")
+        raise UsageError(f"power driver ppk2, volts: {volts:g}; the kit supplies {LEAST_V} to {MOST_V} V")
     return str(round(volts * 1000))
 
 

@@ -24,7 +24,7 @@ PROVES = "the state that the device reports"
 class Shelly:
     """Satisfies contracts.Outlets."""
 
-    advice = {"error: 401": "it has a password: name it in ~/.netrc there, mode 600"}
+    advice = {"error: 401": "the device needs a password: put it in ~/.netrc on the gateway, with mode 600"}
 
     def __init__(self, device: str, options: Mapping[str, object]) -> None:
         self.device = device

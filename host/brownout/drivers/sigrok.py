@@ -41,8 +41,8 @@ class Sigrok:
     advice = {
         "Unknown model ID": "Debian's libsigrok 0.5.2 knows only older Korads and clones. Build libsigrok from its git "
         'repository; if that does not know it either, write `model = "korad-kaxxxxp:force_detect=KORADKA3005PV2.0"`',
-        "No devices found": "is it on, and is `model` sigrok's driver for it? `sigrok-cli --list-supported` has all",
-        "Permission denied": "its user has no right to: it belongs into the group `dialout`",
+        "No devices found": "is it on, and is `model` sigrok's driver for it? See `sigrok-cli --list-supported`",
+        "Permission denied": "the user lacks permission: add it to the group `dialout`",
     }
 
     def __init__(self, device: str, options: Mapping[str, object]) -> None:
@@ -93,7 +93,7 @@ class Sigrok:
                 if words[0] == "true" or float(words[2]) < NOTHING_A:
                     return words
                 # libsigrok makes up a state if the supply did not answer the query.
-                raise RigError(f"sigrok {self.device}: off, and gives {float(words[2]):.3f} A", definite=False)
+                raise RigError(f"sigrok {self.device}: off, but supplies {float(words[2]):.3f} A", definite=False)
         except ValueError:
             pass
         raise RigError(f"sigrok {self.device}: answered {text.strip()[:200]!r}", definite=False)

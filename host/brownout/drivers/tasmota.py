@@ -25,7 +25,7 @@ PROVES = "the state that the plug reports (http); nothing (mqtt)"
 class Tasmota:
     """Satisfies contracts.Outlets."""
 
-    advice = {"Empty reply from server": "say `SetOption128 1` at its console, or name it by its address"}
+    advice = {"Empty reply from server": "enter `SetOption128 1` at the plug's console, or set `device` to its address"}
 
     def __init__(self, device: str, options: Mapping[str, object]) -> None:
         self.device = device

@@ -24,7 +24,7 @@ UDEV = (  # access to the hubs and, from Linux 6.0, to the sysfs files that swit
     'SUBSYSTEM=="usb", DRIVER=="hub|usb", '
     "RUN+=\"/bin/sh -c 'cd $sys$devpath; chgrp -f dialout *port*/disable; chmod -f 660 *port*/disable; true'\"",
 )
-NO_RIGHT = "its user has no right to; docs/reference/power-drivers.md has udev's rules for it"
+NO_RIGHT = "the user lacks permission; see the udev rules in docs/reference/power-drivers.md"
 _PORT = re.compile(r"^  Port (\d+): ([0-9a-f]{4})( .*)?$", re.MULTILINE)
 
 
@@ -58,7 +58,7 @@ class Uhubctl:
                 states[int(port)] = states.get(int(port), False) or powered
         missing = [str(number) for number in numbers if number not in states]
         if missing:
-            raise RigError(f"uhubctl: hub {self.device} says nothing about port {', '.join(missing)}", definite=False)
+            raise RigError(f"uhubctl: hub {self.device} does not report port {', '.join(missing)}", definite=False)
         return {number: states[number] for number in numbers}
 
 

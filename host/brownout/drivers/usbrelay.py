@@ -47,7 +47,7 @@ class Usbrelay:
             # usbrelay silently skips modules that it has no permission to open, and exits with 0.
             raise RigError(
                 f"usbrelay: no relay {', '.join(missing)} on {self.device} that its user may open; "
-                "docs/reference/power-drivers.md has udev's rules for it",
+                "see the udev rules in docs/reference/power-drivers.md",
                 definite=False,
             )
         return {number: None if value == "-1" else (value == "1") != self.inverted for number, value in wanted.items()}

@@ -105,7 +105,7 @@ def refuse_small_heap(
         ways.insert(0, f"an image with this firmware frozen in, which needs {needs(True)} KiB (docs/bench.md, Images)")
     other = f"; its image has firmware {there} frozen in, and this is {wanted}" if there and not frozen else ""
     if needs(frozen) <= heap.kib:
-        has = f"would keep {left(frozen)} KiB for Wi-Fi and its broker, which take {keeps}: Python's heap grows there"
+        has = f"would keep {left(frozen)} KiB for Wi-Fi and MQTT, which need {keeps} and share memory with the heap"
     else:
         has = f"has a heap of {heap.kib} KiB"
     source = "" if frozen else ", from ROMFS" if heap.romfs else ", from files"

@@ -35,7 +35,7 @@ def _littlefs() -> Any:
 def littlefs_image(files: Mapping[str, bytes], blocks: int) -> bytes:
     """Makes a LittleFS of `blocks` blocks of 4096 bytes with these files (path without a leading slash -> content)."""
     if blocks < FEWEST_BLOCKS:
-        raise UsageError(f"a file system of {blocks} blocks; it takes {FEWEST_BLOCKS} or more, of {BLOCK_BYTES} bytes")
+        raise UsageError(f"a file system needs {FEWEST_BLOCKS} or more blocks of {BLOCK_BYTES} bytes, not {blocks}")
     littlefs = _littlefs()
     volume = littlefs.LittleFS(block_count=blocks, disk_version=DISK_VERSION, **GEOMETRY)
     try:
@@ -48,7 +48,7 @@ def littlefs_image(files: Mapping[str, bytes], blocks: int) -> bytes:
     except (littlefs.LittleFSError, OSError) as error:
         total = sum(len(data) for data in files.values())
         raise UsageError(
-            f"{len(files)} files of {total} bytes do not go into a file system of {blocks} blocks: {error}"
+            f"{len(files)} files of {total} bytes do not fit in a file system of {blocks} blocks: {error}"
         ) from None
     finally:
         volume.unmount()
@@ -66,7 +66,7 @@ def read_image(image: bytes) -> dict[str, bytes]:
         volume = littlefs.LittleFS(context, mount=False, block_count=blocks, **GEOMETRY)
         volume.mount()
     except littlefs.LittleFSError as error:
-        raise RigError(f"that is no LittleFS of {blocks} blocks: {error}") from None
+        raise RigError(f"the image is not a LittleFS of {blocks} blocks: {error}") from None
     found = {}
     for folder, _folders, names in volume.walk("/"):
         for name in names:

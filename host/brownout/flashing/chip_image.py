@@ -77,9 +77,9 @@ class Done:
         try:
             self._digests: dict[str, str] = json.loads(path.read_text(encoding="utf-8")) if path.exists() else {}
             if not isinstance(self._digests, dict):
-                raise ValueError("it is no table")
+                raise ValueError("not a JSON object")
         except (OSError, ValueError) as error:
-            raise RigError(f"{path} cannot be read ({error}); remove it, and every board is written again") from None
+            raise RigError(f"{path} cannot be read ({error}); delete it to write every board again") from None
 
     @staticmethod
     def digest(target: ImageTarget) -> str:
@@ -218,13 +218,13 @@ def _write_one(target: ImageTarget, ports: Path) -> ImageResult:
         try:
             result = run_tool(argv, patience_s)
         except OSError as error:
-            return ImageResult(target.board, f"board {target.board}: {argv[0]} does not start ({error})")
+            return ImageResult(target.board, f"board {target.board}: cannot run {argv[0]} ({error})")
         except subprocess.TimeoutExpired:
             return ImageResult(
                 target.board, f"board {target.board} at {target.port}: {verb} took over {WITHIN_S:.0f} s"
             )
         if result.returncode:
-            lines = (result.stderr.strip() or result.stdout.strip() or "the tool said nothing").splitlines()
+            lines = (result.stderr.strip() or result.stdout.strip() or "the tool gave no output").splitlines()
             return ImageResult(target.board, f"board {target.board} at {target.port}: {verb}: {lines[-1]}")
     return ImageResult(target.board)
 

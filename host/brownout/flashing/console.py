@@ -43,7 +43,7 @@ def execute(board: str, port: str, program: str, *, restart: bool = True) -> tup
                 prompt.exit_raw_repl()
                 prompt.serial.write(b"\x04")
     except (TransportError, OSError) as failure:
-        raise RigError(f"board {board} at {port}: lost at its prompt: {failure}", definite=False) from failure
+        raise RigError(f"board {board} at {port}: lost the connection: {failure}", definite=False) from failure
     return output.decode(errors="replace").replace("\r\n", "\n"), error.decode(errors="replace").replace("\r\n", "\n")
 
 

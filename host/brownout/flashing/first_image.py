@@ -28,17 +28,17 @@ def how_to_write(model: Model, board: str, port: str) -> str:
     if not model.image:
         return ""
     if model.chip in PICO:  # without a program, it appears only as a drive and has no serial port
-        how = f"hold BOOTSEL while it gets power, then `brownout chip uf2 {model.image}.uf2` writes it"
+        how = f"hold BOOTSEL while you power it on, then run `brownout chip uf2 {model.image}.uf2`"
     else:
         place = shlex.quote(f"{board}={port or 'PORT'}")
-        where = "" if port else " at the machine with its cable"
-        how = f"`brownout chip write --chip {model.chip} {model.image}.bin {place}`{where} writes it"
+        where = "" if port else " on the machine it is plugged into"
+        how = f"write it with `brownout chip write --chip {model.chip} {model.image}.bin {place}`{where}"
     return f"Its image is {model.image} from {DOWNLOADS}/{model.image}; {how}"
 
 
 def how_to_erase(model: Model | None, port: str) -> str:
     """Returns advice on erasing a board whose program cannot be interrupted, even after a reset."""
-    pico = f"hold BOOTSEL while it gets power and copy {NUKE} to its drive"
+    pico = f"hold BOOTSEL while you power it on and copy {NUKE} to its drive"
     esp32 = f"`esptool --port {shlex.quote(port)} erase-flash`"
     if model is None:
         how = f"an ESP32: {esp32}; a Pico: {pico}"
@@ -46,7 +46,7 @@ def how_to_erase(model: Model | None, port: str) -> str:
         return ""
     else:
         how = pico if model.chip in PICO else esp32
-    return f"Where nothing else helps, erase its flash with all its files ({how}); it needs MicroPython anew then"
+    return f"If nothing else helps, erase its flash, including all its files ({how}), then reinstall MicroPython"
 
 
 def waiting(roots: Sequence[Path] = MOUNTED) -> list[str]:
@@ -57,7 +57,7 @@ def waiting(roots: Sequence[Path] = MOUNTED) -> list[str]:
         images = " or ".join(model.image for model in models if model.chip == chip)
         said.append(
             f"{drive}: an {chip.upper()} without MicroPython. Its image is {images} from {DOWNLOADS}; "
-            "`brownout chip uf2 IMAGE` writes it"
+            "write it with `brownout chip uf2 IMAGE`"
         )
     return said
 

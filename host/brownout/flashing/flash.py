@@ -118,7 +118,7 @@ def raise_failures(results: Sequence[FlashResult]) -> None:
             failed.setdefault(result.error.replace(result.board, ""), []).append(result)
     if failed:
         sentences = [
-            f"{first.error}" + (f" (so it is with {', '.join(other.board for other in others)})" if others else "")
+            f"{first.error}" + (f" (likewise {', '.join(other.board for other in others)})" if others else "")
             for first, *others in failed.values()
         ]
         raise RigError("; ".join(sentences), definite=False)
@@ -141,7 +141,7 @@ def _on_one(
             if not _push(target, error, rescue, progress, first=left == TRIES - 1):
                 break
         except RigError as failure:
-            result.error = f"{result.error}; and it could not be rescued: {failure}"
+            result.error = f"{result.error}; recovery also failed: {failure}"
             break
     result.duration_s = time.monotonic() - began
     return result
@@ -152,7 +152,7 @@ def _push(target: FlashTarget, error: Stuck, rescue: Rescue | None, progress: Pr
     if isinstance(error, Deaf) and not (isinstance(error, Busy) and first):  # a busy board may be ready next time
         if rescue is None:
             return False
-        progress(f"{_deaf(target, error)}: it is started anew, and interrupted before that begins", 1, 1)
+        progress(f"{_deaf(target, error)}: restarting it, to interrupt it during boot", 1, 1)
         catch(target.port, target.model.baud_rate, partial(rescue, target.board))
         return True
     if isinstance(error, NoPrompt) and rescue is None:
@@ -183,7 +183,7 @@ def _try(target: FlashTarget, work: Work, stop: Event, steps: _Steps) -> tuple[F
         # A port that is missing or in use does not count as Stuck: another program may be using this board.
         return result, error if isinstance(error, Stuck) else None
     except (TransportError, OSError) as error:
-        result.error = f"board {target.board} at {target.port}: lost while it was flashed ({error}); flash it again"
+        result.error = f"board {target.board} at {target.port}: disconnected while flashing ({error}); flash it again"
         return result, Stuck(result.error, definite=False)
     finally:
         steps.sessions.pop(target.board, None)
@@ -193,7 +193,7 @@ def _try(target: FlashTarget, work: Work, stop: Event, steps: _Steps) -> tuple[F
 def _deaf(target: FlashTarget, error: Deaf) -> str:
     if isinstance(error, Busy):
         return f"{target.board} is busy or slow, and gave no prompt in time"
-    return f"a program runs on {target.board} that takes no Ctrl-C" + (f" ({error.said!r})" if error.said else "")
+    return f"a program on {target.board} ignores Ctrl-C" + (f" ({error.said!r})" if error.said else "")
 
 
 def _about(target: FlashTarget, error: RigError) -> str:
@@ -203,6 +203,6 @@ def _about(target: FlashTarget, error: RigError) -> str:
     elif isinstance(error, Busy):
         text = f"{error}; flash it again"
     elif isinstance(error, Deaf):
-        text = f"{_deaf(target, error)}, or it has another firmware: writing an image would erase it"
+        text = f"{_deaf(target, error)}, or the board has other firmware: writing an image would erase it"
         text = ". ".join(filter(None, (text, how_to_erase(target.model, target.port))))
     return text if target.board in text else f"board {target.board}: {text}"

@@ -55,7 +55,7 @@ def make(folder: Path, source: Path | None = None) -> Path:
         path = package / name
         text = path.read_text(encoding="utf-8")
         if text.count(old) != 1:
-            raise RigError(f"{path}: the next release cannot be made of it: {old.strip()[:60]!r} is not there once")
+            raise RigError(f"{path}: cannot build the next release: {old.strip()[:60]!r} must occur exactly once")
         path.write_text(text.replace(old, new), encoding="utf-8")
     return folder
 

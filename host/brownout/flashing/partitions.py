@@ -61,7 +61,7 @@ def make_room(image: bytes, source: str) -> Roomy:
 
     source: the file's name, for the UsageError that is raised if the image is unsuitable.
     """
-    with _explained(f"{source}: no MicroPython image of an ESP32"):
+    with _explained(f"{source}: not a MicroPython image for an ESP32"):
         header = ImageHeader.from_bytes(image)
         chip = header.chip_id.chip_name
         if chip not in FAMILY:
@@ -70,10 +70,10 @@ def make_room(image: bytes, source: str) -> Roomy:
     at = PARTITION_TABLE_OFFSET - begins
     rows = image[at : at + MAX_PARTITION_LENGTH]
     if not rows.startswith(PartitionDefinition.MAGIC_BYTES):
-        found = f"its {len(image)} bytes end before that" if len(image) <= at else f"{rows[:4].hex(' ')} is there"
+        found = f"the file has only {len(image)} bytes" if len(image) <= at else f"found {rows[:4].hex(' ')}"
         raise UsageError(
             f"{source}: no partition table at {PARTITION_TABLE_OFFSET:#x} of the flash ({found}); "
-            "take the .bin that MicroPython's page of the board names first, not the one for updates"
+            "use the first .bin on the board's MicroPython download page, not the one for updates"
         )
     with _explained(f"{source}: its partition table"):
         table = PartitionTable.from_binary(rows)
@@ -110,7 +110,7 @@ def _insert(table: PartitionTable, flash_bytes: int, source: str) -> int:
     if room < JOURNAL_BYTES + LEAST_FILES_BYTES:
         raise UsageError(
             f"{source}: no room for a journal: of {flash_bytes >> 20} MiB of flash {max(0, room) >> 10} KiB are for "
-            f"files, and {JOURNAL_BYTES + LEAST_FILES_BYTES >> 10} are needed; take the image of a board with more"
+            f"files, and {JOURNAL_BYTES + LEAST_FILES_BYTES >> 10} are needed; use an image for a larger flash"
         )
     journal = PartitionDefinition()
     journal.name, journal.type, journal.subtype = JOURNAL, DATA_TYPE, SUBTYPES[DATA_TYPE]["undefined"]

@@ -260,11 +260,11 @@ class BoardPrompt(SerialTransport):
             return Busy(f"board {self.board} at {self.device_name} is busy or slow, and gave no prompt in time", "")
         if not said or any(words in said for words in BLANK):
             return NoPrompt(
-                f"board {self.board} at {self.device_name} gives no prompt; is MicroPython on it, and has it power?"
+                f"board {self.board} at {self.device_name} gives no prompt; is MicroPython on it, and is it powered?"
             )
         lines = [line.strip() for line in said.decode("ascii", errors="ignore").split("\n")[:-1]]
         last = next((line for line in reversed(lines) if line and line.isprintable()), "")
-        return Deaf(f"board {self.board} at {self.device_name} talks and gives no prompt", last)
+        return Deaf(f"board {self.board} at {self.device_name} sends output but gives no prompt", last)
 
     def _wait_for(self, endings: tuple[bytes, ...], within_s: float) -> bool:
         """Skips input up to and including the first of `endings` to arrive. Returns False on timeout."""

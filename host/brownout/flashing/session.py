@@ -260,7 +260,7 @@ class Session:
         self._write(_order(f"d {DRAFT}"))
         if answer == "worn":
             self._end(reset=False)  # no restart, because the board has no modules to run
-            raise RigError(f"board {self.target.board}: ROMFS reads back as something else; is its flash worn?")
+            raise RigError(f"board {self.target.board}: ROMFS failed verification; is its flash worn?")
         self._in_rom = content
         return list(content)
 
@@ -292,7 +292,7 @@ class Session:
             if CONFIG in self._files and self._is_ours(CONFIG):
                 self._clear(CONFIG)
             self._end(reset)
-            raise RigError(f"board {self.target.board} can keep no journal, so it was not flashed: {why}")
+            raise RigError(f"board {self.target.board} cannot store a journal, so it was not flashed: {why}")
         if answer != "ok":
             raise self._unexpected(answer)
         self.result.genesis = True
@@ -373,7 +373,7 @@ class Session:
         why = left = "it has part of the new firmware: flash it again"
         if not self._is_ours_already():
             self._take_back()
-            why = left = "it has what it had before"
+            why = left = "its previous files are unchanged"
         if refused == errno.ENOSPC:
             why = f"{self._room()}; {left}"
         elif refused:
@@ -452,7 +452,7 @@ class Session:
             raise self._unexpected(line)
         elif file is not None and words != ["ok", str(len(file.data)), file.sha256]:
             raise RigError(
-                f"board {self.target.board}: {file.path} reads back as something else; is its flash worn?",
+                f"board {self.target.board}: {file.path} failed verification; is its flash worn?",
                 definite=False,
             )
         elif file is not None:

@@ -41,27 +41,27 @@ def to_uf2(data: bytes, address: int, chip: str) -> bytes:
 def check(data: bytes, name: str) -> str:
     """Checks every block, and returns the chip that they are for. Raises UsageError at the first bad block."""
     if not data or len(data) % BLOCK_BYTES:
-        raise UsageError(f"{name}: {len(data)} bytes are no whole blocks of {BLOCK_BYTES}; was it loaded completely?")
+        raise UsageError(f"{name}: {len(data)} bytes is not a multiple of {BLOCK_BYTES}; is the download complete?")
     chips: set[str] = set()
     seen: dict[int, list[int]] = {}
     for index in range(len(data) // BLOCK_BYTES):
         block = data[index * BLOCK_BYTES : (index + 1) * BLOCK_BYTES]
         first, second, flags, _address, size, number, count, family = _HEAD.unpack_from(block)
         if (first, second, struct.unpack_from("<I", block, BLOCK_BYTES - 4)[0]) != MAGIC or size > 476:
-            raise UsageError(f"{name}: block {index} is no UF2 block")
+            raise UsageError(f"{name}: block {index} is not a UF2 block")
         if flags & NOT_MAIN_FLASH:
             continue
         chip = next((chip for chip, known in FAMILIES.items() if known == family), "") if flags & HAS_FAMILY else ""
         if chip:
             chips.add(chip)
             if number != len(seen.setdefault(family, [])) or number >= count:
-                raise UsageError(f"{name}: block {index} says that it is number {number} of {count}")
+                raise UsageError(f"{name}: block {index} claims to be number {number} of {count}")
             seen[family].append(count)
     if len(chips) != 1:
         raise UsageError(f"{name}: it is for {' and '.join(sorted(chips)) or 'no chip'} that we know; allowed: one RP2")
     for counts in seen.values():
         if set(counts) != {len(counts)}:
-            raise UsageError(f"{name}: {len(counts)} of {counts[0]} blocks are there")
+            raise UsageError(f"{name}: contains {len(counts)} of {counts[0]} blocks")
     return chips.pop()
 
 
@@ -98,7 +98,7 @@ def copy(path: Path, drive: Path, *, gone_within_s: float = _GONE_WITHIN_S) -> i
     chip = check(data, str(path))
     there = drives([drive]).get(drive)
     if there is None:
-        raise RigError(f"{drive} is no drive of an RP2 board: it has no {INFO}; hold BOOTSEL while it gets power")
+        raise RigError(f"{drive} is not an RP2 board's drive: it has no {INFO}; hold BOOTSEL while you power it on")
     if there != chip:
         raise UsageError(f"{path} is for {chip}, and the board at {drive} is an {there}")
     try:
@@ -108,13 +108,13 @@ def copy(path: Path, drive: Path, *, gone_within_s: float = _GONE_WITHIN_S) -> i
             os.fsync(file.fileno())
     except OSError as error:
         if (drive / INFO).exists():  # otherwise the board has the last block and has already restarted
-            raise RigError(f"{drive}: {error}; block by block it took less than the whole", definite=False) from error
+            raise RigError(f"{drive}: {error}; the image was not copied completely", definite=False) from error
     until_s = time.monotonic() + gone_within_s
     while (drive / INFO).exists():
         if time.monotonic() > until_s:
             raise RigError(
-                f"{drive}: all {len(data) // BLOCK_BYTES} blocks are copied, and the board did not start within "
-                f"{gone_within_s:g} s; pull its plug and try again",
+                f"{drive}: all {len(data) // BLOCK_BYTES} blocks were copied, but the board did not start within "
+                f"{gone_within_s:g} s; unplug it and try again",
                 definite=False,
             )
         time.sleep(_LOOK_S)

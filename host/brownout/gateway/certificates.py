@@ -74,7 +74,7 @@ def _key(path: Path) -> ec.EllipticCurvePrivateKey:
         private(path, _key_bytes(ec.generate_private_key(ec.SECP256R1())))
     key = serialization.load_pem_private_key(path.read_bytes(), None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise UsageError(f"{path}: it is not a key that `brownout rig setup` made; name another folder in [broker] ca")
+        raise UsageError(f"{path}: this key was not made by `brownout rig setup`; set another folder in [broker] ca")
     return key
 
 

@@ -58,9 +58,9 @@ def micropython_of(gateway: Gateway) -> tuple[str, str]:
     words = said.split(maxsplit=2)
     if found.exit_code or len(words) < 3 or not (words[0] + words[1]).isdigit():
         why = (found.stderr or said).strip()[-200:] or f"exit code {found.exit_code}"
-        raise RigError(f"board {gateway.name}: {path} is of no use ({why}): {ADVICE}")
+        raise RigError(f"board {gateway.name}: {path} is not usable ({why}): {ADVICE}")
     if (int(words[0]), int(words[1])) < OLDEST_MICROPYTHON:
-        raise RigError(f"board {gateway.name}: {path} is {words[2].strip()}; 1.24 is the oldest that serves: {ADVICE}")
+        raise RigError(f"board {gateway.name}: {path} is {words[2].strip()}; 1.24 or later is needed: {ADVICE}")
     return path, words[2].strip()
 
 
@@ -87,7 +87,7 @@ class Computers:
 
     def why_missing(self, boards: Sequence[str]) -> str:
         """Explains why ports are missing, for those of the boards that are computers."""
-        silent = f"its {NAME}.service opens no port: `journalctl --user -u {NAME}` there says why"
+        silent = f"its {NAME}.service opened no port: run `journalctl --user -u {NAME}` there to see why"
         return "; ".join(
             str(self._away.get(name, f"{name}: {silent}")) for name in boards if name in self._rig.computers
         )

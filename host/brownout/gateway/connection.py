@@ -41,7 +41,7 @@ GRACE_S = 1  # between SIGTERM and SIGKILL, for a command that has timed out
 BACKSTOP_S = 3.0  # extra time before the host gives up; the gateway should have killed the command by then
 MOST_SESSIONS = 8  # concurrent sessions per connection; sshd allows ten
 NO_ROOM_PAUSE_S = 0.02
-LOOK_AT = "is its link up, is sshd alive there, or did it restart? brownout rig doctor tells"
+LOOK_AT = "is its link up, is sshd running, or did it restart? Run brownout rig doctor to check"
 # The delays between refused logins. OpenSSH 9.8 and later adds a 5 s penalty for each, and blocks a client at 15 s.
 FIRST_WAIT_S, LONGEST_WAIT_S = 1.0, 8.0
 ENDED_BY_TIMEOUT = (124, 137)
@@ -149,7 +149,7 @@ def lasting(argv: Sequence[str]) -> str:
 def _check(argv: Sequence[str]) -> None:
     for argument in argv:
         if "\0" in argument or any("\ud800" <= character <= "\udfff" for character in argument):
-            raise UsageError(f"a command's argument cannot hold a NUL or half a character: {argument!r}")
+            raise UsageError(f"a command's argument cannot contain a NUL or a lone surrogate: {argument!r}")
     if not argv:
         raise UsageError("an empty command cannot be run")
 
@@ -184,9 +184,9 @@ class _CommandLine:
         with self._lock:
             self.commands.append(result)
         if result.exit_code in ENDED_BY_TIMEOUT and duration_s >= timeout_s:
-            raise ToolFailed(f"gateway {self.name}: {shown}: not done after {timeout_s:g} s, ended", result.stdout)
+            raise ToolFailed(f"gateway {self.name}: {shown}: timed out after {timeout_s:g} s", result.stdout)
         if check and result.exit_code:
-            said = (result.stderr.strip() or result.stdout.strip() or "it said nothing")[-500:]
+            said = (result.stderr.strip() or result.stdout.strip() or "no output")[-500:]
             raise ToolFailed(f"gateway {self.name}: {shown}: exit code {result.exit_code}: {said}", result.stdout)
         return result
 
@@ -258,7 +258,7 @@ class SshGateway(_CommandLine):
             try:
                 return self._attempt(line, backstop_s)
             except _NotStarted as error:
-                said = f"{self._where} does not answer any more ({error}); {LOOK_AT}"
+                said = f"{self._where} no longer answers ({error}); {LOOK_AT}"
                 raise Away(f"gateway {self.name}: {said}") from error
 
     def _attempt(self, line: str, backstop_s: float) -> Any:
@@ -287,8 +287,8 @@ class SshGateway(_CommandLine):
             except _NoRoom as error:
                 if time.monotonic() > deadline:
                     raise RigError(
-                        f"gateway {self.name}: {self._where} opens no session ({error}) "
-                        f"within {CHANNEL_TIMEOUT_S:g} s; what is MaxSessions in its sshd_config?"
+                        f"gateway {self.name}: {self._where} did not open a session ({error}) "
+                        f"within {CHANNEL_TIMEOUT_S:g} s; check MaxSessions in its sshd_config"
                     ) from error
                 time.sleep(NO_ROOM_PAUSE_S)
 
@@ -323,7 +323,7 @@ class SshGateway(_CommandLine):
         spec = self.spec
         for path, what in ((spec.key, "private key"), (spec.known_hosts, "known hosts")):
             if not Path(path).is_file():
-                raise RigError(f"gateway {self.name}: its file of {what} does not exist: {path}")
+                raise RigError(f"gateway {self.name}: its {what} file does not exist: {path}")
         host, key = KnownHost(spec.known_hosts, spec.host, spec.port), own_key(spec)
         os.environ.setdefault("LOGNAME", user_name())  # Fabric needs it, even though the rig file names the user
         connection = _Connection(
@@ -368,16 +368,16 @@ class SshGateway(_CommandLine):
                 f"ssh-keyscan -p {spec.port} {spec.host} >> {spec.known_hosts}"
             )
         if isinstance(error, RevokedHost):
-            return f"{start}: refused: {spec.known_hosts} revokes its key ({error}), which is in wrong hands"
+            return f"{start}: refused: {spec.known_hosts} revokes its key ({error}) as compromised"
         if isinstance(error, OtherHost | IncompatiblePeer):
-            return f"{start}: the host key is not the one in {spec.known_hosts}; another machine answers, or it was new"
+            return f"{start}: the host key is not the one in {spec.known_hosts}; is it another machine, or reinstalled?"
         if _is_slow(error):
             return (
-                f"{start}: no login within {LOGIN_TIMEOUT_S:g} s; is the gateway busy, or does sshd wait for a name "
+                f"{start}: no login within {LOGIN_TIMEOUT_S:g} s; is the gateway busy, or is sshd waiting for DNS "
                 "(`UseDNS no` in sshd_config)?"
             )
         if isinstance(error, paramiko.AuthenticationException):
-            return f"{start}: the key {spec.key} was refused; is its public half in authorized_keys there?"
+            return f"{start}: the key {spec.key} was refused; is its public key in authorized_keys there?"
         if isinstance(error, paramiko.ssh_exception.NoValidConnectionsError | ConnectionError | TimeoutError):
             return f"{start}: no connection ({error}); is the gateway on, and sshd running at that port?"
         if isinstance(error, socket.gaierror):

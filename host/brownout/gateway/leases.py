@@ -103,8 +103,8 @@ class GatewayLeases:
             for what in names:
                 if what not in answer:
                     raise RigError(
-                        f"gateway {gateway}: what was done to {what} ended before its time: the gateway or its service "
-                        "was restarted, or the lease ran out; what was seen since says nothing, run it again",
+                        f"gateway {gateway}: the fault on {what} ended early: the gateway or its service "
+                        "was restarted, or the lease ran out; results since then are meaningless, so run it again",
                         definite=False,
                     )
                 found[Leased(gateway, what)] = answer[what]

@@ -17,7 +17,7 @@ from .setup import GatewayFile, lay_down
 
 STARTS_WITHIN_S = 30.0
 OLDEST_PYTHON = (3, 9)
-ADVICE = "is `loginctl enable-linger` on for its user (once, as root), and is it a system with systemd?"
+ADVICE = "does the machine use systemd, and was `loginctl enable-linger` run for its user (once, as root)?"
 
 
 @dataclass(frozen=True)
@@ -44,7 +44,7 @@ class Service:
 def word(text: str, *, command: bool = False) -> str:
     """Quotes text as one word of a unit file. systemd interprets quotes, backslashes, % and, in commands, $."""
     if any(ord(character) < 32 or "\ud800" <= character <= "\udfff" or ord(character) == 127 for character in text):
-        raise UsageError(f"a unit of systemd cannot hold {text!r}: it has control characters")
+        raise UsageError(f"a systemd unit cannot hold {text!r}: it has control characters")
     text = text.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
     return '"' + (text.replace("$", "$$") if command else text) + '"'
 
@@ -62,7 +62,7 @@ def python_of(gateway: Gateway) -> str:
 def unit_folder(gateway: Gateway) -> str:
     found = gateway.run(["sh", "-c", 'printf %s "${XDG_CONFIG_HOME:-$HOME/.config}"'], check=False).stdout
     if not found.startswith("/"):
-        raise RigError(f"gateway {gateway.name}: its user has no home: {found!r}")
+        raise RigError(f"gateway {gateway.name}: its user has no home directory: {found!r}")
     return f"{found}/systemd/user"
 
 

@@ -74,10 +74,10 @@ def lacks_netem(gateway: Gateway, directory: str) -> str:
             return ""
         why = "its kernel has no netem"
         if found["netem"] is None:
-            why = f"whether it has netem is not known: {found['said']}"
+            why = f"cannot tell whether it has netem: {found['said']}"
     except (ValueError, KeyError, TypeError):
-        why = f"{LEASE_TOOL} does not run ({done.stderr.strip()[-200:]}); brownout rig setup-gateway lays it down"
-    return f'gateway {gateway.name}: {why}; until it has, say delay = "proxy" and loss = "proxy" in [links]'
+        why = f"{LEASE_TOOL} does not run ({done.stderr.strip()[-200:]}); brownout rig setup-gateway installs it"
+    return f'gateway {gateway.name}: {why}; for now, set delay = "proxy" and loss = "proxy" in [links]'
 
 
 def has_program(gateway: Gateway, program: str) -> bool:
@@ -94,7 +94,7 @@ def lay_down(gateway: Gateway, files: Sequence[GatewayFile], *, dry_run: bool = 
             continue
         if not dry_run:
             _lay_one_down(gateway, file)
-        done.append(f"gateway {gateway.name}: {file.path} {'would be ' if dry_run else ''}laid down")
+        done.append(f"gateway {gateway.name}: {file.path} {'would be ' if dry_run else ''}installed")
     return done
 
 
@@ -113,7 +113,7 @@ def _lay_one_down(gateway: Gateway, file: GatewayFile) -> None:
         if NO_SPACE not in str(error):
             raise
         gateway.run(["rm", "-f", "--", fresh], check=False)
-        raise RigError(f"{error}; free some there, and say it again: what was there before still is") from error
+        raise RigError(f"{error}; free some space there and try again; the old file is unchanged") from error
 
 
 def _send(gateway: Gateway, path: str, data: bytes) -> None:
@@ -137,7 +137,7 @@ def _send_secret(gateway: Gateway, path: str, data: bytes) -> None:
         while piece := stream.receive():
             answer += piece
         if answer != b"whole\n":
-            said = stream.complaint().strip()[-300:] or "the session ended before it was whole"
+            said = stream.complaint().strip()[-300:] or "the session ended before the file was complete"
             raise RigError(f"gateway {gateway.name}: {path}: {said}", definite=False)
     except OSError as error:
         raise RigError(f"gateway {gateway.name}: {path}: {error}; is its link up?", definite=False) from error

@@ -113,11 +113,11 @@ def own_key(spec: GatewaySpec) -> Any:
         return paramiko.PKey.from_path(spec.key)
     except (TypeError, paramiko.PasswordRequiredException):  # cryptography's and paramiko's errors for an encrypted key
         raise RigError(
-            f"{start} has a passphrase, which nobody is asked for: say `agent = true` beside it in the rig file, and "
-            f"give it to ssh-agent (ssh-add {spec.key}), or name a key without one"
+            f"{start} has a passphrase, and Brownout does not ask for one: set `agent = true` in the rig file and "
+            f"add the key to ssh-agent (ssh-add {spec.key}), or use a key without one"
         ) from None
     except (ValueError, paramiko.SSHException, paramiko.pkey.UnknownKeyType) as error:
-        raise RigError(f"{start} is none, or only a part of one; what does ssh-keygen -y -f {spec.key} say?") from error
+        raise RigError(f"{start} is invalid or incomplete; check it with ssh-keygen -y -f {spec.key}") from error
     except OSError as error:
         raise RigError(f"{start} cannot be read: {error.strerror}") from error
 
@@ -128,8 +128,8 @@ def _from_agent(spec: GatewaySpec) -> Any:
         if key.asbytes() == wanted:
             return key
     raise RigError(
-        f"gateway {spec.name}: ssh-agent does not hold the key {spec.key}; ssh-add {spec.key} gives it, and "
-        "SSH_AUTH_SOCK has to say where the agent is"
+        f"gateway {spec.name}: ssh-agent does not hold the key {spec.key}; add it with ssh-add {spec.key}, and "
+        "check that SSH_AUTH_SOCK points to the agent"
     )
 
 
@@ -141,6 +141,6 @@ def _public_half(spec: GatewaySpec) -> bytes:
         except (OSError, IndexError, binascii.Error):
             continue
     raise RigError(
-        f"gateway {spec.name}: {spec.key}.pub, by which ssh-agent knows the key, is not there; "
-        f"ssh-keygen -y -f {spec.key} writes it"
+        f"gateway {spec.name}: {spec.key}.pub is missing, and is needed to find the key in ssh-agent; "
+        f"create it with ssh-keygen -y -f {spec.key}"
     )

@@ -33,7 +33,7 @@ def ask(arguments: list[str]) -> tuple[int, str]:
         answer = b""  # the lab ended in the middle of its answer
     code, _, text = answer.partition(b"\n")
     if not code:
-        return 4, f"{NAME}: what runs in {getcwd()} ended before it answered; did it crash, or its machine restart?\n"
+        return 4, f"{NAME}: the server in {getcwd()} ended before it answered; did it crash, or its host restart?\n"
     return int(code), text.decode("utf-8", "surrogateescape")
 
 

@@ -75,11 +75,11 @@ class Line:
         elif name == "loss":
             words = ["netem", "loss", "%g%%" % number(amount, 0.01, 100)]
         else:
-            raise Failed("%r is nothing that a line can have" % how)
+            raise Failed("%r is not a valid setting for a line" % how)
         code, _, said = call("tc", "qdisc", "replace", "dev", self.device, "root", *words)
         if code:
             lacks = words[0] == "netem" and any(word in said for word in NO_NETEM)
-            raise Failed(said + (': this kernel has no netem; say %s = "proxy" in [links]' % name if lacks else ""))
+            raise Failed(said + (': this kernel has no netem; set %s = "proxy" in [links]' % name if lacks else ""))
 
     def root(self):
         """Returns the kernel's description of the device's root queueing discipline."""
@@ -91,7 +91,7 @@ class Line:
         root = self.root()
         if root.get("handle", KERNELS) == KERNELS:
             return ""
-        return 'its owner has given it the discipline %s; say "proxy" in [links] instead of tc' % root.get("kind")
+        return 'its owner has set the queueing discipline %s; use "proxy" in [links] instead of tc' % root.get("kind")
 
     def keep(self):
         """Saves nothing, because the kernel restores its default discipline automatically."""
@@ -138,12 +138,12 @@ class Air:
     def enabled(self):
         state = re.search("^state=(.*)$", self.ask("status"), re.MULTILINE)
         if state is None:
-            raise Failed("hostapd does not tell its state")
+            raise Failed("hostapd did not report its state")
         return state.group(1) != "DISABLED"
 
     def set(self, how):
         if how != "off":
-            raise Failed("%r is nothing that an access point can be" % how)
+            raise Failed("%r is not a valid setting for an access point" % how)
         if self.station:
             self.tell("deny_acl", "ADD_MAC", self.station)
             if self.kept:
@@ -157,7 +157,7 @@ class Air:
         return dict(re.findall("^(%s) (\\S*)$" % STATION, self.ask(name, "SHOW"), re.MULTILINE)).get(self.station, "")
 
     def taken(self):
-        return "" if self.look() is None else "it is off already, and not by us: who else works here?"
+        return "" if self.look() is None else "it is already off, without a lease; is someone else using it?"
 
     def keep(self):
         self.kept = self.listed("accept_acl") if self.station else ""
@@ -184,7 +184,7 @@ class Air:
 def thing(what):
     found = WHAT.fullmatch(what)
     if not found or (found.group(1) == "line" and found.group(3)):
-        raise Failed("nothing is called %r; there are line,DEVICE and air,DEVICE and air,DEVICE,MAC" % what)
+        raise Failed("unknown target %r; use line,DEVICE or air,DEVICE or air,DEVICE,MAC" % what)
     return Line(found.group(2)) if found.group(1) == "line" else Air(found.group(2), found.group(3))
 
 
@@ -192,7 +192,7 @@ def folder():
     path = "/run/brownout-lease" if os.geteuid() == 0 else "/tmp/brownout-lease-%d" % os.geteuid()
     os.makedirs(path, mode=0o700, exist_ok=True)
     if os.stat(path).st_uid != os.geteuid():
-        raise Failed("%s belongs to somebody else" % path)
+        raise Failed("%s belongs to another user" % path)
     return path
 
 

@@ -61,7 +61,7 @@ class Kit:
             with contextlib.suppress(UnicodeDecodeError):  # the end of the stream came before the answer
                 if self.api.get_modifiers():
                     return int(self.api.modifiers["VDD"])
-        raise OSError("it does not say how it is calibrated; is this the first of its two ports?")
+        raise OSError("the kit does not report its calibration; is this the first of its two ports?")
 
     def take(self) -> None:
         """Reads the available samples, and averages them."""

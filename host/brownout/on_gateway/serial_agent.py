@@ -45,7 +45,7 @@ BINARY, ECHO, SUPPRESS_GO_AHEAD, COM_PORT = 0, 1, 3, 44
 SET_BAUD, SET_DATA, SET_PARITY, SET_STOP, SET_CONTROL = 1, 2, 3, 4, 5
 NO_FLOW_CONTROL, BREAK_ON, BREAK_OFF, DTR_ON, DTR_OFF, RTS_ON, RTS_OFF = 1, 5, 6, 8, 9, 11, 12
 BREAK_S = 0.25
-NO_RESET = "its chip has a USB port of its own, without a reset behind DTR and RTS: wire its RUN or EN pin"
+NO_RESET = "the chip has native USB, so DTR and RTS cannot reset it: wire its RUN or EN pin"
 
 
 # USB vendor ids of chips with native USB (Raspberry Pi, Espressif) -> the product ids that RTS can still reset.

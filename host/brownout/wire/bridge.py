@@ -43,7 +43,7 @@ class BoardBridge(asyncio.Protocol):
     def __post_init__(self) -> None:
         self.relayed_up = self.relayed_down = self.dropped = 0
         self.established = asyncio.Event()
-        self.trouble = "the board was not heard yet"  # why there is no connection
+        self.trouble = "the board has not sent anything yet"  # why there is no connection
         self._at = 0  # the address in use
         self._stream = mqtt_packets.PacketStream()
         self._transport: asyncio.Transport | None = None

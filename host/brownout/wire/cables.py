@@ -247,5 +247,5 @@ class SerialHub:
     def _late(self, what: str) -> RigError:
         return RigError(
             f"serial cables: the thread of {len(self.cables)} ports did not {what} within {self._call_within_s:g} s;"
-            " this host or a gateway is too slow for so many boards: try fewer, or look for what else runs there"
+            " this host or a gateway is too slow for this many boards: try fewer, or check what else is running there"
         )

@@ -152,8 +152,8 @@ class MqttConnection:
                 self.close()
             if refused:
                 raise RigError(
-                    f"the MQTT broker at {self.host}:{self.port} refuses this host, or what it subscribes to; are its"
-                    " password and the broker's access list of the same set-up?"
+                    f"the MQTT broker at {self.host}:{self.port} refuses this host, or its subscriptions; are its"
+                    " password and the broker's access list from the same set-up?"
                 )
             raise RigError(f"no MQTT broker answers at {self.host}:{self.port}; is it running, and is the port right?")
 

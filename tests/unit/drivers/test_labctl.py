@@ -34,7 +34,7 @@ def test_one_who_ends_in_the_middle_of_a_question_is_told_without_a_traceback(tm
         asked = subprocess.run(words, capture_output=True, text=True, timeout=20, check=False)
         thread.join()
     assert asked.returncode == 4
-    assert asked.stderr.startswith(f"{name}: what runs in ")
+    assert asked.stderr.startswith(f"{name}: the server in ")
     assert "ended before it answered" in asked.stderr
     assert "Traceback" not in asked.stderr
 

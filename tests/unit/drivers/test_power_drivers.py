@@ -158,9 +158,9 @@ def test_every_driver_shows_its_configuration(driver: str) -> None:
 # What tools say to a driver that fits them not: uhubctl 2.4.0 and 2.5.0, gpioset 1.6.3 and 2.2.1.
 COMPLAINTS = (
     ("uhubctl", "uhubctl", {}, "uhubctl: invalid option -- 'N'", "uhubctl 2.5 or later is needed there"),
-    ("uhubctl", "uhubctl", {}, "There were permission problems while accessing USB.", "udev's rules"),
-    ("gpioset", "gpioset", {}, "gpioset: unrecognized option '--daemonize'", "say `libgpiod = 1`"),
-    ("gpioset", "gpioset", {"libgpiod": 1}, "gpioset: unrecognized option '--mode=signal'", "say `libgpiod = 2`"),
+    ("uhubctl", "uhubctl", {}, "There were permission problems while accessing USB.", "the udev rules"),
+    ("gpioset", "gpioset", {}, "gpioset: unrecognized option '--daemonize'", "set `libgpiod = 1`"),
+    ("gpioset", "gpioset", {"libgpiod": 1}, "gpioset: unrecognized option '--mode=signal'", "set `libgpiod = 2`"),
 )
 
 

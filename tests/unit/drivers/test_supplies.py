@@ -140,9 +140,9 @@ def test_a_supply_that_does_not_obey_is_switched_off(tmp_path: Path) -> None:
 
 def test_a_voltage_that_the_kit_does_not_have_is_refused() -> None:
     for volts in (0.7, 5.1):
-        with pytest.raises(UsageError, match=r"volts: .*; the kit gives 0\.8 to 5\.0 V"):
+        with pytest.raises(UsageError, match=r"volts: .*; the kit supplies 0\.8 to 5\.0 V"):
             Ppk2("/dev/ttyACM0", {"volts": volts})
-        with pytest.raises(UsageError, match="the kit gives"):
+        with pytest.raises(UsageError, match="the kit supplies"):
             Ppk2("/dev/ttyACM0", {}).set(1, volts)
 
 
@@ -191,7 +191,7 @@ def test_a_supply_that_says_off_and_gives_a_current_is_asked_again() -> None:
 
     switch = Switch(Busy(), Sigrok("/dev/ttyACM0", {}))
     assert switch.read([1]) == {1: True}
-    with pytest.raises(RigError, match=r"off, and gives 0\.042 A"):
+    with pytest.raises(RigError, match=r"off, but supplies 0\.042 A"):
         switch.read([1])
 
 

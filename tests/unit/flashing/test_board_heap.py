@@ -39,10 +39,10 @@ def test_a_board_whose_system_would_be_left_without_memory_is_refused() -> None:
     """All of it is free by gc.mem_free(), and the protocols would fit; they lost the broker for good."""
     assert refuse(ESP32, 108, PLAIN) == ""
     refused = refuse(ESP32, 109, PLAIN)
-    assert "b1 would keep 16 KiB for Wi-Fi and its broker, which take 36" in refused
+    assert "b1 would keep 16 KiB for Wi-Fi and MQTT, which need 36" in refused
     assert refused.endswith('try fewer protocols, its cable instead of Wi-Fi (mesh = "serial") or another board')
     assert refuse(ESP32, 109, None) == "", "by its cable it lives"
-    assert "would keep 41 KiB for Wi-Fi and its broker, which take 61" in refuse(ESP32, 108, TLS)
+    assert "would keep 41 KiB for Wi-Fi and MQTT, which need 61" in refuse(ESP32, 108, TLS)
     assert "an image with this firmware frozen in, which needs 60 KiB" in refuse(ESP32, 109, PLAIN, frozen_kib=50)
 
 

@@ -67,7 +67,7 @@ def test_every_device_is_named_in_time() -> None:
         assert time.monotonic() - began < PROMPT_WITHIN_S + 4
         assert [answers[port].says for port in (scale, gps)] == ["weight 12.5 g", "$GPGGA,1,2*5B"]
         assert all(answer.is_foreign and not answer.why for answer in answers.values())
-        with pytest.raises(RigError, match="is MicroPython on it, and has it power"):
+        with pytest.raises(RigError, match="is MicroPython on it, and is it powered"):
             BoardPrompt("b1", nobody).enter_raw_repl(timeout_overall=0.5)
 
 

@@ -87,8 +87,8 @@ def damaged(how: str) -> bytes:
 @pytest.mark.parametrize(
     ("how", "named"),
     [
-        ("cut short", "no whole blocks"), ("a block is missing", "block 1 says that it is number 2 of 6"),
-        ("its end is missing", "5 of 6 blocks"), ("a block is spoilt", "block 3 is no UF2 block"),
+        ("cut short", "not a multiple of 512"), ("a block is missing", "block 1 claims to be number 2 of 6"),
+        ("its end is missing", "5 of 6 blocks"), ("a block is spoilt", "block 3 is not a UF2 block"),
         ("two chips", "rp2040 and rp2350"),
     ],
 )  # fmt: skip
@@ -107,7 +107,7 @@ def test_only_the_drive_of_the_right_chip_is_written_to(tmp_path: Path) -> None:
     image.write_bytes(to_uf2(DATA, FLASH, "rp2350"))
     stick = tmp_path / "media" / "user" / "stick"
     stick.mkdir(parents=True)
-    with pytest.raises(RigError, match="no drive of an RP2 board"):
+    with pytest.raises(RigError, match="not an RP2 board's drive"):
         copy(image, stick)
     (stick / "INFO_UF2.TXT").write_text(INFO)
     assert drives([tmp_path / "media"]) == {stick: "rp2040"}
@@ -119,5 +119,5 @@ def test_a_board_that_does_not_start_is_named(tmp_path: Path) -> None:
     image = tmp_path / "image.uf2"
     image.write_bytes(to_uf2(DATA, FLASH, "rp2040"))
     (tmp_path / "INFO_UF2.TXT").write_text(INFO)
-    with pytest.raises(RigError, match="6 blocks are copied, and the board did not start"):
+    with pytest.raises(RigError, match="6 blocks were copied, but the board did not start"):
         copy(image, tmp_path, gone_within_s=0.05)

@@ -102,7 +102,7 @@ def leases(gateway: Gateway, lease_s: float = 30.0) -> GatewayLeases:
 
 
 def guards(gateway: Gateway) -> list[int]:
-    """The processes that look after what was done to the device."""
+    """The processes that look after the fault on the device."""
     found = []
     for entry in Path("/proc").iterdir():
         try:
@@ -140,13 +140,13 @@ def test_a_kernel_without_netem_is_told_of_with_what_to_say_instead(gateway: Gat
     assert lacks_netem(gateway, str(gateway.folder)) == ""
     (gateway.folder / "qdisc-no-netem").touch()
     assert lacks_netem(gateway, str(gateway.folder)) == (
-        'gateway west: its kernel has no netem; until it has, say delay = "proxy" and loss = "proxy" in [links]'
+        'gateway west: its kernel has no netem; for now, set delay = "proxy" and loss = "proxy" in [links]'
     )
-    with pytest.raises(RigError, match=r'this kernel has no netem; say delay = "proxy" in \[links\]'):
+    with pytest.raises(RigError, match=r'this kernel has no netem; set delay = "proxy" in \[links\]'):
         leases(gateway).set("delay=80", [Leased("west", f"line,{gateway.device}")])
     (gateway.folder / "unshare").unlink()
-    assert "whether it has netem is not known: unshare: " in lacks_netem(gateway, str(gateway.folder))
-    assert "brownout rig setup-gateway lays it down" in lacks_netem(gateway, "/nowhere")
+    assert "cannot tell whether it has netem: unshare: " in lacks_netem(gateway, str(gateway.folder))
+    assert "brownout rig setup-gateway installs it" in lacks_netem(gateway, "/nowhere")
 
 
 def test_a_lease_ends_by_itself_though_a_guard_was_killed(gateway: Gateway) -> None:
@@ -175,7 +175,7 @@ def test_what_has_lost_both_guards_is_undone_by_the_next_call(gateway: Gateway) 
     look = [f"{gateway.folder}/{LEASE_TOOL}", "counts", line.what]
     wait_until(lambda: gateway.run(look).stdout == "{}\n", "a call finds that it is overdue", 30.0)
     assert gateway.discipline() == ""
-    with pytest.raises(RigError, match=f"gateway west: what was done to {line.what} ended before its time"):
+    with pytest.raises(RigError, match=f"gateway west: the fault on {line.what} ended early"):
         leases(gateway).counts([line])
 
 
@@ -212,7 +212,7 @@ def left_s(what: str) -> float:
 @pytest.mark.parametrize("own", ["netem delay 5ms", "tbf rate 1mbit", "htb default 10", "fq_codel limit 100"])
 def test_an_owners_own_shaping_is_left_alone(gateway: Gateway, own: str) -> None:
     (gateway.folder / f"qdisc-{gateway.device}").write_text(own)
-    with pytest.raises(RigError, match=f"its owner has given it the discipline {own.split()[0]}"):
+    with pytest.raises(RigError, match=f"its owner has set the queueing discipline {own.split()[0]}"):
         leases(gateway).set("rate=1000", [Leased("west", f"line,{gateway.device}")])
     assert gateway.discipline() == own
     assert leases(gateway).clear_all() == 0

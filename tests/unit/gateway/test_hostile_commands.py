@@ -142,8 +142,8 @@ def test_programs_are_laid_down_where_they_were_meant_to_be(name: str) -> None:
         directory = f"{folder}/{name}"
         try:
             assert setup_gateway(gateway, directory) == [
-                f"gateway here: {directory}/{SERIAL_TOOL} laid down",
-                f"gateway here: {directory}/{LEASE_TOOL} laid down",
+                f"gateway here: {directory}/{SERIAL_TOOL} installed",
+                f"gateway here: {directory}/{LEASE_TOOL} installed",
             ]
         except RigError:
             assert len(name.encode()) > 255  # no such name for a folder

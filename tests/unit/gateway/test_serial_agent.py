@@ -120,7 +120,7 @@ def test_a_chip_with_its_own_usb_is_not_reset_by_lines_that_lead_nowhere(
     (shown / "device").symlink_to(interface)
     port = Plugged(os.ttyname(terminal))
     assert port.look() == OPEN
-    assert (b"has no DTR and RTS" if resets else b"a USB port of its own") in pull(port)
+    assert (b"has no DTR and RTS" if resets else b"has native USB") in pull(port)
     port.lose()
     os.close(board)
     os.close(terminal)

@@ -85,8 +85,8 @@ def test_what_needs_wires_at_a_chip_is_refused_before_anything_happens(tmp_path:
     ("exit_code", "said", "why"),
     [
         (1, "", "no `micropython` on it: build the unix port"),
-        (0, "/usr/bin/micropython\n1 19 MicroPython v1.19.1 on 2022-11-05\n", "v1.19.1 on 2022-11-05; 1.24 is the old"),
-        (1, "/usr/bin/micropython\n", "is of no use .exit code 1.: build"),
+        (0, "/usr/bin/micropython\n1 19 MicroPython v1.19.1 on 2022-11-05\n", "v1.19.1 on 2022-11-05; 1.24 or later"),
+        (1, "/usr/bin/micropython\n", "is not usable .exit code 1.: build"),
     ],
 )  # fmt: skip
 def test_an_interpreter_that_does_not_serve_is_named(exit_code: int, said: str, why: str) -> None:

@@ -117,7 +117,7 @@ async def serve_command(
             writer.write(f"{code}\n{text}\n".encode(errors="surrogateescape"))
             await writer.drain()
         except (ConnectionError, asyncio.TimeoutError) as error:
-            print(f"a command was broken off: {error!r}", file=sys.stderr, flush=True)
+            print(f"a command was aborted: {error!r}", file=sys.stderr, flush=True)
 
 
 class Server:
