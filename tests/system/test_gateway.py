@@ -178,8 +178,8 @@ def test_a_host_with_another_key_is_refused(sshd: Sshd) -> None:
 def test_a_wrong_key_and_missing_files_are_named(sshd: Sshd) -> None:
     other = str(sshd.directory / "other_key")
     assert f"the key {other} was refused" in refused(dataclasses.replace(sshd.spec, key=other))
-    assert "private key does not exist" in refused(dataclasses.replace(sshd.spec, key="/none/key"))
-    assert "known hosts does not exist" in refused(dataclasses.replace(sshd.spec, known_hosts="/none/hosts"))
+    assert "private key file does not exist" in refused(dataclasses.replace(sshd.spec, key="/none/key"))
+    assert "known hosts file does not exist" in refused(dataclasses.replace(sshd.spec, known_hosts="/none/hosts"))
 
 
 def known(sshd: Sshd, tmp_path: Path, data: bytes) -> GatewaySpec:
