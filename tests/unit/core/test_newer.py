@@ -113,7 +113,7 @@ def test_the_next_release_is_another_build(tmp_path: Path) -> None:
     assert differ == {f"brownout_node/core/{name}.mpy" for name in ("codec", "node", "recorder", "schema")}
     assert ours.hash != theirs.hash
     (folder / "brownout_node" / "core" / "codec.py").write_text("")
-    with pytest.raises(RigError, match="cannot be made"):
+    with pytest.raises(RigError, match="cannot build the next release"):
         next_release.make(tmp_path / "again", folder)
 
 
