@@ -221,7 +221,7 @@ def test_past_runs_reports_and_comparison_open(browser: Browser, tmp_path: Path)
         assert browser.run("getComputedStyle(document.documentElement).backgroundColor") != before
         browser.run("document.querySelector('#theme').click()")
         browser.open(f"{urls['runs']}compare?run={folder.name}&by=seed")
-        assert "two are compared" in browser.run("document.querySelector('#wrong').textContent")
+        assert "it must make two" in browser.run("document.querySelector('#wrong').textContent")
         browser.open(f"{urls['runs']}run/{folder.name}")
         browser.wait("document.querySelector('#content').dataset.ready === '1'")
         browser.wait("document.querySelectorAll('#boards [data-board]').length === 5")

@@ -12,7 +12,7 @@ from history_builder import World
 from thorough import many
 
 # What the check says of each promise on the page, in their order, when it is broken.
-SAID = "never held; for dead after"
+SAID = "never declared; dead after"
 
 BOARDS = 16
 SLOW = (3, 9, 14)

@@ -9,7 +9,7 @@ from cluster import Cluster
 from thorough import many
 
 # What the check says of each promise on the page, in their order, when it is broken.
-SAID = "before the log has admitted it; another state than; vanished; acknowledged operations are lost"
+SAID = "before the log has admitted it; a state that differs from; vanished; acknowledged operations are lost"
 
 PROTOCOLS = ["membership", "gossip", "vote", "recovery"]
 WRITER = 2000

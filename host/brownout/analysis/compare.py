@@ -37,7 +37,7 @@ def compare(runs: Sequence[Path], by: str, progress: Progress = quiet) -> dict[s
     if len(names_of_groups) != 2:
         told = ", ".join(names_of_groups[:MOST_TOLD]) + (", ..." if len(names_of_groups) > MOST_TOLD else "")
         raise UsageError(
-            f"--by {by}: makes {len(names_of_groups)} groups of these {len(runs)} runs ({told}); two are compared"
+            f"--by {by}: makes {len(names_of_groups)} groups of these {len(runs)} runs ({told}); it must make two"
         )
     for done, (run, value) in enumerate(values.items()):
         progress("reading runs", done, len(values))

@@ -65,7 +65,7 @@ def _start(run: Course, before: Boot, life: Boot) -> Unplanned:
     cause = str(first.fields["reset_cause"]) if life.start is not None else "unknown"
     failed = [event for event in before.events if event.kind == "degraded"]
     began_ns = max(last.received_ns, min(life.began_ns, first.received_ns))
-    times = f"heard last at {run.moment(last.received_ns)}, started anew at {run.moment(began_ns)}"
+    times = f"last heard at {run.moment(last.received_ns)}, started again at {run.moment(began_ns)}"
     if failed or cause in BY_ITSELF:
         why = f"it had given up: {failed[-1].fields['reason']}" if failed else f"reset cause: {cause}"
         return Unplanned(RESTART, life.board, last.received_ns, began_ns, f"restarted ({why}), {times}", (last, first))
@@ -109,11 +109,11 @@ def _silences(run: Course, lives: list[Boot]) -> Iterator[Unplanned]:
                 from_ns, until_ns = map(life.done_ns, (last, first))
                 if from_ns > run.zero_ns and not _explained(run, board, from_ns, until_ns, bound_ms * 1_000_000):
                     times = f"from {run.moment(from_ns)} to {run.moment(until_ns)}"
-                    yield Unplanned(SILENCE, board, from_ns, until_ns, f"stood still {times}", (last, first))
+                    yield Unplanned(SILENCE, board, from_ns, until_ns, f"was unresponsive {times}", (last, first))
     last_ns = max(event.received_ns for event in lives[-1].events)
     is_over = run.ended_ns - max(last_ns, run.healed_ns) > bound_ms * 1_000_000 and not run.is_dark_at_end(board)
     if run.finished and is_over and not _explained(run, board, last_ns, run.ended_ns, bound_ms * 1_000_000):
-        detail = f"was not heard any more after {run.moment(last_ns)}"
+        detail = f"was not heard from after {run.moment(last_ns)}"
         yield Unplanned(SILENCE, board, last_ns, run.ended_ns, detail, (lives[-1].events[-1],))
 
 

@@ -36,7 +36,7 @@ def converged(
     """
     digests = {board: digests_of(run, board, protocol) for board in run.live_boards()}
     if silent := [board for board, events in digests.items() if not events]:
-        findings.open(f"{', '.join(silent)} never told a digest of {protocol} in the last life")
+        findings.open(f"{', '.join(silent)} reported no digest of {protocol} since the last boot")
     last = {board: events[-1] for board, events in digests.items() if events}
     if not last:
         return None
@@ -56,8 +56,8 @@ def converged(
     took_ns = max(0, reached_ns[slowest] - quiet_ns)
     findings.metrics["converged_after_s"] = round(took_ns / 1e9, 3)
     if took_ns > run.converge_ns and run.finished:  # otherwise the time of the last heal is unknown
-        detail = f"{slowest} came to hold what all hold {took_ns / 1e9:.2f} s after the last change or heal"
-        detail += f"; allowed are {run.converge_ns / 1e9:.1f} s"
+        detail = f"{slowest} reached the common state {took_ns / 1e9:.2f} s after the last change or heal"
+        detail += f"; the limit is {run.converge_ns / 1e9:.1f} s"
         late = digests[slowest][-2:]
         findings.overdue(run, quiet_ns, run.converge_ns, detail, *late, until_ns=reached_ns[slowest])
     return None if silent else common

@@ -73,7 +73,7 @@ def _by_reads(run: Run, acknowledged: list[Operation], findings: Findings) -> No
         read_ns = 0 if read is None else read.invoked_ns
         done = [item for item in acknowledged if item.key == key and (item.finished_ns or 0) <= read_ns]
         if read is None or len(done) < sum(item.key == key for item in acknowledged):
-            findings.open(f"nobody read {key!r} after it was written for the last time")
+            findings.open(f"no client read {key!r} after its last write")
         if read is None or not done:
             continue
         last = max(done, key=lambda item: item.invoked_ns)
@@ -99,7 +99,9 @@ def _absent(run: Run, item: Operation, height: int, told: dict[str, list[BoardEv
     for board, events in told.items():
         last = events[-1]
         if run.life_of(last).whole_after(last.sequence):
-            detail = f"an acknowledged {item.operation} of key {item.key!r} is not among what {board} applied"
+            detail = (
+                f"an acknowledged {item.operation} of key {item.key!r} is not among the commands that {board} applied"
+            )
             findings.wrong(f"{detail} at height {height}", item, *events)
             return
 
@@ -205,18 +207,18 @@ def _unheard(
     highest = max([*numbers, *told], default=0)
     last = run.last_boot(board)
     if last is None or run.is_dark_at_end(board):
-        findings.open(f"{board} is not there to say what became of {len(unmatched)} acknowledged gossip writes")
+        findings.open(f"{board} is not running, so it cannot account for {len(unmatched)} acknowledged gossip writes")
         return
     holes = highest - len(numbers)
     missing = last.events[-1].sequence - len(last.events) if last.events else 0
     if holes < len(unmatched) <= holes + missing:
         findings.open(
-            f"{missing} events of the last life of {board} are missing: {len(unmatched)} writes may be in them"
+            f"{missing} events of the last boot of {board} are missing: {len(unmatched)} writes may be in them"
         )
     elif len(unmatched) > holes:
         item = unmatched[-1]
         detail = f"{board} acknowledged a {item.operation} of {item.key!r}, and no board ever had it:"
-        detail += f" {len(unmatched)} such writes, {holes} numbers of its own that nobody told of"
+        detail += f" {len(unmatched)} such writes, {holes} gaps in its update numbers"
         findings.wrong(detail, item, last.start)
 
 

@@ -19,7 +19,7 @@ def check(run: Run) -> Check:
     tombstones = sum(_no_way_back(run, board, findings) for board in run.boots)
     changes = run.by_kind.get("written") or run.by_kind.get("merged")
     if changes or any(gossip_digests(run, board) for board in run.live_boards()):
-        converged(run, findings, "gossip", ("written",), "hold another gossip store than", _difference)
+        converged(run, findings, "gossip", ("written",), "hold a different gossip store from", _difference)
     written, merged = (len(run.by_kind.get(kind, ())) for kind in ("written", "merged"))
     findings.metrics |= {"updates_written": written, "updates_merged": merged, "tombstones": tombstones}
     took = findings.metrics.get("converged_after_s")

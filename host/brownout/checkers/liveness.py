@@ -40,7 +40,7 @@ def _progress(run: Run, findings: Findings) -> None:
     first_tried_ns = min(item.invoked_ns for item in after)
     waited_ns = run.ended_ns - first_tried_ns
     if not done:
-        detail = f"none of {len(after)} operations after the last heal was done, in {waited_ns / 1e9:.1f} s"
+        detail = f"none of {len(after)} operations after the last heal succeeded, in {waited_ns / 1e9:.1f} s"
         findings.overdue(run, first_tried_ns, run.progress_ns, detail, *after[:8])
         return
     first = min(done, key=lambda item: item.finished_ns or 0)
@@ -49,7 +49,7 @@ def _progress(run: Run, findings: Findings) -> None:
     findings.metrics["first_ok_after_heal_s"] = round(((first.finished_ns or 0) - run.healed_ns) / 1e9, 3)
     if took_ns > run.progress_ns:
         detail = (
-            f"the first operation after the last heal was done only after {took_ns / 1e9:.1f} s; allowed are"
+            f"the first operation after the last heal succeeded only after {took_ns / 1e9:.1f} s; the limit is"
             f" {run.progress_ns / 1e9:.1f} s"
         )
         findings.overdue(run, first_tried_ns, run.progress_ns, detail, first, until_ns=first.finished_ns)
@@ -77,7 +77,7 @@ def _caught_up(run: Run, findings: Findings) -> None:
         detail = (
             f"{board} is at height {reached} at the end, and {target} had been reached {waited_ns / 1e9:.1f} s before"
             if boot is not None
-            else f"{board} was never heard"
+            else f"{board} was never heard from"
         )
         reached_by = max(boot.events, key=height_told) if boot else None
         last = step(boot.events[-1], "its last event") if boot else None

@@ -48,7 +48,7 @@ def check(run: Run) -> Check:
         checked += 1
         if not decisions.any(from_ns, until_ns):
             away = ", ".join(sorted(outage.applied.boards))
-            detail = f"nothing was decided for {(until_ns - from_ns) / 1e9:.1f} s while {away} alone, a minority,"
+            detail = f"nothing was decided for {(until_ns - from_ns) / 1e9:.1f} s while only {away}, a minority,"
             findings.wrong(f"{detail} was away, and {len(tried)} operations were tried", outage.applied, *tried[:-5:-1])
     findings.metrics["outages_of_a_minority_checked"] = checked
     findings.unseen(unseen, checked, "only a minority was down, for long enough to test progress")

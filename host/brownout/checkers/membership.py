@@ -34,7 +34,7 @@ def check(run: Run) -> Check:
     if not run.by_kind.get("member"):
         findings.metrics["outages_checked"] = 0
         if any(_dark_pairs(run, run.seen_ns)):
-            findings.open("boards were without power for longer than the bound, and no board told of any change")
+            findings.open("boards were without power for longer than the bound, and no board reported any change")
         return findings.check("no board was held for anything but alive")
     views = _views(run)
     _accuracy(run, views, findings)
@@ -93,7 +93,9 @@ def _accuracy(run: Run, views: dict[tuple[str, str], list[BoardEvent]], findings
         if last.fields["state"] != schema.DEAD or _hidden(run, last):
             continue
         wrongly += 1
-        detail = f"{observer} still holds {observed} for dead, which runs, {waited_ns / 1e9:.1f} s after the last heal"
+        detail = (
+            f"{observer} still considers {observed} dead, although it runs, {waited_ns / 1e9:.1f} s after the last heal"
+        )
         findings.overdue(run, run.healed_ns, max(run.converge_ns, two_laps_ns(run)), detail, last)
     findings.metrics |= {"deaths_declared": deaths, "wrongly_dead_at_the_end": wrongly}
 
@@ -107,8 +109,8 @@ def _time_to_refute(run: Run, views: dict[tuple[str, str], list[BoardEvent]], fi
                 continue
             waited_ms = after.now_ms - before.now_ms
             if before.boot == after.boot and waited_ms < least_ms:
-                detail = f"{observer} held {observed} for dead after {waited_ms} ms of suspicion;"
-                findings.wrong(f"{detail} {least_ms} ms are its to refute it", before, after)
+                detail = f"{observer} declared {observed} dead after {waited_ms} ms of suspicion;"
+                findings.wrong(f"{detail} it must get {least_ms} ms to refute it", before, after)
                 return
 
 
@@ -214,7 +216,9 @@ def _completeness(run: Run, views: dict[tuple[str, str], list[BoardEvent]], find
         if dead is not None:
             delays.append((run.life_of(dead).done_ns(dead) - outage.from_ns) / 1e9)
         elif not changes or during or changes[-1].fields["state"] != schema.DEAD:
-            detail = f"{observer} never held {gone} for dead, gone for {(until_ns - outage.from_ns) / 1e9:.1f} s"
+            detail = (
+                f"{observer} never declared {gone} dead, which was gone for {(until_ns - outage.from_ns) / 1e9:.1f} s"
+            )
             findings.wrong(detail, outage.applied, *changes[-2:])
     if delays:
         delays.sort()

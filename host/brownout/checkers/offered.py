@@ -42,10 +42,10 @@ def agree(run: Run, event: str, *, by: str, on: str = "") -> Check:
                 which = ", ".join(f"{key} {value}" for key, value in zip(by.split(), about, strict=True))
                 values = f"{_value(before, name)!r} and {_value(told, name)!r}"
                 boards = " and ".join(dict.fromkeys((before.board, told.board)))
-                findings.wrong(f"{boards} told {event} of {which} with {name} {values}", before, told)
+                findings.wrong(f"{boards} reported {event} for {which} with {name} {values}", before, told)
                 break
     if not first:
-        findings.open(f"no board told {event}")
+        findings.open(f"no board reported {event}")
     return findings.check(f"{len(first)} times {event}, the same by all")
 
 
@@ -62,7 +62,7 @@ def grows(run: Run, event: str, field: str, *, by: str = "") -> Check:
         else:
             highest[about] = told
     if not highest:
-        findings.open(f"no board told {event}")
+        findings.open(f"no board reported {event}")
     return findings.check(f"{field} of {event} never fell")
 
 

@@ -94,8 +94,8 @@ def _lost_journal(run: Run, boot: Boot, findings: Findings) -> None:
         if outage.kind in JOURNAL_KINDS and boot.board in outage.boards and outage.from_ns <= first.received_ns:
             return
     conditions = {schema.JOURNAL_MISSING: "no journal", schema.JOURNAL_INVALID: "an invalid journal"}
-    condition = conditions.get(first.fields.get("journal", 0), "a journal that counts its boots anew")
-    findings.wrong(f"{boot.board} found {condition} at boot {boot.number}, and no fault took it", first)
+    condition = conditions.get(first.fields.get("journal", 0), "a journal whose boot count starts over")
+    findings.wrong(f"{boot.board} found {condition} at boot {boot.number}, and no fault explains that", first)
 
 
 def _rotten(run: Run, rot: list[FaultRecord], boot: Boot, start: BoardEvent, findings: Findings) -> None:
@@ -104,8 +104,8 @@ def _rotten(run: Run, rot: list[FaultRecord], boot: Boot, start: BoardEvent, fin
         if record.at_ns > boot.began_ns:
             continue
         if record.evidence.get("last_boots", {}).get(boot.board) == boot.number - 1 and record.id in run.proven:
-            detail = f"{boot.board} took a rotten journal for a whole one at boot {boot.number}:"
-            findings.wrong(f"{detail} the bits that {record.id} turned over are in records that count", start)
+            detail = f"{boot.board} accepted a corrupt journal as valid at boot {boot.number}:"
+            findings.wrong(f"{detail} the bits that {record.id} flipped are in live records", start)
 
 
 def _take(board: int | None, event: BoardEvent, told: Told, findings: Findings) -> None:

@@ -46,7 +46,7 @@ def _states(run: Run, restored: list[BoardEvent], findings: Findings) -> None:
     for event in restored:
         other = told.setdefault(event.fields["height"], event)
         if other.fields["digest"] != event.fields["digest"]:
-            detail = f"{event.board} was given back another state than {other.board} has"
+            detail = f"{event.board} was restored to a state that differs from that of {other.board}"
             findings.wrong(f"{detail} at height {event.fields['height']}", event, other)
 
 
@@ -70,7 +70,7 @@ def _no_vote_of_its_own(run: Run, restored: BoardEvent, findings: Findings) -> N
             if run.is_own_admission(event):
                 return
             if event.kind in VOTES:
-                detail = f"{event.board} was given back a saved state and votes at height {event.fields['height']}"
+                detail = f"{event.board} was restored from a saved state and votes at height {event.fields['height']}"
                 findings.wrong(f"{detail} before the log has admitted it", restored, event)
                 return
         if not boot.is_whole:
@@ -98,7 +98,7 @@ def _majority(run: Run, findings: Findings) -> None:
     findings.metrics |= {"recoverable_below_height": height, "operations_lost": len(lost)}
     holders = sorted(board for board in run.boots if run.next_height(board) == height)
     told = (
-        f"{', '.join(sorted(without))} lost their journals, and the others are no majority: nothing can be decided any"
+        f"{', '.join(sorted(without))} lost their journals, and the rest lack a majority: nothing can be decided any"
         f" more; {', '.join(holders)} still know the log below height {height}"
     )
     if lost:

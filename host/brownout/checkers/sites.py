@@ -43,7 +43,7 @@ def check(run: Run) -> Check:
             judged += 1
             _judge(boot, outage, site, within_ns, findings)
     findings.metrics |= {"boards_judged": judged}
-    findings.unseen(unseen, judged, "the way to a board's broker died")
+    findings.unseen(unseen, judged, "a board's route to its broker failed")
     more = f"; {passed_over} times another fault also affected the board" if passed_over else ""
     back = f"it was back within {within_ns / 1e9:g} s"
     return findings.check(f"{judged} times a board lost its route to the broker, and {back}{more}")
@@ -56,7 +56,7 @@ def _judge(boot: Boot, outage: Outage, site: str, within_ns: int, findings: Find
     back = ("rerouted", "connected") if short else ("rerouted",)
     if not any(event.kind in back for event in later):
         detail = f"{boot.board} knows a second route,"
-        detail += f" and {within_ns / 1e9:g} s after its way to {site} died it had heard nobody by it"
+        detail += f" and {within_ns / 1e9:g} s after its route to {site} failed it had received nothing over it"
         findings.wrong(detail, outage.applied, *[event for event in later if event.kind in ("rerouted", "connected")])
 
 

@@ -68,10 +68,10 @@ def _host(run: Run, findings: Findings) -> None:
     """Reports the times in which the host read events late. Their timestamps are unreliable."""
     lag = run.history.manifest.get("host_lag", {})
     for from_ns, until_ns in run.late_ns:
-        detail = f"the host was too slow: from {run.moment(from_ns)} to {run.moment(until_ns)} what boards told reached"
-        detail += (
-            f" its record more than {lag['bound_ms']} ms late; take fewer boards, or look for what else runs on it"
+        detail = (
+            f"the host was too slow: from {run.moment(from_ns)} to {run.moment(until_ns)} the boards' events reached"
         )
+        detail += f" its record more than {lag['bound_ms']} ms late; use fewer boards, or check what else runs on it"
         findings.open(detail, {"from_ns": from_ns, "until_ns": until_ns})
     if "worst_ms" in lag:
         findings.metrics["host_lag_worst_ms"] = lag["worst_ms"]
@@ -114,7 +114,7 @@ def _boots(run: Run, findings: Findings) -> None:
         boots = run.boots.get(board, [])
         channels = {event.channel for boot in boots for event in boot.events}
         if not boots:
-            findings.open(f"{board} was never heard at all", {"board": board})
+            findings.open(f"{board} was never heard from", {"board": board})
         for boot in boots:
             if boot.start is None and not (_cable_unheard(boot) and _cut_short(run, board, boot.number)):
                 findings.open(

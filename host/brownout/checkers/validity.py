@@ -49,7 +49,7 @@ def _asked_for(run: Run, asked: dict[tuple[int, int], Operation], findings: Find
             )
         elif content[2:] != (item.operation, item.key, item.value, item.expected):
             detail = f"{event.board} applied client {item.client}'s request {item.request} at height {fields['height']}"
-            findings.wrong(f"{detail} with another content than was asked", item, event)
+            findings.wrong(f"{detail} with content that differs from the request", item, event)
     return count
 
 
@@ -84,7 +84,7 @@ def _answers(run: Run, asked: dict[tuple[int, int], Operation], findings: Findin
         if differs:
             reported.add(name)
             detail = f"client {item.client} was told {item.status} {item.result!r} for request {item.request},"
-            findings.wrong(f"{detail} and {event.board} applied it with {status} {fields['result']!r}", item, event)
+            findings.wrong(f"{detail} but {event.board} applied it with {status} {fields['result']!r}", item, event)
 
 
 def _as_written(run: Run, findings: Findings) -> int:
@@ -102,6 +102,8 @@ def _as_written(run: Run, findings: Findings) -> int:
             continue
         first = known.setdefault((writer, fields["stamp"]), event)
         if (first.fields["key"], first.fields["value"]) != (fields["key"], fields["value"]):
-            detail = f"{event.board} merged {fields['key']!r} of {writer} with another content than {first.board} has"
+            detail = (
+                f"{event.board} merged {fields['key']!r} of {writer} with content that differs from {first.board}'s"
+            )
             findings.wrong(detail, first, event)
     return count

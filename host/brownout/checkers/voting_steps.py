@@ -152,7 +152,7 @@ class Model:
         proposal = ("proposed", *place[1:])
         told = self.said.votes.get(proposal)  # a round has only one proposal
         if not any(told is None or board in told for board in self.said.who(proposal, value, by_ns)):
-            self._wrong(event, f"prevoted {value} at {_named(event)}, which nobody had proposed there", "proposed")
+            self._wrong(event, f"prevoted {value} at {_named(event)}, which no board had proposed there", "proposed")
 
     def precommit(self, event: BoardEvent, place: Place, value: Any, by_ns: float) -> None:
         """Line 36: a precommit for a value needs a majority of prevotes for it.
@@ -170,7 +170,7 @@ class Model:
         """A value that a board adopts while catching up was decided by votes on another board."""
         height = place[1]
         if (height, value) not in self._decided and all(self._is_whole(board, height) for board in self.run.voters):
-            self._wrong(event, f"took over {value} at height {height}, which nobody had decided", "decided")
+            self._wrong(event, f"adopted {value} at height {height}, which no board had decided", "decided")
 
     def turns(self) -> None:
         """Line 14: a round has one proposer, and every board knows which."""

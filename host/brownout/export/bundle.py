@@ -42,7 +42,7 @@ def export(run: Path, out: Path) -> Path:
     folders, sums, cut = _folders(run, manifest), manifest.get(parts.SUMS, {}), ""
     name = run.resolve().name
     if run.resolve() in out.resolve().parents:
-        raise UsageError(f"--out {out}: inside the run itself; take a path outside {run}")
+        raise UsageError(f"--out {out}: inside the run itself; choose a path outside {run}")
     readme = README.format(run=name, suffix=SUFFIX).encode()
     with (
         draft_of(out) as draft,

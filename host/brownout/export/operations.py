@@ -38,7 +38,7 @@ def register_events(history: History) -> list[Event]:
     """
     wanted = _one_at_a_time([item for item in history.operations if item.operation in LOG_OPERATIONS])
     if not wanted:
-        raise UsageError(f"no {', '.join(LOG_OPERATIONS)} is in this run; --as csv or parquet has every event")
+        raise UsageError(f"this run has no {', '.join(LOG_OPERATIONS)}; --as csv or parquet has every event")
     begins = {(item.process, item.invoked_ns) for item in wanted}
     ends = {(item.process, item.finished_ns) for item in wanted if _known(item)}
     placed = []

@@ -152,7 +152,7 @@ def _named(token: str) -> Any:
 
 def _text(quoted: str) -> str:
     if len(quoted) > LONGEST:
-        raise ValueError(f"a text of {len(quoted):,} characters; the limit is {LONGEST:,}")
+        raise ValueError(f"a string of {len(quoted):,} characters; the limit is {LONGEST:,}")
     if "\\" not in quoted:
         return quoted
     text = ESCAPE.sub(_meant, quoted)
@@ -168,12 +168,12 @@ def _meant(escape: re.Match[str]) -> str:
         return chr(int(code[1:], 16))
     if code[0] in "01234567":
         return chr(int(code, 8))
-    raise ValueError(f"a text has no escape \\{code}")
+    raise ValueError(f"a string contains the unknown escape \\{code}")
 
 
 def _rare(kind: int, token: str) -> Any:
     if kind == STRANGE:
-        raise ValueError("a text has no end" if token == '"' else f"{token!r} begins no value")
+        raise ValueError("a string is not closed" if token == '"' else f"{token!r} cannot begin a value")
     if kind == PRINTED:
         return Atom(FLOAT, SYMBOLIC[token]) if token in SYMBOLIC else Atom(UNREADABLE, token)
     if len(token) == 1:
@@ -192,13 +192,13 @@ def _closed(opened: str, bracket: str, parts: list[Any]) -> Any:
     if opened == "#{":
         members = frozenset(parts)
         if len(members) != len(parts):
-            raise ValueError("a set has a member twice")
+            raise ValueError("a set has a duplicate member")
         return members
     if len(parts) % 2:
         raise ValueError("a map has a key without a value")
     pairs = Map(zip(parts[::2], parts[1::2], strict=True))
     if 2 * len(pairs) != len(parts):
-        raise ValueError("a map has a key twice")
+        raise ValueError("a map has a duplicate key")
     return pairs
 
 
@@ -257,13 +257,13 @@ def read(text: str, *, apart: bool = False) -> Iterator[tuple[int, Any]]:
                 if stack:
                     parts.append(value)
                 elif over:
-                    raise ValueError("a value after the one that holds all others")
+                    raise ValueError("a value follows the outer collection")
                 else:
                     yield begun, value
         except ValueError as error:
             raise EdnError(str(error), match.start(kind)) from None
     if stack or closes:
-        raise EdnError(f"{opened or text[first - 1]!r} has no end", begun if stack else first - 1)
+        raise EdnError(f"{opened or text[first - 1]!r} is not closed", begun if stack else first - 1)
 
 
 def plain(value: Any) -> Any:

@@ -109,7 +109,7 @@ def _event(line: int, fields: dict[Any, Any], names: tuple[Any, ...], value_of: 
     return Event(line, value_of(process), kind, action, value_of(key), value_of(value), saw, fields.get(names[7]))
 
 
-NEEDED = "needed are process, type, f and, but for one register, key"
+NEEDED = "required: process, type, f and, unless there is only one register, key"
 MEMBERS = ("process", "type", "f", "key", "value", "found", "error", "time")
 KEYWORDS = tuple(Atom(KEYWORD, name) for name in MEMBERS)
 
@@ -137,7 +137,7 @@ def _edn_events(text: str) -> Iterator[Event]:
         raise FormatError(f"line {line}: {shown} is not an EDN map of an operation ({error}); {EDN_ALLOWED}") from None
 
 
-EDN_ALLOWED = 'allowed is `{:process 0, :type :invoke, :f :put, :key "k", :value "v"}`'
+EDN_ALLOWED = 'expected `{:process 0, :type :invoke, :f :put, :key "k", :value "v"}`'
 
 
 # JSON has no keywords, and one kind of number: 1 and 1.0 are the same.
@@ -165,19 +165,19 @@ def _json_events(text: str) -> Iterator[Event]:
             if inside:
                 closed = text[place : place + 1] == "]"
                 if not closed and text[place : place + 1] != ",":
-                    raise ValueError("no comma, nor the end of the array, comes after it")
+                    raise ValueError("it is not followed by a comma or the end of the array")
                 place = _after_blanks(text, place + 1)
         except (ValueError, RecursionError) as error:
             why = f"nested deeper than {DEEPEST}, which is the limit" if isinstance(error, RecursionError) else error
             why = typographic(lines.shown(place)[1:-1]) or why
             raise FormatError(
-                f"line {line}: {lines.shown(place)} is not a JSON object ({why}); allowed is"
+                f"line {line}: {lines.shown(place)} is not a JSON object ({why}); expected"
                 ' `{"process": 0, "type": "invoke", "f": "write", "key": "k", "value": "v"}`'
             ) from None
         yield _event(line, document, MEMBERS, _from_json)
     if inside and (not closed or place < len(text)):
         raise FormatError(
-            f"line {lines.at(place)}: " + ("more comes after the array" if closed else "the array has no end")
+            f"line {lines.at(place)}: " + ("text follows the array" if closed else "the array is not closed")
         )
 
 
@@ -188,7 +188,7 @@ def _after_blanks(text: str, place: int) -> int:
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     found = dict(pairs)
     if len(found) != len(pairs):
-        raise ValueError("it has a member twice")
+        raise ValueError("it has a duplicate member")
     return found
 
 
@@ -203,7 +203,7 @@ def _within_limits(document: Any) -> None:
         inner = [part for value in level if isinstance(value, dict) for part in value.values()]
         inner += [part for value in level if isinstance(value, list) for part in value]
         if any(isinstance(value, str) and len(value) > LONGEST for value in inner):
-            raise ValueError(f"a text has more than {LONGEST:,} characters, which is the limit")
+            raise ValueError(f"a string has more than {LONGEST:,} characters, which is the limit")
         if not inner:
             return
         level = inner
@@ -246,7 +246,7 @@ def _jepsen_events(text: str) -> Iterator[Event]:
                 continue
             if OPERATION_BEGINS.match(message) or not (is_entry or goes_on):
                 raise FormatError(
-                    f"line {number}: {short(line)} is not a line of a Jepsen log; allowed is"
+                    f"line {number}: {short(line)} is not a line of a Jepsen log; expected"
                     " `INFO  jepsen.util - PROCESS :TYPE :FUNCTION VALUE`"
                 )
             goes_on = True

@@ -56,7 +56,7 @@ def clients_events(text: str, form: str) -> list[Event]:
     """All events but those of the nemesis. Some may lack a process or a function."""
     found = list(events(text, form))
     if not found:
-        raise FormatError("no operation is in it")
+        raise FormatError("it contains no operations")
     return [event for event in found if not _is_nemesis(event)]
 
 
@@ -75,7 +75,7 @@ def placed(mine: list[Event], *, by_time: bool) -> Iterable[tuple[Any, Event]]:
         return enumerate(mine)
     timed = [(moment(event.time), event) for event in mine]
     if (line := next((event.line for time, event in timed if time is None), None)) is not None:
-        raise FormatError(f"line {line}: it has no time, and the order is to be that of the times")
+        raise FormatError(f"line {line}: it has no time, but events are to be ordered by time")
     return sorted(timed, key=lambda pair: pair[0])
 
 
@@ -181,7 +181,7 @@ def paired(mine: Iterable[tuple[Any, Event]]) -> Iterator[tuple[Any, Event, Any,
         else:
             who = f"line {event.line}: " + ("its process" if event.process is UNTOLD else f"process {event.process}")
             if before is None:
-                raise FormatError(f"{who} has begun nothing that could end here")
+                raise FormatError(f"{who} has no open operation that could end here")
             raise FormatError(
                 f"{who} begins an operation, and the one of line {before[1].line} has not ended; a process has one at a"
                 " time"
@@ -227,7 +227,7 @@ def _allowed(event: Event, model: str) -> None:
         if not is_pair(value):
             raise FormatError(f"line {line}: the value of cas is a pair [expected, new], not {written(value)}")
     elif model == "kv-append" and not (isinstance(value, str) or (value is None and action == "get")):
-        raise FormatError(f"line {line}: the value of {action} is a text, not {written(value)}")
+        raise FormatError(f"line {line}: the value of {action} is a string, not {written(value)}")
 
 
 def _readable(line: int, name: str, value: Any) -> None:
@@ -255,7 +255,7 @@ def _same_operation(began: Event, ended: Event) -> None:
     if ended.type == "ok" and ended.action not in LOOKS and ended.value not in (began.value, UNTOLD):
         raise FormatError(
             f"line {ended.line}: the {ended.action} of {written(ended.value)} ends what began at line {began.line} with"
-            f" {written(began.value)}; say the same value again, or none"
+            f" {written(began.value)}; repeat the same value, or omit it"
         )
     if ended.action == "cas" and ended.found and ended.found[0] == began.value[0]:
         raise FormatError(

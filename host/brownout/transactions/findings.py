@@ -65,7 +65,7 @@ def _strange_elements(name: str, versions: Versions) -> Iterator[Finding]:
                 words = f"T1 read {written(element)} in {name}, which T2 appended; T2 failed"
                 yield Finding("G1a", (reader, versions.aborted[element]), (words,))
             else:
-                words = f"T1 read {written(element)} in {name}, which nobody appended"
+                words = f"T1 read {written(element)} in {name}, which no transaction appended"
                 yield Finding("garbage-read", (reader,), (words,))
 
 
@@ -100,7 +100,7 @@ def _own_steps(number: int, transaction: Transaction) -> Iterator[Finding]:
             continue
         if value != end if is_whole else value[len(value) - len(end) :] != end:
             expected = listed(end) if is_whole else f"a list that ends with {listed(end)}"
-            words = f"T1 read {listed(value)} in {written(key)}; its own steps before leave {expected}"
+            words = f"T1 read {listed(value)} in {written(key)}; its own earlier steps imply {expected}"
             yield Finding("internal", (number,), (words,))
         known[key] = True, value
         foreseen.setdefault(key, []).append(value)

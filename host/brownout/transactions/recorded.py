@@ -64,10 +64,10 @@ def _ended(began_at: Any, began: Event, ended_at: Any, ended: Event | None, mode
 
 def steps_of(event: Event, model: str) -> tuple[Step, ...]:
     def refused(value: Any, problem: str) -> FormatError:
-        return FormatError(f"line {event.line}: {_told(value)} {problem}; allowed is `{EXAMPLES[model]}`")
+        return FormatError(f"line {event.line}: {_told(value)} {problem}; expected `{EXAMPLES[model]}`")
 
     if type(event.value) is not tuple:
-        raise refused(event.value, "is no transaction")
+        raise refused(event.value, "is not a transaction")
     steps, functions = [], FUNCTIONS[model]
     for step in event.value:
         function = functions.get(step[0]) if type(step) is tuple and 2 <= len(step) <= 3 else None
@@ -77,7 +77,7 @@ def steps_of(event: Event, model: str) -> tuple[Step, ...]:
         if function is READ and model == LISTS:
             value = () if value is None else value
             if type(value) is not tuple:
-                raise refused(step, "read no list")
+                raise refused(step, "did not read a list")
         steps.append((function, step[1], value))
     return tuple(steps)
 
@@ -91,4 +91,4 @@ def _same_steps(began: Event, ended: Event, asked: tuple[Step, ...], steps: tupl
     if len(asked) != len(steps) or any(
         old[:2] != new[:2] or (old[0] is not READ and old[2] != new[2]) for old, new in zip(asked, steps, strict=True)
     ):
-        raise FormatError(f"line {ended.line}: its steps are not those with which line {began.line} began it")
+        raise FormatError(f"line {ended.line}: its steps differ from those of its invocation on line {began.line}")

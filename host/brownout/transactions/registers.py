@@ -85,7 +85,7 @@ def _reads(key: Any, register: Register, transactions: Sequence[Transaction]) ->
                 continue
             read = f"T1 read {written(value)} in {written(key)}"
             if writer is None:
-                yield Finding("garbage-read", (reader,), (f"{read}, which nobody wrote",))
+                yield Finding("garbage-read", (reader,), (f"{read}, which no transaction wrote",))
             elif writer == reader:
                 yield Finding("future-read", (reader,), (f"{read} before it wrote it",))
             elif transactions[writer].outcome == "fail":
@@ -100,6 +100,6 @@ def _internal(number: int, transaction: Transaction) -> Iterator[Finding]:
     known: dict[Any, Any] = {}
     for function, key, value in transaction.steps:
         if function is not WRITE and known.get(key, value) != value:
-            words = f"T1 read {written(value)} in {written(key)}; its own steps before leave {written(known[key])}"
+            words = f"T1 read {written(value)} in {written(key)}; its own earlier steps imply {written(known[key])}"
             yield Finding("internal", (number,), (words,))
         known[key] = value

@@ -74,7 +74,7 @@ def versions_of(transactions: Sequence[Transaction]) -> dict[Any, Versions]:
             if former is not None:
                 raise FormatError(
                     f"line {transaction.lines[0]}: appends {written(value)} to {written(key)}, as line"
-                    f" {transactions[former].lines[0]} does; each element of a list has to be another one"
+                    f" {transactions[former].lines[0]} does; each element of a list must be unique"
                 )
             (versions.aborted if transaction.outcome == "fail" else versions.appended)[value] = number
     for versions in lists.values():

@@ -42,7 +42,7 @@ def test_a_pulled_plug_is_named_and_harms_no_verdict() -> None:
     history = world.history()
     (anomaly,) = anomalies(history)
     assert (anomaly.kind, anomaly.board) == (POWER, "b2")
-    assert f"heard last at {pulled_s:.1f} s, started anew at {pulled_s + 15:.1f} s" in anomaly.detail
+    assert f"last heard at {pulled_s:.1f} s, started again at {pulled_s + 15:.1f} s" in anomaly.detail
     check = faults.check(Run(history))
     assert check.verdict is Verdict.VALID
     assert "1 fault applied, proven and healed. No fault explains that b2 lost power" in check.detail
@@ -74,7 +74,7 @@ def test_a_cut_is_proven_only_if_the_others_stayed_on() -> None:
     check = faults.check(Run(world.history()))
     assert check.verdict is Verdict.UNKNOWN
     assert check.detail.startswith(
-        "fault f02 (cut) does not count as proven, since others lost power too: b1 lost power, heard last"
+        "fault f02 (cut) does not count as proven, since others lost power too: b1 lost power, last heard"
     )
     assert "; b3 lost power" in check.detail
     assert check.metrics["proven"] == 1
@@ -106,10 +106,10 @@ def test_a_board_that_stands_still_or_is_never_heard_again_is_named() -> None:
     since_s = world.now_ns / SECOND
     tell_metrics(world, "b1", "b2", for_s=12.0)
     (lost,) = unplanned(world)
-    assert (lost.kind, lost.told) == (SILENCE, f"b3 was not heard any more after {since_s:.1f} s")
+    assert (lost.kind, lost.told) == (SILENCE, f"b3 was not heard from after {since_s:.1f} s")
     tell_metrics(world, "b1", "b2", "b3", for_s=4.0)
     (stood,) = unplanned(world)
-    assert (stood.kind, stood.told) == (SILENCE, f"b3 stood still from {since_s:.1f} s to {since_s + 14:.1f} s")
+    assert (stood.kind, stood.told) == (SILENCE, f"b3 was unresponsive from {since_s:.1f} s to {since_s + 14:.1f} s")
     began_ns = round(since_s * SECOND)
     assert not unplanned(world, host_lag={"late_ns": [[began_ns, began_ns + 9 * SECOND]], "bound_ms": 2000})
     busy = {"bound_percent": 50, "spells": [[began_ns, began_ns + SECOND // 2, 60]]}

@@ -342,7 +342,9 @@ def test_what_a_slow_host_did_not_see_is_open_and_not_counted_as_nothing() -> No
     world.manifest["processor"] = {"spells": [[applied_ns, applied_ns + 1_000_000_000, 80]]}
     found = judged(world)
     assert found.verdict is Verdict.UNKNOWN
-    assert found.detail.startswith("the way to a board's broker died: 2 times, and the host was too slow to see any")
+    assert found.detail.startswith(
+        "a board's route to its broker failed: 2 times, and the host was too slow to see any"
+    )
 
 
 def test_the_verdict_has_the_check_only_where_there_are_sites() -> None:

@@ -250,7 +250,7 @@ def test_a_journal_that_is_gone_without_a_fault_that_took_it() -> None:
 def test_a_rotten_journal_that_is_taken_for_a_whole_one() -> None:
     world = healthy()
     world.cut("f02", "b2", kind="bitrot")
-    breach(promises.check, world, "b2 took a rotten journal for a whole one at boot 2", "f02")
+    breach(promises.check, world, "b2 accepted a corrupt journal as valid at boot 2", "f02")
     world = healthy()
     world.cut("f02", "b2", journal=2, kind="bitrot")
     world.cut("f03", "b2")
@@ -393,7 +393,7 @@ def test_a_command_that_nobody_asked_for() -> None:
 def test_a_command_with_another_content() -> None:
     world = healthy()
     world.change(is_event("b2", "applied", height=2), value="other")
-    breach(validity.check, world, "b2", "another content")
+    breach(validity.check, world, "b2", "content that differs")
 
 
 def test_a_request_that_is_applied_twice() -> None:
@@ -441,7 +441,7 @@ def test_an_acknowledged_write_that_is_not_in_the_log() -> None:
     item = world.ask("put", "k0", "lost")
     world.answer(item, "ok", None, 3)
     world.wait(9.0)
-    breach(durability.check, world, "not among what", "height 3")
+    breach(durability.check, world, "not among the commands that", "height 3")
 
 
 def test_a_write_acknowledged_in_the_last_moment_is_not_held_against_anybody() -> None:
@@ -473,7 +473,7 @@ def test_a_gossip_write_may_be_among_the_events_that_are_missing() -> None:
     world.boards["b2"].sequence += 1  # its ring of events was full
     world.digests("b2")
     world.wait(9.0)
-    unsure(durability.check, world, "1 events of the last life of b2 are missing")
+    unsure(durability.check, world, "1 events of the last boot of b2 are missing")
     world.answer(world.ask("write", "lost", "x", board="b2"), "ok", None, None)
     world.wait(9.0)
     breach(durability.check, world, "b2 acknowledged a write of 'lost'", "2 such writes")
@@ -574,7 +574,7 @@ def test_boards_that_do_not_converge() -> None:
     world.write("b1", "late", "x", merged_by=["b2"])
     world.digests()
     world.wait(6.0)
-    check = breach(gossip.check, world, "b3 hold another gossip store")
+    check = breach(gossip.check, world, "b3 hold a different gossip store")
     assert any(entry.get("key") == "late" for entry in check.evidence)
     unsure(gossip.check, world, "ended before the bound", checks={"converge_within_s": 20.0})
 
@@ -586,13 +586,13 @@ def test_boards_that_converge_too_late() -> None:
     world.wait(6.0)
     world.merge("b3", item)
     world.digests("b3")
-    breach(gossip.check, world, "b3 came to hold", "allowed are 5.0 s")
+    breach(gossip.check, world, "b3 reached the common state", "the limit is 5.0 s")
 
 
 def test_a_board_that_never_tells_its_digest() -> None:
     world = healthy()
     world.drop(is_event("b2", "digest"))
-    unsure(gossip.check, world, "b2 never told")
+    unsure(gossip.check, world, "b2 reported no digest")
 
 
 # Membership.
@@ -622,19 +622,19 @@ def test_whoever_is_suspected_has_its_time_to_refute(
         world.tell("b1", "member", channel="mqtt", board=5, state=state, incarnation=1 + (not state))
     check = membership.check(Run(world.history()))
     assert check.verdict is verdict, check
-    assert verdict is Verdict.VALID or "b1 held b5 for dead after" in check.detail
+    assert verdict is Verdict.VALID or "b1 declared b5 dead after" in check.detail
 
 
 def test_a_live_board_that_is_left_for_dead() -> None:
     world = healthy()
     world.tell("b1", "member", channel="mqtt", board=3, state=2, incarnation=1)
-    breach(membership.check, world, "b1 still holds b3 for dead")
+    breach(membership.check, world, "b1 still considers b3 dead")
     world.tell("b1", "member", channel="mqtt", board=3, state=0, incarnation=2)
     fine(membership.check, world)
 
 
 def test_a_dead_board_that_nobody_misses() -> None:
-    check = breach(membership.check, unnoticed(), "b2 never held b3 for dead")
+    check = breach(membership.check, unnoticed(), "b2 never declared b3 dead")
     assert check.metrics["outages_checked"] == 2
 
 
@@ -671,7 +671,7 @@ def test_two_sides_of_a_split_hold_each_other_for_dead() -> None:
         return world
 
     assert fine(membership.check, split(True)).metrics["outages_checked"] == 4
-    breach(membership.check, split(False), "b2 never held b3 for dead")
+    breach(membership.check, split(False), "b2 never declared b3 dead")
 
 
 # Liveness.
@@ -820,8 +820,8 @@ def test_what_a_slow_host_saw_late_is_not_held_against_boards() -> None:
         unsure(checker, world, "b3", "the host was too slow to say", host_lag=late)
     world.merge("b3", item)
     world.digests("b3")
-    breach(gossip.check, world, "b3 came to hold")
-    unsure(gossip.check, world, "b3 came to hold", host_lag=late)
+    breach(gossip.check, world, "b3 reached the common state")
+    unsure(gossip.check, world, "b3 reached the common state", host_lag=late)
 
 
 @pytest.mark.parametrize(
@@ -902,7 +902,7 @@ def test_a_board_that_was_never_heard() -> None:
     world.boot("b1", "b2")
     for _ in range(12):
         world.operate("put", "k0", "x", boards=["b1", "b2"], voting=["b1", "b2"])
-    unsure(telemetry.check, world, "b3 was never heard at all")
+    unsure(telemetry.check, world, "b3 was never heard from")
 
 
 def test_a_run_that_was_interrupted_or_too_short() -> None:

@@ -25,10 +25,10 @@ def test_what_boards_tell_of_one_thing_is_the_same() -> None:
     sound = run_of(world(("b1", 1, "x"), ("b2", 2, "y"), ("b3", 1, "x")))
     assert agree(sound, "led", by="term").verdict is Verdict.VALID
     two = agree(sound, "led", by="term", on="teller")
-    assert (two.verdict, two.detail) == (Verdict.INVALID, "b1 and b3 told led of term 1 with teller 'b1' and 'b3'")
+    assert (two.verdict, two.detail) == (Verdict.INVALID, "b1 and b3 reported led for term 1 with teller 'b1' and 'b3'")
     assert [entry["board"] for entry in two.evidence] == ["b1", "b3"]
     other = agree(run_of(world(("b1", 1, "x"), ("b3", 1, "y"))), "led", by="term")
-    assert other.detail == "b1 and b3 told led of term 1 with entry 'x' and 'y'"
+    assert other.detail == "b1 and b3 reported led for term 1 with entry 'x' and 'y'"
     assert agree(sound, "lost", by="term").verdict is Verdict.UNKNOWN
 
 

@@ -37,24 +37,24 @@ def text_of(path: Path) -> str:
 
 SAID: dict[str, tuple[str, ...]] = {
     "membership": (
-        "never held",
-        "still holds",
-        "for dead after",
+        "never declared",
+        "still considers",
+        "dead after",
     ),
     "gossip": (
-        "hold another gossip store than",
+        "hold a different gossip store from",
         "is not on",
         "brought back the deleted key",
     ),
     "vote": (
         "is not linearizable",
-        "with another content",
+        "with content that differs",
         "was decided differently",
         "vanished",
         "forgot its",
         "nothing was decided for",
         "is at height",
-        "which nobody had proposed there",
+        "which no board had proposed there",
         "it has not been admitted",
     ),
 }

@@ -81,7 +81,7 @@ def test_a_restored_board_that_votes_at_once_is_found() -> None:
     world.operate("put", "k", "b")
     check = judged(world)
     assert check.verdict == Verdict.INVALID
-    assert "b2 was given back a saved state and votes at height 2 before the log has admitted it" in check.detail
+    assert "b2 was restored from a saved state and votes at height 2 before the log has admitted it" in check.detail
 
 
 def test_a_restored_board_that_votes_after_its_next_boot_is_found() -> None:
@@ -106,7 +106,7 @@ def test_another_state_than_the_logs_is_found() -> None:
     world.cut("f01", "b2", journal=1, kind="restore")
     give_back(world, "b2", world.height, digest="d2")
     world.admit("b2")
-    assert "b2 was given back another state than b1 has at height 2" in judged(world).detail
+    assert "b2 was restored to a state that differs from that of b1 at height 2" in judged(world).detail
 
 
 def test_lost_operations_of_a_lost_majority_are_named() -> None:

@@ -54,13 +54,13 @@ Change = tuple[
 BREACHES: dict[str, Change] = {
     "was the turn of": ("round", {}, 0, {"proposer": 0}),
     "for a majority of round 0, where only": ("proposed", {"round": 1}, 0, {"valid_round": 0}),
-    "which nobody had proposed there": ("proposed", {"round": 1}, 0, {"value_id": "ee" * 8}),
+    "which no board had proposed there": ("proposed", {"round": 1}, 0, {"value_id": "ee" * 8}),
     "when only [] (weight 0 of 5) can have prevoted": ("precommitted", {"round": 1}, 100, {}),
     "precommitted nothing": ("precommitted", {"round": 0, "value_id": None}, 300, {}),
     "can have precommitted in round 0": ("round", {}, 300, {}),
     "only [] (weight 0 of 5) can have precommitted it": ("decided", {"round": 1}, 100, {}),
     "with weight 2 of 5, which is no majority": ("decided", {"round": 1}, 0, {"weight": 2}),
-    "which nobody had decided": ("decided", {"caught_up": True}, 0, {"value_id": "ee" * 8}),
+    "which no board had decided": ("decided", {"caught_up": True}, 0, {"value_id": "ee" * 8}),
     "and had gone on to round 1": ("precommitted", {"round": 1}, 0, {"round": 0, "value_id": None}),
     "and had not prevoted there": ("prevoted", {"round": 1}, 0, {"height": 999}),
 }

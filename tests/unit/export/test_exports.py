@@ -254,7 +254,7 @@ def test_a_run_without_registers_has_no_history_of_them(
 ) -> None:
     folder, out = run_folder(tickets.write_late(tmp_path), tmp_path / "runs"), tmp_path / "empty.jsonl"
     assert main(["export", str(folder), "--as", "jsonl", "--out", str(out)]) == 2
-    assert "no put, get, cas is in this run" in capsys.readouterr().err
+    assert "this run has no put, get, cas" in capsys.readouterr().err
     assert not out.exists()
     assert main(["check", str(folder), "--model", "cas-register"]) == 2
     assert "a folder is judged without --model" in capsys.readouterr().err

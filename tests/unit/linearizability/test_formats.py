@@ -180,9 +180,9 @@ CAS = {"f": "cas", "type": "invoke", "value": [1, 2]}
         (events(INVOKED | {"key": "x"}, INVOKED | {"process": 1}), "line 2: it has no key, and line 1 has one"),
         (
             '{"process": 0, "process": 1}',
-            'line 1: \'{"process": 0, "process": 1}\' is not a JSON object (it has a member',
+            'line 1: \'{"process": 0, "process": 1}\' is not a JSON object (it has a duplicate member',
         ),
-        ('[{"process": 0}', "no comma, nor the end of the array"),
+        ('[{"process": 0}', "not followed by a comma or the end of the array"),
     ],
 )
 def test_what_is_missing_or_contradicts_is_said_with_its_line(
@@ -223,7 +223,7 @@ def test_registers_begin_with_what_is_said(
 
 def test_what_is_no_value_to_begin_with_is_said(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert check(tmp_path / "a.jsonl", events(INVOKED), "--initial", "[1") == 2
-    assert "--initial [1: '[' has no end" in capsys.readouterr().err
+    assert "--initial [1: '[' is not closed" in capsys.readouterr().err
 
 
 def test_of_what_all_failed_nothing_can_be_wrong(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -232,7 +232,7 @@ def test_of_what_all_failed_nothing_can_be_wrong(tmp_path: Path, capsys: pytest.
     assert "no operation took effect" in capsys.readouterr().out
     assert check(tmp_path / "a.edn", (MAP + "}") % (":nemesis", "info", "start", "nil")) == 0
     assert check(tmp_path / "a.edn", "[]") == 2
-    assert "no operation is in it" in capsys.readouterr().err
+    assert "it contains no operations" in capsys.readouterr().err
 
 
 DEEP = '{"process": 0, "type": "invoke", "f": "write", "value": %s}'

@@ -105,7 +105,7 @@ def test_the_counter_example_names_the_lines(tmp_path: Path, capsys: pytest.Capt
     )
     assert verdict(tmp_path, "a.jsonl", stale, "--model", "cas-register") == 1
     shown = capsys.readouterr().out.splitlines()
-    assert shown[0] == "key 'x' is not linearizable; of its calls these 3 fail already"
+    assert shown[0] == "key 'x' is not linearizable; these 3 of its calls are enough to show it"
     assert [" ".join(line.split()) for line in shown[1:4]] == [
         "lines 1-2 process 0 write 1",
         "lines 3-4 process 2 write 2",
@@ -133,24 +133,29 @@ BEGUN = '{"process": 0, "type": "invoke", "f": "write", "key": "x", "value": 1}\
 @pytest.mark.parametrize(
     ("name", "text", "model", "words"),
     [
-        ("a.log", "nonsense\n", "cas-register", "a.log: line 1: 'nonsense' is not a line of a Jepsen log; allowed is"),
-        ("a.log", LOG % "{", "cas-register", "a.log: line 7: '{': '{' has no end"),
+        ("a.log", "nonsense\n", "cas-register", "a.log: line 1: 'nonsense' is not a line of a Jepsen log; expected"),
+        ("a.log", LOG % "{", "cas-register", "a.log: line 7: '{': '{' is not closed"),
         ("a.log", LOG % "2 5", "cas-register", "a.log: line 7: '2 5': it is not one whole EDN value"),
         ("a.log", LOG % "0x1F", "cas-register", "a.log: line 7: value 0x1F cannot be read as EDN"),
         ("a.log", LOG % "1", "kv-append", "line 1: kv-append has no function 'write'; allowed: get, put, append"),
         ("a.edn", "{:process 0, :type}\n", "kv-append", "a.edn: line 1:"),
         ("a.edn", "[1 2]\n", "kv-append", "it is not a map"),
-        ("a.edn", "{:process 0, :type :invoke, :f :put, :value 3}\n", "kv-append", "the value of put is a text, not 3"),
+        (
+            "a.edn",
+            "{:process 0, :type :invoke, :f :put, :value 3}\n",
+            "kv-append",
+            "the value of put is a string, not 3",
+        ),
         ("a.jsonl", BEGUN + "{\n", "cas-register", "a.jsonl: line 2: '{' is not a JSON object"),
         ("a.jsonl", BEGUN + "[]\n", "cas-register", "line 2: '[]' is not a JSON object"),
-        ("a.jsonl", '{"process": 0}\n', "cas-register", "line 1: no 'type'; needed are process, type, f"),
+        ("a.jsonl", '{"process": 0}\n', "cas-register", "line 1: no 'type'; required: process, type, f"),
         ("a.jsonl", BEGUN + BEGUN, "cas-register", "line 2: process 0 begins an operation, and the one of line 1"),
-        ("a.jsonl", BEGUN.replace("invoke", "ok"), "cas-register", "line 1: process 0 has begun nothing"),
+        ("a.jsonl", BEGUN.replace("invoke", "ok"), "cas-register", "line 1: process 0 has no open operation"),
         ("a.jsonl", BEGUN.replace("invoke", "done"), "cas-register", "unknown type 'done'; allowed: invoke, ok, fail"),
         ("a.jsonl", BEGUN.replace("write", "cas"), "cas-register", "the value of cas is a pair [expected, new], not 1"),
         ("a.jsonl", BEGUN + BEGUN.replace("invoke", "ok").replace('"x"', '"y"'), "cas-register", "began at line 1"),
-        ("a.jsonl", "\n", "cas-register", "no operation is in it"),
-        ("a.txt", "process;type;f", "cas-register", "neither .txt nor how it begins tells the format; give --format:"),
+        ("a.jsonl", "\n", "cas-register", "it contains no operations"),
+        ("a.txt", "process;type;f", "cas-register", "neither .txt nor its content shows the format; give --format:"),
         ("a.jsonl", BEGUN, "", "a file with a history needs --model; allowed: cas-register, kv-append"),
     ],
 )
@@ -182,5 +187,5 @@ def test_keys_are_judged_apart(tmp_path: Path) -> None:
     keys = read(rows, "jsonl", "kv-append")
     assert {key: len(calls) for key, calls in keys.items()} == {"a": 1, "b": 1}
     assert verdict(tmp_path, "a.jsonl", "\n".join(rows), "--model", "kv-append") == 0
-    with pytest.raises(FormatError, match="line 5: process 0 has begun nothing"):
+    with pytest.raises(FormatError, match="line 5: process 0 has no open operation"):
         read([*rows, rows[1]], "jsonl", "kv-append")

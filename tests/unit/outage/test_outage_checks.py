@@ -35,7 +35,7 @@ def test_a_board_that_does_what_it_should_is_valid() -> None:
     ("after", "told"),
     [
         (["found site old"], "it had 'attic' and found 'old'"),
-        (["found name x"], "it is not found any more"),
+        (["found name x"], "it is no longer found"),
     ],
 )
 def test_a_board_that_forgets_is_named_with_the_moment(after: list[str], told: str) -> None:
@@ -186,7 +186,7 @@ def test_a_board_that_never_says_what_it_found_is_named() -> None:
     cut(shown, "b2", 4, 5).works("b2", 6, 12)
     verdict, detail = verdicts(shown)["remembers"]
     assert verdict == "unknown"
-    assert detail.startswith("b2 promised `site`, and was not heard to say after a start what it had found"), detail
+    assert detail.startswith("b2 promised `site`, but was not seen to report what it found after a restart"), detail
 
 
 def test_a_board_whose_first_lines_are_lost_with_its_port_is_accused_of_nothing() -> None:
@@ -199,7 +199,7 @@ def test_a_board_whose_first_lines_are_lost_with_its_port_is_accused_of_nothing(
         return found
 
     verdict, detail = judged()
-    assert (verdict, "let it say again after a second what it found" in detail) == ("unknown", True), detail
+    assert (verdict, "let it repeat them after a second" in detail) == ("unknown", True), detail
     assert judged("found site cellar")[0] == "valid"
     assert judged("found site attic")[0] == "invalid"
 
@@ -350,7 +350,7 @@ def test_storms_are_named() -> None:
     verdict, detail = verdicts(shown, 10)["reconnects"]
     assert (verdict, detail) == (
         "invalid",
-        "b1 tried the broker 30 times in the second from 6.0 s; allowed are 5",
+        "b1 tried the broker 30 times in the second from 6.0 s; limit: 5",
     )
 
 
@@ -374,7 +374,7 @@ def test_a_sign_of_local_work_that_fits_no_line_accuses_nobody() -> None:
     shown = Shown(alone=("line", "^measures ")).works("b1", 0, 4).at(5).network(False, "b1").works("b1", 5, 15)
     assert verdicts(shown.network(True, "b1").works("b1", 15, 18))["works alone"] == (
         "unknown",
-        "`alone` in [under_test], '^measures ', fits no line of any console; they say 'sent 20'",
+        "`alone` in [under_test], '^measures ', matches no line of any console; they say 'sent 20'",
     )
 
 
@@ -495,7 +495,7 @@ def test_the_table_of_provisions_says_what_is_shown_and_what_is_not() -> None:
     rows = {row["provision"]: row for row in judge(shown.history())["provisions"]}
     assert not rows["5.9-1"]["shown"]
     assert rows["5.9-1"]["why"] == ["no outage of the network was judged"]
-    assert rows["5.9-3"]["why"][-1] == "nobody counted attempts to connect"
+    assert rows["5.9-3"]["why"][-1] == "attempts to connect were not counted"
 
 
 def test_stored_values_are_not_judged_if_only_other_boards_lose_power() -> None:

@@ -156,7 +156,7 @@ def test_a_majority_that_stands_still_while_a_minority_is_away_is_found(kind: st
     ]
     check = majority.check(Run(history))
     assert check.verdict is Verdict.INVALID
-    assert "while b3 alone, a minority, was away" in check.detail
+    assert "while only b3, a minority, was away" in check.detail
 
 
 # The command.

@@ -251,7 +251,7 @@ def test_json_lines_and_the_document(tmp_path: Path, capsys: pytest.CaptureFixtu
     assert one["metrics"]["anomalies"] == {"internal": 1}
     (entry,) = one["evidence"]
     assert entry["transactions"][0]["steps"] == [["append", "x", 1], ["read", "x", []]]
-    assert entry["because"] == ['T1 read [] in "x"; its own steps before leave a list that ends with [1]']
+    assert entry["because"] == ['T1 read [] in "x"; its own earlier steps imply a list that ends with [1]']
 
 
 def test_a_history_of_ends_alone_says_nothing_about_times(tmp_path: Path) -> None:
@@ -267,14 +267,14 @@ def test_what_proves_nothing_is_unknown(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
-        ("{:process 0, :type :ok, :value 3}", "line 1: '3' is no transaction"),
+        ("{:process 0, :type :ok, :value 3}", "line 1: '3' is not a transaction"),
         ("{:process 0, :type :ok, :value [[:w 1 2]]}", r"line 1: \S*\[:w 1 2\]\S* is neither an append nor a read"),
-        ("{:process 0, :type :ok, :value [[:r 1 2]]}", r"line 1: \S*\[:r 1 2\]\S* read no list"),
+        ("{:process 0, :type :ok, :value [[:r 1 2]]}", r"line 1: \S*\[:r 1 2\]\S* did not read a list"),
         ("{:process 0, :type :done, :value [[:r 1 nil]]}", "line 1: unknown type 'done'"),
         ("{:process 0, :value [[:r 1 nil]]}", "line 1: no 'type'"),
         (EDN + EDN.replace(":process 0", ":process 5"), "line 6: appends 1 to :x, as line 1 does"),
         (EDN.replace("ok, :f :txn, :value [[:r :x [1]]", "ok, :f :txn, :value [[:r :z [1]]"), "line 4: its steps"),
-        (EDN + EDN.splitlines()[4], "line 6: process 0 has begun nothing"),
+        (EDN + EDN.splitlines()[4], "line 6: process 0 has no open operation"),
         (EDN.splitlines()[0] + "\n" + EDN, "line 2: process 0 begins an operation"),
     ],
 )

@@ -194,7 +194,7 @@ def test_transactions_happen_as_a_whole_or_not_at_all(seen: str) -> None:
     [
         ('[["r",1,null]]', '[["r",1,[]]]', "G-single-item-process: c1000-3 was before c1000-1: c1000-3 did not see 5"),
         ('[["r",1,null],["r",2,null]]', '[["r",1,[5,6]],["r",2,[]]]', "G-single-item: "),
-        ('[["r",1,null]]', '[["r",1,[5,9]]]', "garbage-read: c1000-3 read 9 in 1, which nobody appended"),
+        ('[["r",1,null]]', '[["r",1,[5,9]]]', "garbage-read: c1000-3 read 9 in 1, which no transaction appended"),
         ('[["r",1,null]]', '[["r",2,[]]]', 'b2 answered [["r",1,null]] with [["r",2,[]]]'),
         ('[["r",1,null]]', "5", 'b2 answered [["r",1,null]] with 5'),
     ],

@@ -60,7 +60,7 @@ def check(run: Run) -> Check:
         if lost and not findings.metrics[kind]:
             findings.open(f"none of {_counted(lost)} could be judged: {why}", {"board": lost[0].board})
     if not judged:
-        findings.open("no board had an outage of which the run saw the end")
+        findings.open("the run did not see the end of any outage")
     boards = len({back.board for back in judged})
     left = f"; not judged: {_counted(cut_short)}, since {why}" if cut_short else ""
     where = f"on {boards} board{'' if boards == 1 else 's'}"
@@ -99,7 +99,7 @@ def _judge(run: Run, back: Return, bound_s: float, findings: Findings) -> bool:
         return back.works_ns is not None
     what = f"{back.board} did not work again within {bound_s:g} s of {_named(back)} at {run.moment(back.at_ns)}"
     if back.works_ns is not None:
-        what += f", but after {back.took_s:.1f} s"
+        what += f", only after {back.took_s:.1f} s"
     lines = events_of(run, back.board, "line")
     said = [event for event in lines if back.at_ns < event.received_ns <= (back.works_ns or back.until_ns)][:3]
     before = [event for event in lines if event.received_ns <= back.at_ns][-1:]

@@ -26,7 +26,7 @@ HEARD_WITHIN_NS = 2_000_000_000  # a serial line may arrive this long after a me
 NUMBER = re.compile(r"-?\d+(?:\.\d+)?")
 LEAP = 10  # a counter cannot plausibly jump by more than this many times its largest rise in one boot
 SELDOM = 10  # a number that rises this many times more often than it falls is a counter that overflows
-COMES_AGAIN = "its values come again, so that this one may be old or new"
+COMES_AGAIN = "its values repeat, so this one may be old or new"
 NEW_WORDS = "it may have been written just then"
 
 

@@ -21,7 +21,7 @@ def table(checks: Sequence[Check]) -> list[dict[str, Any]]:
     lacks_power = [] if metrics.get("power") else ["no outage of power was judged"]
     lacks_network = [] if metrics.get("network") else ["no outage of the network was judged"]
     lacks_work = [] if "works alone" in found else ["nothing showed local work without a network"]
-    lacks_attempts = [] if "reconnects" in found else ["nobody counted attempts to connect"]
+    lacks_attempts = [] if "reconnects" in found else ["attempts to connect were not counted"]
     cleanly = "Works locally without a network, and recovers cleanly from a loss of power"
     rows = (
         ("5.9-1", "Outages of power and network are provided for", "comes back", lacks_power + lacks_network),

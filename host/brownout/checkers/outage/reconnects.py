@@ -26,7 +26,7 @@ def check(run: Run) -> Check | None:
         count, from_ns = busiest(times)
         if count > bound:
             findings.wrong(
-                f"{board} tried the broker {count} times in the second from {run.moment(from_ns)}; allowed are {bound}",
+                f"{board} tried the broker {count} times in the second from {run.moment(from_ns)}; limit: {bound}",
                 {"board": board, "at_s": round(from_ns / 1e9, 6), "attempts": count},
             )
     together = sorted(at_ns for times in tried.values() for at_ns in times)

@@ -54,7 +54,7 @@ def check(run: Run) -> Check | None:
     if promised and not (looked or findings.unknown):
         if not _asks(run):
             return None
-        findings.open(f"{promised} promises, and no board started anew after one")
+        findings.open(f"{promised} promises, but no board restarted after one")
     if not (promised or looked or findings.unknown):
         return None
     by_moment = [asdict(moment) for moment in moments if moment.cuts]
@@ -84,7 +84,7 @@ def _judge(run: Run, board: str, look: Look, findings: Findings, *, is_setting: 
     from_ns = max(look.went_ns, look.last.received_ns)
     when = run.moment(from_ns)
     if look.lost and found is None and look.at.kind == "works" and run.was_late(from_ns, look.at.received_ns):
-        findings.open(f"{board} was not heard to find `{key}` after {when}; the host was too slow to say", look.last)
+        findings.open(f"{board} was not seen to find `{key}` after {when}; the host was too slow to say", look.last)
     elif look.unsure or (look.lost and not is_setting):
         why = f"{look.unsure}; {ANNOUNCE}" if look.unsure else "if that is a setting, name its line as `found`"
         what = f"{board} had {had!r} as `{key}`, and found {found!r} after a start, at {when}"
@@ -94,7 +94,7 @@ def _judge(run: Run, board: str, look: Look, findings: Findings, *, is_setting: 
         saved = (
             f": power went {after_s:.1f} s after it was saved" if after_s >= 0 and look.last.kind == "promised" else ""
         )
-        what = "it is not found any more" if found is None else f"it had {had!r} and found {found!r}"
+        what = "it is no longer found" if found is None else f"it had {had!r} and found {found!r}"
         if look.at.kind == "forgot":
             what = f"it had {had!r} and says {look.at.fields['text']!r}"
         findings.wrong(f"{board} lost `{key}`{saved}, at {when}; {what}", look.last, look.at)
@@ -105,9 +105,9 @@ def _silent(board: str, made: Sequence[BoardEvent], told: Sequence[BoardEvent], 
     starts = [event for event in told if event.kind == "boot" and event.received_ns > made[0].received_ns]
     why = "let it print `found KEY VALUE`, or name the line that says so as `found`"
     if any(event.fields.get("unheard") for event in starts):
-        why = "its port goes with its power, and the first lines with it; let it say again after a second what it found"
+        why = "its port disappears without power, so its first lines are lost; let it repeat them after a second"
     if starts:
-        what = f"{board} promised `{made[0].fields['key']}`, and was not heard to say after a start what it had found"
+        what = f"{board} promised `{made[0].fields['key']}`, but was not seen to report what it found after a restart"
         findings.open(f"{what}: {why}", made[0], starts[0])
 
 
@@ -117,7 +117,7 @@ def _unmet(run: Run, wanted: UnderTest, findings: Findings) -> bool:
     are_heard = are_heard and _asks(run)
     for kind, text, usual in (("promised", wanted.promised, PROMISED), ("found", wanted.found, FOUND)):
         if text not in ("", usual) and not any(run.of(kind)) and (are_heard or kind == "promised"):
-            findings.open(f"`{kind}` in [under_test], {text!r}, fits no line of any console; {lines_there(run)}")
+            findings.open(f"`{kind}` in [under_test], {text!r}, matches no line of any console; {lines_there(run)}")
     return bool(findings.unknown)
 
 

@@ -28,6 +28,6 @@ def check(run: Run) -> Check | None:
             reason = event.fields["reason"]
             fits = event.fields.get("power_fits", fits_power(reason))  # older records have only the reason
             if start is not None and start.fields["reset_cause"] == "power" and not fits:
-                what = f"{board} gave {reason} as the reason of its start at {run.moment(start.received_ns)}"
-                findings.wrong(f"{what}, and its power had been cut", start, event)
+                what = f"{board} gave {reason} as the reason for its start at {run.moment(start.received_ns)}"
+                findings.wrong(f"{what}, but its power had been cut", start, event)
     return findings.check(f"{told} reasons told, each as it was") if told else None

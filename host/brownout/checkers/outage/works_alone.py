@@ -23,7 +23,7 @@ def check(run: Run) -> Check | None:
     findings = Findings("works alone")
     lines = [text for kind, text in alone.values() if kind == LINE]
     if lines and not any(run.of("alone")):
-        findings.open(f"`alone` in [under_test], {lines[0]!r}, fits no line of any console; {lines_there(run)}")
+        findings.open(f"`alone` in [under_test], {lines[0]!r}, matches no line of any console; {lines_there(run)}")
         return findings.check("")
     most_ns = longest_pause_ns(wanted.every_s)
     starts_ns = int(wanted.back_within_s * 1e9)
@@ -36,7 +36,7 @@ def check(run: Run) -> Check | None:
             since_ns = spell.from_ns + (starts_ns if before is not None and not before.power else 0)
             if spell.power and not spell.network and spell.until_ns - since_ns > most_ns:
                 if not is_reached:
-                    what = f"{board} never connected to the broker of this run, so nothing took its network"
+                    what = f"{board} never connected to the broker of this run, so it never lost its network"
                     findings.open(f"{what}; docs/own-firmware.md says where that broker is", {"board": board})
                     break
                 judged += 1
@@ -58,7 +58,7 @@ def _accuse(run: Run, board: str, from_ns: int, until_ns: int, findings: Finding
     times = f"from {run.moment(from_ns)} to {run.moment(until_ns)}"
     what = f"{board} did nothing {times}, while it had no network"
     if excused:
-        what = f"nobody can say whether {board} worked {times}: the machine was too slow, or a part of the rig failed"
+        what = f"cannot tell whether {board} worked {times}: the machine was too slow, or a part of the rig failed"
     said = [event for event in events_of(run, board, "line") if from_ns <= event.received_ns <= until_ns]
     evidence: Sequence[Shown] = said[:3] or [{"board": board, "at_s": from_ns / 1e9}]
     (findings.open if excused else findings.wrong)(what, *evidence)
