@@ -459,7 +459,7 @@ class TestOnChips:
         assert LOST in {broken.what for broken in found.broken}
 
     def test_a_program_that_does_not_run_at_all_is_no_finding(self) -> None:
-        with pytest.raises(UsageError, match=r"(?s)does not run without any power cut: .*NameError"):
+        with pytest.raises(UsageError, match=r"(?s)fails even without a power cut: .*NameError"):
             search(on_micropython({"app.py": b"nothing"}), 5.0)
 
     def test_our_journal_forgets_nothing(self) -> None:

@@ -214,5 +214,5 @@ def test_a_board_that_cannot_hand_over_loses_its_power_anyway() -> None:
 
 
 def test_a_campaign_without_the_protocol_is_refused() -> None:
-    with pytest.raises(UsageError, match="first: 'hand over' needs boards that can"):
+    with pytest.raises(UsageError, match="first: 'hand over' needs a protocol that supports it"):
         plan(parse_campaign(restarts("hand over", protocols=["membership", "vote"])), load_rig("sim"), 1)

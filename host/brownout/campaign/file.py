@@ -184,7 +184,7 @@ def parse_campaign(document: Table) -> Campaign:
     voters = head.integer("voters", 1, MOST_NODES if program and program.speaks == MAELSTROM else MOST_VOTERS, 5)
     learners = head.integer("learners", 0, 193, 0)
     if program is not None and "protocols" in head:
-        raise head.error("protocols", "boards have those or a [program]", "one of both")
+        raise head.error("protocols", "cannot be combined with [program]", "one of the two")
     load_program(program)
     names, sources = _protocols(head) if program is None else ((PROGRAM,), {})
     common = _common(document, head, "agreement")
@@ -225,7 +225,7 @@ def _common(document: Table, head: Table, example: str) -> dict[str, Any]:
     duration_s = head.seconds("duration_s", 0.5, LONGEST_S)
     for table in document.tables("fault"):
         if "body" in table and "program" not in document:
-            raise table.error("body", "only the messages of a [program] have one", "kinds and height")
+            raise table.error("body", "only the messages of a [program] have a body", "kinds and height")
     checks = document.table("checks", {})
     is_own = "file" in checks and not _ships(checks, checks.text("file", most=200))
     own = dict([_own_file(checks, "file", checks.text("file", most=200))]) if is_own else {}
@@ -278,7 +278,7 @@ def _own_file(table: Table, key: str, name: str) -> tuple[str, str]:
     """Returns the name and text of a Python file, given its path relative to the campaign."""
     path = Path(table.source).parent / name
     if path.suffix != ".py" or not path.stem.isidentifier():
-        raise table.error(key, shown(name), "a file of Python, its name of letters, digits and _, such as my.py")
+        raise table.error(key, shown(name), "a Python file named with letters, digits and _, such as my.py")
     try:
         return path.name, text_of(path.read_bytes(), LARGEST_DOCUMENT_BYTES)
     except (OSError, UsageError) as error:
@@ -415,7 +415,7 @@ def _pattern(table: Table, name: str) -> Any:
     try:
         json.dumps(pattern, allow_nan=False)
     except (TypeError, ValueError):
-        raise table.error(name, "holds a date, a time, inf or nan, which JSON does not have", allowed) from None
+        raise table.error(name, "contains a date, a time, inf or nan, which JSON cannot express", allowed) from None
     if pattern in ({}, []):
         raise table.error(name, "is empty", allowed)
     return pattern

@@ -112,7 +112,7 @@ def lasting(campaign: Campaign, for_s: float) -> Campaign:
     if len(faults) > MOST_REPEATED:
         raise UsageError(
             f"--for: campaign {campaign.name!r} would have {len(faults)} faults; allowed: {MOST_REPEATED}. For a long "
-            "run take one with a [nemesis], as `brownout new outage --night` writes it"
+            "run, use a campaign with a [nemesis], such as the one that `brownout new outage --night` writes"
         )
     return replace(campaign, duration_s=for_s, faults=faults)
 

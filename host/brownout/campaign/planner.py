@@ -84,8 +84,8 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
     load_own(campaign.checker, campaign.sources, campaign.program)
     if campaign.sites is not None and not rig.place.made:
         raise UsageError(
-            f"{rig.source}: campaign {campaign.name!r} has [sites], whose brokers are made for a run, "
-            f"and rig {rig.name!r} has one of its own; try --rig virtual, or --rig sim"
+            f"{rig.source}: campaign {campaign.name!r} has [sites], whose brokers are started for each run, "
+            f"but rig {rig.name!r} has its own broker; try --rig virtual, or --rig sim"
         )
     rig = rig if campaign.under_test else rig.to_flash()
     boards = choose_boards(rig, campaign.name, campaign.voters, campaign.learners, campaign.serial_only)
@@ -135,7 +135,7 @@ def check_support(campaign: Campaign, rig: Rig) -> None:
     """Refuses a campaign if the rig does not support one of its faults, or cannot run its firmware."""
     if campaign.under_test is not None and rig.place.imports_firmware:
         raise UsageError(
-            f"{rig.source}: simulated boards run Brownout's own firmware alone; for campaign {campaign.name!r} --rig"
+            f"{rig.source}: simulated boards run only Brownout's own firmware; for campaign {campaign.name!r}, --rig"
             " virtual runs programs for MicroPython, and --rig chip any image for the RP2040"
         )
     if campaign.program is not None and not (rig.rung in SPEAKS[campaign.program.speaks] and rig.place.made):
@@ -146,7 +146,7 @@ def check_support(campaign: Campaign, rig: Rig) -> None:
     model = campaign.workload.model
     if campaign.program is not None and campaign.program.speaks == MAELSTROM and model and model not in FORMS:
         allowed = ", ".join(FORMS)
-        raise UsageError(f"{campaign.source}: workload.model: {model!r} is none of Maelstrom's; allowed: {allowed}")
+        raise UsageError(f"{campaign.source}: workload.model: {model!r} is not a Maelstrom model; allowed: {allowed}")
     absent = [kind for kind in campaign.kinds if support_of(campaign, rig)[kind] is Support.ABSENT]
     if not absent:
         return
@@ -244,9 +244,9 @@ class Planner:
         is_to_hand_over = spec.parameters.get("first") == kinds.HAND_OVER
         if is_to_hand_over and "hand_over" not in operations_of(self.campaign.protocols):
             allowed = "protocols with hand_over after vote or stake, in [campaign], or no `first`"
-            raise self._error(spec, "first", f"{kinds.HAND_OVER!r} needs boards that can", allowed)
+            raise self._error(spec, "first", f"{kinds.HAND_OVER!r} needs a protocol that supports it", allowed)
         if spec.select == PROPOSER and not self._is_led:
-            what = f"nobody is known to propose: no VOTES of {', '.join(self.campaign.protocols)} have a proposal"
+            what = f"the proposer is unknown: no VOTES row of {', '.join(self.campaign.protocols)} is a proposal"
             raise self._error(spec, "select", what, "other selectors, such a row, or `leads` in ABOUT")
         if spec.when is not None and not protocols_that(lambda row: row.decides, self.campaign.protocols):
             raise self._error(spec, "when", f"no protocol here decides heights, so none has a {spec.when}", "no `when`")
@@ -305,9 +305,7 @@ class Planner:
         if spec.select == PROPOSER:
             raise self._error(spec, "select", "'proposer' is known only when the run is under way", "other selectors")
         if self.campaign.sites is not None and self.campaign.sites.serial:
-            what = (
-                f"'roaming' takes the radio of boards whose cables stand in ({', '.join(self.campaign.sites.serial)})"
-            )
+            what = f"'roaming' would hit boards that fall back to serial ({', '.join(self.campaign.sites.serial)})"
             raise self._error(spec, "kind", what, "other kinds, or no `serial` in [sites]")
 
     def _with_their_access_points(self, spec: FaultSpec, boards: Sequence[str]) -> tuple[str, ...]:
@@ -368,7 +366,7 @@ class Planner:
             raise self._error(
                 spec,
                 "select",
-                f"{select!r} comes to no board",
+                f"{select!r} selects no board",
                 f"a selector that fits {len(self.voters)} voters, {len(self.learners)} learners and "
                 f"{len(self.serial)} boards on serial only",
             )
@@ -398,7 +396,7 @@ class Planner:
         assert spec.shape is not None, "file.py requires either shape or groups"
         if len(self.names) < 2:
             key = "kind" if spec.place != NEMESIS else "kinds"
-            raise self._error(spec, key, "'split' needs 2 boards; there are 1", "other kinds, or more boards")
+            raise self._error(spec, key, "'split' needs 2 boards; there is only 1", "other kinds, or more boards")
         least = kinds.LEAST_VOTERS[spec.shape]
         if len(self.voters) < least:
             what = f"{spec.shape!r} needs {least} voters; there are {len(self.voters)}"

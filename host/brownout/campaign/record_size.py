@@ -32,7 +32,7 @@ def refuse_unjudgeable(plan: Plan) -> None:
         return
     longest_s = plan.duration_s * MOST_BYTES / (events * BYTES_AN_EVENT)
     raise UsageError(
-        f"campaign {plan.campaign}: its boards would tell about {events / 1e6:.0f} million events in"
-        f" {plan.duration_s:g} s, and to judge them takes {events * BYTES_AN_EVENT / 2**30:.0f} GiB of memory; the"
-        f" limit is {MOST_BYTES >> 30} GiB: at most {longest_s:.0f} s, a smaller operations_per_s, or --force"
+        f"campaign {plan.campaign}: its boards would report about {events / 1e6:.0f} million events in"
+        f" {plan.duration_s:g} s, and checking them needs {events * BYTES_AN_EVENT / 2**30:.0f} GiB of memory; the"
+        f" limit is {MOST_BYTES >> 30} GiB. Use at most {longest_s:.0f} s, a smaller operations_per_s, or --force"
     )

@@ -133,7 +133,7 @@ def read_under_test(table: Table) -> UnderTest:
     files = table.table("files", {})
     keys = [name for name in ("certificate", "key") if name in table]
     if len(keys) == 1:
-        raise table.error(keys[0], "the other one of `certificate` and `key` is missing", "both, as PEM files")
+        raise table.error(keys[0], "`certificate` and `key` must be given together", "both, as PEM files")
     return UnderTest(
         works=works,
         alone=alone,
@@ -174,7 +174,7 @@ def _path(table: Table, name: str, allowed: str) -> str:
     text: str = table.text(name, "", most=1024)
     path = Path(table.source).parent / Path(text).expanduser()
     if text and not path.exists():
-        raise table.error(name, f"{path} is not there", allowed)
+        raise table.error(name, f"{path} does not exist", allowed)
     return str(path.absolute()) if text else ""
 
 

@@ -130,7 +130,7 @@ def _consistency(table: Table, model: str | None) -> str | None:
     levels = workloads.MODELS[model].levels if model else ()
     if "consistency" in table and not levels:
         others = ", ".join(dict.fromkeys(one.name for one in workloads.MODELS.values() if one.levels))
-        raise table.error("consistency", f"the model {model} has one", f"with the models {others}")
+        raise table.error("consistency", f"the model {model} has no consistency levels", f"with the models {others}")
     level: str | None = table.choice("consistency", levels, None)
     return level
 
@@ -167,7 +167,7 @@ def _operation(table: Table, duration_s: float, model: str | None, names: tuple[
 def _value(table: Table, form: str) -> str | None:
     value = table.text("value", None, least=0, most=64)
     if value is not None and form and not re.fullmatch(form, value):
-        raise table.error("value", shown(value), f"what matches {form}")
+        raise table.error("value", shown(value), f"a value that matches {form}")
     return value
 
 

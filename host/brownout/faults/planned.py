@@ -84,4 +84,4 @@ def _action(
     if kind in ("drop", "hold", "duplicate"):
         ends = partitions.one_way(parameters.get("from", names), parameters.get("to", names))
         return kind, float(parameters["copies"]) if kind == "duplicate" else None, ends
-    raise ValueError(f"fault {fault.id}: {kind!r} is nothing that a link can do")
+    raise ValueError(f"fault {fault.id}: {kind!r} is not a link fault")

@@ -97,7 +97,7 @@ def new_program(name: str, language: str, folder: Path) -> tuple[Path, Path, str
         campaign.write_text(text, encoding="utf-8")
         return node, campaign, build
     if not re.fullmatch(r"[a-z][a-z0-9_]{0,15}", name):
-        raise UsageError(f"{name!r}: no name for a program; allowed: 1 to 16 of a-z, 0-9 and _, a letter first")
+        raise UsageError(f"{name!r}: invalid program name; allowed: 1 to 16 of a-z, 0-9 and _, a letter first")
     make_folder(folder)
     node = folder / f"{name}.{ending}"
     node.write_text(resources.nodes()[f"registers.{ending}"].read_text(encoding="utf-8"), encoding="utf-8")

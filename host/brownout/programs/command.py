@@ -67,14 +67,14 @@ class Program:
         name, path = shown(self.run[0]), self.executable
         if path is None:
             is_there = _is_file(Path(self.folder, self.run[0]))
-            return f"{name} may not be executed; chmod +x allows it" if is_there else f"there is no program {name}"
+            return f"{name} is not executable; try chmod +x" if is_there else f"there is no program {name}"
         first = _first_line(Path(path))
         if not first.startswith("#!"):
             return None
         if first.endswith("\r\n"):
-            return f"{name} is a script with Windows line ends, and Linux looks for an interpreter by that name"
+            return f"{name} is a script with Windows line ends, so Linux cannot find its interpreter"
         interpreter = next(iter(first[2:].split()), "")
-        return None if Path(interpreter).exists() else f"{name} is a script for {interpreter}, which is not there"
+        return None if Path(interpreter).exists() else f"{name} is a script for {interpreter}, which does not exist"
 
     @property
     def words(self) -> list[str]:
@@ -98,21 +98,21 @@ def read_program(table: Table) -> Program:
     folder = beside / Path(table.text("folder", ".", most=1024)).expanduser()
     run = _words(table)
     if not folder.is_dir():
-        raise table.error("folder", f"{folder} is no folder", "one that is there; beside the campaign if left out")
+        raise table.error("folder", f"{folder} is not a folder", "an existing folder; by default the campaign's")
     latency_ms = table.number("latency_ms", 0, MOST_LATENCY_MS, Program.latency_ms, what="milliseconds")
     topology = table.choice("topology", tuple(TOPOLOGIES), Program.topology)
     speaks = table.choice("speaks", tuple(SPEAKS), LINES)
     same = table.boolean("same") if "same" in table else None
     if same and speaks == MAELSTROM:
-        raise table.error("same", "nodes of Maelstrom give no digests", 'with speaks = "lines"')
+        raise table.error("same", "Maelstrom nodes report no digests", 'with speaks = "lines"')
     store_bytes = table.integer("store_bytes", 1, MOST_STORE_BYTES, STORE_BYTES)
     program = Program(run, str(folder.resolve()), speaks, latency_ms, topology, same, _operations(table), store_bytes)
     for key in ("operations", "store_bytes"):
         if program.speaks == MAELSTROM and getattr(program, key) != getattr(Program, key):
-            raise table.error(key, "does not apply to nodes of Maelstrom", 'with speaks = "lines"')
+            raise table.error(key, "does not apply to Maelstrom nodes", 'with speaks = "lines"')
     for key in ("latency_ms", "topology"):
         if program.speaks != MAELSTROM and getattr(program, key) != getattr(Program, key):
-            raise table.error(key, "only nodes of Maelstrom have one", 'with speaks = "maelstrom"')
+            raise table.error(key, "applies only to Maelstrom nodes", 'with speaks = "maelstrom"')
     if program.obstacle is not None:
         allowed = "a program that can be started, such as ./my-raft beside the campaign, or node"
         raise table.error("run", program.obstacle, allowed)
@@ -130,7 +130,7 @@ def _words(table: Table) -> tuple[str, ...]:
 def _operations(table: Table) -> tuple[str, ...]:
     if table.values.get("operations", []) == []:
         return ()
-    allowed = 'names of small letters, digits and _ that no shipped protocol uses, such as ["grant", "renew"]'
+    allowed = 'names of lowercase letters, digits and _ that no shipped protocol uses, such as ["grant", "renew"]'
     names: tuple[str, ...] = table.texts("operations", what=allowed)
     taken = registry.shipped_operations()
     for name in names:

@@ -196,7 +196,7 @@ def _read(one: str) -> Any:
     try:
         return json.loads(one)
     except ValueError:
-        raise ValueError(f"wrote a line that is no JSON: {_cut(one)}") from None
+        raise ValueError(f"wrote a line that is not JSON: {_cut(one)}") from None
 
 
 def _check(effect: Any) -> None:
@@ -208,7 +208,7 @@ def _check(effect: Any) -> None:
             more = EFFECTS[kind].more
             if more is None or len(effect) == 1 or all(key == kind or key in more for key in effect):
                 return
-    raise ValueError(f"wrote a line that is no effect: {shown(effect)}; allowed: {', '.join(EFFECTS)}")
+    raise ValueError(f"wrote a line that is not an effect: {shown(effect)}; allowed: {', '.join(EFFECTS)}")
 
 
 def is_name(text: object) -> bool:

@@ -50,7 +50,7 @@ def read(line: bytes) -> Message:
         source = target = body = None
     if not (isinstance(source, str) and isinstance(target, str) and isinstance(body, dict)):
         shown = line[:120].decode(errors="replace").strip()
-        raise ProgramError(f"wrote a line that is no message with src, dest and body: {shown}")
+        raise ProgramError(f"wrote a line that is not a message with src, dest and body: {shown}")
     return Message(source, target, body)
 
 
@@ -167,7 +167,7 @@ class Clients:
             return client, request, *self._refused(operation, message.body)
         if told != f"{form.type}_ok" or (form.answer and form.answer not in message.body):
             wanted = f"{form.type}_ok" + (f" with `{form.answer}`" if form.answer else "")
-            raise ProgramError(f"answered `{form.type}` with {shown(message.body)}; {wanted} is wanted")
+            raise ProgramError(f"answered `{form.type}` with {shown(message.body)}; expected {wanted}")
         result = form.result(self, message.body[form.answer]) if form.answer else None
         if result is not None:
             result = result.encode(errors="backslashreplace").decode()  # JSON allows lone surrogates; UTF-8 does not

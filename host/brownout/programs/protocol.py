@@ -120,7 +120,7 @@ class ProgramReplica:
             self._carry_out(effect)
         except (KeyError, TypeError, ValueError, AttributeError, MessageError) as error:
             told = f"{type(error).__name__}: {error}"
-            raise self._refuse(f"wrote what cannot be done: {lines.shown(effect)}: {told}") from None
+            raise self._refuse(f"wrote an invalid effect: {lines.shown(effect)}: {told}") from None
 
     def _carry_out(self, effect: Effect) -> None:
         node = self.node
@@ -164,7 +164,7 @@ class ProgramReplica:
 
     def _tell(self, tell: str, **fields: Any) -> None:
         if not lines.is_name(tell) or tell in TAKEN:
-            raise ValueError(f"tells {lines.text_of(tell)}, which is no name, or one of Brownout's own events")
+            raise ValueError(f"tells {lines.text_of(tell)}, which is not a valid name, or is used by Brownout")
         data = lines.text_of(fields).encode()
         if len(data) > lines.MOST_TOLD_BYTES:
             raise ValueError(f"tells {tell} with {len(data)} bytes; {lines.MOST_TOLD_BYTES} are allowed")

@@ -62,7 +62,9 @@ def _check(folder: Path) -> None:
         with parts.reading(folder / FOLDER / ARCHIVE):
             zipfile.ZipFile(folder / FOLDER / ARCHIVE).close()
     elif not (folder / PACKAGE).is_dir():
-        raise UsageError(f"{folder} has no {PACKAGE}; give a folder laid out like the firmware that ships, or a run's")
+        raise UsageError(
+            f"{folder} has no {PACKAGE}; give a folder laid out like the bundled firmware, or a run's folder"
+        )
 
 
 def in_place(folder: Path) -> bool:
@@ -148,7 +150,7 @@ def chosen(folder: Path | None = None) -> Iterator[None]:
     folder = Path(os.environ[STARTED]) if folder is None else folder.resolve()
     _check(folder)
     if PACKAGE in sys.modules and not in_place(folder):
-        raise UsageError(f"{folder}: {resources.firmware_package()} has been imported before")
+        raise UsageError(f"{folder}: {resources.firmware_package()} has already been imported")
     os.environ[STARTED] = str(folder)
     with ExitStack() as stack:
         if is_recorded(folder):

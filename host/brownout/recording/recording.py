@@ -79,7 +79,7 @@ def read(folder: Path) -> Recording:
     history = load(folder, recordings=True)
     parts.check(folder, history.manifest, (parts.FLIGHT_BOARDS,))
     if "boards" not in history.plan:
-        raise UsageError(f"{folder}: without its plan.json nobody knows what its boards ran; copy the whole folder")
+        raise UsageError(f"{folder}: plan.json is needed to know what the boards ran; copy the whole folder")
     read_plan(dict(history.plan))  # registers the run's own protocols
     boards = {
         name: BoardRecord(name, int(configuration["board"]), configuration)
@@ -88,7 +88,7 @@ def read(folder: Path) -> Recording:
     }
     if not boards:
         raise UsageError(
-            f"{folder}: none of its boards recorded; give them `flight = true` in the rig file, and run again"
+            f"{folder}: none of its boards made a recording; set `flight = true` in the rig file, and run again"
         )
     by_number = {board.number: board for board in boards.values()}
     contents = Contents()
@@ -112,7 +112,7 @@ def read(folder: Path) -> Recording:
         board.boots = [_boot(boot, pieces[name, boot], events[name, boot], width) for boot in order[name]]
     if not any(boot.stream for board in boards.values() for boot in board.boots):
         why = "".join(f": {told}" for told in torn)
-        raise UsageError(f"{folder}: nothing of the boards' recordings arrived; there is nothing to replay{why}")
+        raise UsageError(f"{folder}: none of the boards' recordings arrived; there is nothing to replay{why}")
     source, by_events = str(document["source"]), bool(document["by_events"])
     is_whole = not torn or not history.manifest.get("finished")
     return Recording(folder, history, boards, contents, source, by_events, None if is_whole else torn[0])

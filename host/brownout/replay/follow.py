@@ -135,7 +135,7 @@ class Follower:
             return eval(code, {"__builtins__": WORDS, **self.names()})
         except Exception as error:
             names = ", ".join(self.names())
-            raise UsageError(f"{expression!r}: {type(error).__name__}: {error}; there are: {names}") from None
+            raise UsageError(f"{expression!r}: {type(error).__name__}: {error}; available names: {names}") from None
 
     def state(self) -> dict[str, Any]:
         """The plain fields of every protocol and of the clock."""

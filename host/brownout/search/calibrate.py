@@ -131,9 +131,9 @@ def read_run(folder: Path) -> tuple[History, Plan]:
     if history.manifest.get("rung") == "sim":
         raise UsageError(f"{folder}: this run was simulated; calibrate takes a run on virtual or real boards")
     if "boards" not in history.plan or not history.manifest.get("finished"):
-        raise UsageError(f"{folder}: this run did not come to its end; its times cannot be compared")
+        raise UsageError(f"{folder}: this run did not finish; its times cannot be compared")
     if not operation_latencies(history):
-        raise UsageError(f"{folder}: in this run no operation was done; there is nothing to fit to")
+        raise UsageError(f"{folder}: this run completed no operation; there is nothing to fit to")
     return history, read_plan(dict(history.plan))
 
 
@@ -165,7 +165,9 @@ def calibrate(history: History, plan: Plan, rig: Rig, progress: Progress | None 
     measured = samples(history)
     names = [name for name, values in measured.items() if len(values) >= LEAST_SAMPLES]
     if not names:
-        raise UsageError(f"the run has no {LEAST_SAMPLES} operations, decisions or updates of one kind; too few to fit")
+        raise UsageError(
+            f"too few samples to fit: it takes {LEAST_SAMPLES} operations, decisions or updates of one kind"
+        )
     the_plan = replace(plan, rig=rig.name, rung=rig.rung)
     seen: dict[SimSpec, Samples] = {}
 

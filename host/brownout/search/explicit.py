@@ -53,9 +53,9 @@ def read_run(folder: Path) -> Recorded:
         )
     history = load(folder)
     if history.plan.get("under_test"):
-        raise UsageError(f"{folder}: its boards ran firmware that is not ours, which nobody can simulate")
+        raise UsageError(f"{folder}: its boards ran third-party firmware, which cannot be simulated")
     if (history.plan.get("program") or {}).get("speaks") == MAELSTROM:
-        raise UsageError(f"{folder}: its boards ran nodes of Maelstrom, which run in real time alone")
+        raise UsageError(f"{folder}: its boards ran Maelstrom nodes, which run only in real time")
     weather = Weather(**history.manifest.get("weather", {}))
     return Recorded(dict(history.plan), weather, history, names)
 

@@ -74,13 +74,13 @@ class Novelty:
     def told(self) -> str:
         """Returns the advice for the user."""
         if self.worth_it is None:
-            return f"Too early to say whether going on is worth it: that takes {LEAST_SEEDS} seeds."
+            return f"Too early to say whether it is worth continuing: that takes {LEAST_SEEDS} seeds."
         if not self.worth_it:
-            more = f"as many seeds again would hardly show one new state, beside {self.states} seen"
-            return f"Going on is not worth it: {more}; try another campaign."
+            more = f"as many seeds again would hardly add one new state to the {self.states} seen"
+            return f"It is not worth continuing: {more}; try another campaign."
         count = round(self.expected())
-        more = f"{count} new state{'s' if count > 1 else ''}, beside {self.states} seen"
-        return f"Going on is worth it: as many seeds again would show about {more}."
+        more = f"{count} new state{'s' if count > 1 else ''} to the {self.states} seen"
+        return f"It is worth continuing: as many seeds again would add about {more}."
 
     def to_document(self) -> dict[str, Any]:
         return {

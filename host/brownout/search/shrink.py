@@ -256,7 +256,7 @@ def _start(
     if found is None:
         raise UsageError(
             f"the run does not violate {oracle.check} again when its operations and faults are given one by one "
-            f"({oracle.tries} tries): it hangs on the course of chance; look at its report instead"
+            f"({oracle.tries} tries): the failure depends on chance; look at its report instead"
         )
     return found
 
@@ -273,7 +273,7 @@ def _again(run: Recorded, the_plan: Plan, rig: Rig, oracle: Oracle) -> Simulated
 
 def _out_of_time(oracle: Oracle) -> UsageError:
     return UsageError(
-        f"the time was over before a simulation violated {oracle.check} again ({oracle.tries} tries); give more:"
+        f"time ran out before a simulation violated {oracle.check} again ({oracle.tries} tries); try a longer"
         " --time-limit"
     )
 

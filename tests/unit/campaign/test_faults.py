@@ -118,7 +118,7 @@ def test_rigs_that_lack_boards_or_faults_are_named() -> None:
     [
         ("kind = 'cut'\nselect = ['b9']", "x.toml: fault[0].select: unknown board 'b9'"),
         ("kind = 'cut'\nselect = 'random:6'", "x.toml: fault[0].select: 6 of 5 boards; allowed: up to random:5"),
-        ("kind = 'cut'\nselect = 'learners'", "x.toml: fault[0].select: 'learners' comes to no board; allowed: a sel"),
+        ("kind = 'cut'\nselect = 'learners'", "x.toml: fault[0].select: 'learners' selects no board; allowed: a sel"),
         ("kind = 'split'\ngroups = [['b1'], ['b7']]", "x.toml: fault[0].groups[1]: unknown board 'b7'"),
         ("kind = 'one_way'\nfrom = ['b1']\nto = ['gateway']", "x.toml: fault[0].to: unknown board 'gateway'"),
     ],
@@ -134,7 +134,7 @@ def test_shapes_need_voters() -> None:
     with pytest.raises(UsageError, match="'ring' needs 4 voters; there are 3"):
         plan(campaign(text), VIRTUAL, 1)
     text = "voters = 1\n[nemesis]\nkinds = ['split']\nevery_s = [1, 2]\nfor_s = [1, 2]"
-    with pytest.raises(UsageError, match="x.toml: nemesis.kinds: 'split' needs 2 boards; there are 1"):
+    with pytest.raises(UsageError, match="x.toml: nemesis.kinds: 'split' needs 2 boards; there is only 1"):
         plan(campaign(text), VIRTUAL, 1)
 
 
@@ -155,7 +155,7 @@ def test_the_proposer_is_left_to_the_run() -> None:
 @pytest.mark.parametrize(
     ("fault", "said"),
     [
-        ("select = 'proposer'", "fault[0].select: nobody is known to propose: no VOTES of membership, mirror have a"),
+        ("select = 'proposer'", "fault[0].select: the proposer is unknown: no VOTES row of membership, mirror is a"),
         ("when = 'proposal in flight'", "fault[0].when: no protocol here decides heights"),
     ],
 )
@@ -241,7 +241,7 @@ def test_message_faults_carry_what_they_match() -> None:
     assert (rule.kinds, rule.height, rule.nth, rule.amount) == (("prevote",), 3, 2, 4.0)
     assert (rule.sources, rule.targets) == (("b1",), tuple(BOARDS))
     assert rule.id == "f01.1"
-    with pytest.raises(ValueError, match="nothing that a link can do"):
+    with pytest.raises(ValueError, match="not a link fault"):
         link_rules(one_fault("kind = 'cut'"), (), BOARDS)
 
 

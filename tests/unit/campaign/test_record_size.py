@@ -23,7 +23,7 @@ def test_a_day_at_full_load_is_refused_and_one_at_a_small_load_is_not(
     (tmp_path / "day.toml").write_text(DAY)
     assert main(["run", str(tmp_path / "day.toml"), "--rig", "sim", "--out", str(tmp_path / "runs")]) == 2
     said = capsys.readouterr().err
-    assert "GiB of memory; the limit is 4 GiB: at most" in said and "or --force" in said
+    assert "GiB of memory; the limit is 4 GiB. Use at most" in said and "or --force" in said
     assert not (tmp_path / "runs").exists()
     quiet = replace(load_campaign(str(tmp_path / "day.toml")), voters=3)
     quiet = replace(quiet, workload=replace(quiet.workload, operations_per_s=5.0, rumours_per_s=1.0))

@@ -58,12 +58,12 @@ def crash_of(folder: Path, program: str) -> dict[str, str]:
 @pytest.mark.parametrize(
     ("does", "told"),
     [
-        ("print('got a request!')", "`python3 bad.py` wrote a line that is no JSON: got a request!"),
-        ("print('{\"sent\": 1}')", 'no effect: {"sent":1}; allowed: store, send, reply, wake_ms, tell, digest'),
-        ("print('{\"send\": \"b7\"}')", "wrote what cannot be done: {\"send\":\"b7\"}: KeyError: 'b7'"),
+        ("print('got a request!')", "`python3 bad.py` wrote a line that is not JSON: got a request!"),
+        ("print('{\"sent\": 1}')", 'not an effect: {"sent":1}; allowed: store, send, reply, wake_ms, tell, digest'),
+        ("print('{\"send\": \"b7\"}')", "wrote an invalid effect: {\"send\":\"b7\"}: KeyError: 'b7'"),
         ("print(json.dumps({'send': 'all', 'body': 30000 * 'x'}))", "sends 30002 bytes; 25600 are allowed"),
         ("print(json.dumps({'store': {'a': 50000 * 'x'}}))", "50004 bytes; store_bytes in [program] allows 40000"),
-        ("print(json.dumps({'tell': 'decided'}))", "one of Brownout's own events"),
+        ("print(json.dumps({'tell': 'decided'}))", "or is used by Brownout"),
         ("sys.exit('no term')", "ended with exit code 1; its last words: no term"),
         ("[][1]", "its last words: IndexError: list index out of range"),
         ("while True: print(2000 * ' ')", "answered one input with more than 4 MiB"),

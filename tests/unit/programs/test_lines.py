@@ -60,7 +60,7 @@ def plain_all(effects: list[lines.Effect]) -> list[object]:
     ],
 )
 def test_what_is_no_effect_is_refused(line: str) -> None:
-    with pytest.raises(ValueError, match="wrote a line that is no (JSON|effect)"):
+    with pytest.raises(ValueError, match="wrote a line that is not (JSON|an effect)"):
         lines.effects_in(f'{{"send":"all","body":1}}\n{line}'.encode())
 
 

@@ -32,12 +32,12 @@ def test_a_message_is_one_line_that_reads_back(source: str, target: str, body: d
 @EXAMPLES
 @given(st.binary() | JSON.map(lambda value: repr(value).encode()))
 def test_whatever_else_a_node_writes_is_named(line: bytes) -> None:
-    with pytest.raises(ProgramError, match="no message"):
+    with pytest.raises(ProgramError, match="not a message"):
         read(line)
 
 
 def test_nesting_that_no_parser_follows_is_no_message() -> None:
-    with pytest.raises(ProgramError, match="no message"):
+    with pytest.raises(ProgramError, match="not a message"):
         read(b"[" * 100_000)
 
 
@@ -75,7 +75,7 @@ def test_an_answer_of_another_form_is_named_and_one_to_nothing_is_none() -> None
     clients = Clients("broadcast")
     clients.ask("n1", 1003, 7, "read", "all", None, None)
     assert clients.answer(Message("n1", "c1003", {"type": "read_ok", "in_reply_to": 8})) is None
-    with pytest.raises(ProgramError, match="read_ok with `messages` is wanted"):
+    with pytest.raises(ProgramError, match="expected read_ok with `messages`"):
         clients.answer(Message("n1", "c1003", {"type": "read_ok", "in_reply_to": 7, "value": []}))
 
 

@@ -41,8 +41,8 @@ def test_it_comes_back_from_a_campaigns_text_and_from_plan_json(tmp_path: Path) 
         ('[program]\nrun = "node"\n', "program.run: 'node'"),
         ('[program]\nrun = ["./my-raft"]\n', "there is no program './my-raft'"),
         ('[program]\nrun = ["sh"]\nspeaks = "line"\n', "did you mean"),
-        ('[program]\nrun = ["sh"]\nfolder = "away"\n', "is no folder"),
-        ('protocols = ["vote"]\n[program]\nrun = ["sh"]\n', "boards have those or a [program]"),
+        ('[program]\nrun = ["sh"]\nfolder = "away"\n', "is not a folder"),
+        ('protocols = ["vote"]\n[program]\nrun = ["sh"]\n', "cannot be combined with [program]"),
     ],
 )
 def test_what_cannot_be_started_is_refused(tmp_path: Path, table: str, told: str) -> None:
@@ -54,8 +54,8 @@ def test_what_cannot_be_started_is_refused(tmp_path: Path, table: str, told: str
 @pytest.mark.parametrize(
     ("interpreter", "mode", "told"),
     [
-        ("/bin/sh", 0o644, "'./node' may not be executed; chmod +x allows it"),
-        ("/no/such/bb -f", 0o755, "'./node' is a script for /no/such/bb, which is not there"),
+        ("/bin/sh", 0o644, "'./node' is not executable; try chmod +x"),
+        ("/no/such/bb -f", 0o755, "'./node' is a script for /no/such/bb, which does not exist"),
         ("/bin/sh\r", 0o755, "'./node' is a script with Windows line ends"),
     ],
 )

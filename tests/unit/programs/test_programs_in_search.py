@@ -110,11 +110,11 @@ def test_messages_of_maelstrom_have_bodies_and_other_bytes_have_none() -> None:
     ("text", "told"),
     [
         (fault("drop", "{}"), "body: is empty"),
-        (fault("drop", "{ day = 2020-01-01 }"), "body: holds a date"),
+        (fault("drop", "{ day = 2020-01-01 }"), "body: contains a date"),
         ('operations = ["put"]\n', "operations: 'put' is taken"),
         ('operations = ["Renew"]\n', "operations: "),
         ("store_bytes = 5_000_000\n", "store_bytes: "),
-        ('speaks = "maelstrom"\noperations = ["renew"]\n', "does not apply to nodes of Maelstrom"),
+        ('speaks = "maelstrom"\noperations = ["renew"]\n', "does not apply to Maelstrom nodes"),
     ],
 )
 def test_what_cannot_work_is_refused(tmp_path: Path, text: str, told: str) -> None:

@@ -84,7 +84,7 @@ def test_a_campaign_names_the_level_that_has_to_hold(tmp_path: Path) -> None:
     (tmp_path / "again.toml").write_text(campaign_text(campaign))
     assert read_campaign(tmp_path / "again.toml").workload == campaign.workload
     path.write_text(strict.replace('"list-append"', '"register"\nconsistency = "read-committed"'))
-    with pytest.raises(UsageError, match="workload.consistency: the model register has one"):
+    with pytest.raises(UsageError, match="workload.consistency: the model register has no consistency levels"):
         read_campaign(path)
 
 

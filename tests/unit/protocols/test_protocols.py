@@ -218,7 +218,7 @@ def test_protocols_without_keys_get_none() -> None:
     ("text", "message"),
     [
         ('protocols = ["vote", "vode"]', "campaign.protocols: unknown 'vode' (did you mean 'vote'?)"),
-        ('protocols = ["not-there.py"]', "campaign.protocols: 'not-there.py'; allowed: a file of Python"),
+        ('protocols = ["not-there.py"]', "campaign.protocols: 'not-there.py'; allowed: a Python file"),
         ('protocols = ["absent.py"]', "campaign.protocols: absent.py: [Errno 2]"),
         ('[checks]\nfile = "absent.py"', "checks.file: absent.py: [Errno 2]"),
         ("protocols = []", "campaign.protocols: the list is empty"),

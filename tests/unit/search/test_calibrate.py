@@ -96,7 +96,7 @@ def test_too_few_samples_are_refused() -> None:
     history = run_with(RIG.place)
     history.events.clear()
     del history.operations[5:]
-    with pytest.raises(UsageError, match="too few to fit"):
+    with pytest.raises(UsageError, match="too few samples to fit"):
         calibrate(history, small_plan(1), RIG)
     with pytest.raises(UsageError, match=r"no \[sim\]"):
         calibrate(history, small_plan(1), load_rig("virtual"))
@@ -147,8 +147,8 @@ def test_what_cannot_be_calibrated_is_refused(
     refused = {
         "no run": (tmp_path / "nothing", str(tmp_path / "nothing")),
         "simulated": (recorded, "this run was simulated"),
-        "killed": (as_if(recorded, tmp_path / "killed", rung="virtual", finished=False), "did not come to its end"),
-        "idle": (as_if(recorded, tmp_path / "idle", rung="virtual", operations=0), "no operation was done"),
+        "killed": (as_if(recorded, tmp_path / "killed", rung="virtual", finished=False), "did not finish"),
+        "idle": (as_if(recorded, tmp_path / "idle", rung="virtual", operations=0), "completed no operation"),
     }
     (tmp_path / "idle" / "history.jsonl").write_text("", encoding="utf-8")
     for folder, message in refused.values():

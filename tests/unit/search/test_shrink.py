@@ -273,7 +273,7 @@ def test_a_time_limit_ends_the_search_and_the_simulation_that_goes_on(late: Path
     assert oracle.count(hours) == 0
     assert oracle.tries == tries + 1
     assert time.monotonic() < oracle.until + 60  # the whole of it would take hours
-    with pytest.raises(UsageError, match="time was over before .* give more: --time-limit"):
+    with pytest.raises(UsageError, match="time ran out before .* try a longer --time-limit"):
         shrink(recorded, RIG, time_limit_s=0.0)
 
 

@@ -96,7 +96,7 @@ def test_a_node_that_breaks_the_protocol_is_told_how(tmp_path: Path) -> None:
     crashes = verdicts(tmp_path, "lin-kv", "", "babbles")["crashes"]
     assert crashes["verdict"] == "invalid"
     told = [entry["error"] for entry in crashes["evidence"] if entry["board"] == "b1"]
-    assert told[0] == "the program wrote a line that is no message with src, dest and body: ready"
+    assert told[0] == "the program wrote a line that is not a message with src, dest and body: ready"
     assert told[1].startswith('the program answered `init` or `topology` with {"type": "init_ok"')
     assert told[2] == "the program wrote a message for 'nobody', whom nobody knows"
 
@@ -112,7 +112,7 @@ def test_faults_inside_a_node_and_other_rigs_are_refused(tmp_path: Path) -> None
 def test_a_run_that_is_wrong_cannot_be_shrunk_and_says_so(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     result = run(read_campaign(campaign(tmp_path, "lin-kv", "", "caches")), load_rig("virtual"), 1, tmp_path / "runs")
     assert main(["shrink", str(result.folder)]) == 2
-    assert "nodes of Maelstrom, which run in real time alone" in capsys.readouterr().err
+    assert "Maelstrom nodes, which run only in real time" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("faults", [(), ("partition",), ("kill",), ("partition", "kill")])

@@ -65,7 +65,7 @@ def test_a_value_that_the_model_does_not_have_is_refused(tmp_path: Path) -> None
         '[workload]\nmodel = "counter"\n'
         '[[operation]]\nat_s = 0.1\noperation = "add"\nkey = "all"\nvalue = "five"\n'
     )
-    with pytest.raises(UsageError, match="value: 'five'; allowed: what matches"):
+    with pytest.raises(UsageError, match="value: 'five'; allowed: a value that matches"):
         read_campaign(path)
 
 

@@ -63,8 +63,8 @@ def record(program: Program, lasts_s: float, watcher: Watcher = lambda done, tot
     if first.chip.lacks:
         unsure.append(f"the program used what this chip lacks: {', '.join(first.chip.lacks)}")
     if trouble is not None and not unsure:
-        said = f"; before that it said: {'; '.join(first.console.last(3))}" if trouble[0] == CRASHED else ""
-        raise UsageError(f"the program does not run without any power cut: {', '.join(trouble)[-400:]}{said}")
+        said = f"; before that it printed: {'; '.join(first.console.last(3))}" if trouble[0] == CRASHED else ""
+        raise UsageError(f"the program fails even without a power cut: {', '.join(trouble)[-400:]}{said}")
     written, told = _whole(first)
     between = after(program.flash, written)
     seen = Uncut(program, first, first, between, told, unsure=unsure)

@@ -129,7 +129,7 @@ class Sagging(Outage):
         if injector.errors:
             raise injector.errors[0]
         if FaultStage.PROVEN not in noted and not self._over.is_set():
-            raise RigError(f"its supply did not sink to {trial.volts:.2f} V")
+            raise RigError(f"its supply did not drop to {trial.volts:.2f} V")
         said = noted[FaultStage.HEALED].evidence.get(board, {}) if FaultStage.HEALED in noted else {}
         went_off = not trial.cuts and "went_on" not in said
         works = self._works_again(board)

@@ -25,7 +25,7 @@ from .course import DOWN_S, Sagging, faults_of
 REPEATS = 5  # of the worst trial, in the campaign that repeats it
 BEFORE_S, AFTER_S = 3.0, 1.0
 HEAD = """\
-{board} lost something near {volts:.2f} V: its supply sinks, and power goes before it is back.
+{board} lost something near {volts:.2f} V: its supply sags, and the power is cut before it recovers.
 brownout run {file} --rig {rig}
 """
 
