@@ -38,8 +38,8 @@ CHANGES = (
     ),
     (
         "core/node.py",
-        "        self._handlers = {}\n",
-        "        self._handlers = {199: lambda source, kind, fields: None}\n        self._told_ms = 0\n",
+        "        self._handlers = {}",
+        "        self._told_ms = 0\n        self._handlers = {199: lambda source, kind, fields: None}",
     ),
     ("core/schema.py", '    (PING, "ping", ', '    (199, "release", "number:u"),\n    (PING, "ping", '),
 )
