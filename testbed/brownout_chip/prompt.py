@@ -45,7 +45,7 @@ class Prompt:
             data = data[self.chip.give(data) :]
             if data:
                 if self.chip.now_ns >= until_ns:
-                    raise PromptError(f"the chip does not take its input: {len(data)} bytes are left")
+                    raise PromptError(f"the chip is not reading its input: {len(data)} bytes are left")
                 self._waits += self.chip.run(self.chip.now_ns + LOOK_NS)
 
     def enter(self) -> None:

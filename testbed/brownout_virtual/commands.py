@@ -93,7 +93,7 @@ class Commands:
     async def run(self, words: Sequence[str]) -> Any:
         """Runs one command. Raises CommandError if it is invalid, and LabError if it cannot be carried out."""
         if not words or words[0] not in self._handlers:
-            raise CommandError(f"no command {' '.join(words[:1])!r}; there are:\n{HELP}")
+            raise CommandError(f"no command {' '.join(words[:1])!r}; the commands are:\n{HELP}")
         return await self._handlers[words[0]](words[1:])
 
     def _boards(self, names: Sequence[str]) -> list[Chip | CommandBoard]:
@@ -260,7 +260,7 @@ class Commands:
             return _states(boards)
         lit = [chip.name for chip in boards if chip.on]
         if lit:
-            raise LabError(f"{lit[0]} has power: its journal is wiped only without (`power off {lit[0]}` first)")
+            raise LabError(f"{lit[0]} has power: its journal can be wiped only when off (`power off {lit[0]}` first)")
         for chip in boards:
             chip.wipe_journal()
         return _states(boards)

@@ -75,7 +75,7 @@ def _builder(action: str, image: Path, geometry: Geometry, stdin: str = "") -> s
     except subprocess.TimeoutExpired:
         raise LabError(f"{image}: `micropython` did not finish within {BUILD_WITHIN_S} s") from None
     if result.returncode != 0:
-        said = (result.stdout + result.stderr).strip().splitlines() or ["it said nothing"]
+        said = (result.stdout + result.stderr).strip().splitlines() or ["it printed nothing"]
         reason = "the files do not fit" if said[-1] == NO_SPACE else said[-1]
         raise LabError(f"{image}: cannot {action} its file system: {reason}")
     return result.stdout
@@ -102,8 +102,8 @@ def _check_size(path: Path, geometry: Geometry) -> None:
     size = path.stat().st_size
     if size != geometry.size_bytes:
         raise LabError(
-            f"{path} has {size} bytes, the board's flash {geometry.size_bytes}: start the lab with the sizes that it"
-            " was made with, or with --erase to make all flash anew"
+            f"{path} has {size} bytes, but the board's flash has {geometry.size_bytes}: start the lab with the sizes it"
+            " was made with, or with --erase to recreate all flash"
         )
 
 

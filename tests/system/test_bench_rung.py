@@ -358,7 +358,7 @@ def test_links_are_laid_down_started_cut_and_end_their_cuts_by_themselves(
     assert (links / "server.key").stat().st_mode & 0o777 == 0o600
     assert (links / "server.key").read_bytes() == (bench.folder / "secrets" / "server.key").read_bytes()
     again = brownout(*words)
-    assert (again.returncode, again.stdout) == (0, "everything was there\n"), again
+    assert (again.returncode, again.stdout) == (0, "everything is already set up\n"), again
     program.write_bytes(whole)  # the bench's own, which runs under the Python of these tests
     power = lab.switches().power
     power.off(["b1", "b2"])  # an earlier campaign's firmware would speak under the same names

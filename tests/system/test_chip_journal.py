@@ -111,7 +111,7 @@ def test_an_image_with_a_journal_is_left_as_it_is(tmp_path: Path, capsys: pytest
     capsys.readouterr()
     code, again = make(tmp_path, once)
     assert (code, again.read_bytes()) == (0, once)
-    assert "has a journal already" in capsys.readouterr().out.replace("\n", " ")
+    assert "already has a journal" in capsys.readouterr().out.replace("\n", " ")
 
 
 def spoilt_table() -> bytes:

@@ -82,7 +82,7 @@ def test_links_between_boards_are_cut(shell: Shell) -> None:
 
 def test_a_console_begins_with_what_the_board_said_last(shell: Shell) -> None:
     wait_until(lambda: connected(shell, "b1"), "the firmware runs")
-    state = re.compile(r"b1 runs the firmware: boot \d+, up for [\d.]+ s; it said last:\n +[\d.]+ s  [a-z]")
+    state = re.compile(r"b1 runs the firmware: boot \d+, up for [\d.]+ s; latest events:\n +[\d.]+ s  [a-z]")
     wait_until(lambda: state.search(shell.run("console", "b1").stderr), "it says how it is", 60)
     shell.run("console", "b2", "--exec", "print('[done]')", "--stay")
     assert "b2 is at its prompt" in shell.run("console", "b2").stderr

@@ -75,7 +75,7 @@ def test_foreign_boards_reach_their_broker_by_tls_where_a_certificate_is_given(t
         with told.wrap_socket(link, server_hostname="127.0.0.1") as board:
             board.sendall(mqtt_packets.connect("sensor"))
             assert board.recv(4)[0] >> 4 == mqtt_packets.CONNACK
-    with pytest.raises(RigError, match=r"server.pem and .*ca.key are no certificate and its key"):
+    with pytest.raises(RigError, match=r"server.pem and .*ca.key are not a certificate and its unencrypted key"):
         start_lab(tmp_path / "lab", "b1", "b2", key=str(tmp_path / "ca.key"), **options)
 
 
@@ -230,7 +230,7 @@ def test_a_lab_that_is_killed_while_it_starts_is_named(tmp_path: Path) -> None:
         (daemon,) = children(up.pid)
         os.kill(daemon, signal.SIGKILL)
         _, said = up.communicate(timeout=WITHIN_S)
-    assert (up.returncode, said.partition(",")[0]) == (4, "error: the lab ended while it started")
+    assert (up.returncode, said.partition(",")[0]) == (4, "error: the lab exited while starting")
 
 
 # The gateway.

@@ -44,7 +44,7 @@ def backup(rig_name: str, boards: str, folder: Path, cluster: int | None, as_jso
     lines += [f"{name:12} {reason}" for name, reason in saved.manifest["missing"].items()]
     lines.append(
         f"{folder}: every saved board has the log below height {saved.agreed_height}, {saved.newest[0]} below"
-        f" {saved.newest[1].height}; whatever is acknowledged from there on is not in it"
+        f" {saved.newest[1].height}; writes acknowledged after that are not in the backup"
     )
     answer(as_json, saved.manifest, lines)
 

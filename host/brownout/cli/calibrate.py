@@ -62,7 +62,7 @@ def _show(calibrated: Calibrated, file: Path, campaign: str) -> None:
         line = f"{entry.name:36}{entry.samples:6}{_ms(entry.median_ms)}"
         line += f"{entry.samples_before:8}{_ms(entry.median_before_ms)}{entry.distance_before:8.2f}"
         line += f"{entry.samples_after:8}{_ms(entry.median_after_ms)}{entry.distance_after:8.2f}"
-        console.print(line + ("" if entry.fitted_to else "  too few to fit to"))
+        console.print(line + ("" if entry.fitted_to else "  too few samples to fit"))
     console.print(f"before    {_times(calibrated.before)}")
     console.print(f"after     {_times(calibrated.after)}")
     console.print(f"written   {file}, after {calibrated.tries} simulations")

@@ -51,7 +51,7 @@ def show(name: str, as_json: bool) -> None:
         console.print(f"  {found.description}")
     if found.under_test is not None:
         kind, text = found.under_test.works
-        console.print(f"  {found.boards} boards as they are, which show by a {kind} that they work: {text}; ", end="")
+        console.print(f"  {found.boards} unmodified boards; this {kind} shows that they work: {text}; ", end="")
         console.print(f"{found.duration_s:g} s")
     else:
         console.print(_parts(found))

@@ -56,7 +56,7 @@ def write(
     for word in boards:
         name, _, port = word.partition("=")
         if not name or not port or port.startswith("-"):
-            raise UsageError(f"{word!r}: BOARD=PORT, such as b1=/dev/serial/by-id/usb-...")
+            raise UsageError(f"{word!r}: expected BOARD=PORT, such as b1=/dev/serial/by-id/usb-...")
         if family in PICO and port.startswith("/"):
             number = re.search(r"_([0-9A-Za-z]+)-if\d\d$", port)
             if number is None:
@@ -79,7 +79,7 @@ def _number(option: str, text: str, example: str) -> int:
     try:
         return int(text, 0)
     except ValueError:
-        raise UsageError(f"{option}: {text!r} is no number such as {example}") from None
+        raise UsageError(f"{option}: {text!r} is not a number such as {example}") from None
 
 
 @chip.command()
@@ -100,10 +100,10 @@ def journal(image: Path, target: Path) -> None:
         out().print(f"{row.name:12} {row.offset:#10x}  {size}")
     if made.changed:
         out().print(
-            f"written   {target}; boards lose their files with it: `brownout flash` afterwards", highlight=False
+            f"written   {target}; it erases a board's files, so run `brownout flash` afterwards", highlight=False
         )
     else:
-        out().print(f"{image} has a journal already; {target} is the same")
+        out().print(f"{image} already has a journal; {target} is an unchanged copy")
 
 
 @chip.command()
@@ -123,7 +123,7 @@ def uf2(image: Path, drive: Path | None) -> None:
     found = [drive] if drive else [path for path, there in drives(MOUNTED).items() if there == chip_name]
     if not found:
         raise RigError(
-            f"no drive of an {chip_name} is mounted; hold BOOTSEL while the board gets power, or say --drive"
+            f"no drive of an {chip_name} is mounted; hold BOOTSEL while powering the board on, or use --drive"
         )
     for path in found:
         out().print(f"{path}: {copy(image, path)} blocks, and the board has started")
@@ -143,6 +143,6 @@ def pack(image: Path, family: str, address: str, target: Path) -> None:
 
     place = _number("--address", address, "0x10100000")
     if place % PAYLOAD_BYTES or not 0x10000000 <= place < 0x12000000:
-        raise UsageError(f"--address: {address} is no page of the flash, which begins at 0x10000000")
+        raise UsageError(f"--address: {address} is not a page boundary in the flash, which begins at 0x10000000")
     write_bytes(target, to_uf2(image.read_bytes(), place, family))
     out().print(f"written   {target}")

@@ -124,7 +124,7 @@ def duration_of(text: str, option: str = "--time-limit") -> float:
 
     limit_s = seconds_of(option, text)
     if not limit_s:
-        raise UsageError(f"{option}: {text!r}; allowed: more than no time, such as 90s, 20m, 8h")
+        raise UsageError(f"{option}: {text!r}; allowed: a time above zero, such as 90s, 20m, 8h")
     return limit_s
 
 
@@ -151,7 +151,7 @@ def _chosen_rig(context: click.Context, parameter: click.Parameter, option: str 
     name: str | None = context.meta.get(RIG)
     given = context.get_parameter_source(str(parameter.name)) is not click.core.ParameterSource.DEFAULT
     if name is not None and given:
-        raise click.UsageError(f"{name} and --rig {option}: one rig is enough")
+        raise click.UsageError(f"{name} and --rig {option}: name only one rig")
     return option if name is None else name
 
 
@@ -190,7 +190,7 @@ def on_boards(group: click.Group, *own: Callable[[Any], Any], last: Iterable[Cal
 def somebody(boards: Iterable[str | None], where: str | None) -> None:
     """Rejects a command that selects no boards, before anything else is checked."""
     if where is None and not any(boards):
-        raise click.UsageError("Missing argument 'BOARDS...'; or say which by --where.")
+        raise click.UsageError("Missing argument 'BOARDS...'. Name the boards, or select them with --where.")
 
 
 def chosen_boards(rig: Rig, boards: tuple[str, ...], where: str | None, everybody: Iterable[str]) -> list[str]:
@@ -207,7 +207,7 @@ def chosen_boards(rig: Rig, boards: tuple[str, ...], where: str | None, everybod
         return names
     tagged = [board.name for board in rig.where(where).for_campaigns]
     if not (found := [name for name in names if name in tagged]):
-        raise UsageError(f"--where: none of {', '.join(names)} is {where}")
+        raise UsageError(f"--where: none of {', '.join(names)} matches {where}")
     return found
 
 
@@ -245,7 +245,7 @@ def rig_file_here() -> str:
     if len(found) == 1:
         return found[0]
     if found:
-        raise UsageError(f"--rig: this folder has {', '.join(found)}; say which")
+        raise UsageError(f"--rig: this folder has {', '.join(found)}; choose one")
     raise UsageError("--rig: no rig file is in this folder; `brownout rig new` makes one, or name another")
 
 
@@ -275,5 +275,5 @@ def parse_seeds(text: str) -> tuple[int, int]:
         raise UsageError(f"--seeds: {text!r}; allowed: A..B or A-B, two integers from 0, such as 1..1000")
     first, last = int(match[1]), int(match[2] or match[1])
     if last < first or last - first >= MOST_SEEDS:
-        raise UsageError(f"--seeds: {text!r}; allowed: A..B with A up to B, and up to {MOST_SEEDS} of them")
+        raise UsageError(f"--seeds: {text!r}; allowed: A..B with A <= B, and at most {MOST_SEEDS} seeds")
     return first, last

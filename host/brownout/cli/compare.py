@@ -42,7 +42,7 @@ def compare(runs: tuple[Path, ...], by: str, page: Path | None, as_json: bool) -
         print_document(document)
         return
     for name, why in document["passed_over"].items():
-        say(f"passed over {name}: {why}", err=True)
+        say(f"skipped {name}: {why}", err=True)
     out().print(summary(document))
     if document["too_few"]:
         out().print(document["too_few"])

@@ -28,7 +28,7 @@ def completion(context: click.Context, shell: str | None, show: bool) -> None:
     """
     name = shell or Path(os.environ.get("SHELL", "")).name
     if name not in SHELLS:
-        raise UsageError(f"completion: which shell is it? allowed: {', '.join(SHELLS)}")
+        raise UsageError(f"completion: cannot detect your shell, so name it; allowed: {', '.join(SHELLS)}")
     text = script(context.find_root().command, name)
     if show:
         say(text)

@@ -34,7 +34,7 @@ def console(board: str | None, program: str | None, stay: bool, rig_name: str, w
     rig = load_rig(rig_name)
     board, *others = chosen_boards(rig, () if board is None else (board,), where, [one.name for one in rig.boards])
     if others:
-        raise UsageError(f"one board has a console at a time; say which: {', '.join((board, *others))}")
+        raise UsageError(f"only one console can be open at a time; choose one of {', '.join((board, *others))}")
     kind = kind_of(rig)
     # An interactive console locks only the port, not the rig, so that power can still be switched.
     with nullcontext() if program is None else kind.alone(at_work()):
@@ -46,7 +46,7 @@ def console(board: str | None, program: str | None, stay: bool, rig_name: str, w
             if not who:
                 raise
             raise RigError(
-                f"{error}; {who} has the lab: what {board} says is in its folder, serial/{board}.log"
+                f"{error}; {who} has the lab: the output of {board} is in its folder, serial/{board}.log"
             ) from None
 
 
@@ -64,9 +64,9 @@ def state(board: str, text: bytes, payloads: list[bytes]) -> str:
     if not events:
         if text.rstrip().endswith(b">>>"):
             return f"{board} is at its prompt"
-        return f"{board} runs a program" if text.strip() else f"{board} says nothing so far"
+        return f"{board} runs a program" if text.strip() else f"{board} has printed nothing so far"
     last = sorted({event[:2]: event for event in events}.values(), key=lambda event: event[:2])[-MOST_EVENTS:]
-    lines = [f"{board} runs the firmware: boot {last[-1][0]}, up for {last[-1][2] / 1000:.1f} s; it said last:"]
+    lines = [f"{board} runs the firmware: boot {last[-1][0]}, up for {last[-1][2] / 1000:.1f} s; latest events:"]
     for _boot, _sequence, now_ms, _stamp, kind, fields in last:
         said = ", ".join(f"{name} {_short(value)}" for name, value in fields.items())
         lines.append(f"{now_ms / 1000:10.3f} s  {kind:12} {said}"[:WIDTH])

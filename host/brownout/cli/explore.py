@@ -54,7 +54,7 @@ def explore(
     """
     limit_s = None if time_limit is None else duration_of(time_limit)
     if firmware is not None and dask is not None:
-        raise UsageError("--firmware: not with --dask, whose workers have the firmware that is installed there")
+        raise UsageError("--firmware: not with --dask, whose workers run the firmware that is installed on them")
     import_firmware(firmware)
     from .. import load_campaign, load_rig
     from ..search.explore import explore as search
@@ -159,7 +159,7 @@ def show_found(found: Found, campaign: str, rig: str, image: Path | None = None)
         )
     warn_of_chance(found)
     if found.unproven:
-        console.print(f"in {found.unproven} of {found.tried} seeds a fault met nothing, such as no message to hold")
+        console.print(f"in {found.unproven} of {found.tried} seeds a fault had no effect, e.g. no message to hold")
     if found.acted:
         acted = ", ".join(f"{kind} {count}" for kind, count in sorted(found.acted.items()))
         console.print(f"seeds in which each kind of fault did something: {acted}")

@@ -92,5 +92,5 @@ def _as_test(run: Path, out: Path | None, check: str | None, time_limit: str, fi
     if elsewhere := [
         name for name in read_document(run, "plan.json").get("sources", {}) if not (path.parent / name).exists()
     ]:
-        say(f"it fails until it lies beside the mended {' and '.join(elsewhere)}", err=True)
+        say(f"it fails until you put it next to the fixed {' and '.join(elsewhere)}", err=True)
     return 0

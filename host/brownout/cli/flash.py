@@ -60,7 +60,7 @@ def flash(
     """
     import_firmware(firmware)
     if folder is not None and backwards:
-        raise click.UsageError("--give-back does not go with --as-image")
+        raise click.UsageError("--give-back cannot be used with --as-image")
     if folder is not None:
         _write_images(boards, where, rig_name, folder, blocks)
         return
@@ -72,7 +72,7 @@ def flash(
 
 def _told(result: FlashResult, backwards: bool) -> str:
     if backwards:
-        return f"{', '.join(result.given_back) or 'no file'} given back, {len(result.removed)} of ours removed"
+        return f"{', '.join(result.given_back) or 'no file'} restored, {len(result.removed)} of brownout's removed"
     what = f"{len(result.written)} files written" if result.written else "nothing to write"
     more = f", {len(result.removed)} removed" if result.removed else ""
     more += ", new journal" if result.genesis else ""

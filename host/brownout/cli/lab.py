@@ -134,7 +134,7 @@ def _names(text: str) -> tuple[str, ...]:
     if not (text.isascii() and text.isdigit()):
         return tuple(text.split(","))
     if not (len(text) <= 4 and 1 <= int(text) <= MOST_BOARDS):
-        raise UsageError(f"--boards: {text}; allowed: 1 to {MOST_BOARDS}, or names parted by commas")
+        raise UsageError(f"--boards: {text}; allowed: 1 to {MOST_BOARDS}, or names separated by commas")
     return tuple(f"b{number}" for number in range(1, int(text) + 1))
 
 

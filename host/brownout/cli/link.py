@@ -27,7 +27,7 @@ def _apply(rig_name: str, as_json: bool, kind: str, boards: Sequence[str], param
 
     with open_for_work(rig_name) as opened:
         rules = bend(opened, kind, boards, parameters)
-    answer(as_json, rules, lambda: say(f"standing until `brownout link clear`: {', '.join(rules)}"))
+    answer(as_json, rules, lambda: say(f"in effect until `brownout link clear`: {', '.join(rules)}"))
 
 
 def _named(rig_name: str, boards: tuple[str, ...], where: str | None) -> list[str]:

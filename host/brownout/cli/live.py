@@ -56,14 +56,14 @@ def serve(runs: Path, port: int, bind: str, rig_name: str | None, control: bool)
     Shows current and past runs, compares groups of runs, and serves /metrics. Ctrl-C stops it. Needs the `live` extra.
     """
     if control != (rig_name is not None):
-        raise UsageError("serve: --control and --rig go together; the switches are those of that rig")
+        raise UsageError("serve: --control and --rig must be used together; the buttons switch that rig")
     from ..live import require
 
     require()
     if runs.exists() and not runs.is_dir():
         raise UsageError(f"{runs}: not a folder; give the one that holds runs")
     if not runs.exists():
-        say(f"there is no {runs} yet: runs are shown once they are there", err=True)
+        say(f"{runs} does not exist yet; runs will be shown as they appear", err=True)
     from ..live.serve import listen
     from ..live.serve import serve as show
 

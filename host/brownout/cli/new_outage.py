@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 LISTENS_S = 15.0
 RIG_FILE = Path("rig.toml")
-UNSWITCHED = "nothing switches the boards' power, so no power is cut; docs/boards.md says how to add a switch"
+UNSWITCHED = "the boards have no power switch, so no power is cut; docs/boards.md explains how to add one"
 
 
 @click.command()
@@ -78,7 +78,7 @@ def outage(
     from ..rig.ledger import set_aside
 
     if path.exists() and not force:
-        raise UsageError(f"--out: {path} is there already; allowed: another name, or --force")
+        raise UsageError(f"--out: {path} already exists; allowed: another name, or --force")
     place_for(path)
     given = begin.Given(works, promised, found)
     if command is not None or flash is not None:
@@ -86,14 +86,14 @@ def outage(
         _begin_with_command(_parsed(text), text, given, for_s, path, night=night)
         return
     if rig_name is not None and (places or broker):
-        raise UsageError(f"--port and --broker are for a new rig file, and {rig_name} is there; edit it, or remove it")
+        raise UsageError(f"--port and --broker are for a new rig file, but {rig_name} exists; edit it, or remove it")
     rig = _rig_at(places, broker) if rig_name is None else load_rig(rig_name)
     if isinstance(rig.place, VirtualSpec) and rig.place.command is not None:
         _begin_with_command(rig, None, given, for_s, path, night=night)
         return
     if not rig.boards:
         raise UsageError(
-            f"{rig.source}: no boards are there to listen to; `brownout run outage --rig {rig.name}` has some"
+            f"{rig.source}: there are no boards to listen to; `brownout run outage --rig {rig.name}` has some"
         )
     aside = set_aside(rig.source)
     rig = replace(rig, chosen=tuple(board.name for board in rig.boards if board.name not in aside))
@@ -136,7 +136,7 @@ def _command_rig_text(command: str | None, flash: str | None, *, force: bool) ->
     if str(RIG_FILE) in rig_files_here():
         raise UsageError(f"{RIG_FILE} lists real boards; use --run in another folder")
     if RIG_FILE.exists() and not force:
-        raise UsageError(f"{RIG_FILE} is there already; allowed: --force, or --rig {RIG_FILE} instead of --run")
+        raise UsageError(f"{RIG_FILE} already exists; allowed: --force, or --rig {RIG_FILE} instead of --run")
     rows = {"run": command, "flash": flash}
     return f"# Each board is this command; docs/emulators.md explains the keys.\n{table('[virtual]', rows)}"
 
@@ -179,7 +179,7 @@ def _rig_at(places: Sequence[str], broker: str | None) -> Rig:
     from ..rig.file import BrokerSpec
 
     if RIG_FILE.exists():
-        raise UsageError(f"{RIG_FILE} is there and lists no boards; name a rig file with --rig, or remove it")
+        raise UsageError(f"{RIG_FILE} exists but lists no boards; name a rig file with --rig, or remove it")
     host, _, port = (broker or "1883").rpartition(":")
     if not (port.isascii() and port.isdigit() and 0 < int(port) < 65536):
         raise UsageError(f"--broker: {broker!r}; allowed: PORT or HOST:PORT, such as 192.0.2.5:1883")
@@ -187,7 +187,7 @@ def _rig_at(places: Sequence[str], broker: str | None) -> Rig:
         raise RigError(NO_PORTS)
     count = sum(ports.is_micropython(one, b"") for one in there)
     told = f"{len(there)} port{'' if len(there) == 1 else 's'}" + (f", {count} of them MicroPython" if count else "")
-    say(f"{told}; nothing is written to any.", err=True)
+    say(f"{told}; nothing is written to them.", err=True)
     rig = _parsed(ports.rig_file([*map(ports.Answer, there)], None))
     for board in rig.boards:
         say(f"  {board.name}  {board.port}", err=True)

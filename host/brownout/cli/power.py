@@ -20,7 +20,7 @@ off_option = click.option(
 )
 
 STAYS = (
-    "; its switch says off and its port is still there. Either the serial adapter has power of its own, or the switch"
+    "; its switch says off but its port is still there. Either the serial adapter has its own power, or the switch"
     " does not work: `brownout rig qualify` finds out"
 )
 
@@ -47,7 +47,7 @@ def _switch(
     with open_for_work(rig_name, force, reads=not actions) as opened:
         names = chosen_boards(opened.rig, boards, where, opened.names)
         if "off" in actions and not opened.rig.place.stays:
-            raise UsageError(f"{opened.rig.source}: {UNSWITCHED}; `brownout power reset` starts boards anew")
+            raise UsageError(f"{opened.rig.source}: {UNSWITCHED}; `brownout power reset` restarts boards")
         try:
             for number, action in enumerate(actions):
                 if number:

@@ -153,7 +153,7 @@ def _cut(
     try:
         path = None if only is None else parse_cut(only)
     except ValueError:
-        raise UsageError(f"--cut: {only!r} is no cut; one looks like 14.5, or 14.5,3.2 with a second one") from None
+        raise UsageError(f"--cut: {only!r} is not a cut; write 14.5, or 14.5,3.2 to add a second cut") from None
     with LiveProgress() as progress:
         found = search(
             program,
@@ -162,7 +162,7 @@ def _cut(
             only=path,
             time_limit_s=time_limit_s,
             progress=lambda done, total: progress("power cuts", done, total),
-            watcher=lambda done, total: progress("starts without a cut, ms of the chip's time", done, total),
+            watcher=lambda done, total: progress("starts without a cut, in emulated ms", done, total),
         )
     if as_json:
         print_document({"verdict": found.verdict, **asdict(found)})
@@ -189,7 +189,7 @@ def _show(found: Searched, again: str) -> None:
     for why in found.unsure:
         console.print(coloured("unknown", "yellow"), f" {why}")
     if found.verdict == "unknown" and (found.said or found.ended == "all"):
-        console.print("         its last lines:" if found.said else "         it said nothing")
+        console.print("         its last lines:" if found.said else "         it printed nothing")
         for line in found.said:
             console.print(f"           {line}", highlight=False, markup=False)
     if found.verdict == "valid":

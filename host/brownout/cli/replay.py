@@ -67,7 +67,7 @@ def replay(
         show_lines(run, board, until_s, as_json)
         return FAITHFUL
     if board is None and (until or expression or interactive or debug):
-        raise UsageError("--until, --break, --interactive and --pdb follow one board: say which, --board NAME")
+        raise UsageError("--until, --break, --interactive and --pdb follow one board; choose it with --board NAME")
     import_firmware(firmware or (None if own_firmware else firmware_of(run)))
     read = recording.read(run)
     if board is None:
@@ -148,7 +148,7 @@ def _show(results: Sequence[BootResult], document: dict[str, Any]) -> None:
     elif document["replay"] == "differs":
         console.print(coloured("differs:", "bold red"), f"{steps} replayed, first at step {document['first']}")
     else:
-        console.print(coloured("unknown:", "bold yellow"), f"{steps} replayed, and all of these are the same")
+        console.print(coloured("unknown:", "bold yellow"), f"{steps} replayed, and all of them match")
     if document["torn"]:
         console.print(document["torn"])
     if document["violated"]:

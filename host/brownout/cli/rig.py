@@ -113,7 +113,7 @@ def doctor(rig_name: str, as_json: bool) -> None:
     answer(as_json, findings, rows)
     failed = [str(finding["what"]) for finding in findings if not finding["ok"]]
     if failed:
-        raise RigError(f"rig {rig_name}: not in order: {', '.join(failed)}")
+        raise RigError(f"rig {rig_name}: these checks failed: {', '.join(failed)}")
 
 
 @rig.command()
@@ -169,7 +169,7 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
     answer(as_json, [asdict(finding) for finding in findings], [*lines, f"written to {path}"])
     wrong = [finding.board for finding in findings if finding.verdict not in USABLE]
     if wrong:
-        raise RigError(f"rig {rig_name}: no campaign may cut the power of {', '.join(wrong)} by these outlets")
+        raise RigError(f"rig {rig_name}: no campaign may cut the power of {', '.join(wrong)} with these outlets")
 
 
 def _real(rig_name: str) -> Rig:
@@ -178,7 +178,7 @@ def _real(rig_name: str) -> Rig:
     loaded = load_rig(rig_name)
     if loaded.rung != "bench":
         raise UsageError(
-            f"--rig: {rig_name} has no real boards; `brownout rig new` makes a file of those at your ports"
+            f"--rig: {rig_name} has no real boards; `brownout rig new` writes a rig file for those on your ports"
         )
     return loaded
 
@@ -190,7 +190,7 @@ def _bench(rig_name: str) -> tuple[Rig, BenchSpec]:
     if not isinstance(loaded.place, BenchSpec):
         raise UsageError(
             f"{loaded.source} needs no such thing: each run starts broker and links of its own, with passwords. "
-            "A shared bench has both on a gateway, and [links] says so: docs/bench.md"
+            "A shared bench has both on a gateway, as set in [links]: docs/bench.md"
         )
     return loaded, loaded.place
 
@@ -217,7 +217,7 @@ def discover(rig_name: str) -> None:
         asked = {name: spec for name, spec in specs.items() if name not in loaded.computers}
         gateways = {name: stack.enter_context(closing(open_gateway(spec))) for name, spec in asked.items()}
         found = look(gateways, known=[spec.host for spec in specs.values()])
-    say(tables(found).rstrip("\n") or "no serial port with a stable name at any gateway")
+    say(tables(found).rstrip("\n") or "no serial port with a stable name on any gateway")
 
 
 @rig.command("setup-gateway")
@@ -258,7 +258,7 @@ def setup_gateway(rig_name: str, dry_run: bool, names: tuple[str, ...]) -> None:
                 and (lacks := lacks_netem(gateway, loaded.gateways[name].tools))
             ):
                 done.append(lacks)
-    say("\n".join(done) if done else "everything was there")
+    say("\n".join(done) if done else "everything is already set up")
 
 
 @rig.command()
@@ -279,7 +279,7 @@ def setup(rig_name: str) -> None:
     if certificates.make_authority(folder):
         done.append(f"certificate authority: {folder / 'ca.pem'}")
     if certificates.make_server(folder, [loaded.broker.host]):
-        done.append(f"certificate of the broker: {folder / 'server.pem'}; brownout rig setup-gateway lays it down")
+        done.append(f"certificate of the broker: {folder / 'server.pem'}; brownout rig setup-gateway installs it")
     boards = [board.name for board in loaded.boards]
     fresh = certificates.make_passwords(folder, ["host", *boards])
     if fresh:
@@ -292,7 +292,7 @@ def setup(rig_name: str) -> None:
     if certificates.make_users(folder):
         done.append(f"password file for mosquitto: {folder / 'users'}")
     done += write_scripts(loaded, folder)
-    say("\n".join(done) if done else "everything was there")
+    say("\n".join(done) if done else "everything is already set up")
 
 
 @rig.command()
@@ -325,7 +325,7 @@ def unlock(rig_name: str) -> None:
     """Release the bench, whoever has it."""
     from ..rig.lock import release
 
-    say("free now" if release(_real(rig_name).source) else "nobody had it")
+    say("free now" if release(_real(rig_name).source) else "it was not reserved")
 
 
 @rig.command()
@@ -350,7 +350,7 @@ def set_aside(board: str, why: str, rig_name: str) -> None:
     Campaigns run without it, or are refused if they need it.
     """
     _ledger(rig_name, board).set_aside(board, why)
-    say(f"{board} is set aside; brownout rig take-back {board} --rig {rig_name} ends that")
+    say(f"{board} is set aside; brownout rig take-back {board} --rig {rig_name} undoes that")
 
 
 @rig.command("take-back")
@@ -358,7 +358,7 @@ def set_aside(board: str, why: str, rig_name: str) -> None:
 @bench_option()
 def take_back(board: str, rig_name: str) -> None:
     """Return BOARD to service after `set-aside`."""
-    say(f"{board} is used again" if _ledger(rig_name, board).take_back(board) else f"{board} was in use")
+    say(f"{board} is used again" if _ledger(rig_name, board).take_back(board) else f"{board} was not set aside")
 
 
 def _ledger(rig_name: str, board: str) -> Ledger:

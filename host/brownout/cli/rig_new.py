@@ -19,7 +19,7 @@ WIFI_PASSWORD = "BROWNOUT_WIFI_PASSWORD"  # environment variable that replaces t
 KEYS = ("id_ed25519", "id_ecdsa", "id_rsa")
 NO_PORTS = "no USB serial port is there; is a board plugged in, by a cable that carries data, too?"
 NO_BOARDS = "no port has a board that can be used"
-NOT_OURS = "MicroPython answered, on no board that Brownout knows"
+NOT_OURS = "MicroPython answered, but not on a board that Brownout knows"
 
 
 @click.command()
@@ -88,7 +88,7 @@ def new(
             password = click.prompt(asked, default="", show_default=False, hide_input=True, err=True)
         wifi = {"ssid": ssid, "password": password}
     elif ssid is not None:
-        say(f"no board here has Wi-Fi, so the file does without {ssid}", err=True)
+        say(f"no board here has Wi-Fi, so the file leaves out {ssid}", err=True)
     write_bytes(path, ports.rig_file(boards, wifi, gateway).encode(), private=True)
     say(f"written   {path}: {len(boards)} board{'s' if len(boards) > 1 else ''}")
     if len(ours) >= LEAST:
@@ -99,10 +99,10 @@ def new(
         if how is ports.look:
             say(f"          if they have MicroPython: {to_type('rig', 'new', '--ask', '--force', '--out', path)}")
         return
-    silent = f", or mend the {len(answers) - len(boards)} that gave no answer" if len(answers) > len(boards) else ""
-    say(f"next      campaigns of our replicas need {LEAST} boards: connect more{silent}, then")
+    silent = f", or fix the {len(answers) - len(boards)} that gave no answer" if len(answers) > len(boards) else ""
+    say(f"next      the built-in replicas need {LEAST} boards: connect more{silent}, then")
     say(f"          {to_type('rig', 'new', '--force', '--out', path)}")
-    say(f"          firmware of your own needs one: {to_type('new', 'outage', '--rig', path)}")
+    say(f"          your own firmware needs only one: {to_type('new', 'outage', '--rig', path)}")
 
 
 def _ssh_gateway(where: str, key: Path | None, known_hosts: Path) -> GatewaySpec:
@@ -115,6 +115,6 @@ def _ssh_gateway(where: str, key: Path | None, known_hosts: Path) -> GatewaySpec
         raise UsageError(f"--gateway: {where!r}; allowed: USER@HOST or USER@HOST:PORT")
     own = [file for name in KEYS if (file := Path("~/.ssh").expanduser() / name).exists()]
     if key is None and not own:
-        raise UsageError("--key: ~/.ssh has no key; ssh-keygen makes one, and ssh-copy-id takes it there")
+        raise UsageError("--key: ~/.ssh has no key; create one with ssh-keygen, and install it with ssh-copy-id")
     mine, hosts = (str(file.expanduser().absolute()) for file in (key or own[0], known_hosts))
     return GatewaySpec("there", "ssh", host, int(port or 22), user, mine, hosts, ".brownout/bin")

@@ -136,7 +136,7 @@ def run(
 
     rig = load_rig(rig_name) if where is None else load_rig(rig_name).where(where)
     if seed is not None and seeds is not None:
-        raise UsageError("--seed and --seeds: one of them is enough")
+        raise UsageError("--seed and --seeds: use only one of them")
     number = parse_seed(secrets.randbelow(10**6) if seed is None else seed)
     if image is not None:
         rig = rig.with_image(image)

@@ -90,4 +90,4 @@ def notify(command: str, code: int, rows: Sequence[Mapping[str, Any]], folder: P
     }
     ended = subprocess.run(["/bin/sh", "-c", command], env={**os.environ, **told}, check=False)
     if ended.returncode:
-        say(f"--notify: {command} ended with {ended.returncode}", err=True)
+        say(f"--notify: {command} exited with {ended.returncode}", err=True)

@@ -119,9 +119,9 @@ def test(
     given = {name: value for name, value in of_maelstrom.items() if value not in (None, ())}
     if given and speaks == SPEAKS[0]:
         option = f"--{next(iter(given)).replace('_', '-')}"
-        raise UsageError(f"{option}: goes with --speaks maelstrom; else each seed draws load and faults of every kind")
+        raise UsageError(f"{option}: needs --speaks maelstrom; otherwise each seed picks load and faults of every kind")
     if not words:
-        raise UsageError("--bin: empty; give what starts the program")
+        raise UsageError("--bin: empty; give the command that starts the program")
     if (obstacle := Program(tuple(words), str(Path.cwd())).obstacle) is not None:
         raise UsageError(f"--bin: {obstacle}")
     if speaks == MAELSTROM and workload not in FORMS:
@@ -161,7 +161,7 @@ def test(
         return EXIT_CODES[found.verdict]
     warn_of_chance(found)
     seed = found.violations[0].seed
-    out().print(f"seed {seed} violates, after {found.tried} seeds; here it is once more")
+    out().print(f"seed {seed} found a violation, after {found.tried} seeds; running it again")
     return replay_seed(campaign, rig, seed, folder, as_json)
 
 

@@ -45,7 +45,7 @@ class Control:
         if not isinstance(boards, list) or not all(isinstance(name, str) for name in boards):
             raise UsageError("boards must be a list of names")
         if what not in ("power", "link", "state"):
-            raise UsageError(f"nothing to switch called {what}; there are power, link and state")
+            raise UsageError(f"there is no control called {what}; allowed: power, link and state")
         allowed = {"power": POWER, "link": LINKS, "state": (None,)}[what]
         if action not in allowed:
             raise UsageError(f"{what} {action}: allowed are {', '.join(str(one) for one in allowed)}")

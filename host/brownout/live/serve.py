@@ -50,7 +50,7 @@ def listen(bind: str, port: int) -> socket.socket:
         sock.listen(64)
     except (OSError, OverflowError) as error:
         sock.close()
-        raise UsageError(f"cannot serve at {bind} port {port} ({error}); take another port or --bind") from None
+        raise UsageError(f"cannot serve at {bind} port {port} ({error}); use another port or --bind") from None
     return sock
 
 

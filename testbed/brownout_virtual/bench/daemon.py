@@ -269,7 +269,7 @@ class Bench(Parts):
                 if said.holds is not None:
                     await self._hold(gateway, said.holds, reader)
             except (ConnectionError, TimeoutError, EOFError, ValueError) as error:
-                print(f"a command was broken off: {error!r}", file=sys.stderr, flush=True)
+                print(f"a command was aborted: {error!r}", file=sys.stderr, flush=True)
 
     async def _hold(self, gateway: str, pins: tuple[str, tuple[int, ...]], reader: asyncio.StreamReader) -> None:
         """Keeps pins as they are until the process that holds them ends."""
@@ -292,7 +292,7 @@ class Bench(Parts):
     async def _service(self, gateway: str, tool: str, words: Sequence[str]) -> Answer:
         if gateway in self.computers:
             if tool != "systemctl" or list(words[:1]) != ["--user"] or len(words) < 2:
-                raise CommandError("a computer that is a board has `systemctl --user` alone")
+                raise CommandError("a computer that is a board supports only `systemctl --user`")
             return await self.computers[gateway].units.run(words[1:])
         if tool == "hostapd_cli":
             return self.air[gateway].run(words)

@@ -96,7 +96,7 @@ class Mishaps:
             case ["clock", seconds]:
                 self._clock(gateway, seconds)
             case _:
-                raise CommandError(f"there are: {WORDS}")
+                raise CommandError(f"allowed: {WORDS}")
         return 0, ""
 
     def _kill_sshd(self, gateway: str) -> None:

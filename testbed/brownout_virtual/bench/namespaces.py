@@ -24,7 +24,7 @@ WITHIN_S = 20.0
 LOCK = Path("/run/brownout-bench.lock")
 NETWORKS = range(64, 128)  # the x in 10.x.0.0/16
 # Names this interpreter, since sudo's PATH does not include the virtual environment.
-ROOT_ADVICE = f"a bench makes network namespaces: run it as root (`sudo {sys.executable} -m brownout lab up --bench`)"
+ROOT_ADVICE = f"a bench needs network namespaces: run it as root (`sudo {sys.executable} -m brownout lab up --bench`)"
 
 
 def run(*words: str, check: bool = True) -> str:

@@ -127,4 +127,4 @@ class LinkServer:
         for verb in ("enable", "start"):
             code, text = await self._units.run([verb, links_service.NAME])
             if code:
-                raise LabError(f"the links do not start: {text.strip()} {self._units.last_words}")
+                raise LabError(f"the link proxy did not start: {text.strip()} {self._units.last_words}")

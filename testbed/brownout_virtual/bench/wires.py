@@ -74,7 +74,7 @@ class Jig:
             self._chip(words[1]).arm_cut(int(words[2]), int(words[3]))
             return 0, ""
         if not names or action not in ("reset", "unplug", "plug", "plugged", "wipe", "flash"):
-            raise CommandError("there are: reset, unplug, plug, plugged, wipe, flash BOARD; arm BOARD OPERATION BYTE")
+            raise CommandError("allowed: reset, unplug, plug, plugged, wipe, flash BOARD; arm BOARD OPERATION BYTE")
         chips = [self._chip(name) for name in names]
         for chip in chips:
             self._do(action, chip)

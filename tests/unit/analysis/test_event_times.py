@@ -80,7 +80,7 @@ def test_registers_with_leftovers_get_a_hint_each(tmp_path: Path, capsys: pytest
     path.write_text(read("x", 7) + read("y", 8))
     assert main(["check", str(path), "--model", "cas-register"]) == 1
     said = capsys.readouterr().out
-    assert "key 'x' is right if it began with 7" in said and "key 'y' is right if it began with 8" in said
+    assert "key 'x' is valid if it started at 7" in said and "key 'y' is valid if it started at 8" in said
     assert main(["check", str(path), "--model", "cas-register", "--leftovers"]) == 0
     path.write_text(read("x", 7) + read("y", 8) + read("x", 9))
     assert main(["check", str(path), "--model", "cas-register", "--leftovers"]) == 1, "it cannot have begun with both"

@@ -87,7 +87,7 @@ def test_people_read_each_line_with_what_it_means(tmp_path: Path, capsys: pytest
     [
         (["gone.log"], 2, "gone.log"),
         (["empty.log"], 3, "no lines"),
-        (["empty.log", "--order", "lines"], 2, "takes no other option"),
+        (["empty.log", "--order", "lines"], 2, "takes no option except"),
     ],
 )
 def test_what_is_no_console_is_refused(

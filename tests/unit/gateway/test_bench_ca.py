@@ -70,7 +70,7 @@ def test_setup_renews_what_boards_refuse_or_soon_will_and_keeps_the_keys(
     changed = {name for name in after if after[name] != before[name]}
     assert changed == {"ca.pem", "ca.der", "server.pem", "owner-east.sh"}
     assert main(["rig", "setup", "--rig", str(rig)]) == 0
-    assert "everything was there" in capsys.readouterr().out
+    assert "everything is already set up" in capsys.readouterr().out
 
 
 def test_files_that_their_owner_made_read_only_are_replaced(tmp_path: Path) -> None:

@@ -121,7 +121,7 @@ def test_a_new_board_gets_a_password_and_the_others_keep_theirs(
     assert users.read_text().startswith(before)
     assert [line.partition(":")[0] for line in users.read_text().splitlines()] == ["host", "b1", "b2"]
     assert main(["rig", "setup", "--rig", str(bench.rig)]) == 0
-    assert "everything was there" in capsys.readouterr().out
+    assert "everything is already set up" in capsys.readouterr().out
 
 
 def test_secrets_are_for_mosquitto_alone(bench: Setup) -> None:

@@ -216,7 +216,7 @@ def test_registers_begin_with_what_is_said(
 ) -> None:
     text = (MAP + "}\n") % ("0", "invoke", "read", "nil") + (MAP + "}\n") % ("0", "ok", "read", value)
     assert check(tmp_path / "a.edn", text) == 1
-    assert f"if registers begin with {value}, say so: --initial" in capsys.readouterr().out
+    assert f"if registers start at {value}, add --initial" in capsys.readouterr().out
     assert check(tmp_path / "a.edn", text, "--initial", word) == 0
     assert check(tmp_path / "a.edn", text.replace(value, "nil"), "--initial", word) == 1
 

@@ -156,7 +156,7 @@ BEGUN = '{"process": 0, "type": "invoke", "f": "write", "key": "x", "value": 1}\
         ("a.jsonl", BEGUN + BEGUN.replace("invoke", "ok").replace('"x"', '"y"'), "cas-register", "began at line 1"),
         ("a.jsonl", "\n", "cas-register", "it contains no operations"),
         ("a.txt", "process;type;f", "cas-register", "neither .txt nor its content shows the format; give --format:"),
-        ("a.jsonl", BEGUN, "", "a file with a history needs --model; allowed: cas-register, kv-append"),
+        ("a.jsonl", BEGUN, "", "a history file needs --model; allowed: cas-register, kv-append"),
     ],
 )
 def test_what_cannot_be_read_is_exit_2_and_named(
@@ -171,7 +171,7 @@ def test_options_of_a_history_do_not_go_with_the_folder_of_a_run(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["check", str(tmp_path), "--format", "edn"]) == 2
-    assert "is for a file with a history" in capsys.readouterr().err
+    assert "applies only to a history file" in capsys.readouterr().err
     assert main(["check", str(tmp_path), "--model", "kv-append"]) == 2
     assert main(["check", str(tmp_path / "none.edn"), "--model", "kv-append"]) == 2
 

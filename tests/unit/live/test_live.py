@@ -525,7 +525,7 @@ def test_the_terminal_shows_the_run(tmp_path: Path) -> None:
 def test_commands_refuse_what_cannot_be(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     for words, said in (
         (["watch", str(tmp_path)], "no run to watch"),
-        (["serve", str(tmp_path), "--control"], "go together"),
+        (["serve", str(tmp_path), "--control"], "must be used together"),
         (["serve", __file__], "not a folder"),
         (["serve", str(tmp_path), "--bind", "192.0.2.1"], "cannot serve"),
         (["run", "demo", "--rig", "sim", "--live-port", "8601"], "only with --live"),

@@ -263,7 +263,7 @@ def test_a_time_limit_is_no_failure_and_says_how_far_it_came(capsys: pytest.Capt
     [
         (["split-brain"], "unexpected extra argument (split-brain)"),
         (["--boards", "6"], "6 is not in the range"),
-        (["--time-limit", "0s"], "more than no time"),
+        (["--time-limit", "0s"], "a time above zero"),
     ],
 )
 def test_what_does_not_fit_together_is_exit_2(

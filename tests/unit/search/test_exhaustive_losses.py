@@ -115,14 +115,14 @@ def test_it_says_what_it_covered(capsys: pytest.CaptureFixture[str]) -> None:
     said = " ".join(capsys.readouterr().out.split())
     assert "3 boards, 1 command, 0 crashes, 0 time-outs, at most 2 lost messages: " in said
     assert "states a second)" in said
-    assert "every course with up to 2 lost messages was seen, however long" in said
+    assert "every execution with up to 2 lost messages was seen, however long" in said
     assert "with a lock from an earlier one" in said
 
 
 def test_a_time_limit_says_how_many_losses_were_seen_whole(capsys: pytest.CaptureFixture[str]) -> None:
     code = main(["exhaustive", "--losses", "20", "--time-limit", "0.5s"])
     said = " ".join(capsys.readouterr().out.split())
-    assert code == (3 if "no number of losses was seen whole" in said else 0)
+    assert code == (3 if "no number of losses was searched completely" in said else 0)
     assert "ended by --time-limit" in said and "up to 20 lost messages was seen" not in said
 
 
@@ -132,7 +132,7 @@ def test_a_time_limit_says_how_many_losses_were_seen_whole(capsys: pytest.Captur
         (["--losses", "2", "--depth", "3"], "--depth: not with --losses"),
         (["--rounds", "2"], "--lost, --rounds: only with --losses"),
         (["--losses", "2", "--lost", __file__.replace("losses", "nothing")], "does not exist"),
-        (["--losses", "2", "--lost", "EMPTY"], "names no message"),
+        (["--losses", "2", "--lost", "EMPTY"], "lists no message"),
     ],
 )
 def test_what_does_not_fit_together_is_exit_2(

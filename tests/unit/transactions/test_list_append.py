@@ -238,7 +238,7 @@ def test_a_run_of_jepsen_is_judged_by_its_history(
     (tmp_path / "store/latest/history.edn").write_text(EDN)
     assert main(["check", str(tmp_path / given), "--model", "list-append"]) == 1
     assert main(["check", str(tmp_path / given)]) == 2
-    assert "a file with a history needs --model; allowed: cas-register" in capsys.readouterr().err
+    assert "a history file needs --model; allowed: cas-register" in capsys.readouterr().err
 
 
 def test_json_lines_and_the_document(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
