@@ -278,7 +278,7 @@ class Journal:
                 self._commit(pending)
                 pending = []
             elif key == _BEGIN:
-                pending = []  # of a transaction that a cut left without its end
+                pending = []  # drop the records of a transaction that a power cut interrupted
             elif key == _PAGE_END:
                 if pages <= self._pages and (at > 0 or location == 0):
                     self._offset = location + at
