@@ -22,7 +22,7 @@ def bugs_of(name: str) -> dict[str, dict[str, Any]]:
 def new_example(name: str, folder: Path, bug: str | None = None) -> list[Path]:
     """Writes an example into a new folder and returns its files. Raises UsageError for an unknown example or bug."""
     if name not in resources.examples():
-        raise UsageError(f"{name!r}: no example; allowed: {', '.join(resources.examples())}")
+        raise UsageError(f"{name!r}: no such example; allowed: {', '.join(resources.examples())}")
     bugs = bugs_of(name)
     if bug is not None and bug not in bugs:
         raise UsageError(f"--bug: {bug!r}; allowed: {', '.join(bugs)}")
@@ -41,6 +41,6 @@ def patched(text: str, changes: list[list[str]]) -> str:
     """Applies the changes to the text. Raises ValueError unless each old text occurs exactly once."""
     for old, new in changes:
         if text.count(old) != 1:
-            raise ValueError(f"stands there {text.count(old)} times: {old!r}")
+            raise ValueError(f"the text to replace occurs {text.count(old)} times, not once: {old!r}")
         text = text.replace(old, new)
     return text

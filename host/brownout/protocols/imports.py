@@ -19,7 +19,7 @@ MODULES = {  # all that a protocol may import besides the firmware: the same eve
     "struct": {"calcsize", "pack", "pack_into", "unpack", "unpack_from"},
 }
 INSTEAD = {  # suggested alternatives to modules, and to single names that an allowed module lacks
-    "__future__": "leave it out, with the annotations that need it",
+    "__future__": "nothing; remove it and the annotations that need it",
     "abc": "a plain class",
     "array": "a list, or a bytearray",
     "asyncio": "on_tick",
@@ -29,24 +29,24 @@ INSTEAD = {  # suggested alternatives to modules, and to single names that an al
     "copy": "dict(x), list(x)",
     "dataclasses": "a class with __init__, or a tuple",
     "datetime": "node.now_ms, or node.clock.now()",
-    "enum": "whole numbers, as const() of micropython has them",
+    "enum": "integer constants, with micropython.const()",
     "functools": "a plain function",
     "hashlib": "sha256",
     "heapq": "a sorted list",
     "itertools": "a loop",
     "json": "codec.pack and codec.unpack",
     "logging": "node.emit, with a row in EVENTS",
-    "math": "whole numbers",
+    "math": "integer arithmetic",
     "queue": "a list",
     "random": "node.random(name)",
     "secrets": "node.random(name)",
     "struct.Struct": "struct.pack and struct.unpack",
     "threading": "on_tick",
     "time": "node.now_ms",
-    "typing": "leave it out, with the annotations",
+    "typing": "nothing; remove it and the annotations",
     "uuid": "node.random(name)",
 }
-CONTRACT = "struct, hashlib, binascii, micropython.const, and the firmware's files beside core/node.py"
+CONTRACT = "struct, hashlib, binascii, micropython.const, and the firmware's files next to core/node.py"
 TABLES = ("MESSAGES", "EVENTS", "OPERATIONS", "STATUSES", "VOTES", "ABOUT")  # for the host; boards keep only a part
 # Constants in schema.py that belong to a protocol which boards may not have loaded: name -> that protocol.
 KINDS = {
@@ -65,7 +65,7 @@ def check_imports(file: str, source: str) -> None:
         if module != "brownout_node" and not (module in MODULES and (not part or part in MODULES[module])):
             instead = INSTEAD.get(name) or INSTEAD.get(module) or CONTRACT
             what = name if module in MODULES else module
-            raise UsageError(f"{file}:{line}: a protocol cannot import {what}; there is instead: {instead}")
+            raise UsageError(f"{file}:{line}: a protocol cannot import {what}; use instead: {instead}")
 
 
 def check_rows(file: str, source: str, loaded: Collection[str]) -> None:
@@ -85,19 +85,19 @@ def check_rows(file: str, source: str, loaded: Collection[str]) -> None:
 def _missing(node: ast.AST, loaded: Collection[str]) -> str:
     """Describes what boards lack for this node, and the alternative; "" if they lack nothing."""
     if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load) and node.id in TABLES:
-        return f"{node.id}, which is for the host; write out its numbers here"
+        return f"{node.id}, which is for the host; use its numbers directly"
     if isinstance(node, ast.ImportFrom) and node.level:
         for alias in node.names:
             if alias.name == "*" or (alias.name == "schema" and alias.asname):
-                return "numbers under other names; write `from . import schema`, and schema.NAME"
+                return "aliases for the schema's constants; write `from . import schema`, and schema.NAME"
     if isinstance(node, ast.Call) and ast.unparse(node).startswith("getattr(schema, "):
-        return "names of numbers; write schema.NAME"
+        return "lookup of constants by name; write schema.NAME"
     if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name) and node.value.id == "schema":
         if node.attr in TABLES:
-            return f"schema.{node.attr}, which is for the host; name single numbers"
+            return f"schema.{node.attr}, which is for the host; use the individual constants"
         if node.attr in KINDS and KINDS[node.attr] not in loaded:
             whose = KINDS[node.attr]
-            return f"schema.{node.attr} unless they load {whose}; name it in `protocols`, or give a row of your own"
+            return f"schema.{node.attr} unless they load {whose}; add it to `protocols`, or define a row of your own"
     return ""
 
 

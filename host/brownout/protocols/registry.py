@@ -158,13 +158,13 @@ def _take_rows(place: str, module: Any) -> None:
     """Registers a module's rows. Raises UsageError if a number or name is taken, or an event has a list field."""
     for row in getattr(module, "EVENTS", ()):
         if "[" in row[2]:
-            raise UsageError(f"{place}: EVENTS: {row[1]!r} has a list; the host reads flat events, emit one an element")
+            raise UsageError(f"{place}: EVENTS: {row[1]!r} has a list; events must be flat, so emit one per element")
     for table in TABLES:
         for row in getattr(module, table, ()):
             for key in row[:2]:
                 owner = _owners.get((table, key))
                 if owner is not None:
-                    raise UsageError(f"{place}: {table}: {key!r} is taken by {owner}; take another")
+                    raise UsageError(f"{place}: {table}: {key!r} is taken by {owner}; choose another")
     for table, (rows, ids) in TABLES.items():
         for row in getattr(module, table, ()):
             _owners.update({(table, key): place for key in row[:2]})
@@ -183,7 +183,7 @@ def _take(name: str, module: ModuleType, file: str | None = None, source: str | 
     if "VOTES" in told:
         about["votes"] = votes.checked(place, *told["VOTES"])
     if source is not None and getattr(module, "VOTES", ()) != about.get("votes", ()):
-        raise UsageError(f"{place}: VOTES: give it its value once, written out; it is read, not run")
+        raise UsageError(f"{place}: VOTES: assign it only once, as a literal; it is parsed, not executed")
     events = {row[1]: row[2] for row in (*EVENTS.values(), *getattr(module, "EVENTS", ()))}
     votes.check(place, about.get("votes", ()), events)
     _take_rows(place, module)
@@ -258,14 +258,14 @@ def add(file: str, source: str, beside: Collection[str] = ()) -> str:
     PROTOCOLS.load_all()  # so that clashes with their rows are detected
     full_name = f"{core.__name__}.{name}"
     if name in PROTOCOLS or importlib.util.find_spec(full_name) is not None:
-        raise UsageError(f"{file}: there is a protocol or a file {name} already; call it otherwise")
+        raise UsageError(f"{file}: a protocol or firmware file named {name} already exists; rename yours")
     module = ModuleType(full_name)
     module.__package__ = core.__name__
     sys.modules[full_name] = module
     try:
         run_source(file, source, module)
         if not hasattr(module, "PROTOCOL"):
-            raise UsageError(f"{file}: not a protocol; it has to name its class PROTOCOL")
+            raise UsageError(f"{file}: not a protocol; it must assign its class to PROTOCOL")
         for other in _in_the_way(module, {Path(entry).stem for entry in beside}):
             _forget(other)
         _take(name, module, file, source)

@@ -118,7 +118,7 @@ def written(file: str, source: str, *names: str) -> dict[str, tuple[int, Any]]:
                     found[target.id] = node.lineno, ast.literal_eval(_Nameless().visit(node.value))
                 except ValueError as error:
                     wrong = f"{file}:{node.lineno}: {target.id}"
-                    raise UsageError(f"{wrong}: write its texts out; it is read, not run") from error
+                    raise UsageError(f"{wrong}: use only literals; it is parsed, not executed") from error
     return found
 
 
@@ -133,7 +133,7 @@ def checked(file: str, line: int, rows: Any) -> Rows:
         is_row = isinstance(row, tuple) and len(row) == len(SHAPES) and all(isinstance(text, str) for text in row)
         if not (is_row and all(map(re.fullmatch, SHAPES, row))):
             shape = '("event", "step", "subject", "round", "value")'
-            raise UsageError(f"{file}:{line}: VOTES: {row!r} is no row; a row is {shape}")
+            raise UsageError(f"{file}:{line}: VOTES: {row!r} is not a valid row; a row is {shape}")
     return tuple(rows)
 
 

@@ -129,10 +129,10 @@ def test_who_tells_may_be_what_it_was_for(tmp_path: Path) -> None:
         ('VOTES = (("counter", "decision", "count", "", "step"),)', "there is no event 'counter'; add it to EVENTS"),
         ('VOTES = (("counted", "decision", "count", "", "steps"),)', "counted has no field 'steps'; it has count:u"),
         ('VOTES = (("counted", "vote {turn}", "count", "", "step"),)', "counted has no field 'turn'"),
-        ('VOTES = (("counted", "decision"),)', f"refused.py:{LAST}: VOTES: ('counted', 'decision') is no row"),
-        ('VOTES = (("counted", "it\'s", "count", "", "step"),)', "is no row"),
-        ("VOTES = tuple(EVENTS)", f"refused.py:{LAST}: VOTES: write its texts out"),
-        (VOTES + "\nVOTES = ()", "give it its value once"),
+        ('VOTES = (("counted", "decision"),)', f"refused.py:{LAST}: VOTES: ('counted', 'decision') is not a valid row"),
+        ('VOTES = (("counted", "it\'s", "count", "", "step"),)', "is not a valid row"),
+        ("VOTES = tuple(EVENTS)", f"refused.py:{LAST}: VOTES: use only literals"),
+        (VOTES + "\nVOTES = ()", "assign it only once"),
     ],
 )
 def test_rows_that_pictures_could_not_go_by_are_refused(rows: str, message: str) -> None:

@@ -100,18 +100,18 @@ def test_heights_of_its_own_are_no_heights_of_the_log(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("source", "said"),
     [
-        ("from dataclasses import dataclass", "my.py:1: a protocol cannot import dataclasses; there is instead: a cl"),
+        ("from dataclasses import dataclass", "my.py:1: a protocol cannot import dataclasses; use instead: a cl"),
         (
             "import struct\nfrom struct import Struct",
-            "my.py:2: a protocol cannot import struct.Struct; there is instead",
+            "my.py:2: a protocol cannot import struct.Struct; use instead",
         ),
         ("def f():\n    import itertools", "my.py:2: a protocol cannot import itertools"),
-        ("import collections.abc", "my.py:1: a protocol cannot import collections; there is instead: a dictionary"),
-        ("import numpy", "my.py:1: a protocol cannot import numpy; there is instead: struct, hashlib,"),
+        ("import collections.abc", "my.py:1: a protocol cannot import collections; use instead: a dictionary"),
+        ("import numpy", "my.py:1: a protocol cannot import numpy; use instead: struct, hashlib,"),
         # What boards do have, and what would make each run another one.
-        ("import time", "my.py:1: a protocol cannot import time; there is instead: node.now_ms"),
-        ("import random", "my.py:1: a protocol cannot import random; there is instead: node.random(name)"),
-        ("import json", "my.py:1: a protocol cannot import json; there is instead: codec.pack"),
+        ("import time", "my.py:1: a protocol cannot import time; use instead: node.now_ms"),
+        ("import random", "my.py:1: a protocol cannot import random; use instead: node.random(name)"),
+        ("import json", "my.py:1: a protocol cannot import json; use instead: codec.pack"),
     ],
 )
 def test_an_import_beyond_the_contract_is_refused(source: str, said: str) -> None:
@@ -139,9 +139,9 @@ def test_an_import_of_the_contract_is_not(source: str) -> None:
     [
         ("KINDS = tuple(row[0] for row in MESSAGES)", "my.py:1: boards have no MESSAGES, which is for the host"),
         ("NAMES = dict(schema.STATUSES)", "my.py:1: boards have no schema.STATUSES, which is for the host"),
-        ("from .schema import *", "my.py:1: boards have no numbers under other names"),
-        ("from . import schema as s", "my.py:1: boards have no numbers under other names"),
-        ("OK = getattr(schema, 'OK')", "my.py:1: boards have no names of numbers; write schema.NAME"),
+        ("from .schema import *", "my.py:1: boards have no aliases for the schema's constants"),
+        ("from . import schema as s", "my.py:1: boards have no aliases for the schema's constants"),
+        ("OK = getattr(schema, 'OK')", "my.py:1: boards have no lookup of constants by name; write schema.NAME"),
         ("A = 1\nB = schema.APPLIED", "my.py:2: boards have no schema.APPLIED unless they load vote"),
     ],
 )
@@ -159,5 +159,5 @@ def test_what_boards_keep_of_rows_is_not() -> None:
 def test_it_is_refused_before_a_simulated_run_too(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     campaign = changed(tmp_path, "from hashlib import sha256\n", "from hashlib import sha256\nfrom typing import Any\n")
     assert main(["run", str(campaign), "--rig", "sim", "--out", str(tmp_path / "runs")]) == 2
-    assert "registers.py:4: a protocol cannot import typing; there is instead: leave it out" in capsys.readouterr().err
+    assert "registers.py:4: a protocol cannot import typing; use instead: nothing; remove it" in capsys.readouterr().err
     assert not (tmp_path / "runs").exists()

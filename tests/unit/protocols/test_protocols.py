@@ -134,12 +134,12 @@ def told(folder: Path) -> list[list]:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("MESSAGES = ((32, 'mine', 'count:u'),)", "rows.py: MESSAGES: 32 is taken by schema.py; take another"),
+        ("MESSAGES = ((32, 'mine', 'count:u'),)", "rows.py: MESSAGES: 32 is taken by schema.py; choose another"),
         ("EVENTS = ((230, 'boot', 'count:u'),)", "rows.py: EVENTS: 'boot' is taken by schema.py"),
-        ("EVENTS = ((230, 'seen', 'rings:[u]8'),)", "rows.py: EVENTS: 'seen' has a list; the host reads flat events"),
+        ("EVENTS = ((230, 'seen', 'rings:[u]8'),)", "rows.py: EVENTS: 'seen' has a list; events must be flat"),
         ("OPERATIONS = ((1, 'jump'),)", "rows.py: OPERATIONS: 1 is taken by schema.py"),
         ("Rows.operations = (251,)", "rows.py: operation 251 has no row"),
-        ("del PROTOCOL", "rows.py: not a protocol; it has to name its class PROTOCOL"),
+        ("del PROTOCOL", "rows.py: not a protocol; it must assign its class to PROTOCOL"),
         ("class :", "rows.py:6: invalid syntax"),
         ("1 / 0", "rows.py:6: ZeroDivisionError"),
     ],
@@ -177,13 +177,13 @@ def test_two_protocols_of_one_campaign_share_no_number(tmp_path: Path) -> None:
     for file in ("one.py", "two.py"):
         (tmp_path / file).write_text(tickets.TICKETS)
     (tmp_path / "both.toml").write_text(tickets.CAMPAIGN.replace('"tickets_given.py"', '"one.py", "two.py"'))
-    with pytest.raises(UsageError, match=r"two\.py: EVENTS: 231 is taken by one\.py; take another"):
+    with pytest.raises(UsageError, match=r"two\.py: EVENTS: 231 is taken by one\.py; choose another"):
         read_campaign(tmp_path / "both.toml")
 
 
 def test_the_firmwares_own_names_are_taken() -> None:
     for name in ("vote", "codec"):
-        with pytest.raises(UsageError, match=f"{name}.py: there is a protocol or a file {name} already"):
+        with pytest.raises(UsageError, match=f"{name}.py: a protocol or firmware file named {name} already exists"):
             registry.add(f"{name}.py", "")
 
 
@@ -311,6 +311,6 @@ def test_a_name_that_is_none_of_a_protocol(name: str, tmp_path: Path) -> None:
 
 
 def test_a_folder_that_is_there_is_kept(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="is there already"):
+    with pytest.raises(UsageError, match="already exists"):
         new_protocol("nobodys", tmp_path)
     assert list(tmp_path.iterdir()) == []

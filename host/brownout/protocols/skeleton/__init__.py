@@ -34,9 +34,9 @@ def new_registers(name: str, folder: Path) -> Path:
 
 def _begin(name: str, folder: Path) -> None:
     if not (name.isascii() and name.isidentifier() and name == name.lower() and len(name) <= LONGEST):
-        raise UsageError(f"{name!r}: no name of a protocol; allowed: 1 to {LONGEST} of a-z, 0-9 and _, a letter first")
+        raise UsageError(f"{name!r}: invalid protocol name; allowed: 1 to {LONGEST} of a-z, 0-9 and _, a letter first")
     if name in PROTOCOLS:
-        raise UsageError(f"{name!r}: there is a protocol of that name; allowed: any but {', '.join(PROTOCOLS)}")
+        raise UsageError(f"{name!r}: that protocol already exists; allowed: any but {', '.join(PROTOCOLS)}")
     make_folder(folder)
 
 
@@ -57,9 +57,9 @@ def make_folder(folder: Path) -> None:
     try:
         folder.mkdir(parents=True)
     except FileExistsError:
-        raise UsageError(f"{folder}: is there already; take another --out") from None
+        raise UsageError(f"{folder}: already exists; choose another --out") from None
     except OSError as error:
-        raise UsageError(f"{folder}: cannot be made ({error.strerror}); take another --out") from error
+        raise UsageError(f"{folder}: cannot be created ({error.strerror}); choose another --out") from error
 
 
 def _number(name: str) -> int:
