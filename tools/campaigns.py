@@ -85,7 +85,7 @@ def main() -> int:
                     carry_all_out(chosen, rig)
     else:
         carry_all_out(names, load_rig(arguments.rig))
-    print(f"{sum(right)} as they should be, {len(right) - sum(right)} not")
+    print(f"{sum(right)} as expected, {len(right) - sum(right)} not")
     return 0 if all(right) else 1
 
 

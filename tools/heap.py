@@ -248,7 +248,7 @@ class Limit:
         total, self.most, self._packets = on_64_bits(folder, PLENTY)
         self._surroundings = PLENTY * (1 - TABLES) - total
         if not self._packets:
-            raise RuntimeError(f"the board in {folder} does not live with {PLENTY // KIB} KiB either")
+            raise RuntimeError(f"the board in {folder} does not run even with {PLENTY // KIB} KiB")
 
     def lives(self, heap: int) -> bool:
         """heap: the bytes available to the firmware itself."""

@@ -100,7 +100,7 @@ def install() -> None:
 
 def main() -> int:
     if names := untried():
-        sys.exit(f"make lowest: tools/lowest.py does not say what tries {', '.join(names)}; add a row to TRIED_BY")
+        sys.exit(f"make lowest: tools/lowest.py names no test for {', '.join(names)}; add a row to TRIED_BY")
     install()
     print(f"make lowest: with the lowest releases of {len(TRIED_BY)} dependencies", flush=True)
     with tempfile.TemporaryDirectory() as runs:
@@ -112,7 +112,7 @@ def main() -> int:
     environment = {**os.environ, "LABGRID_PYTHON": str(LABGRID / "bin" / "python")}
     code = subprocess.run([*command, *tests], cwd=ROOT, env=environment, check=False).returncode
     if code == FAILED:  # tests can time out on a shared machine
-        print("once more, by themselves:", flush=True)
+        print("rerunning the failed tests on their own:", flush=True)
         # Pass files, not test ids: pytest skips files without a failure, and would report their ids as unknown.
         files = sorted({test.partition("::")[0] for test in tests})
         again = [*command, *files, "--last-failed", "--last-failed-no-failures", "none"]

@@ -393,7 +393,7 @@ def drift() -> list[str]:
         if not path.exists():
             wrong.append(f"{path.relative_to(ROOT)} is missing; write it: make docs")
         elif path.read_text(encoding="utf-8") != text:
-            wrong.append(f"{path.relative_to(ROOT)} differs from its source; write it anew: make docs")
+            wrong.append(f"{path.relative_to(ROOT)} differs from its source; regenerate it: make docs")
     return wrong
 
 

@@ -25,7 +25,7 @@ if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null 2>&1; then
     fi
     echo "apt-get could not install:$packages"
 fi
-echo "not on this machine:$missing. What follows from it:"
+echo "not on this machine:$missing. As a result:"
 for program in $missing; do
     case $program in
         mosquitto) echo "  mosquitto: the virtual lab uses iotcore as its broker; tests of mosquitto itself are not run" ;;
@@ -35,4 +35,4 @@ for program in $missing; do
         *) echo "  $program: tests that need it are not run" ;;
     esac
 done
-echo "to have them: sudo apt-get install$packages"
+echo "to install them: sudo apt-get install$packages"

@@ -50,7 +50,7 @@ def _order(boot: Boot, findings: Findings, openings: dict[str, int]) -> None:
                 cause = CAUSES.get(event.fields["cause"], "none")
                 openings[cause] = openings.get(cause, 0) + 1
                 if cause == "none":
-                    findings.wrong(f"{boot.board} opened its breaker and names no cause", event)
+                    findings.wrong(f"{boot.board} opened its breaker without giving a cause", event)
             state, probe = event, None
         elif event.kind == "submitted" and state is not None and state.fields["state"] == HALF_OPEN:
             if probe is not None:
@@ -80,7 +80,7 @@ def _kept(run: Run, before: Boot, after: Boot, findings: Findings) -> None:
     )
     opened = any(event.kind == "breaker" and event.fields["state"] == OPEN for event in after.events[:first])
     if not maybe_reset and not opened:
-        findings.wrong(f"{before.board} forgot over a reboot why its breaker was open", last, after.events[0])
+        findings.wrong(f"{before.board} did not keep its breaker open across a reboot", last, after.events[0])
 
 
 def _noticed(run: Run, findings: Findings) -> int:

@@ -35,7 +35,7 @@ def _refused(run: Run, findings: Findings) -> None:
         item = refused.get((event.fields["client"], event.fields["request"]))
         if item is not None and STATUS_NAMES.get(event.fields["status"]) == "ok":
             done = f"{event.board} applied it at height {event.fields['height']}"
-            findings.wrong(f"client {item.client} was refused a {item.operation}, and {done}", item, event)
+            findings.wrong(f"client {item.client} was refused a {item.operation}, but {done}", item, event)
             return
 
 
@@ -63,7 +63,9 @@ def _stale(run: Run, findings: Findings) -> int:
         last = values.get(item.key)
         if (None if last is None else last.fields["value"]) != item.result:
             what = f"{item.result!r} as the value of {item.key!r} at height {item.height}"
-            findings.wrong(f"{item.answered or item.board} answered {what}, and that was another one", last, item)
+            findings.wrong(
+                f"{item.answered or item.board} answered {what}, but the log held a different value", last, item
+            )
     return compared
 
 

@@ -13,8 +13,8 @@ from history_builder import World, booted, invalid, judged_as, valid
 
 # What the check says of each promise on the page, in their order, when it is broken.
 SAID = (
-    "took an operation while its breaker was open; was refused a; and that was another one; was without a "
-    "majority for; forgot over a reboot"
+    "took an operation while its breaker was open; was refused a; the log held a different value; was without a "
+    "majority for; did not keep its breaker open across a reboot"
 )
 
 TRIP, RESET = 160, 161

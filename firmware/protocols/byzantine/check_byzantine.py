@@ -58,7 +58,7 @@ def check(run: Run) -> Check:
         told += f", {len(proofs)} contradictions of theirs seen"
     result = findings.check(told)
     if 3 * weight >= run.total_weight:
-        detail = f"{result.detail}; {weight} of {run.total_weight} by weight were malicious, a third or more, of whom"
+        detail = f"{result.detail}; {weight} of {run.total_weight} by weight were malicious, a third or more, so"
         result = replace(result, detail=f"{detail} nothing is promised")
     return result if result.evidence else replace(result, evidence=proofs[:EVIDENCE_AT_MOST])
 
@@ -108,7 +108,7 @@ def _asked_for(run: Run, honest: list[str], findings: Findings) -> None:
             == (item.operation, item.key, item.value)
         )
         if not same and origin in honest:
-            what = f"what no client asked of {origin}: client {name[0]}'s request {name[1]}"
+            what = f"a command that no client sent to {origin}: client {name[0]}'s request {name[1]}"
             findings.wrong(f"{event.board} applied at height {fields['height']} {what}", item, event)
         invented += not same
         # Reads sent to several boards, and commands from malicious origins, may be applied once for each origin.
@@ -144,7 +144,7 @@ def _contradictions(run: Run, malicious: frozenset[str], findings: Findings) -> 
         twice = f"said two things for {check_byzantine_steps.named(*place[1:])}"
         proofs += [{"contradiction": f"{place[0]} {twice}", "told": told}]
         if place[0] not in malicious:
-            findings.wrong(f"{place[0]} is honest, and {twice}", *told)
+            findings.wrong(f"{place[0]} is honest, but {twice}", *told)
     return proofs
 
 
@@ -162,5 +162,5 @@ def _caught_up(run: Run, honest: list[str], findings: Findings) -> None:
             continue
         reached = max((check_byzantine_steps.height_after(event) for event in boot.events), default=0)
         if reached < target:
-            detail = f"{board} is at height {reached} at the end, and {target} had been reached"
+            detail = f"{board} is at height {reached} at the end, but {target} had been reached"
             findings.overdue(run, mark_ns, run.progress_ns, detail, step(boot.events[-1], "its last event"))

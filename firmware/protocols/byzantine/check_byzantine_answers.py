@@ -64,11 +64,11 @@ def _applied(item: Operation, event: BoardEvent) -> tuple[Any, ...]:
 def _compare(item: Operation, board: str, event: BoardEvent, findings: Findings) -> None:
     asked = (item.operation, item.key, item.value)
     if asked != (OPERATIONS.get(event.fields["operation"]), event.fields["key"], event.fields["value"]):
-        other = f"{event.board} applied something else under its number"
-        findings.wrong(f"{_answered(item, board)} as done, and {other}", item, event)
+        other = f"{event.board} applied a different command under that number"
+        findings.wrong(f"{_answered(item, board)} as done, but {other}", item, event)
     elif _told(item) != _applied(item, event):
-        other = f"{event.board} applied it otherwise"
-        findings.wrong(f"{_answered(item, board)} with {_told(item)}, and {other}", item, event)
+        other = f"{event.board} applied it with a different result"
+        findings.wrong(f"{_answered(item, board)} with {_told(item)}, but {other}", item, event)
 
 
 def _answered(item: Operation, board: str) -> str:
@@ -79,7 +79,7 @@ def _nowhere(item: Operation, board: str, lives: AppliedByHeight, findings: Find
     """Handles an answer for which no board applied a command. It is a violation if a boot reported its whole height."""
     for boot, events in lives.get(item.height or 0, ()):
         if boot.whole_after(events[-1].sequence):
-            where = f"at height {item.height}, where {boot.board} applied no such thing"
+            where = f"at height {item.height}, where {boot.board} applied no such command"
             findings.wrong(f"{_answered(item, board)} as done {where}", item, *events)
             return
 
@@ -94,7 +94,7 @@ def _order(done: list[tuple[Operation, int]], findings: Findings) -> None:
                 highest = by_end[at]
             at += 1
         if highest is not None and height < highest[1]:
-            earlier = f"one that ended before it was asked stands at height {highest[1]}"
+            earlier = f"one that ended before it began is at height {highest[1]}"
             findings.wrong(f"an operation was applied at height {height}, though {earlier}", highest[0], item)
             return
 

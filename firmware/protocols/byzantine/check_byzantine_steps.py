@@ -94,7 +94,7 @@ class Model:
             fields = event.fields
             if event.board in self._honest and not fields["caught_up"] and 3 * fields["weight"] <= 2 * total:
                 what = f"decided height {fields['height']} by a weight of {fields['weight']} of {total}"
-                self._wrong(event, f"{what}; it takes more than two thirds to bear malicious boards")
+                self._wrong(event, f"{what}; tolerating malicious boards needs more than two thirds")
 
     def propose(self, event: BoardEvent, place: Place, value: Any) -> None:
         """Propose: the value must be safe according to the last votes of phase 3 and the claims of phase 2."""
@@ -123,7 +123,7 @@ class Model:
         """A value that a board adopts by catching up must have been decided by an honest board from votes."""
         height = place[1]
         if (height, value) not in self._decided and all(self._is_whole(board, height) for board in self._honest):
-            self._wrong(event, f"took over {value} at height {height}, which no honest board had decided")
+            self._wrong(event, f"adopted {value} at height {height}, which no honest board had decided")
 
     def _shows_safe(self, place: Place, value: Any, late: int, early: int) -> bool:
         """ShowsSafeAt: for some earlier view, a quorum cast no late vote after it, and none in it for another value.

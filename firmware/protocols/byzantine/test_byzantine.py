@@ -20,9 +20,9 @@ from thorough import many
 
 # What the check says of each promise on the page, in their order, when it is broken.
 SAID = (
-    "was decided differently by honest boards; where it was not safe; it takes more than two thirds; "
-    "which nobody had proposed; what no client asked of; applied no such thing; after the last heal succeeded; "
-    "had been reached"
+    "was decided differently by honest boards; where it was not safe; needs more than two thirds; "
+    "which nobody had proposed; a command that no client sent to; applied no such command; "
+    "after the last heal succeeded; had been reached"
 )
 
 WEATHER = {"latency_ms": (1, 30), "loss_percent": 10, "duplicate_percent": 5, "late_percent": 5, "late_ms": 400}

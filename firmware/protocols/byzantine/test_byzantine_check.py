@@ -122,7 +122,7 @@ def test_where_more_are_malicious_than_are_borne_it_says_so(malicious: str) -> N
     world = story()
     for name in malicious.split()[:-1]:
         world.tell(name, "adversary", behaviour=2, split=2, acted=0)
-    assert ("a third or more, of whom nothing is promised" in judged(world).detail) is (malicious != "b4")
+    assert ("a third or more, so nothing is promised" in judged(world).detail) is (malicious != "b4")
 
 
 def test_what_a_malicious_board_decides_counts_for_nothing() -> None:
@@ -162,7 +162,7 @@ def test_a_command_in_the_name_of_an_honest_boards_client_that_nobody_asked_for(
     world = story()
     forged = Operation(1, 1000, 99, "bput", "k", "forged", None, "b2", world.now_ns)
     world.apply_all(forged, 2)
-    breach(world, "what no client asked of b2")
+    breach(world, "a command that no client sent to b2")
 
 
 def test_a_malicious_board_may_invent_requests_of_its_own_clients() -> None:
@@ -188,7 +188,7 @@ BOTH = pytest.mark.parametrize("tale", [peaceful, story])
 def test_an_honest_board_that_answers_something_else(tale) -> None:  # noqa: ANN001
     world = tale()
     world.operations[1].result = "w"
-    breach(world, "b2 answered client 1000's request 2 with ('ok', 'w', 2), and b1 applied it otherwise")
+    breach(world, "b2 answered client 1000's request 2 with ('ok', 'w', 2), but b1 applied it with a different result")
 
 
 def test_a_board_that_shares_another_ones_session_answers_what_came_of_its_command() -> None:
@@ -203,7 +203,7 @@ def test_a_board_that_shares_another_ones_session_answers_what_came_of_its_comma
     world.answer(get, "ok", "w", 5)
     valid(judged(world))
     get.result = "x"
-    breach(world, "applied it otherwise")
+    breach(world, "applied it with a different result")
 
 
 def test_an_answer_counts_as_that_of_the_board_that_gave_it() -> None:
@@ -237,7 +237,7 @@ def test_an_operation_that_is_applied_before_one_that_was_finished(tale) -> None
     late = world.ask("bput", "k", "late")
     world.apply_all(late, 1)
     world.answer(late, "ok", None, 1)
-    breach(world, "stands at height 2")
+    breach(world, "is at height 2")
 
 
 def test_a_malicious_board_may_have_invented_what_its_client_asks_for_later() -> None:
@@ -259,7 +259,7 @@ def test_an_answer_for_what_a_malicious_board_asked_under_the_same_number() -> N
     invented = Operation(9, own.client, own.request, "bput", "k", "invented", None, "b4", world.now_ns)
     world.decide_one(invented, *HONEST, value_id="ee")
     world.answer(own, "ok", None, 3)
-    breach(world, "applied something else under its number")
+    breach(world, "applied a different command under that number")
 
 
 @pytest.mark.parametrize(("name", "verdict"), [("bget", Verdict.VALID), ("bput", Verdict.INVALID)])
@@ -342,13 +342,13 @@ def test_an_honest_board_that_votes_in_a_view_that_it_left() -> None:
 def test_an_honest_board_that_others_heard_say_something_else() -> None:
     world = story()
     world.tell("b1", "byzantine_heard", board=3, height=2, view=0, phase=2, value_id="ff")
-    breach(world, "b3 is honest, and said two things for phase 2 of view 0 of height 2")
+    breach(world, "b3 is honest, but said two things for phase 2 of view 0 of height 2")
 
 
 def test_a_contradiction_that_one_board_heard() -> None:
     world = story()
     world.tell("b1", "contradiction", board=3, height=9, view=0, phase=0, first="ee", second="ff")
-    breach(world, "b3 is honest, and said two things for the proposal of view 0 of height 9")
+    breach(world, "b3 is honest, but said two things for the proposal of view 0 of height 9")
 
 
 def test_an_honest_voter_that_stays_behind() -> None:
@@ -357,4 +357,4 @@ def test_an_honest_voter_that_stays_behind() -> None:
         world.tell(name, "byzantine_decided", height=3, view=0, value_id="ee", weight=3, caught_up=False)
     world.wait(30)
     world.tell("b1", "metrics")
-    breach(world, "b3 is at height 3 at the end, and 4 had been reached")
+    breach(world, "b3 is at height 3 at the end, but 4 had been reached")

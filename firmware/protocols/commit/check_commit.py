@@ -66,7 +66,7 @@ def check(run: Run) -> Check:
     _answers(transfers, findings)
     accounts = _accounts(run, transfers, findings)
     if lost:
-        findings.open(f"{', '.join(lost)} lost the journal, and the accounts with it")
+        findings.open(f"{', '.join(lost)} lost the journal, and with it the accounts")
     else:
         for key, account in sorted(accounts.items()):
             _derived(run, key, account, transfers, findings)
@@ -139,7 +139,7 @@ def _atomic(run: Run, transactions: dict[Name, Transaction], findings: Findings)
         for event in row.applied:
             earlier = first.setdefault(event.fields["key"], event)
             if earlier is not event:
-                findings.wrong(f"{event.board} did {which} twice", earlier, event)
+                findings.wrong(f"{event.board} applied {which} twice", earlier, event)
 
 
 def _as_asked(transactions: dict[Name, Transaction], transfers: dict[Request, Transfer], findings: Findings) -> None:
@@ -171,7 +171,7 @@ def _answers(transfers: dict[Request, Transfer], findings: Findings) -> None:
     for transfer in transfers.values():
         asked = transfer.asked
         if asked.outcome is Outcome.FAIL and transfer.sure:
-            findings.wrong(f"client {asked.client} was told {asked.status} of a transfer that was done", asked)
+            findings.wrong(f"client {asked.client} got the answer {asked.status} for a committed transfer", asked)
         elif asked.outcome is Outcome.OK and asked.finished_ns is not None:
             transfer.committed_ns = min(asked.finished_ns, transfer.committed_ns or asked.finished_ns)
     findings.metrics["transfers_answered"] = sum(row.asked.outcome is Outcome.OK for row in transfers.values())
@@ -204,7 +204,7 @@ def _accounts(run: Run, transfers: dict[Request, Transfer], findings: Findings) 
         balance, version = int(item.result or 0), item.height or 0
         known = account.balances.setdefault(version, (balance, operation(item)))
         if known[0] != balance:
-            detail = f"the balance of {item.key!r} was read as {balance}, and was {known[0]} after change {version}"
+            detail = f"the balance of {item.key!r} was read as {balance}, but was {known[0]} after change {version}"
             findings.wrong(detail, known[1], item)
         if item.key in answered and answered[item.key].by(item.invoked_ns - 1) > version:
             _stale(item, version, transfers, findings)
@@ -229,7 +229,7 @@ def _stale(item: Operation, version: int, transfers: dict[Request, Transfer], fi
         asked = transfer.asked
         answered = asked.outcome is Outcome.OK and asked.finished_ns is not None and asked.finished_ns < item.invoked_ns
         if answered and transfer.versions.get(item.key, 0) > version:
-            findings.wrong(f"a read of {item.key!r} did not hold a transfer that had been answered", asked, item)
+            findings.wrong(f"a read of {item.key!r} missed a transfer that had been answered", asked, item)
             return
 
 
@@ -242,7 +242,7 @@ def _derived(run: Run, key: str, account: Account, transfers: dict[Request, Tran
         gap = after - before - (told is not None)
         change = account.balances[after][0] - account.balances[before][0] - (told.fields["change"] if told else 0)
         if not gap and change:
-            detail = f"the balance of {key!r} moved by {change:+d} beside its change {after}"
+            detail = f"the balance of {key!r} moved by {change:+d} more than change {after} accounts for"
             findings.wrong(detail, account.balances[before][1], account.balances[after][1])
             return
         missing += gap
@@ -259,8 +259,8 @@ def _derived(run: Run, key: str, account: Account, transfers: dict[Request, Tran
         else:
             doubtful.append(transfer)
     if (missing, money) not in _sums(sure, doubtful, key):
-        untold = f"{missing} changes that no board told of make {money:+d}"
-        known = f"there are {len(sure)} transfers that are done and {len(doubtful)} that may be"
+        untold = f"{missing} unreported changes add up to {money:+d}"
+        known = f"there are {len(sure)} committed transfers and {len(doubtful)} in doubt"
         shown = [transfer.asked for transfer in sure[:4]]
         detail = f"the balance of {key!r} cannot be derived: {untold}; {known}"
         findings.wrong(detail, account.balances[last][1], *shown)
@@ -287,7 +287,7 @@ def _total(run: Run, findings: Findings) -> None:
         boot = run.last_boot(board)
         said = [event for event in boot.events if event.kind == "commit_shard"] if boot is not None else []
         if boot is None or not said or run.is_dark_at_end(board):
-            findings.open(f"{board} did not say at the end what it holds")
+            findings.open(f"{board} did not report its final balances")
             return
         fields = said[-1].fields
         after = [event for event in boot.events if event.sequence > said[-1].sequence]
@@ -343,7 +343,7 @@ def _blocked(run: Run, lost: list[str], findings: Findings) -> None:
 
 def _still(run: Run, board: str, event: BoardEvent, findings: Findings) -> None:
     since_ns = max(event.received_ns, run.healed_ns)
-    detail = f"{board} is still in doubt of transaction {event.fields['number']} at the end"
+    detail = f"{board} is still in doubt about transaction {event.fields['number']} at the end"
     if run.finished and run.seen_ns(since_ns, run.ended_ns) >= run.converge_ns:
         findings.wrong(f"{detail}, {(run.ended_ns - since_ns) / 1e9:.1f} s after the faults", event)
     elif run.finished and run.is_dark_at_end(run.names.get(event.fields["coordinator"], "")):

@@ -10,8 +10,8 @@ from cluster import CLUSTER, Cluster, MemoryJournal, Request
 
 # What the check says of each promise on the page, in their order, when it is broken.
 SAID = (
-    "was committed by; cannot be derived; of a transfer that was done; was committed more than once; did not hold "
-    "a transfer that had been answered; is still in doubt of transaction"
+    "was committed by; cannot be derived; for a committed transfer; was committed more than once; missed "
+    "a transfer that had been answered; is still in doubt about transaction"
 )
 
 LOW, HIGH = 0x21000, 0x22000  # journal keys of this protocol

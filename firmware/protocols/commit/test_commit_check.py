@@ -163,7 +163,7 @@ def test_a_transaction_that_is_done_twice() -> None:
     bank = story()
     item = bank.operations[0]
     bank.apply(item, 1, "ada", -30)
-    breach(bank, "b2 did transaction 1 of b1 twice")
+    breach(bank, "b2 applied transaction 1 of b1 twice")
 
 
 def test_a_request_that_two_transactions_did() -> None:
@@ -186,7 +186,7 @@ def test_a_change_that_nobody_asked_for() -> None:
 def test_a_balance_that_does_not_follow() -> None:
     bank = story()
     bank.change(is_event("b3", "commit_applied", number=3), balance=140)
-    breach(bank, "'bob' moved by +20 beside its change 2")
+    breach(bank, "'bob' moved by +20 more than change 2 accounts for")
 
 
 def test_a_version_that_is_made_twice_is_a_lost_change() -> None:
@@ -206,21 +206,21 @@ def test_a_read_of_what_was_not_so(balance: int, version: int) -> None:
 def test_a_read_before_its_time() -> None:
     bank = story()
     bank.read("ada", 70, 1)
-    breach(bank, "did not hold a transfer that had been answered")
+    breach(bank, "missed a transfer that had been answered")
 
 
 def test_an_answer_that_is_not_so() -> None:
     bank = story()
     bank.operations[0].outcome = Outcome.FAIL
     bank.operations[0].status = "mismatch"
-    breach(bank, "was told mismatch of a transfer that was done")
+    breach(bank, "got the answer mismatch for a committed transfer")
 
 
 def test_an_answered_transfer_that_is_gone() -> None:
     bank = story()
     bank.answer(bank.ask("transfer", "ada", "bob:3"), "ok", None, 0)
     bank.read("ada")
-    breach(bank, "'ada' cannot be derived: 0 changes")
+    breach(bank, "'ada' cannot be derived: 0 unreported changes")
 
 
 def test_what_power_took_of_the_record_is_made_up_for() -> None:
@@ -247,7 +247,7 @@ def test_a_transfer_in_doubt_may_have_been_done_or_not() -> None:
 def test_a_shard_that_stays_in_doubt() -> None:
     bank = story()
     bank.tell("b2", "commit_blocked", coordinator=1, number=8, blocked_ms=600)
-    breach(bank, "b2 is still in doubt of transaction 8")
+    breach(bank, "b2 is still in doubt about transaction 8")
 
 
 def test_the_blocked_time_is_added_up() -> None:

@@ -70,18 +70,18 @@ def _order(boot: Boot, asked: dict[tuple[int, int], Operation], findings: Findin
         elif event.kind == "handed_over":
             life.done.append((passing, event))
         elif event.kind == "proposed" and passing and event.fields["height"] >= passing.fields["from_height"]:
-            findings.wrong(f"{boot.board} proposed what it had passed on", passing, event)
+            findings.wrong(f"{boot.board} proposed at a height that it had handed over", passing, event)
         elif event.kind == "submitted":
             request = event.fields["client"], event.fields["request"]
             waiting.setdefault(request, event)
             if passing is not None and _is_new(asked.get(request), passing, event):
-                detail = f"{boot.board} took an operation that was asked after it had passed on its turns"
+                detail = f"{boot.board} accepted a new operation after it had given up its turns"
                 findings.wrong(detail, passing, asked[request], event)
         elif event.kind == "applied":
             taken = waiting.pop((event.fields["client"], event.fields["request"]), None)
             over = life.done[-1][1] if life.done and passing is not None else None
             if taken is not None and over is not None and taken.sequence < over.sequence:
-                detail = f"{boot.board} said that its power may go, and a client still waited for its answer"
+                detail = f"{boot.board} completed its hand-over while a client was still waiting"
                 findings.wrong(detail, taken, over, event)
     return life
 
@@ -99,7 +99,7 @@ def _back_in_time(run: Run, boot: Boot, findings: Findings) -> None:
     for event in (event for event in boot.events if event.sequence <= boot.whole_until):
         if since is not None and event.now_ms > until_ms + LATE_MS:
             wanted = f"should have taken its turns back after {until_ms - since.now_ms}"
-            detail = f"{boot.board} proposes nothing for {event.now_ms - since.now_ms} ms, and {wanted}"
+            detail = f"{boot.board} stopped proposing for {event.now_ms - since.now_ms} ms, but {wanted}"
             findings.wrong(detail, since, event)
             return
         if event.kind in ("passing", "handed_over"):
@@ -145,9 +145,9 @@ def _quorum_left(run: Run, done: list[tuple[BoardEvent, BoardEvent]], findings: 
             for weights in weighed
         ):
             reported = True
-            detail = f"{', '.join(sorted(away))} were told that their power may go, all at once"
+            detail = f"{', '.join(sorted(away))} had all handed over at the same time"
             shown = [event for _, event in away.values()]
-            findings.wrong(f"{detail}; those who go on proposing are no quorum", *shown)
+            findings.wrong(f"{detail}; the remaining proposers are not a quorum", *shown)
     return most
 
 
@@ -182,7 +182,7 @@ def _promised(
     """Checks that a quorum promised, and that the successor had decided everything below the first height given up."""
     fields = event.fields
     if fields["height"] < fields["from_height"]:
-        successor = f"a board that had decided only what is below {fields['height']}"
+        successor = f"a board that had decided only the heights below {fields['height']}"
         findings.wrong(f"{event.board} handed over from height {fields['from_height']} on to {successor}", event)
     weights = run.weights_at(fields["from_height"])
     if weights is None:

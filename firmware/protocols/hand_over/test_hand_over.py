@@ -12,8 +12,8 @@ from vote_cluster import vote_of
 
 # What the check says of each promise on the page, in their order, when it is broken.
 SAID = (
-    "proposed what it had passed on; no quorum had promised; had decided only what is; a client still waited for "
-    "its answer; were told that their power may go; should have taken its turns back"
+    "proposed at a height that it had handed over; no quorum had promised; had decided only the heights; "
+    "a client was still waiting; had all handed over at the same time; should have taken its turns back"
 )
 
 OPERATOR, CLIENT = 1900, 1000

@@ -60,7 +60,7 @@ def test_a_hand_over_as_it_should_be_is_valid() -> None:
 def test_a_board_that_goes_on_proposing_is_found() -> None:
     world = handed_over()
     propose(world)
-    invalid(judged(world), "proposed what it had passed on")
+    invalid(judged(world), "proposed at a height that it had handed over")
 
 
 def test_what_it_had_in_flight_and_what_it_proposes_afterwards_is_its_own() -> None:
@@ -78,7 +78,7 @@ def test_what_it_had_in_flight_and_what_it_proposes_afterwards_is_its_own() -> N
 
 
 def test_a_successor_that_is_behind_is_found() -> None:
-    invalid(judged(handed_over(height=1)), "had decided only what is below 1")
+    invalid(judged(handed_over(height=1)), "had decided only the heights below 1")
 
 
 @pytest.mark.parametrize("world", [handed_over(promised=""), handed_over(boot=2)], ids=["nobody", "of another boot"])
@@ -126,7 +126,7 @@ def test_those_who_go_on_proposing_stay_a_quorum() -> None:
     two = judged(at_once("b2", "b3"))
     assert two.verdict is Verdict.VALID and two.metrics["handed_over_at_once"] == 2
     three = judged(at_once("b2", "b3", "b4"))
-    assert three.verdict is Verdict.INVALID and three.detail.startswith("b2, b3, b4 were told"), three
+    assert three.verdict is Verdict.INVALID and three.detail.startswith("b2, b3, b4 had all handed over"), three
     assert len(three.evidence) == 3
 
 
@@ -149,7 +149,7 @@ def test_its_clients_have_their_answers_before_its_power_may_go(breach: bool) ->
         world.tell("b1", kind, **(request if kind == "applied" else {**turns, "height": 2, "weight": 3}))
     world.wait(3.0)
     world.digests()
-    judged_as(judged(world), Verdict.INVALID if breach else Verdict.VALID, "a client still waited for its answer")
+    judged_as(judged(world), Verdict.INVALID if breach else Verdict.VALID, "a client was still waiting")
 
 
 @pytest.mark.parametrize("after", [False, True])
@@ -160,7 +160,9 @@ def test_it_takes_nothing_new_once_it_has_passed_on_its_turns(after: bool) -> No
     if after:
         item = world.ask("put", "k", "w")
     world.tell("b1", "submitted", client=item.client, request=item.request, operation=1)
-    judged_as(judged(world), Verdict.INVALID if after else Verdict.VALID, "asked after it had passed on its turns")
+    judged_as(
+        judged(world), Verdict.INVALID if after else Verdict.VALID, "a new operation after it had given up its turns"
+    )
 
 
 @pytest.mark.parametrize(("done", "after_s", "late"), [(False, 4, False), (False, 6, True), (True, 8, False)])

@@ -39,7 +39,7 @@ def check(run: Run) -> Check:
     findings = Findings("mirror")
     updates = _updates(run, findings)
     if overfull := _overfull(run):
-        full = f"{2 * run.option('mirror', 'rows')} rows, and take no more from others until something is removed"
+        full = f"{2 * run.option('mirror', 'rows')} rows, and accept no more from others until something is removed"
         findings.open(f"{', '.join(overfull)} hold {full}")
         return findings.check("")
     if any(run.by_kind.get(kind) for kind in (*OWN, "mirrored")):
@@ -153,7 +153,7 @@ def _adds_up(run: Run, updates: Updates, digest: object, findings: Findings) -> 
     findings.metrics["rows"] = len(rows)
     if mix.to_bytes(8, "big").hex() != digest:
         last = [digests_of(run, board, "mirror")[-1] for board in run.live_boards()]
-        findings.wrong(f"all boards hold the same, but not the {len(rows)} rows that all updates make together", *last)
+        findings.wrong(f"all boards hold the same, but not the {len(rows)} rows that result from all updates", *last)
 
 
 def _changed_since(run: Run) -> bool:
@@ -226,7 +226,7 @@ def _counts(run: Run, updates: Updates, findings: Findings) -> int:
             least += amount if sure or amount < 0 else 0
             most += amount if sure or amount > 0 else 0
         if not least <= int(read.result or 0) <= most:
-            sums = f"the increments that were acknowledged, and those in doubt, make {least} to {most}"
+            sums = f"the acknowledged increments and those in doubt add up to {least} to {most}"
             findings.wrong(f"counter {key!r} is {read.result} at the end; {sums}", read, *by_key[key][-8:])
     return len(reads)
 
@@ -274,5 +274,5 @@ def _recalled(run: Run, updates: Updates, findings: Findings) -> None:
         last = max(told, key=lambda event: (event.fields["stamp"], event.fields["line"]), default=None)
         value = None if last is None else last.fields["value"]
         if read.result != value:
-            detail = f"register {key!r} is {read.result!r} at the end; assigned last was {value!r}"
+            detail = f"register {key!r} is {read.result!r} at the end; the last value assigned was {value!r}"
             findings.wrong(detail, read, last)

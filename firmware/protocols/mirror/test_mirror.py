@@ -12,7 +12,7 @@ from nor_journal import NorJournal
 from thorough import many
 
 # What the check says of each promise on the page, in their order, when it is broken.
-SAID = "the increments that were acknowledged; carried out request; hold something else; rows that all"
+SAID = "the acknowledged increments; carried out request; hold something else; rows that result from all"
 
 SYNC_MS = 1000
 

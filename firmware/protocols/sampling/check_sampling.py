@@ -79,7 +79,7 @@ def _accepted(run: Run, findings: Findings) -> dict[str, list[BoardEvent]]:
 
 
 def _accepts(event: BoardEvent) -> str:
-    return f"{event.board} accepted {event.fields['value']!r} of key {event.fields['key']!r}"
+    return f"{event.board} accepted {event.fields['value']!r} for key {event.fields['key']!r}"
 
 
 def _validity(run: Run, accepted: dict[str, list[BoardEvent]], findings: Findings) -> None:
@@ -99,7 +99,7 @@ def _answers(run: Run, accepted: dict[str, list[BoardEvent]], findings: Findings
         told = item.result if item.operation in ("choose", "chosen") and item.status in ("ok", "mismatch") else None
         values = {event.fields["value"] for event in accepted.get(item.key, ())}
         if told is not None and values and told not in values:
-            findings.wrong(f"a client was told {told!r} of key {item.key!r}, which no board accepted", item)
+            findings.wrong(f"a client was told {told!r} for key {item.key!r}, which no board accepted", item)
         if item.status == "ok" and item.operation == "choose" and told != item.value:
             findings.wrong(f"a client asked for {item.value!r} and was told ok with {told!r}", item)
 

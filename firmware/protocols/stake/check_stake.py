@@ -71,7 +71,7 @@ def _agreed(run: Run, findings: Findings) -> None:
         for name in ("stake", "priority"):
             if known.fields[name] != event.fields[name]:
                 both = f"{known.fields[name]} and {event.fields[name]}"
-                what = f"another {name} of board {place[1]} from height {place[0]} on: {both}"
+                what = f"a different {name} for board {place[1]} from height {place[0]} on: {both}"
                 findings.wrong(f"{known.board} and {event.board} have {what}", known, event)
 
 
@@ -127,11 +127,11 @@ def _sum(run: Run, accounts: Accounts, findings: Findings) -> None:
     began = _everything(run)
     board = accounts.event.board
     if accounts.total != began:
-        now = f"{accounts.total} of stakes and purse in the epoch of height {accounts.epoch}"
-        findings.wrong(f"{board} has {now}, and there were {began} at the begin", accounts.event)
+        now = f"{accounts.total} in stakes and purse in the epoch of height {accounts.epoch}"
+        findings.wrong(f"{board} has {now}, but there were {began} at the start", accounts.event)
     values = [accounts.free, accounts.leaving, *accounts.stakes.values(), *accounts.coming.values()]
     if min(values) < 0:
-        findings.wrong(f"{board} has {min(values)} of something, at height {accounts.epoch}", accounts.event)
+        findings.wrong(f"{board} has a negative amount, {min(values)}, at height {accounts.epoch}", accounts.event)
 
 
 def _bonded(run: Run, accounts: Accounts | None, event: BoardEvent, findings: Findings) -> Accounts | None:
@@ -144,7 +144,7 @@ def _bonded(run: Run, accounts: Accounts | None, event: BoardEvent, findings: Fi
         findings.wrong(f"{event.board} moved more stake than there was, at height {fields['height']}", event)
     if fields["free"] + fields["leaving"] >= _everything(run):
         then = f"from {fields['since']} on nobody has a quorum"
-        findings.wrong(f"{event.board} let the last stake go at height {fields['height']}: {then}", event)
+        findings.wrong(f"{event.board} let the last stake be unbonded at height {fields['height']}: {then}", event)
     if accounts is None:
         return None
     amount, board = fields["amount"], fields["board"]
@@ -167,7 +167,7 @@ def _rolled(before: Accounts, after: Accounts, findings: Findings) -> None:
     board, height = after.event.board, after.epoch
     if after.stakes != before.coming or after.coming != before.coming:
         late = sorted(board for board in before.coming if after.stakes.get(board) != before.coming[board])
-        missing = f"without what was moved before, of boards {late}"
+        missing = f"without the earlier stake changes of boards {late}"
         findings.wrong(f"{board} begins the epoch of height {height} {missing}", before.event, after.event)
     free = before.free + before.leaving
     if (after.free, after.leaving) != (free, 0):
@@ -191,7 +191,7 @@ def _quorums(run: Run, findings: Findings) -> int:
         if not total < 2 * fields["weight"] <= 2 * total:
             detail = f"{event.board} decided height {fields['height']} by a stake of {fields['weight']}"
             stakes_then = _staked(run, run.epoch_of(fields["height"]))
-            findings.wrong(f"{detail}; in force there are {total}", event, *stakes_then)
+            findings.wrong(f"{detail}; the stake in force is {total}", event, *stakes_then)
     return judged
 
 

@@ -16,7 +16,7 @@ from vote_checks import Promises, height_of
 from vote_cluster import GET, PUT, ask, proposer_of, same_state, vote_of
 
 # What the check says of each promise on the page, in their order, when it is broken.
-SAID = "in force there are; of stakes and purse; let the last stake go; the next epoch begins at; turns up to height"
+SAID = "stake in force is; in stakes and purse; last stake be unbonded; the next epoch begins at; turns up to height"
 
 EPOCH = 4
 VOTES = (schema.REQUEST, schema.PROPOSAL, schema.PREVOTE, schema.PRECOMMIT)

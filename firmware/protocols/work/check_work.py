@@ -106,13 +106,13 @@ def _adopt(board: str, chain: Chain, event: BoardEvent, deep: int, findings: Fin
         parent = chain.blocks.get(height - 1)
     if parent is not None:
         if parent.fields["id"] != fields["parent"]:
-            detail = f"{board} adopted a block at height {height} whose parent is not its block below"
+            detail = f"{board} adopted a block at height {height} whose parent is not the block below it"
             findings.wrong(detail, parent, event)
         elif fields["total"] != parent.fields["total"] + work_of(fields["target"]):
             findings.wrong(f"{board} adopted a block at height {height} with a wrong total", parent, event)
     there = chain.blocks.get(height)
     if there is not None and there.boot == event.boot and there.fields["id"] != fields["id"]:
-        detail = f"{board} put a block in the place of another at height {height}, and told of no reorganisation"
+        detail = f"{board} replaced the block at height {height} without reporting a reorganisation"
         findings.wrong(detail, there, event)
     if chain.given_up is not None and chain.given_up[1] == fields["id"]:
         _more_work(board, chain.given_up[0], fields["total"], event, findings)
@@ -121,7 +121,7 @@ def _adopt(board: str, chain: Chain, event: BoardEvent, deep: int, findings: Fin
     if final in chain.blocks:
         earlier = chain.final.get(final)
         if earlier is not None and earlier.fields["id"] != chain.blocks[final].fields["id"]:
-            findings.wrong(f"{board} has another final block at height {final}", earlier, event)
+            findings.wrong(f"{board} changed its final block at height {final}", earlier, event)
         chain.final[final] = chain.blocks[final]
 
 
@@ -154,7 +154,7 @@ def _mined(run: Run, findings: Findings) -> None:
             continue
         for name in ("height", "parent", "target"):
             if source.fields[name] != event.fields[name]:
-                findings.wrong(f"{event.board} adopted another {name} of a block than was mined", source, event)
+                findings.wrong(f"{event.board} adopted a block whose {name} differs from the mined one", source, event)
 
 
 def _common_prefix(chains: dict[str, list[Chain]], findings: Findings) -> None:

@@ -39,10 +39,10 @@ def measure(bench: Workbench) -> list[Figure]:
         closing(BenchLab(rig)) as lab,
     ):
         if missing := lab.missing_ports(boards):
-            raise RigError(f"no serial port of {', '.join(missing)}: is this machine too busy?")
+            raise RigError(f"no serial port for {', '.join(missing)}: is this machine too busy?")
         gateway = lab.gateways["east"]
         commands = [gateway.run(COMMAND).duration_ms for _ in range(COUNT)]
-        note = "uhubctl's stand-in on a gateway, by a connection that is open"
+        note = "a mock uhubctl on a gateway, over an open connection"
         command = Figure.of("power command by SSH", commands[1:], "ms", MOST_COMMAND_MS, note=note)
         return [command, _flashing(lab, boards), _spread(lab, boards[1:])]
 

@@ -32,7 +32,7 @@ def measure(bench: Workbench) -> list[Figure]:
         "page programs": sum(journal.programs for journal in journals),
         "erases": sum(journal.erases for journal in journals),
     }
-    note = f"mean of {len(journals)} boards in {CAMPAIGN}; what is erased ahead of need is in it"
+    note = f"mean of {len(journals)} boards in {CAMPAIGN}; includes blocks erased in advance"
     return [
         Figure.of(f"{what} for a durable write", counts[what] / writes, "", most, samples=writes, note=note)
         for what, most in MOST.items()

@@ -66,7 +66,7 @@ def _idle(rig: Rig, boards: int, target: float) -> Figure:
         began_s = time.process_time()
         ended_ns = int(simulate(the_plan, rig).history.manifest["ended_ns"])
         speeds.append(ended_ns / 1e9 / (time.process_time() - began_s))
-    note = "gossip each 200 ms, membership and vote loaded; boots, telemetry and checks are in it"
+    note = "gossip each 200 ms, membership and vote loaded; includes boots, telemetry and checks"
     return Figure.of(f"{boards} idle boards, times real time", speeds, "×", target, at_least=True, note=note)
 
 
@@ -84,7 +84,7 @@ def _search(rig: Rig) -> Figure:
 
 def _beside(folder: Path) -> Figure:
     if not (folder / "host" / "brownout").is_dir():
-        raise UsageError(f"{folder} is no checkout of this repository: it has no host/brownout")
+        raise UsageError(f"{folder} is not a checkout of this repository: it has no host/brownout")
     here = [Path(__file__).parents[2], Path(brownout_node.__file__).parents[1]]
     there = [folder.absolute() / floor for floor in ("firmware", "host", "testbed")]
     ours, theirs = zip(*((_searched(here), _searched(there)) for _ in range(TURNS)), strict=True)

@@ -141,7 +141,7 @@ def test_a_shared_bed_is_made_anew_after_it_failed() -> None:
 
 def test_another_checkout_searches_with_its_own_modules(root: Path, tmp_path: Path) -> None:
     """The copy cannot simulate: it is no second look at this very tree."""
-    with pytest.raises(UsageError, match="no checkout"):
+    with pytest.raises(UsageError, match="not a checkout"):
         simulator._beside(tmp_path)
     for floor in ("firmware", "host", "testbed"):
         shutil.copytree(root / floor, tmp_path / floor, ignore=shutil.ignore_patterns("*.pyc.*"))

@@ -182,7 +182,10 @@ def test_a_register_holds_what_was_assigned_last(value: str, verdict: Verdict) -
     world.read("recall", "mode", value)
     check = judged(mirror.check, world)
     assert check.verdict is verdict, check
-    assert verdict is Verdict.VALID or "register 'mode' is 'day' at the end; assigned last was 'night'" in check.detail
+    assert (
+        verdict is Verdict.VALID
+        or "register 'mode' is 'day' at the end; the last value assigned was 'night'" in check.detail
+    )
 
 
 def test_what_only_a_wiped_board_had_is_not_held_against_anybody() -> None:
@@ -324,7 +327,7 @@ def test_boards_with_different_final_blocks() -> None:
 
 @pytest.mark.parametrize(
     ("changed", "words"),
-    [({"parent": "f" * 16}, "parent is not its block"), ({"total": 5}, "wrong total")],
+    [({"parent": "f" * 16}, "parent is not the block"), ({"total": 5}, "wrong total")],
 )
 def test_a_chain_that_is_none(changed: dict[str, Any], words: str) -> None:
     world = chain()
@@ -335,14 +338,14 @@ def test_a_chain_that_is_none(changed: dict[str, Any], words: str) -> None:
 def test_a_block_that_is_replaced_without_a_word() -> None:
     world = chain()
     world.tell("b3", "adopted", **{**block(12, "b"), "parent": block(11)["id"]})
-    breach(work.check, world, "told of no reorganisation")
+    breach(work.check, world, "without reporting a reorganisation")
 
 
 def test_who_adopts_has_to_adopt_what_was_mined() -> None:
     world = chain()
     fields = block(6)
     world.tell("b1", "mined", height=6, id=fields["id"], parent=fields["parent"], target=TARGET + 1, elapsed_ms=1)
-    breach(work.check, world, "another target")
+    breach(work.check, world, "whose target differs")
 
 
 def posted(included: bool = True, value: str = "hello", again_at: int | None = None) -> World:
