@@ -65,7 +65,7 @@ def parse_time(text: str, unit: str = "s") -> float:
     """Converts a time such as 500ms to `unit` (ms, s, m or h), the default for bare numbers. ValueError if invalid."""
     match = _TIME.fullmatch(text.strip())
     if match is None or (match[2] or unit) not in UNITS_S:
-        raise ValueError(f"{shown(text)} is no time; allowed: {TIME}")
+        raise ValueError(f"{shown(text)} is not a time; allowed: {TIME}")
     # Fractions are exact: 1.005s is 1005 ms, and 500ms equals 0.5.
     return float(Fraction(match[1]) * UNITS_S[match[2] or unit] / UNITS_S[unit])
 
@@ -92,7 +92,7 @@ def read_document(path: Path) -> dict[str, Any]:
         reason = getattr(error, "strerror", None) or str(error)
         raise UsageError(f"{str(path)!r}: cannot be read: {reason}") from None
     if len(data) > LARGEST_DOCUMENT_BYTES:
-        raise UsageError(f"{path}: larger than {LARGEST_DOCUMENT_BYTES} bytes; this is no document of brownout")
+        raise UsageError(f"{path}: larger than {LARGEST_DOCUMENT_BYTES} bytes; too large for a Brownout document")
     return parse_document(data, str(path))
 
 
@@ -164,7 +164,9 @@ class Table:
         try:
             time = parse_time(value, unit)
         except ValueError:
-            raise self.error(name, f"{shown(value)} is no time", f"{allowed}, or a time such as 500ms or 90s") from None
+            raise self.error(
+                name, f"{shown(value)} is not a time", f"{allowed}, or a time such as 500ms or 90s"
+            ) from None
         return int(time) if time.is_integer() else time
 
     # Values.
@@ -258,7 +260,7 @@ class Table:
             if choices is not None and entry not in choices:
                 raise self.error(place, f"unknown {shown(entry)}{nearest(entry, choices)}", allowed)
             if entry in value[:at]:
-                raise self.error(place, f"{shown(entry)} comes twice", allowed)
+                raise self.error(place, f"{shown(entry)} appears twice", allowed)
         return tuple(value)
 
     def groups(self, name: str, default: Any = REQUIRED) -> Any:
@@ -276,7 +278,7 @@ class Table:
             group = self._texts(place, self._typed(place, entry, (list,), allowed), None, allowed)
             for member in group:
                 if member in seen:
-                    raise self.error(place, f"{shown(member)} comes twice", allowed)
+                    raise self.error(place, f"{shown(member)} appears twice", allowed)
                 seen.append(member)
             result.append(group)
         return tuple(result)
@@ -290,7 +292,7 @@ class Table:
 
     def tables(self, name: str) -> list[Table]:
         """Returns the tables of an array such as [[fault]], or an empty list if it is absent."""
-        allowed = f"an array of tables, each begun by [[{self.key(name)}]]"
+        allowed = f"an array of tables, each starting with [[{self.key(name)}]]"
         value = self._typed(name, self.values.get(name, []), (list,), allowed)
         for at, entry in enumerate(value):
             self._typed(f"{name}[{at}]", entry, (dict,), allowed)

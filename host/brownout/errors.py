@@ -54,7 +54,7 @@ class Unhealed(RigError):
         for what, why in left.items():
             whys.setdefault(str(why), []).append(what)
         said = "; ".join(f"{', '.join(names)} ({why})" for why, names in whys.items())
-        super().__init__(sentence or f"not healed: {said}. Mend that, then: {again}", definite=False)
+        super().__init__(sentence or f"not healed: {said}. Fix that, then run: {again}", definite=False)
 
 
 def both(error: RigError, left: RigError) -> str:
@@ -80,10 +80,10 @@ def each(actions: Iterable[Callable[[], Result]]) -> list[Result]:
     return results
 
 
-ROOM = "make room there, or give another folder"
+ROOM = "free some space there, or choose another folder"
 
 
-ELSEWHERE = "give a folder that may be written"
+ELSEWHERE = "choose a writable folder"
 
 
 ANSWERS = {
@@ -93,8 +93,8 @@ ANSWERS = {
     errno.EROFS: ELSEWHERE,
     errno.EACCES: ELSEWHERE,
     errno.EPERM: ELSEWHERE,
-    errno.ENAMETOOLONG: "give a shorter name",
-    errno.EISDIR: "a folder is in the place of a file; remove it",
+    errno.ENAMETOOLONG: "choose a shorter name",
+    errno.EISDIR: "a folder exists where a file is needed; remove it",
 }
 
 
@@ -112,10 +112,10 @@ def refusal(error: Exception, place: object) -> str | None:
 def place_for(path: Path) -> Path:
     """Raises UsageError if the file cannot be written, so that a command fails before minutes of work, not after."""
     if not path.parent.is_dir() or path.is_dir():
-        raise UsageError(f"--out {path}: not the path of a file in a folder that there is")
+        raise UsageError(f"--out {path}: must name a file in an existing folder")
     written = [path.parent, path] if path.is_file() else [path if path.exists() else path.parent]
     if not all(os.access(place, os.W_OK) for place in written):  # replacing a file also writes to its folder
-        raise UsageError(f"--out {path}: may not be written; {ELSEWHERE}")
+        raise UsageError(f"--out {path}: not writable; {ELSEWHERE}")
     return path
 
 

@@ -19,7 +19,7 @@ def firmware_directory() -> Path:
     for candidate in (_PACKAGE / "_firmware", _PACKAGE.parent.parent / "firmware"):
         if candidate.is_dir():
             return candidate
-    raise RigError("this installation of brownout lacks its firmware; install it again")
+    raise RigError("the firmware is missing from this installation of brownout; reinstall it")
 
 
 def firmware_package() -> Path:

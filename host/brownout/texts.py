@@ -37,7 +37,7 @@ def text_of(data: bytes, most_bytes: int) -> str:
         data = _unpacked(data, most_bytes)
     packed = next((name for begins, name in PACKED.items() if data.startswith(begins)), None)
     if packed is not None:
-        raise UsageError(f"packed by {packed}; unpack it first")
+        raise UsageError(f"compressed with {packed}; unpack it first")
     encoding = next((name for mark, name in MARKS if data.startswith(mark)), None)
     if encoding is None and data[:2].count(0) == 1 and max(data[:2]) >= 9:  # UTF-16 without its mark
         encoding = "utf-16-be" if data[0] == 0 else "utf-16-le"
@@ -53,7 +53,7 @@ def _unpacked(data: bytes, most_bytes: int) -> bytes:
         with gzip.GzipFile(fileobj=io.BytesIO(data)) as file:
             found = file.read(most_bytes + 1)
     except (OSError, EOFError, zlib.error) as error:
-        raise UsageError(f"a gzip file that is damaged, or copied in part: {error}") from None
+        raise UsageError(f"the gzip file is damaged or incomplete: {error}") from None
     if len(found) > most_bytes:
         raise UsageError(f"more than {most_bytes:,} bytes once unpacked, which is the limit")
     return found
@@ -61,7 +61,7 @@ def _unpacked(data: bytes, most_bytes: int) -> bytes:
 
 def _undecoded(data: bytes, encoding: str | None, error: UnicodeDecodeError) -> str:
     if encoding is not None:
-        return f"not a text in {encoding.upper()}, which it begins as: {error.reason}"
+        return f"begins like {encoding.upper()} text, but is not valid: {error.reason}"
     if NO_TEXT.search(data, 0, 100_000):
         return f"not a text file (byte {error.start} is not UTF-8)"
     begin = data.rfind(b"\n", 0, error.start) + 1

@@ -40,7 +40,7 @@ def test_a_gateway_that_stays_away_is_named_and_healing_finishes_what_the_run_co
     assert ended.code == 4, (ended.stdout, ended.stderr)
     left = ended.sentence.partition("not healed: ")[2]
     assert left.startswith("links") and "power of b2, b4 (gateway west" in left
-    assert f"Mend that, then: brownout heal {ended.folder}" in ended.sentence
+    assert f"Fix that, then run: brownout heal {ended.folder}" in ended.sentence
     assert cut_off(bench) == []  # east was reached all the same, and the lease has ended on west
     assert dark(bench) == ["b4", "b4"]
     assert "power switched on: b4" in brownout("heal", str(ended.folder)).stdout

@@ -140,7 +140,7 @@ def test_a_start_that_fails_leaves_the_board_on(plug: Plug, capsys: Any) -> None
     behind_relays(board := plug(arduino))
     Path("cut.toml").write_text(CUT.replace("^measured", "^never").replace("back_within_s = 3", "back_within_s = 0.5"))
     assert main(["run", "cut.toml", "--rig", "rig.toml"]) == 4
-    assert "b1 says" in " ".join(capsys.readouterr().err.split())
+    assert "b1 last printed" in " ".join(capsys.readouterr().err.split())
     assert board.relay.read_text() == "1\n"
 
 

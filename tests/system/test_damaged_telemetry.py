@@ -152,7 +152,7 @@ def test_a_run_that_is_terminated_ends_soon_and_leaves_the_rig_whole(
     run.process.send_signal(signal.SIGTERM)
     ended = run.end()
     took_s = reaped_s() - ended_s - spent_s
-    assert ended.returncode == 130 and "what was seen is kept in" in ended.stderr
+    assert ended.returncode == 130 and "the run so far is saved in" in ended.stderr
     assert took_s < TERMINATED_WITHIN_S
     assert run.verdict()["verdict"] == "unknown"
     assert all(board["on"] for board in lab.labctl("status")["state"]["boards"].values())

@@ -130,7 +130,7 @@ def test_a_disk_that_gets_full_ends_a_run_with_a_sentence(tmp_path: Path, monkey
         ended = run.end()
     folder, said = run.folder, ended.stderr
     assert ended.returncode == 4, said
-    assert f"the run cannot be kept: {folder}" in said and "make room there" in said
+    assert f"the run cannot be saved: {folder}" in said and "free some space there" in said
     assert not (folder / "verdict.json").exists()
 
 
@@ -170,7 +170,7 @@ def test_a_run_on_a_full_disk_is_judged_all_the_same(tmp_path: Path, run_folder:
         str(tmp_path / "run.csv"),
     ]
     done = subprocess.run(export, capture_output=True, text=True, timeout=60, check=False)
-    assert (done.returncode, "File too large; make room there" in done.stderr) == (2, True), done.stderr
+    assert (done.returncode, "File too large; free some space there" in done.stderr) == (2, True), done.stderr
     assert "Traceback" not in done.stderr
 
 

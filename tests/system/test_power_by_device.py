@@ -122,9 +122,9 @@ def test_what_a_killed_run_left_off_is_on_before_it_is_called_healed(desk: Desk)
     said = desk.says("heal", code=4)
     assert "not healed: power of b2 (b2 has no power: its switch says off" in said
     assert not json.loads((run / "manifest.json").read_text()).get("reason"), "it is still to be healed"
-    (command,) = re.findall(r"Mend that, then: brownout (.*)$", said)
+    (command,) = re.findall(r"Fix that, then run: brownout (.*)$", said)
     desk.mode.write_text("")
     said = desk.says(*shlex.split(command))
-    assert "power switched on: b2" in said and "now gone: f01" in said
+    assert "power switched on: b2" in said and "now healed: f01" in said
     assert desk.dark() == []
     assert "nothing to heal" in desk.says("heal")

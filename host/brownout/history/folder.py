@@ -106,7 +106,7 @@ def _first_free(base: Path, stem: str) -> Path:
         except FileExistsError:
             continue
         return path
-    raise UsageError(f"{base / stem}: there are a thousand runs of this name already; take another --out")
+    raise UsageError(f"{base / stem}: there are already a thousand runs with this name; choose another --out")
 
 
 class RunFolder:
@@ -133,7 +133,7 @@ class RunFolder:
             path = _first_free(base, stem)
             (path / "serial").mkdir()
         except OSError as error:
-            raise UsageError(f"{base}: no runs can be kept there ({error.strerror}); take another --out") from error
+            raise UsageError(f"{base}: runs cannot be saved there ({error.strerror}); choose another --out") from error
         return cls(path)
 
     # Documents.
@@ -231,7 +231,7 @@ def load(
     """
     manifest = read_document(folder, MANIFEST)
     if not manifest:
-        raise UsageError(f"{folder / MANIFEST}: says nothing of a run; copy it again")
+        raise UsageError(f"{folder / MANIFEST}: does not describe a run; copy it again")
     parts.check(folder, manifest)
     damage: list[str] = list(manifest.get("damage", ()))
     plan = read_document(folder, PLAN) if (folder / PLAN).exists() else {"faults": []}
@@ -264,10 +264,10 @@ def _crash(event: BoardEvent) -> dict[str, Any]:
 def _refuse_half(folder: Path, manifest: Mapping[str, Any], operations: Sequence[Operation]) -> None:
     """Raises UsageError if a finished run lacks its plan or operations, which would cause confident, wrong verdicts."""
     if not (folder / PLAN).exists():
-        raise UsageError(f"{folder}: its {PLAN} is missing, and the run had one; copy the whole folder")
+        raise UsageError(f"{folder}: its {PLAN} is missing, although the run wrote it; copy the whole folder")
     told = manifest.get("operations", len(operations))
     if told != len(operations):
-        raise UsageError(f"{folder / OPERATIONS}: {len(operations)} of {told} operations are in it; copy it again")
+        raise UsageError(f"{folder / OPERATIONS}: has {len(operations)} of {told} operations; copy it again")
 
 
 def read_faults(folder: Path, damage: list[str] | None = None) -> list[FaultRecord]:
@@ -436,7 +436,7 @@ def _check_table(path: Path) -> None:
         first = file.read(4)
         file.seek(max(0, path.stat().st_size - 4))
         if not first == file.read(4) == b"PAR1":
-            raise UsageError(f"{path}: damaged, or copied in part; copy it again")
+            raise UsageError(f"{path}: damaged or incomplete; copy it again")
 
 
 def connect_events(connection: Connection, folder: Path) -> None:

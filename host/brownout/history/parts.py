@@ -54,11 +54,11 @@ def check(folder: Path, manifest: Mapping[str, Any], names: Iterable[str] = RECO
         path = folder / name
         with reading(path):
             if name in told and not path.exists():
-                raise UsageError(f"{path}: is missing, and the run had it; copy the whole folder")
+                raise UsageError(f"{path}: is missing, although the run wrote it; copy the whole folder")
             if path.exists() and (name in told or name in RECORD) and checksum(path) != told.get(name):
                 raise UsageError(
-                    f"{path}: not what {MANIFEST} says that the run left: damaged, copied in part, or one of the two is"
-                    " of another run; copy the whole folder again"
+                    f"{path}: does not match its checksum in {MANIFEST}: it is damaged or incomplete, or one of the"
+                    " two is from another run; copy the whole folder again"
                 )
 
 
@@ -75,7 +75,7 @@ def reading(path: Path) -> Iterator[None]:
         if not isinstance(error, MALFORMED) and not type(error).__module__.endswith("duckdb"):
             raise
         why = f"it has no {error}" if isinstance(error, KeyError) else str(error).partition("\n")[0]
-        raise UsageError(f"{path}: not as a run writes it ({why}): damaged, or of something else") from None
+        raise UsageError(f"{path}: unexpected content ({why}): it is damaged, or not from a run") from None
 
 
 def read_document(folder: Path, name: str) -> dict[str, Any]:
@@ -96,19 +96,19 @@ def read_document(folder: Path, name: str) -> dict[str, Any]:
 def read_verdict(folder: Path) -> dict[str, Any]:
     """Reads verdict.json. Raises UsageError if it is malformed or belongs to another run."""
     path, document, manifest = folder / VERDICT, read_document(folder, VERDICT), read_document(folder, MANIFEST)
-    again = f"`brownout check {folder}` writes it anew"
+    again = f"`brownout check {folder}` writes it again"
     try:
         whole = all(isinstance(check["name"] + check["verdict"] + check["detail"], str) for check in document["checks"])
         whole = whole and isinstance(document["verdict"], str)
     except (LookupError, TypeError):
         whole = False
     if not whole:
-        raise UsageError(f"{path}: is no verdict; {again}")
+        raise UsageError(f"{path}: is not a verdict; {again}")
     for name in ("campaign", "seed", "rung", "trace_hash"):
         if name in document and manifest.get(name) not in (None, document[name]):
             raise UsageError(
-                f"{path}: its {name} is {document[name]}, and that of {MANIFEST} {manifest[name]}: one of them is"
-                f" of another run; {again}"
+                f"{path}: its {name} is {document[name]}, but {MANIFEST} has {manifest[name]}: one of them is"
+                f" from another run; {again}"
             )
     return document
 

@@ -29,7 +29,7 @@ def newest(base: Path = RUNS) -> Path:
     """Returns the run that began last. Raises UsageError if there is none."""
     found = folders(base)
     if not found:
-        raise UsageError(f"{base}: no run is there; name the folder of a run, or make one: brownout run demo --rig sim")
+        raise UsageError(f"{base}: no runs found; name the folder of a run, or make one: brownout run demo --rig sim")
     return found[0]
 
 

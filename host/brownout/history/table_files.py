@@ -88,7 +88,7 @@ def _literal(level: str, path: Path) -> str:
     if not re.search(r"[*?[]", level):
         return level
     if "\\" in level:  # in a pattern, DuckDB treats a backslash as a slash
-        raise UsageError(f"{path}: {level!r} has a backslash beside one of * ? [, which DuckDB cannot read; rename it")
+        raise UsageError(f"{path}: {level!r} has a backslash and one of * ? [, which DuckDB cannot read; rename it")
     return re.sub(r"[*?[]", r"[\g<0>]", level)
 
 

@@ -26,7 +26,7 @@ def _as_dict(value: Any) -> dict[Any, Any]:
     """Converts a Mapping for JSON, and rejects other types: a plain dict() would turn {"b1"} into {"b": "1"}."""
     if isinstance(value, Mapping):
         return dict(value)
-    raise TypeError(f"{value!r} is a {type(value).__name__}, which JSON does not have")
+    raise TypeError(f"{value!r} is a {type(value).__name__}, which JSON cannot represent")
 
 
 encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, default=_as_dict).encode

@@ -24,13 +24,13 @@ def check(plan: Plan, rig: Rig, *, trusted: bool) -> None:
 
         firmware_of(rig.place.image, plan.under_test.program)
         if plan.under_test.works[0] in BY_NETWORK:
-            raise UsageError("emulated chips have no network: `works` in [under_test] has to be a line of the console")
+            raise UsageError("emulated chips have no network: `works` in [under_test] must be a console line")
         return
     if rig.place.made and not isinstance(rig.place, VirtualSpec):
         raise UsageError("simulated boards cannot run the firmware of [under_test]; use --rig virtual")
     if plan.under_test.certificate and isinstance(rig.place, BenchSpec):
         raise UsageError(
-            "boards of a bench have its own broker: `certificate` and `key` in [under_test] are not for it"
+            "boards on a bench use the bench's own broker, so `certificate` and `key` in [under_test] do not apply"
         )
     kind_of(rig).check(plan, trusted=trusted)
 

@@ -132,7 +132,7 @@ def _choose(ask: Ask, question: str, every: list[Offer], shown: Sequence[Offer],
     while (answer := ask(question, choices, NONE if default is None else str(every.index(default) + 1))).isdigit():
         if answer in numbered:
             return numbered[answer]
-        question = f"{answer} is not among them."
+        question = f"{answer} is not one of the choices."
     return answer
 
 
@@ -157,7 +157,7 @@ def _signs(every: list[Offer], boards: Sequence[str], given: Given, ask: Ask) ->
         chosen |= dict.fromkeys([board for board in left if board in offer.every_s] or left, offer)
     if not chosen:
         raise RigError(
-            "no board repeated a line or a topic that shows it at work. Listen longer (--listen 120), name a line "
+            "no board repeated a line or a topic to show that it works. Listen longer (--listen 120), name a line "
             "(--works), or, if a console is not at 115200, run `brownout rig new` and add `baud_rate` to its board"
         )
     return chosen
@@ -196,7 +196,7 @@ def _with_storage(under_test: UnderTest, every: list[Offer], given: Given, ask: 
 
     starts = sorted((one for one in valued if one is not saved), key=lambda one: (*rank(one), bool(one.every_s)))
     likely = starts[0] if starts and not starts[0].every_s and not all(rank(starts[0])) else None
-    loaded = _choose(ask, "Which line says after a restart what was loaded?", every, starts, likely)
+    loaded = _choose(ask, "Which line says what was loaded after a restart?", every, starts, likely)
     if loaded == NONE:  # then nothing could be compared
         return under_test
     found = _value(loaded, ask, key)
@@ -232,7 +232,7 @@ def campaign_for(under_test: UnderTest, reach: Reach, *, night: bool = False) ->
         if "cut" not in kinds and {*reach.resettable} >= {*reach.boards}:
             kinds.insert(0, "reset")
         if not kinds:
-            raise UsageError("--night: nothing can cut these boards' power, reset all of them, or take their network")
+            raise UsageError("--night: nothing can cut these boards' power, reset all of them, or cut their network")
         return replace(campaign, name="night", nemesis=replace(campaign.nemesis, kinds=tuple(kinds)))
     times = min(MOST_STRETCHED, max(1.0, round(under_test.every_s / shipped.under_test.every_s, 1)))
     faults = [

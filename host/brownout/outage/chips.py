@@ -133,7 +133,7 @@ class ChipsAsTheyAre(Shows, InVirtualTime):
         self.lockstep.close()
 
     def connect(self, _topics: object, _handler: object) -> Any:
-        raise RigError("emulated chips have no network: ask them by their cable, without a topic")
+        raise RigError("emulated chips have no network: give `ask` no topic, so that it uses the console")
 
     def facts(self) -> dict[str, Any]:
         return {"image": {"name": self.image.path.name, "sha256": self.image.sha256}}

@@ -139,9 +139,9 @@ def _broker(rig: Rig, heard: Heard, say: Callable[[str], None]) -> Iterator[None
             try:
                 hosts = {host} if host == "0.0.0.0" else {host, LOOPBACK}
                 servers += [stack.enter_context(socket.create_server((one, port))) for one in hosts]
-                say(f"An MQTT broker is at {host}:{port}.")
+                say(f"An MQTT broker is listening at {host}:{port}.")
             except OSError as error:
-                say(f"No broker can be at {host}:{port} ({error.strerror}), so no topic is heard there.")
+                say(f"Cannot run a broker at {host}:{port} ({error.strerror}), so no topics are captured there.")
         if servers:
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="brownout-")))
             options = LabOptions(("b1",), local_gateway=True, real=True, foreign=True)

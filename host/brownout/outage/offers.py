@@ -137,7 +137,7 @@ def checked(expression: str, *groups: str) -> str:
         raise UsageError(f"{expression!r}: {error}; allowed: a regular expression of Python") from None
     if not {*groups} <= {*known}:
         raise UsageError(
-            f"{expression!r} does not say what is stored; allowed: an expression with (?P<key>...) and (?P<value>...)"
+            f"{expression!r} lacks a key or a value; allowed: an expression with (?P<key>...) and (?P<value>...)"
         )
     return expression
 

@@ -57,11 +57,11 @@ class Shows:
         if not working:
             own = [self.under_test.own(board).works or self.under_test.works for board in self.names]
             signs = ", ".join(dict.fromkeys(f"{kind} {text!r}" for kind, text in own))
-            said = "; ".join(f"{board} says {line!r}" for board, line in self.seen.last_lines().items())
+            said = "; ".join(f"{board} last printed {line!r}" for board, line in self.seen.last_lines().items())
             errors = "".join(f"{board}: {error}; " for board, error in self.seen.errors.items())
             raise RigError(
-                f"no board shows within {within_s:g} s that it works ({signs}); {errors}"
-                + (said or "their consoles say nothing")
+                f"no board showed a sign of work within {within_s:g} s ({signs}); {errors}"
+                + (said or "their consoles are silent")
             )
 
     @contextmanager

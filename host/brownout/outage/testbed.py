@@ -96,13 +96,13 @@ class AsTheyAre(Shows, WatchedRig):
         Each still has its port with its switch off. If it is silent, its adapter has its own power; if not, the switch
         does not work.
         """
-        self.progress("listening whether the boards are off", 0, 1)
+        self.progress("checking that the boards are off", 0, 1)
         time.sleep(FADES_NS / 1e9)
         since_ns = self.now_ns()
         while self.now_ns() < since_ns + self.under_test.every_s * 1e9:
             self._ask()
             time.sleep(LOOK_S)
-        self.progress("listening whether the boards are off", 1, 1)
+        self.progress("checking that the boards are off", 1, 1)
         return {board for board in boards if self.seen.shown_ns.get(board, 0) < since_ns}
 
     def _watch_switches(self) -> None:

@@ -59,9 +59,9 @@ def judge(operations: Sequence[Operation], level: str = EVENTUAL) -> Iterator[Pr
         by_then, before = bisect_right(begun.moments, read.finished_ns or 0), bisect_left(sure.moments, read.invoked_ns)
         least, most = begun.downs[by_then] + sure.ups[before], begun.ups[by_then] + sure.downs[before]
         if count is None:
-            wrong.append(Problem(f"{read.board} answered {read.result!r}, which is no number", (read,)))
+            wrong.append(Problem(f"{read.board} answered {read.result!r}, which is not a number", (read,)))
         elif not least <= count <= most:
-            told = f"{read.board} counts {count}; what was asked by then comes to {least} to {most}"
+            told = f"{read.board} counts {count}; the additions so far allow {least} to {most}"
             wrong.append(Problem(told, (read,)))
     yield from wrong
     yield from (late for late in _at_the_end(operations, adds) if all(late.evidence != one.evidence for one in wrong))

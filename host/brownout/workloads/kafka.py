@@ -135,7 +135,7 @@ def _fill(logs: Logs, operations: Sequence[Operation]) -> Problem | None:
     for item in sorted(answered(operations, "send", "poll"), key=ended_ns):
         if (told := _messages(item)) is None:
             wanted = "an offset" if item.operation == "send" else "a table of keys with [offset, message] pairs"
-            return Problem(f"{item.board} answered a {item.operation} with {item.result}; {wanted} is wanted", (item,))
+            return Problem(f"{item.board} answered a {item.operation} with {item.result}; expected {wanted}", (item,))
         for key, offset, message in ((key, *pair) for key, pairs in told.items() for pair in pairs):
             send = sends.get((key, message))
             if send is None or send.invoked_ns > ended_ns(item):
@@ -199,7 +199,7 @@ def _wrong_committed(item: Operation, offsets: dict[str, list[int]], commits: _C
     """A committed offset may be stale, but a consumer that begins there must not miss a message."""
     told = _parsed(item)
     if not isinstance(told, dict) or not all(offset is None or type(offset) is int for offset in told.values()):
-        yield Problem(f"{item.board} answered with {item.result}; a table of keys with offsets is wanted", (item,))
+        yield Problem(f"{item.board} answered with {item.result}; expected a table of keys with offsets", (item,))
         return
     for key, offset in told.items():
         highest = commits.highest(key, item)

@@ -47,7 +47,7 @@ def judge(operations: Sequence[Operation]) -> Iterator[Problem]:
     stands: dict[str, tuple[int, Operation]] = {}  # entry -> its offset, likewise
     for item in sorted(answered(operations, "append", "read"), key=lambda item: item.finished_ns or 0):
         if item.operation == "append" and not (item.result or "").isdecimal():
-            yield Problem(f"{item.board} answered an append with {item.result!r}, which is no offset", (item,))
+            yield Problem(f"{item.board} answered an append with {item.result!r}, which is not an offset", (item,))
             continue
         told = entries(item) if item.operation == "read" else {int(item.result or 0): str(item.value)}
         for offset, entry in told.items():
@@ -60,7 +60,7 @@ def judge(operations: Sequence[Operation]) -> Iterator[Problem]:
                 return
             first = stands.setdefault(entry, (offset, item))
             if first[0] != offset:
-                yield Problem(f"{entry!r} stands at {first[0]} and at {offset}", (first[1], item))
+                yield Problem(f"{entry!r} is at both {first[0]} and {offset}", (first[1], item))
                 return
     yield from _at_the_end(operations, appends)
 

@@ -19,7 +19,7 @@ def _differ(operations: Sequence[Operation]) -> Iterator[Problem]:
     given: dict[str, Operation] = {}
     for item in answered(operations, "next"):
         if item.result is None:
-            yield Problem(f"{item.board} gave nothing", (item,))
+            yield Problem(f"{item.board} returned nothing", (item,))
             continue
         first = given.setdefault(item.result, item)
         if first is not item:

@@ -72,7 +72,7 @@ class Judgement:
 
 def _refused(event: Event, wanted: str) -> FormatError:
     told = "missing" if event.value is UNTOLD else short(written(event.value))
-    return FormatError(f"line {event.line}: the value of this {event.action} is {told}; expected is {wanted}")
+    return FormatError(f"line {event.line}: the value of this {event.action} is {told}; expected {wanted}")
 
 
 def _values(entries: Sequence[Entry], function: str) -> Iterator[tuple[Operation, Event]]:

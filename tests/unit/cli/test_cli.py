@@ -96,7 +96,7 @@ def test_folders_that_are_no_runs_are_exit_2(tmp_path: Path, capsys: pytest.Capt
 @pytest.mark.parametrize("where", ["file", "file/below", "/proc/runs"])
 def test_runs_that_cannot_be_kept_are_exit_2(where: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "file").touch()
-    assert "no runs can be kept there" in fails(["run", "demo", "--rig", "sim", "--out", where], 2, capsys)
+    assert "runs cannot be saved there" in fails(["run", "demo", "--rig", "sim", "--out", where], 2, capsys)
 
 
 def test_a_rig_that_is_not_there_is_exit_4(capsys: pytest.CaptureFixture[str]) -> None:

@@ -55,8 +55,8 @@ def test_what_a_file_says_of_itself_is_enough_to_read_it(tmp_path: Path, how: st
         ),
         (CAMPAIGN.replace('"x"', "“x”").encode(), "line 2: “ ”: these are typographic quotes; write \" or '"),
         (CAMPAIGN.replace("name =", "name =\u00a0").encode(), "line 2: it has a no-break space"),
-        (bz2.compress(CAMPAIGN.encode()), "packed by bzip2; unpack it first"),
-        (gzip.compress(CAMPAIGN.encode(), mtime=0)[:-12], "gzip file that is damaged, or copied in part"),
+        (bz2.compress(CAMPAIGN.encode()), "compressed with bzip2; unpack it first"),
+        (gzip.compress(CAMPAIGN.encode(), mtime=0)[:-12], "gzip file is damaged or incomplete"),
         (b"```toml\n" + CAMPAIGN.encode(), r"line 1, column 1\): '```toml'"),
     ],
 )

@@ -239,7 +239,10 @@ def test_a_bundle_names_no_folder_of_this_machine(tmp_path: Path) -> None:
 
 def test_what_cannot_be_written_is_said(run: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     for words, said in (
-        (["export", str(run), "--as", "csv", "--out", str(tmp_path / "no" / "x")], "not the path of a file"),
+        (
+            ["export", str(run), "--as", "csv", "--out", str(tmp_path / "no" / "x")],
+            "must name a file in an existing folder",
+        ),
         (["export", str(run), "--as", "csv", "--check", "gossip"], "is for --as test alone"),
         (["export", str(tmp_path), "--as", "perfetto", "--out", str(tmp_path / "x")], "it has no manifest.json"),
         (["bundle", str(run), "--out", str(run / "x.tar.gz")], "inside the run itself"),

@@ -121,20 +121,20 @@ def test_a_run_that_was_copied_in_part_is_refused(tmp_path: Path) -> None:
     """Without the plan its own check is never asked, and without the history every command is one of nobody's."""
     folder = tickets.run_late(tmp_path)
     for name, damaged, message in (
-        ("plan.json", None, "plan.json: is missing, and the run had it"),
-        ("history.jsonl", None, "history.jsonl: is missing, and the run had it"),
-        ("history.jsonl", 0.5, "history.jsonl: not what manifest.json says"),
-        ("events.parquet", 0.5, "events.parquet: not what manifest.json says"),
+        ("plan.json", None, "plan.json: is missing, although the run wrote it"),
+        ("history.jsonl", None, "history.jsonl: is missing, although the run wrote it"),
+        ("history.jsonl", 0.5, "history.jsonl: does not match its checksum in manifest.json"),
+        ("events.parquet", 0.5, "events.parquet: does not match its checksum in manifest.json"),
     ):
         _refused(folder, name, damaged, message)
     manifest = json.loads((folder / "manifest.json").read_text())
     del manifest["files"]  # as former releases kept them
     (folder / "manifest.json").write_text(json.dumps(manifest))
     for name, damaged, message in (
-        ("plan.json", None, "its plan.json is missing, and the run had one"),
-        ("history.jsonl", None, r"history.jsonl: 0 of \d+ operations"),
-        ("history.jsonl", 0.5, r"history.jsonl: \d+ of \d+ operations"),
-        ("events.parquet", 0.5, "events.parquet: damaged, or copied in part"),
+        ("plan.json", None, "its plan.json is missing, although the run wrote it"),
+        ("history.jsonl", None, r"history.jsonl: has 0 of \d+ operations"),
+        ("history.jsonl", 0.5, r"history.jsonl: has \d+ of \d+ operations"),
+        ("events.parquet", 0.5, "events.parquet: damaged or incomplete"),
     ):
         _refused(folder, name, damaged, message)
     assert check_run(folder)["verdict"] == "invalid"

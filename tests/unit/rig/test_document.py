@@ -65,7 +65,7 @@ def test_any_bytes_are_a_document_or_a_usage_error(data: bytes) -> None:
         ("duraton_s = 1", "x.toml: duraton_s: unknown key (did you mean 'duration_s'?); allowed: duration_s, kind"),
         ("kind = 'a'", "x.toml: duration_s: is missing; allowed: a number of seconds from 0 to 60"),
         ("duration_s = -3", "x.toml: duration_s: -3; allowed: a number of seconds from 0 to 60"),
-        ("duration_s = 'soon'", "x.toml: duration_s: 'soon' is no time; allowed: a number of seconds from 0 to 60"),
+        ("duration_s = 'soon'", "x.toml: duration_s: 'soon' is not a time; allowed: a number of seconds from 0 to 60"),
         ("duration_s = '2m'", "x.toml: duration_s: 120; allowed: a number of seconds from 0 to 60"),
         ("duration_s = true", "x.toml: duration_s: True is a boolean; allowed: a number of seconds from 0 to 60"),
         ("duration_s = nan", "x.toml: duration_s: nan; allowed: a number of seconds from 0 to 60"),
@@ -86,9 +86,9 @@ def test_places_inside_tables_and_lists_are_named() -> None:
     document = table("[[fault]]\nselect = ['b1', 'b1']\n[[fault]]\nevery_s = [2, 1]\ngroups = [['a'], ['a']]")
     first, second = document.tables("fault")
     for call, words in (
-        (lambda: first.texts("select"), "fault[0].select[1]: 'b1' comes twice"),
+        (lambda: first.texts("select"), "fault[0].select[1]: 'b1' appears twice"),
         (lambda: second.interval("every_s", 0, 9), "fault[1].every_s: [2, 1] is the wrong way round"),
-        (lambda: second.groups("groups"), "fault[1].groups[1]: 'a' comes twice"),
+        (lambda: second.groups("groups"), "fault[1].groups[1]: 'a' appears twice"),
         (lambda: document.table("fault"), "fault: [{'select': ['b1', 'b1']}"),
     ):
         with pytest.raises(UsageError) as caught:
@@ -152,7 +152,7 @@ def test_any_text_is_a_time_or_a_value_error(text: str) -> None:
 
 @pytest.mark.parametrize("text", ["", "s", "-1s", "1e3", "nan", "1:30", "٣s", "1 year", "1.s", "5S"])
 def test_what_is_no_time_is_refused(text: str) -> None:
-    with pytest.raises(ValueError, match="is no time"):
+    with pytest.raises(ValueError, match="is not a time"):
         parse_time(text)
 
 

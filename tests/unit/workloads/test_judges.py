@@ -94,15 +94,15 @@ def test_a_lost_answer_may_have_happened_or_not(
         ("counter", counter, (3, 3, 3), "b1 counts 3 at the end; the additions that were acknowledged come to 8"),
         ("counter", counter, (9, 9, 9), "b1 counts 9 at the end"),
         ("counter", counter, (8, 10, 8), "b1 and b2 still answer differently at the end"),
-        ("counter", counter, (8, 13, 8), "b2 counts 13; what was asked by then comes to 0 to 10"),
-        ("counter", counter, (8, 8, "many"), "b3 answered 'many', which is no number"),
+        ("counter", counter, (8, 13, 8), "b2 counts 13; the additions so far allow 0 to 10"),
+        ("counter", counter, (8, 8, "many"), "b3 answered 'many', which is not a number"),
         ("set", elements, ("[0,2]", "[0]", "[0,2]"), "b2 does not hold 2 at the end"),
         ("set", elements, ("[0,2]", "[0,1,2]", "[0,2]"), "b1 and b2 still answer differently at the end"),
         ("set", elements, ("[0,2]", "[0,2,7]", "[0,2]"), "b2 holds 7, which nobody had added"),
         ("set", elements, ("[0,2]", "[0,2,2]", "[0,2]"), "b2 holds 2 2 times"),
         ("log", log, ('["x"]',) * 3, "b1 does not hold 'z' at the end, which was acknowledged at 1"),
         ("log", log, ('["x","z"]', '["x","y"]', '["x","z"]'), "offset 1 holds 'z' and 'y'"),
-        ("log", log, ('["x","z"]', '["x","z","x"]', '["x","z"]'), "'x' stands at 0 and at 2"),
+        ("log", log, ('["x","z"]', '["x","z","x"]', '["x","z"]'), "'x' is at both 0 and 2"),
         ("log", log, ('["x","z"]', '["x","z","v"]', '["x","z"]'), "b2 holds 'v' at 2, which nobody had appended"),
         ("log", log, ('["x","z"]', '["x","z","y"]', '["x","z"]'), "of different lengths at the end: b1 2, b2 3, b3 2"),
     ],
@@ -135,7 +135,7 @@ def test_a_number_below_zero_needs_something_that_was_taken_away() -> None:
     clients.read(-1, -1, -1)
     assert clients.judged().verdict is Verdict.VALID
     clients.do("read", result=-7)
-    assert clients.judged().detail.startswith("b1 counts -7; what was asked by then comes to -6 to 5")
+    assert clients.judged().detail.startswith("b1 counts -7; the additions so far allow -6 to 5")
 
 
 def test_who_had_no_time_to_hear_of_it_is_not_accused() -> None:

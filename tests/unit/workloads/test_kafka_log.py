@@ -68,9 +68,12 @@ def test_gaps_lag_and_unanswered_requests_are_sound(steps: list[Step]) -> None:
         ([ALL, poll(0, [5, 8]), COMMIT], "without message 7 at 2"),
         ([ALL, COMMIT, ("list_committed_offsets", ["0"], {"0": 6})], "nobody had committed 5"),
         ([poll(0, [2, 7])], "lost write: no poll returned message 8 of key 0 at offset 5, nor 1 more"),
-        ([("send", 10, "7")], "an offset is wanted"),
-        *(([("poll", {"0": 0}, told)], "pairs is wanted") for told in ([], {"0": 1}, {"0": [[1]]}, {"0": [["2", 7]]})),
-        ([ALL, ("list_committed_offsets", ["0"], {"0": "2"})], "offsets is wanted"),
+        ([("send", 10, "7")], "expected an offset"),
+        *(
+            ([("poll", {"0": 0}, told)], "expected a table of keys with [offset, message] pairs")
+            for told in ([], {"0": 1}, {"0": [[1]]}, {"0": [["2", 7]]})
+        ),
+        ([ALL, ("list_committed_offsets", ["0"], {"0": "2"})], "expected a table of keys with offsets"),
     ],
 )
 def test_each_anomaly_is_named(steps: list[Step], words: str) -> None:

@@ -71,7 +71,7 @@ def _watch_counters(life: ActiveFault, ids: set[str], until_ns: int) -> None:
     elif cuts_everything(kind) and any(count.passed for count in counts):
         life.record_proof(False, {"leaked": link_evidence(counts)})
     elif lifted := standing_rules - {count.rule for count in counts}:
-        life.record_proof(False, {ENDED_EARLY: f"somebody lifted {', '.join(sorted(lifted))} before its time"})
+        life.record_proof(False, {ENDED_EARLY: f"something else removed {', '.join(sorted(lifted))} early"})
 
 
 def cuts_everything(kind: str) -> bool:

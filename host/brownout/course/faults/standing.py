@@ -57,7 +57,7 @@ def _ended(look: Poll, began_ns: int, for_s: float, *, is_last: bool) -> dict[st
     try:
         back = look()
     except RigError as error:
-        return {"error": f"nobody could see whether it stood to its end: {error}"} if is_last else {}
+        return {"error": f"could not confirm that the fault lasted until its end: {error}"} if is_last else {}
     if back is None:
         return {}
     after_s = max(0.0, (back.since_ns - began_ns) / 1e9)
