@@ -374,8 +374,8 @@ def test_a_file_that_is_no_image_is_refused(tmp_path: Path, capsys: pytest.Captu
     for words, why in (
         (["app.py"], "needs its --image"),
         (["none.uf2"], "No such file"),
-        (["app.py", "b.py"], "name its --image"),
-        (["app.py", str(tmp_path)], "name its --image"),
+        (["app.py", "b.py"], "also needs --image"),
+        (["app.py", str(tmp_path)], "also needs --image"),
         (["app.py", "--cut", "x"], "needs its --image"),
     ):
         assert main(["power-cuts", str(tmp_path / words[0]), *words[1:]]) == 2

@@ -237,7 +237,7 @@ def test_a_board_that_is_set_aside_is_named_with_who_and_why(bench: TestBench, t
     assert "its hub lies" in refused.stderr
     rows = brownout("power", "state", "all", "--rig", str(other)).stdout.splitlines()
     assert [row.split()[:2] for row in rows] == [["b1", "on"], ["b2", "on"], ["b3", "on"]]
-    assert "used again" in brownout("rig", "take-back", "b4", "--rig", str(other)).stdout
+    assert "back in use" in brownout("rig", "take-back", "b4", "--rig", str(other)).stdout
 
 
 def test_what_runs_is_listed_with_its_gateway_and_its_time(lab: BenchLab) -> None:

@@ -73,7 +73,7 @@ def test_rig_new_lists_what_other_firmware_says_and_sends_it_nothing(plug: Plug,
     boards = [plug(arduino), plug(esp_idf, free_port())]
     assert main(["rig", "new", "--port", "ports"]) == 0
     said = "".join(capsys.readouterr())
-    assert "tty2: its own firmware, which says 'I (" in said and "brownout new outage" in said and "eras" not in said
+    assert "tty2: its own firmware, which prints 'I (" in said and "brownout new outage" in said and "eras" not in said
     assert [board.received() for board in boards] == [b"", b""]
     assert [board.model for board in load_rig("rig.toml").boards] == ["", ""]
     for command in (["run", "demo"], ["flash"]):

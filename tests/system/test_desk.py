@@ -126,24 +126,24 @@ def test_slow_boards_at_another_machine_take_part_and_get_the_time_that_they_tak
 
 
 def test_what_is_missing_is_said(ports: Path, tmp_path: Path) -> None:
-    assert "`brownout rig new` makes one" in brownout(tmp_path, "rig", "who", code=2).stderr
+    assert "create one with `brownout rig new`" in brownout(tmp_path, "rig", "who", code=2).stderr
     empty = tmp_path / "ports"
     empty.mkdir()
-    assert "no USB serial port is there" in brownout(tmp_path, "rig", "new", "--port", str(empty), code=4).stderr
+    assert "no USB serial port found" in brownout(tmp_path, "rig", "new", "--port", str(empty), code=4).stderr
     assert "no port /nowhere is there" in brownout(tmp_path, "rig", "new", "--port", "/nowhere", code=4).stderr
     assert "in an existing folder" in brownout(tmp_path, "rig", "new", "--out", "no/rig.toml", code=2).stderr
     alone = brownout(tmp_path, "rig", "new", "--port", str(ports / "b1")).stdout
     assert "need 3 boards: connect more" in alone and "brownout new outage" in alone and "demo" not in alone
-    assert "is there already" in brownout(tmp_path, "rig", "new", "--port", str(ports / "b1"), code=2).stderr
+    assert "already exists" in brownout(tmp_path, "rig", "new", "--port", str(ports / "b1"), code=2).stderr
     assert "nobody" in brownout(tmp_path, "rig", "who").stdout
-    assert "each run starts broker and links of its own" in brownout(tmp_path, "rig", "setup", code=2).stderr
-    assert "nothing has to be laid down" in brownout(tmp_path, "rig", "setup-gateway", code=2).stderr
+    assert "each run starts its own broker and links" in brownout(tmp_path, "rig", "setup", code=2).stderr
+    assert "there is nothing to install" in brownout(tmp_path, "rig", "setup-gateway", code=2).stderr
     assert "`brownout rig new` looks at the ports" in brownout(tmp_path, "rig", "discover", code=2).stderr
     for words in (("rig", "qualify"), ("power", "off", "b1", "--rig", "rig.toml")):
-        assert "nothing switches the boards' power" in brownout(tmp_path, *words, code=2).stderr
+        assert "the boards have no power switch" in brownout(tmp_path, *words, code=2).stderr
     assert "set aside" in brownout(tmp_path, "rig", "set-aside", "b1", "--why", "loose").stdout
     assert brownout(tmp_path, "power", "state", "all", "--rig", "rig.toml").stdout == ""
-    assert "used again" in brownout(tmp_path, "rig", "take-back", "b1").stdout
+    assert "back in use" in brownout(tmp_path, "rig", "take-back", "b1").stdout
     (tmp_path / "second.toml").write_text((tmp_path / "rig.toml").read_text())
     assert "rig.toml, second.toml" in brownout(tmp_path, "rig", "who", code=2).stderr
 

@@ -157,7 +157,7 @@ def test_a_run_on_a_full_disk_is_judged_all_the_same(tmp_path: Path, run_folder:
     done = subprocess.run(words, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0, done.stderr
     assert "VALID" in done.stdout
-    assert "its verdict.json stays as it was" in done.stderr
+    assert "its verdict.json was not updated" in done.stderr
     export = [
         "prlimit",
         "--fsize=0",

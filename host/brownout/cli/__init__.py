@@ -214,7 +214,7 @@ def _several_runs(message: str) -> str:
     more = words.partition("(")[2].rstrip(")").split() if found else []
     if not any((Path(word) / "manifest.json").exists() for word in more):
         return ""
-    return f"Several runs match, and this takes one. The newest of them: {max(more)}\n"
+    return f"Several runs match, but this command takes only one. The newest is: {max(more)}\n"
 
 
 def _interrupt(_number: int, _frame: FrameType | None) -> None:

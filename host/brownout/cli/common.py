@@ -56,7 +56,7 @@ FOLDER = click.Path(path_type=Path, exists=True, file_okay=False)
 force_option = click.option(
     "--force", is_flag=True, help="Continue even if a budget of the bench ([safety]) is exhausted."
 )
-UNSWITCHED = "nothing switches the boards' power: each takes an `outlet` of a [power.NAME] (docs/boards.md)"
+UNSWITCHED = "the boards have no power switch: each needs an `outlet` of a [power.NAME] (docs/boards.md)"
 RIG, PLAIN = "brownout rig", "brownout plain"  # keys of click's `Context.meta`
 
 
@@ -246,7 +246,7 @@ def rig_file_here() -> str:
         return found[0]
     if found:
         raise UsageError(f"--rig: this folder has {', '.join(found)}; choose one")
-    raise UsageError("--rig: no rig file is in this folder; `brownout rig new` makes one, or name another")
+    raise UsageError("--rig: this folder has no rig file; create one with `brownout rig new`, or name another")
 
 
 def at_work() -> str:

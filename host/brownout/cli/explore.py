@@ -140,7 +140,7 @@ def so_far(found: Found) -> str:
     novelty = found.novelty
     quiet_s = found.seconds - novelty.last_new_seconds
     told = f"{found.tried} seeds, {rate:.1f}/s; {novelty.states} states, none new for {quiet_s:.0f} s"
-    return f"{told}: not worth going on" if novelty.worth_it is False else told
+    return f"{told}: not worth continuing" if novelty.worth_it is False else told
 
 
 def show_found(found: Found, campaign: str, rig: str, image: Path | None = None) -> None:

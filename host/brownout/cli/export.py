@@ -46,7 +46,7 @@ def export(
     if form != "test":
         for option, value in (("--check", check), ("--firmware", firmware)):
             if value is not None:
-                raise UsageError(f"{option} {value}: is for --as test alone, and --as {form} was asked for")
+                raise UsageError(f"{option} {value}: applies only to --as test, not to --as {form}")
         return _written(run, MODULES[form], out)
     return _as_test(run, out, check, time_limit, firmware)
 

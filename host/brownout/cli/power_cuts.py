@@ -100,7 +100,7 @@ def power_cuts(
     elif len(files) == 1:
         program = any_image(files[0])
     else:
-        raise UsageError("several files are a program in MicroPython: name its --image too")
+        raise UsageError("several files make a MicroPython program, which also needs --image")
     program = replace(
         program,
         promised=_pattern("--promised", promised) or program.promised,

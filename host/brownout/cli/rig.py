@@ -189,7 +189,7 @@ def _bench(rig_name: str) -> tuple[Rig, BenchSpec]:
     loaded = _real(rig_name)
     if not isinstance(loaded.place, BenchSpec):
         raise UsageError(
-            f"{loaded.source} needs no such thing: each run starts broker and links of its own, with passwords. "
+            f"{loaded.source} needs no setup: each run starts its own broker and links, with passwords. "
             "A shared bench has both on a gateway, as set in [links]: docs/bench.md"
         )
     return loaded, loaded.place
@@ -240,7 +240,7 @@ def setup_gateway(rig_name: str, dry_run: bool, names: tuple[str, ...]) -> None:
 
     loaded = load_rig(rig_name)
     if not loaded.gateways:
-        raise UsageError(f"{loaded.source} has no [gateway]: nothing has to be laid down anywhere")
+        raise UsageError(f"{loaded.source} has no [gateway], so there is nothing to install")
     if unknown := set(names) - set(loaded.gateways):
         raise UsageError(f"no gateway {', '.join(sorted(unknown))}; {rig_name} has: {', '.join(loaded.gateways)}")
     done = []
@@ -358,7 +358,7 @@ def set_aside(board: str, why: str, rig_name: str) -> None:
 @bench_option()
 def take_back(board: str, rig_name: str) -> None:
     """Return BOARD to service after `set-aside`."""
-    say(f"{board} is used again" if _ledger(rig_name, board).take_back(board) else f"{board} was not set aside")
+    say(f"{board} is back in use" if _ledger(rig_name, board).take_back(board) else f"{board} was not set aside")
 
 
 def _ledger(rig_name: str, board: str) -> Ledger:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 WIFI_PASSWORD = "BROWNOUT_WIFI_PASSWORD"  # environment variable that replaces the password prompt
 KEYS = ("id_ed25519", "id_ecdsa", "id_rsa")
-NO_PORTS = "no USB serial port is there; is a board plugged in, by a cable that carries data, too?"
+NO_PORTS = "no USB serial port found; is a board plugged in, with a cable that carries data?"
 NO_BOARDS = "no port has a board that can be used"
 NOT_OURS = "MicroPython answered, but not on a board that Brownout knows"
 
@@ -62,7 +62,7 @@ def new(
     from ..replacing import write_bytes
 
     if path.exists() and not force:
-        raise UsageError(f"--out: {path} is there already; allowed: another name, or --force")
+        raise UsageError(f"--out: {path} already exists; allowed: another name, or --force")
     place_for(path)
     gateway = None if where is None else _ssh_gateway(where, key, known_hosts)
     how = ports.ask if ask or ssid is not None else ports.look
@@ -71,7 +71,7 @@ def new(
         if answer.model:
             say(f"{answer.port}: {answer.model}, MicroPython {answer.version.split('MicroPython ')[-1]}")
         elif answer.is_foreign:
-            say(f"{answer.port}: its own firmware, which says {repr(answer.says) if answer.says else 'nothing'}")
+            say(f"{answer.port}: its own firmware, which prints {repr(answer.says) if answer.says else 'nothing'}")
         else:
             say(answer.why, err=True)
     for sentence in waiting() if gateway is None else ():

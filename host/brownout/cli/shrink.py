@@ -113,10 +113,10 @@ def _keep_others(folder: Path, sources: dict[str, str]) -> None:
     for name, source in sources.items():
         there = folder / name
         if Path(name).name != name:
-            raise UsageError(f"the run names {name!r} as a file of its own, which does not lie in its folder")
+            raise UsageError(f"the run names {name!r} as one of its files, but that path is outside its folder")
         if there.exists() and (not there.is_file() or there.read_bytes() != source.encode()):
             raise UsageError(
-                f"{there}: not what the run had, and shrink writes the run's own beside the campaign; "
+                f"{there}: differs from the run's version, which shrink writes next to the campaign; "
                 f"give a folder without it: --out FOLDER/minimal.toml"
             )
 

@@ -125,7 +125,7 @@ def test(
     if (obstacle := Program(tuple(words), str(Path.cwd())).obstacle) is not None:
         raise UsageError(f"--bin: {obstacle}")
     if speaks == MAELSTROM and workload not in FORMS:
-        raise UsageError(f"--workload: {workload!r} is none of Maelstrom's that run here; allowed: {', '.join(FORMS)}")
+        raise UsageError(f"--workload: {workload!r} is not a supported Maelstrom workload; allowed: {', '.join(FORMS)}")
     name = Path(words[-1]).stem
     file = folder / f"{name}.toml"
     folder.mkdir(parents=True, exist_ok=True)
@@ -151,7 +151,7 @@ def test(
                 progress=lambda found: progress(f"test {name}", found.tried, last - first + 1, so_far(found)),
             )
     except UsageError as error:
-        raise UsageError(f"{error}\nif it is a node of Maelstrom's, say --speaks maelstrom") from None
+        raise UsageError(f"{error}\nif it is a Maelstrom node, add --speaks maelstrom") from None
     if as_json:
         print_document(to_document(found, str(file), "sim"))
         return EXIT_CODES[found.verdict]

@@ -170,7 +170,7 @@ def test_a_pattern_of_several_runs_is_told_from_a_wrong_word(
         (run / "manifest.json").touch()
     for command in ("replay", "shrink", "report"):
         assert main([command, *map(str, runs)]) == 2
-        assert f"takes one. The newest of them: {runs[2]}" in capsys.readouterr().err
+        assert f"takes only one. The newest is: {runs[2]}" in capsys.readouterr().err
         assert main([command, str(runs[0]), "more"]) == 2
         assert "newest" not in capsys.readouterr().err
 

@@ -243,7 +243,7 @@ def test_what_cannot_be_written_is_said(run: Path, tmp_path: Path, capsys: pytes
             ["export", str(run), "--as", "csv", "--out", str(tmp_path / "no" / "x")],
             "must name a file in an existing folder",
         ),
-        (["export", str(run), "--as", "csv", "--check", "gossip"], "is for --as test alone"),
+        (["export", str(run), "--as", "csv", "--check", "gossip"], "applies only to --as test"),
         (["export", str(tmp_path), "--as", "perfetto", "--out", str(tmp_path / "x")], "it has no manifest.json"),
         (["bundle", str(run), "--out", str(run / "x.tar.gz")], "inside the run itself"),
         (["bundle", str(tmp_path), "--out", str(tmp_path / "x")], "it has no manifest.json"),
@@ -260,4 +260,4 @@ def test_a_run_without_registers_has_no_history_of_them(
     assert "this run has no put, get, cas" in capsys.readouterr().err
     assert not out.exists()
     assert main(["check", str(folder), "--model", "cas-register"]) == 2
-    assert "a folder is judged without --model" in capsys.readouterr().err
+    assert "omit --model for a folder" in capsys.readouterr().err

@@ -106,5 +106,5 @@ def test_a_run_keeps_its_verdict_and_its_report(run: Path) -> None:
     before = {path.name: path.read_bytes() for path in run.iterdir() if path.is_file()}
     (checked, said), (reported, said_too) = on_a_full_disk(["check", str(run)], ["report", str(run)])
     assert (checked, reported) == (0, 2)
-    assert "File too large; its verdict.json stays as it was" in said and "File too large" in said_too
+    assert "File too large; its verdict.json was not updated" in said and "File too large" in said_too
     assert {path.name: path.read_bytes() for path in run.iterdir() if path.is_file()} == before

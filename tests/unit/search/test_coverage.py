@@ -123,7 +123,7 @@ def test_a_search_that_sees_nothing_new_says_so() -> None:
     assert found.novelty.last_new_seeds == 1
     assert found.novelty.worth_it is False
     assert found.novelty.told().startswith("It is not worth continuing")
-    assert so_far(found).endswith("not worth going on")
+    assert so_far(found).endswith("not worth continuing")
     document = json.loads(json.dumps(to_document(found, "commit", "sim")))
     assert document["coverage"]["worth_it"] is False
     assert document["coverage"]["seeds_since_new"] == LEAST_SEEDS - 1

@@ -309,14 +309,14 @@ def test_shrinking_does_not_undo_what_was_mended_beside(late: Path, capsys: pyte
     words = ["shrink", str(late), "--time-limit", "3s", "--out"]
     assert main([*words, str(protocol.with_name("minimal.toml"))]) == 2
     assert protocol.read_text() == "mended"
-    assert "not what the run had" in capsys.readouterr().err
+    assert "differs from the run's version" in capsys.readouterr().err
     elsewhere = late.parent / "minimal.toml"
     assert main([*words, str(elsewhere)]) == 1
     assert elsewhere.with_name("tickets_given.py").read_text() == tickets.TICKETS
 
 
 def test_a_run_whose_plan_was_edited_writes_nothing_outside_the_folder_that_was_named(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="does not lie in its folder"):
+    with pytest.raises(UsageError, match="is outside its folder"):
         _keep_others(tmp_path / "here", {"../elsewhere.py": "x = 1"})
 
 

@@ -132,7 +132,7 @@ def test_one_command_tests_a_node(tmp_path: Path, capsys: pytest.CaptureFixture[
     assert main([*command, "--workload", "unique-ids", "--faults", "none", "--time-limit", "1s"]) == 0
     assert "VALID (campaign maelstrom_node, seed 1)" in capsys.readouterr().out
     assert main([*command, "--workload", "log"]) == 2
-    assert "--workload: 'log' is none of Maelstrom's" in capsys.readouterr().err
+    assert "--workload: 'log' is not a supported Maelstrom workload" in capsys.readouterr().err
     assert main(["test", "--bin", "sh", "--faults", "kill"]) == 2
 
 
@@ -200,7 +200,7 @@ def test_a_node_that_is_taken_for_a_program_with_lines_says_how_to_test_it(
 ) -> None:
     command = ["test", "--bin", f"{sys.executable} {NODE} forgets", "--workload", "echo", "--out", str(tmp_path)]
     assert main([*command, "--seeds", "1-1", "--jobs", "1"]) == 2
-    assert "if it is a node of Maelstrom's, say --speaks maelstrom" in capsys.readouterr().err
+    assert "if it is a Maelstrom node, add --speaks maelstrom" in capsys.readouterr().err
 
 
 def test_a_node_finds_its_disk_again_after_a_cut(tmp_path: Path) -> None:

@@ -87,7 +87,7 @@ def checked(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Check:
         ("counter", "0 add :a", 2, "expected a whole number"),
         ("bank", "0 read [1 2]", 2, "expected a map"),
         ("counter --consistency strog", "0 add 1", 2, "did you mean 'strong'"),
-        ("counter --total 0", "0 add 1", 2, "--total: is not for the model counter, only for bank"),
+        ("counter --total 0", "0 add 1", 2, "--total: does not apply to the model counter, only to bank"),
     ],
 )
 def test_a_file_gets_its_verdict(checked: Check, model: str, text: str, code: int, said: str) -> None:
