@@ -154,7 +154,7 @@ def test_an_owner_gets_a_board_back(ports: Path, tmp_path: Path) -> None:
         prompt.exec("with open('main.py', 'w') as file: file.write('print(21.5)')")
     flashed = brownout(tmp_path, "flash", "--rig", "rig.toml")
     assert "b1: its own main.py is kept there as main.py.before" in flashed.stderr
-    assert "b1           main.py given back" in brownout(tmp_path, "flash", "--rig", "rig.toml", "--give-back").stdout
+    assert "b1           main.py restored" in brownout(tmp_path, "flash", "--rig", "rig.toml", "--give-back").stdout
     with BoardPrompt("b1", str(ports / "b1")) as prompt:
         assert prompt.exec("import os; print(os.listdir(), open('main.py').read())") == b"['main.py'] print(21.5)\n"
         prompt.exec("os.remove('main.py')")
