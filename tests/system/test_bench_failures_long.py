@@ -78,6 +78,6 @@ def test_a_port_that_comes_back_under_another_name_is_no_fault_of_the_board(benc
         lambda: mishap(bench, "east", "rename", "b1", ""),
     )
     assert ended.code == 4, (ended.stdout, ended.stderr)
-    assert "b1 has no power: its switch says on, and its serial port does not come" in ended.sentence
-    assert "brownout rig discover shows the names that stay" in ended.sentence
+    assert "b1 has no power: its switch says on, but its serial port does not appear" in ended.sentence
+    assert "brownout rig discover shows the stable names" in ended.sentence
     assert (dark(bench), cut_off(bench)) == ([], [])

@@ -59,9 +59,9 @@ def test_firmware_that_ends_before_the_run_begins_is_named_with_its_error_and_it
     assert "ended with ValueError: a part is missing (shell.mpy:" in crashes["detail"]
     assert crashes["evidence"][0]["trace"].startswith("Traceback (most recent call last):\n")
     assert telemetry["verdict"] == "unknown"
-    assert telemetry["detail"].startswith("the run never began: board b1 has power, but its firmware ended before it")
+    assert telemetry["detail"].startswith("the run never began: board b1 has power, but its firmware exited before it")
     said = [entry["said"] for entry in telemetry["evidence"]]
     assert said[0] == f"{result.folder / 'serial' / 'b1.log'} ends with:"
     assert "ValueError: a part is missing" in said
     assert any(line.startswith("this machine has a load of ") for line in said)
-    assert said[-1] == "the firmware has ended: mend what the log names, then run it again"
+    assert said[-1] == "the firmware has exited: fix the error in the log, then run it again"

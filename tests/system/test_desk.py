@@ -130,7 +130,7 @@ def test_what_is_missing_is_said(ports: Path, tmp_path: Path) -> None:
     empty = tmp_path / "ports"
     empty.mkdir()
     assert "no USB serial port found" in brownout(tmp_path, "rig", "new", "--port", str(empty), code=4).stderr
-    assert "no port /nowhere is there" in brownout(tmp_path, "rig", "new", "--port", "/nowhere", code=4).stderr
+    assert "port /nowhere does not exist" in brownout(tmp_path, "rig", "new", "--port", "/nowhere", code=4).stderr
     assert "in an existing folder" in brownout(tmp_path, "rig", "new", "--out", "no/rig.toml", code=2).stderr
     alone = brownout(tmp_path, "rig", "new", "--port", str(ports / "b1")).stdout
     assert "need 3 boards: connect more" in alone and "brownout new outage" in alone and "demo" not in alone

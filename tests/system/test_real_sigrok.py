@@ -57,6 +57,6 @@ def test_it_sets_a_voltage_and_switches_power(supply: SuppliedPower) -> None:
 def test_one_that_does_not_obey_is_switched_off(tmp_path: Path) -> None:
     with instrument("korad", tmp_path / "korad", adds=0.5) as port:
         power = korad(port)
-        with pytest.raises(RigError, match=r"gives 3\.80 V.*may get 3\.6 V\. It was switched off"):
+        with pytest.raises(RigError, match=r"gives 3\.80 V.*limit is 3\.6 V\. It was switched off"):
             power.on(["b1"])
         assert power.state(["b1"])["b1"].evidence["switch"] == "off"

@@ -68,7 +68,7 @@ def test_what_a_backup_has_comes_back_and_what_came_later_does_not(shell: Shell)
     one = shell.document("restore", "saved", "--boards", "b2")["boards"]["b2"]
     assert one["restored"] and one["verified"]
     assert one["votes_from_height"] > height
-    assert "no majority" in shell.run("restore", "saved", "--boards", "b1,b2", code=2).stderr
+    assert "not a majority" in shell.run("restore", "saved", "--boards", "b1,b2", code=2).stderr
 
     # Everything: what was written after the backup is in the way, then lost.
     assert ask(writer, "b1", schema.PUT, "later", "lost")[0] == schema.OK

@@ -47,7 +47,7 @@ def read(directory: Path) -> Incarnation:
         return Incarnation()
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise RigError(
-            f"{directory / FILE} cannot be read: {error!r}; `brownout lab up --erase` begins anew"
+            f"{directory / FILE} cannot be read: {error!r}; `brownout lab up --erase` starts afresh"
         ) from error
 
 

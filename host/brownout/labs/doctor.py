@@ -45,7 +45,7 @@ def find_micropython() -> str:
     beside = Path(sys.executable).with_name("micropython")
     found = str(beside) if beside.exists() else shutil.which("micropython")
     if found is None:
-        raise RigError(f"no `micropython` here; virtual boards are made of it: {to_install('virtual')}")
+        raise RigError(f"`micropython` was not found, and virtual boards need it: {to_install('virtual')}")
     return found
 
 
@@ -98,7 +98,7 @@ def port_at_gateway(rig: Rig, board: BoardSpec) -> str:
             opened.run([f"{rig.gateways[board.gateway].tools}/{SERIAL_TOOL}", "look", board.port])
         elif opened.run(["test", "-c", board.port], check=False).exit_code:
             raise RigError(
-                f"no serial port {board.port} on gateway {board.gateway}; has {board.name} power, is it plugged in?"
+                f"no serial port {board.port} on gateway {board.gateway}; is {board.name} powered and plugged in?"
             )
     return f"{board.port} on {board.gateway}"
 
@@ -118,7 +118,7 @@ def qualified(rig: Rig) -> str:
     if wrong:
         raise RigError("; ".join(f"{board} {why}" for board, why in wrong.items()))
     if not result_path(rig.source).exists():
-        raise RigError("nobody has looked whether its switches lie: brownout rig qualify")
+        raise RigError("its switches have not been verified: brownout rig qualify")
     return str(result_path(rig.source))
 
 
@@ -139,7 +139,7 @@ def supply(rig: Rig, spec: OutletsSpec) -> str:
         given = {name: outlets.measured(tool.run(outlets.measure(n)).stdout, n) for name, n in numbers.items()}
     said = ", ".join(f"{name} has {reading.volts:.2f} V" for name, reading in given.items())
     if any(min(reading.volts, abs(reading.volts - outlets.volts)) > NEAR_V for reading in given.values()):
-        raise RigError(f"{said}, and the rig file says {outlets.volts:g}: brownout heal gives that back")
+        raise RigError(f"{said}, but the rig file says {outlets.volts:g}: brownout heal restores that")
     return said or "it feeds no board"
 
 
@@ -158,7 +158,7 @@ def access_point(rig: Rig, spec: AccessPointSpec) -> str:
         tool = f"{rig.gateways[spec.gateway].tools}/{LEASE_TOOL}"
         said = opened.run([tool, "counts", f"air,{spec.device}"]).stdout
     if said.strip() != "{}":
-        raise RigError(f"{spec.device} on {spec.gateway} is off; brownout heal switches on what a run has left off")
+        raise RigError(f"{spec.device} on {spec.gateway} is off; if a run left it off, brownout heal switches it on")
     return f"{spec.device} on {spec.gateway} is on"
 
 

@@ -52,8 +52,8 @@ def _dark(power: Power, boards: Sequence[str]) -> dict[str, str]:
             found[board] = f"its switch says {word}"
         elif not state.on:
             found[board] = (
-                "its switch says on, and its serial port does not come; is it plugged in? If the port has a new name, "
-                "brownout rig discover shows the names that stay"
+                "its switch says on, but its serial port does not appear; is it plugged in? If the port has a new "
+                "name, brownout rig discover shows the stable names"
             )
     return found
 

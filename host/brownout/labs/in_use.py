@@ -87,7 +87,7 @@ def _take(lock: IO[str], directory: Path) -> None:
 def _refusal(directory: Path, holder: dict[str, Any]) -> str:
     what = "another command" if holder.get("by_hand") else "another run"
     name = f": {holder['who']}, process {holder['pid']}" if holder else ""
-    return f"{what} has the lab in {directory}{name}; wait for its end, or run on a lab of its own: --rig virtual"
+    return f"{what} has the lab in {directory}{name}; wait for it to end, or use a separate lab: --rig virtual"
 
 
 def _holder(lock: IO[str]) -> dict[str, Any]:

@@ -85,7 +85,7 @@ class LabKind:
 
 def only_in_runs(rig: Rig) -> UsageError:
     return UsageError(
-        f"{rig.source}: rig {rig.name!r} exists only while a campaign runs; start one that stays with "
+        f"{rig.source}: rig {rig.name!r} exists only while a campaign runs; start a persistent lab with "
         "`brownout lab up`, and use --rig lab"
     )
 

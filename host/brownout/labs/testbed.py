@@ -22,7 +22,7 @@ from .watched_rig import POWER_LOOK_S, WatchedRig
 CABLE_WITHIN_S = 10.0  # for a serial port to appear after power-on
 PORT_ADVICE = (
     "is the board plugged in, and is `port` right? /dev/ttyUSB0 may come back under another name: "
-    "brownout rig discover shows the names that stay"
+    "brownout rig discover shows the stable names"
 )
 
 

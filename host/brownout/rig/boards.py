@@ -150,9 +150,9 @@ def read_computers(document: Table, gateways: Mapping[str, GatewaySpec]) -> dict
                 raise table.error(key, "does not go with [board.ssh]", "neither port, gateway nor device")
         spec = replace(_ssh(name, ssh), gone_after_s=GONE_AFTER_S)
         if name in gateways:
-            raise table.error("name", f"{name!r} is a gateway's", "another name")
+            raise table.error("name", f"{name!r} is already the name of a gateway", "another name")
         if (spec.host, spec.port) in [(other.host, other.port) for other in computers.values()]:
-            raise ssh.error("host", f"{spec.host!r} is another board", "each computer once")
+            raise ssh.error("host", f"{spec.host!r} is already used by another board", "each computer once")
         computers[name] = spec
     return computers
 
@@ -182,7 +182,9 @@ def read_boards(
             device=device_name(table),
             access_point=table.choice("access_point", tuple(document.named_tables("access_point")), ""),
             station=_lower(table, "station", _STATION, 17, "the MAC address of its radio, such as 24:6f:28:00:00:01"),
-            unique_id=_lower(table, "id", _HEX, 64, "what machine.unique_id() says, in hex, such as e6614c311b7e6f35"),
+            unique_id=_lower(
+                table, "id", _HEX, 64, "the value of machine.unique_id() in hex, such as e6614c311b7e6f35"
+            ),
             tags=_tags(table),
             clock_mhz=clock_of(table, model),
             flight=table.boolean("flight", load_model(model).platform != SMALL),
@@ -192,7 +194,7 @@ def read_boards(
         if board.name in RESERVED_NAMES or board.name in [other.name for other in boards]:
             raise table.error("name", repr(board.name), f"each name once, and none of {', '.join(RESERVED_NAMES)}")
         if board.port.startswith("-"):
-            raise table.error("port", repr(board.port), "a path, which no tool takes for an option")
+            raise table.error("port", repr(board.port), "a path that cannot be mistaken for an option")
         if board.port.startswith(RFC2217) and not _SERVER.fullmatch(board.port):
             raise table.error("port", repr(board.port), "a server such as rfc2217://127.0.0.1:4000")
         if board.port.startswith(RFC2217) and gateways.get(board.gateway, _NO_GATEWAY).transport != "ssh":
@@ -204,11 +206,15 @@ def read_boards(
         if bool(board.access_point) != bool(board.station):
             raise table.error("station", "goes with an access point", "both access_point and station, or neither")
         if board.access_point and computer:
-            raise table.error("access_point", "our own session with a computer would go with it", "boards with a cable")
+            raise table.error(
+                "access_point", "would also cut the SSH connection to this computer", "boards with a cable"
+            )
         if board.station and board.station in [other.station for other in boards]:
-            raise table.error("station", f"{board.station!r} is another board's", "the address of this board's radio")
+            raise table.error(
+                "station", f"{board.station!r} belongs to another board", "the address of this board's radio"
+            )
         if board.unique_id and board.unique_id in [other.unique_id for other in boards]:
-            raise table.error("id", f"{board.unique_id!r} is another board's", "no id where boards share one")
+            raise table.error("id", f"{board.unique_id!r} belongs to another board", "no id where boards share one")
         shared = [other.name for other in boards if board.outlet and _feed(board, document) == _feed(other, document)]
         if shared:
             raise table.error("outlet", f"{board.outlet!r} feeds {shared[0]} too", "an outlet for this board alone")
@@ -259,7 +265,9 @@ def clock_of(table: Table, model: str) -> int:
     # The PLL multiplies the 12 MHz crystal up to between 750 and 1600 MHz, then divides twice, each time by 1 to 7.
     dividers = {one * two for one in range(1, 8) for two in range(1, 8)}
     if not any(750 <= mhz * divider <= 1600 and mhz * divider % 12 == 0 for divider in dividers):
-        raise table.error("clock_mhz", f"{mhz} MHz cannot be made of its crystal's 12", "125, 133, 150, 200 and others")
+        raise table.error(
+            "clock_mhz", f"{mhz} MHz cannot be derived from the 12 MHz crystal", "125, 133, 150, 200 and others"
+        )
     return mhz
 
 

@@ -18,7 +18,7 @@ from ..errors import RigError
 from ..replacing import write_text
 from .lock import alone, user_name
 
-TAKE_BACK = "name another board, or say brownout rig take-back"
+TAKE_BACK = "name another board, or run brownout rig take-back"
 MINUTE_S, HOUR_S, DAY_S = 60.0, 3600.0, 86_400.0
 BLOCK_BYTES = 4096  # the size of one flash erase
 CHIP_V, USB_V = 3.6, 5.25  # the maximum voltage of a 3.3 V chip, and of a USB port
@@ -135,8 +135,8 @@ class Ledger:
             erased = entry.get("erased", 0)
             if erased + count > endurance[board]:
                 raise RigError(
-                    f"{who}: the flash of {board} has had {erased} of the {endurance[board]} erases that its model "
-                    f"stands ({self.path}): brownout rig set-aside {board}, or --force"
+                    f"{who}: the flash of {board} has had {erased} of the {endurance[board]} erases that its model is "
+                    f"rated for ({self.path}): brownout rig set-aside {board}, or --force"
                 )
             most = self.safety.erases_per_day or max(1, endurance[board] // 365)
             budget = Budget("erases_per_day", "erases of flash", most, DAY_S, "day")
@@ -195,7 +195,7 @@ class Ledger:
             return {}
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             raise RigError(
-                f"{self.path} cannot be read ({error}): mend it, or remove it and with it what boards have borne"
+                f"{self.path} cannot be read ({error}): repair it, or remove it and lose the record of the boards' wear"
             ) from None
         return dict(entries)
 

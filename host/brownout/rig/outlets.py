@@ -27,7 +27,7 @@ LEAST_VOLTS, USUAL_VOLTS, MOST_VOLTS = 0.5, 3.3, 60.0
 OWN = "a file of your own beside the rig file, such as my_switch.py"
 NAMES = {  # the names that a driver module must define
     "OPTIONS": "a tuple with the names of its own keys in [power.NAME]",
-    "PROVES": "a text: what reading an outlet back says",
+    "PROVES": "a string that says what reading back an outlet proves",
     "DRIVER": "a class with the methods switch, query and read",
 }
 
@@ -66,7 +66,7 @@ def driver_of(table: Table) -> str:
     if path.suffix != ".py":
         raise table.error("driver", f"unknown driver {shown(name)}{nearest(name, DRIVERS)}", allowed)
     if not path.stem.isidentifier():
-        raise table.error("driver", shown(name), "a file of Python, its name of letters, digits and _")
+        raise table.error("driver", shown(name), "a Python file whose name has only letters, digits and _")
     return str(path)
 
 
@@ -90,7 +90,7 @@ def read_outlets(name: str, table: Table, gateways: Sequence[str], gateway: Any 
     allowed = options_of(driver)
     table.only("driver", "gateway", "device", *allowed)
     if table.text("device").startswith("-"):
-        raise table.error("device", repr(table.text("device")), "a name that no tool takes for an option")
+        raise table.error("device", repr(table.text("device")), "a name that cannot be mistaken for an option")
     return OutletsSpec(
         name=name,
         driver=driver,
@@ -115,7 +115,7 @@ def _own_module(path: str) -> ModuleType:
     try:
         source = Path(path).read_text(encoding="utf-8-sig")
     except (OSError, ValueError) as error:
-        raise UsageError(f"{path}: a power driver that cannot be read: {error}") from None
+        raise UsageError(f"{path}: cannot read the power driver: {error}") from None
     module = ModuleType(f"{drivers.__name__}.own {path}")
     module.__package__ = drivers.__name__
     sys.modules[module.__name__] = module  # dataclasses look up their module there
@@ -131,7 +131,7 @@ def _own_module(path: str) -> ModuleType:
     }
     wrong = [f"{name}, {NAMES[name]}" for name, is_right in right.items() if not is_right]
     if wrong:
-        raise UsageError(f"{path}: not a power driver; it has to name {'; '.join(wrong)}")
+        raise UsageError(f"{path}: not a power driver; it must define {'; '.join(wrong)}")
     return module
 
 
@@ -169,7 +169,7 @@ class _Own:
             isinstance(words, list) and words and all(isinstance(word, str) for word in words) for words in made
         ):
             what = 'a list of commands, each a list of words such as [["relay", "1", "on"]]'
-            raise RigError(f"{self._file}: {name} gave {shown(made)}; it has to give {what}")
+            raise RigError(f"{self._file}: {name} returned {shown(made)}; it must return {what}")
         return made
 
     def switch(self, numbers: Sequence[int], on: bool) -> list[list[str]]:
@@ -184,5 +184,5 @@ class _Own:
             number in states and isinstance(states[number], bool | None) for number in numbers
         ):
             what = "True or False for each outlet, such as {1: True}"
-            raise RigError(f"{self._file}: read gave {shown(states)}; it has to give {what}", definite=False)
+            raise RigError(f"{self._file}: read returned {shown(states)}; it must return {what}", definite=False)
         return states

@@ -15,9 +15,9 @@ from ..document import Table, shown
 
 LINE, TOPIC, PORT, HTTP = "line", "topic", "port", "http"
 SIGNS = {
-    LINE: "a regular expression that a line of its console fits",
+    LINE: "a regular expression that matches a line of its console",
     TOPIC: "an MQTT topic that it publishes to, such as plant/{board}/temperature",
-    PORT: "an address that takes connections, such as {address}:80",
+    PORT: "an address that accepts connections, such as {address}:80",
     HTTP: "an address that answers with a status below 400, such as http://{address}/health",
 }
 BY_NETWORK = (TOPIC, PORT, HTTP)
@@ -70,7 +70,7 @@ def read_pattern(table: Table, name: str, default: str, groups: Sequence[str] = 
     try:
         known = re.compile(text).groupindex
     except re.error as error:
-        raise table.error(name, f"{shown(text)}: {error}", "a regular expression of Python") from None
+        raise table.error(name, f"{shown(text)}: {error}", "a Python regular expression") from None
     if text and (missing := [group for group in groups if group not in known]):
         raise table.error(name, f"{shown(text)} lacks (?P<{missing[0]}>...)", f"groups named {', '.join(groups)}")
     return text

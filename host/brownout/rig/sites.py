@@ -133,7 +133,7 @@ def read_sites(table: Table) -> Sites:
     placed = [board for names in boards.values() for board in names]
     for board in placed:
         if placed.count(board) > 1:
-            raise table.error("boards", f"{board!r} is at two places", "each board once")
+            raise table.error("boards", f"{board!r} is listed twice", "each board once")
     return Sites(
         boards,
         _latencies(table, len(boards) - 1),

@@ -33,7 +33,9 @@ def matching(where: str, boards: Sequence[BoardSpec]) -> tuple[str, ...]:
     meant = {*JOINING, *"()", *WAYS, *known, *resources.shipped(resources.models_directory())}
     for piece in pieces:
         if piece not in meant:
-            raise UsageError(f"--where: no board is {shown(piece)}{nearest(piece, known)}; allowed: {', '.join(known)}")
+            raise UsageError(
+                f"--where: no board has the tag {shown(piece)}{nearest(piece, known)}; allowed: {', '.join(known)}"
+            )
     found = []
     for board in boards:
         tags = tags_of(board)

@@ -28,7 +28,7 @@ JIG_WORDS: dict[str, tuple[str, ...]] = {  # command -> the placeholders that it
 JIG = {"cut_mid_write": ("arm",), "wipe": ("wipe",), "restore": ("wipe",), "unplug": ("plug", "unplug")}
 SWITCH = "[power.NAME], such as a USB hub that uhubctl can switch, relays or a network plug"
 SUPPLIES = "[power.NAME] whose driver sets one, such as ppk2 or sigrok; docs/supply.md has the supplies"
-NOWHERE = "no real board can have it; --rig virtual has"
+NOWHERE = "it is not possible on real boards; use --rig virtual"
 
 
 def lacks(kind: str, boards: Sequence[BoardSpec], jig: Collection[str], outlets: Mapping[str, OutletsSpec]) -> str:
@@ -108,7 +108,7 @@ class Wired(Place):
         raise NotImplementedError
 
     def lacks(self, kind: str, boards: Sequence[BoardSpec]) -> str:
-        return lacks(kind, boards, self.jig, self.outlets) or f'[faults] has to say {kind} = "physical" or "injected"'
+        return lacks(kind, boards, self.jig, self.outlets) or f'[faults] must set {kind} = "physical" or "injected"'
 
 
 def _broker(table: Table) -> BrokerSpec:
@@ -138,7 +138,7 @@ def _refuse_volts(document: Table, safety: SafetySpec, outlets: Mapping[str, Out
     for name, spec in outlets.items():
         if spec.volts is not None and spec.volts > (most := safety.bound_v(spec.volts)):
             table = document.named_tables("power")[name]
-            more = "more where `most_volts` in [safety] says that the boards bear it"
+            more = "raise `most_volts` in [safety] if the boards tolerate more"
             raise table.error("volts", f"{spec.volts:g} V", f"up to {most:g}; {more}")
 
 

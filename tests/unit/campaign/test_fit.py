@@ -67,8 +67,8 @@ HUB = '[power.hub]\ndriver = "uhubctl"\ndevice = "1-1"\n'
             HUB + '[faults]\ncut_mid_write = "physical"\ncut = "physical"\n',
             "for cut_mid_write: \\[jig\\] needs `arm`; ",
         ),
-        ("bitrot", OUTLETS, HUB, "for bitrot: no real board can have it; --rig virtual has"),
-        ("blackout", OUTLETS, HUB + '[faults]\ncut = "physical"\n', "for blackout: \\[faults\\] has to say blackout ="),
+        ("bitrot", OUTLETS, HUB, "for bitrot: it is not possible on real boards; use --rig virtual"),
+        ("blackout", OUTLETS, HUB + '[faults]\ncut = "physical"\n', "for blackout: \\[faults\\] must set blackout ="),
     ],
 )
 def test_what_is_missing_is_named_as_the_rig_file_does(

@@ -70,7 +70,7 @@ def parsed(text: str) -> Any:
     ("text", "told"),
     [
         ('[sites]\nboards = { north = ["b1"] }', "1 sites"),
-        ('[sites]\nboards = { north = ["b1"], south = ["b1"] }', "two places"),
+        ('[sites]\nboards = { north = ["b1"], south = ["b1"] }', "listed twice"),
         ('[sites]\nboards = { north = ["b1"], serial = ["b2"] }', "route by cable"),
         ('[sites]\nboards = { north = ["b1"], south = ["b2"] }\nlatency_ms = [1, 2]', "a list of 1"),
         ('[sites]\nboards = { north = ["b1"], south = ["b2"] }\nlatency_ms = -1', "milliseconds"),

@@ -30,13 +30,13 @@ def test_answers_that_are_none_are_rig_errors() -> None:
     control = LabControl(gateway, "labctl")
     power, link, cable = VirtualPower(control), VirtualLink(control), VirtualCable(control)
     for answer, call, words in (
-        ("", lambda: power.state(BOARDS), "no JSON"),
+        ("", lambda: power.state(BOARDS), "not JSON"),
         ("{}", lambda: power.state(BOARDS), "said nothing about b1"),
         ("[]", lambda: power.off(BOARDS), "said nothing about b1"),
         ('{"b1": {"on": true}}', lambda: power.off(["b1"]), "b1 still says it is on"),
-        ("[]", lambda: link.apply([LinkRule("f1", "drop", ("b1",), ("b2",))]), "the rules f1 do not stand"),
-        ('[{"rule": "f1"}]', lambda: link.counts(), "something else than counts"),
-        ('{"b1": {"plugged": true}}', lambda: cable.unplug(["b1"]), "that of b1 did not move"),
+        ("[]", lambda: link.apply([LinkRule("f1", "drop", ("b1",), ("b2",))]), "the rules f1 are not in effect"),
+        ('[{"rule": "f1"}]', lambda: link.counts(), "did not answer with counts"),
+        ('{"b1": {"plugged": true}}', lambda: cable.unplug(["b1"]), "the cable of b1 did not move"),
     ):
         gateway.say = answer
         with pytest.raises(RigError, match=words) as caught:

@@ -97,7 +97,7 @@ def test_a_copy_of_a_shipped_driver_is_one_of_ones_own(tmp_path: Path) -> None:
         ('"relay"', None, ("power.own.driver", "unknown driver 'relay'", "usbrelay", "my_switch.py")),
         ('"my-relays.py"', "", ("power.own.driver", "letters, digits and _")),
         ('"relays.py"', None, ("relays.py", "No such file")),
-        ('"relays.py"', 'OPTIONS = "url"\n', ("not a power driver", "OPTIONS, a tuple", "PROVES, a text", "DRIVER")),
+        ('"relays.py"', 'OPTIONS = "url"\n', ("not a power driver", "OPTIONS, a tuple", "PROVES, a string", "DRIVER")),
         ('"relays.py"', "OPTIONS = (\n", ("relays.py:1",)),
         ('"relays.py"', "\nOPTIONS = 1 / 0\n", ("relays.py:2", "ZeroDivisionError")),
         ('"relays.py"', "raise SystemExit(0)\n", ("relays.py", "SystemExit")),

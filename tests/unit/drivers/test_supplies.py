@@ -117,7 +117,7 @@ def test_a_board_that_draws_in_bursts_is_measured_right(
 
 def test_nothing_is_set_above_the_bound(kit: SuppliedPower) -> None:
     kit.on(["b1"])
-    with pytest.raises(RigError, match=r"board b1: 3\.7 V would pass the 3\.6 V that it may get.*most_volts"):
+    with pytest.raises(RigError, match=r"board b1: 3\.7 V would exceed its limit of 3\.6 V.*most_volts"):
         kit.set(["b1"], 3.7)
     assert volts(kit) == 3.3
 
@@ -133,7 +133,9 @@ def test_the_rig_s_own_voltage_comes_back(kit: SuppliedPower) -> None:
 def test_a_supply_that_does_not_obey_is_switched_off(tmp_path: Path) -> None:
     with instrument("ppk2", tmp_path / "kit", adds=0.5) as port:
         power = supplied(port)
-        with pytest.raises(RigError, match=r"the supply of b1 \(kit\) gives 3\.80 V.*may get 3\.6 V\. It was switched"):
+        with pytest.raises(
+            RigError, match=r"the supply of b1 \(kit\) gives 3\.80 V.*limit is 3\.6 V\. It was switched"
+        ):
             power.on(["b1"])
         assert power.state(["b1"])["b1"].evidence["switch"] == "off"
 
@@ -227,7 +229,7 @@ outlet = "kit/1"
     [
         ("", "", ""),
         ("volts = 5.0", "", ""),
-        ("volts = 5.5", "", "power.kit.volts: 5.5 V; allowed: up to 5.25; more where `most_volts` in [safety]"),
+        ("volts = 5.5", "", "power.kit.volts: 5.5 V; allowed: up to 5.25; raise `most_volts` in [safety]"),
         ("volts = 5.5", "most_volts = 5.5", ""),
         ("", "most_volts = 3.0", "power.kit.volts: 3.3 V; allowed: up to 3"),
         ("volts = 0", "", "power.kit.volts"),

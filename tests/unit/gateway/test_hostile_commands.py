@@ -193,7 +193,7 @@ def test_links_are_set_and_cleared_by_the_ids_they_have(name: str) -> None:
     with a_shell() as shell:
         link = BenchLink(shell, str(shell.programs / "linkctl"), 10.0, ())
         rule = LinkRule(name, "drop", (name,), ("b2",))
-        with pytest.raises(RigError, match="do not stand"):
+        with pytest.raises(RigError, match="are not in effect"):
             link.apply([rule])
         link.clear([name])
         link.close()

@@ -72,7 +72,7 @@ def test_a_manifest_that_was_changed_is_refused(tmp_path: Path) -> None:
     document = json.loads(file.read_text())
     document["boards"]["b1"]["height"] = 10
     file.write_text(json.dumps(document))
-    with pytest.raises(UsageError, match="its sha256 is another one"):
+    with pytest.raises(UsageError, match="its checksum does not match;"):
         backup.read(tmp_path / "b")
     file.write_text("{")
     with pytest.raises(UsageError, match="damaged"):
@@ -94,7 +94,8 @@ def test_boards_that_have_diverged_are_not_saved() -> None:
 
 
 @pytest.mark.parametrize(
-    ("later", "told"), [({"b1": 7, "b2": 9}, "b2 below 9"), ({"b1": 7, "b3": None}, "did not tell within 4 s .*: b3;")]
+    ("later", "told"),
+    [({"b1": 7, "b2": 9}, "b2 below 9"), ({"b1": 7, "b3": None}, "did not report their height within 4 s: b3;")],
 )
 def test_what_boards_have_or_may_have_beyond_a_backup_is_in_its_way(later: dict[str, int | None], told: str) -> None:
     with pytest.raises(UsageError, match=f"{told}.*--discard-later"):

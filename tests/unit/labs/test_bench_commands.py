@@ -227,7 +227,7 @@ def test_a_reset_by_lines_that_lead_nowhere_is_refused_before_it_begins(tmp_path
         )
         path.write_text(text + '[faults]\nreset = "physical"\n')
         rig = read_rig(path)
-        with pytest.raises(UsageError, match="may meet b1.*RUN or EN") if refused else contextlib.nullcontext():
+        with pytest.raises(UsageError, match="may hit b1.*RUN or EN") if refused else contextlib.nullcontext():
             refuse_impossible(plan(reset, rig, 1), rig)
 
 

@@ -147,7 +147,7 @@ def test_a_line_that_is_not_whole_again_takes_no_other_fault() -> None:
         with bench.east.hanging():
             ends = pool.submit(bench.link.clear, ["first"])
             assert bench.east.asked.wait(WITHIN_S)
-            with pytest.raises(RigError, match="the rules second do not stand"):  # as this proxy says of all
+            with pytest.raises(RigError, match="the rules second are not in effect"):  # as this proxy says of all
                 bench.link.apply(loss[1:2])
         ends.result(WITHIN_S)
     assert bench.proxy.told("second") == 1

@@ -62,9 +62,9 @@ def test_an_image_is_asked_for_by_a_sentence_that_says_where_there_are_some(tmp_
     with pytest.raises(UsageError, match="is for an rp2350; the emulated chip is an RP2040"):
         emulated.image.read_image(other)
     other.write_bytes(to_uf2(bytes(512), 0x10100000, "rp2040"))
-    with pytest.raises(UsageError, match="leaves no 1408 KiB for files"):
+    with pytest.raises(UsageError, match="does not leave the 1408 KiB for files"):
         emulated.image.read_image(other)
-    with pytest.raises(UsageError, match="the boards of rig 'sim' are no emulated chips"):
+    with pytest.raises(UsageError, match="the boards of rig 'sim' are not emulated chips"):
         load_rig("sim").with_image(other)
 
 

@@ -52,7 +52,7 @@ def test_a_pi_is_its_own_gateway(tmp_path: Path) -> None:
         ('model = "raspberry-pi"', 'model = "esp32"', "board.*ssh: does not go with a esp32"),
         ('mqtt_port = 9002', 'gateway = "east"', "board.*gateway: does not go with"),
         ('mqtt_port = 9002', 'port = "/dev/x"', "board.*port: does not go with"),
-        ('name = "b2"', 'name = "east"', "'east' is a gateway's"),
+        ('name = "b2"', 'name = "east"', "'east' is already the name of a gateway"),
         ('host = "192.0.2.7"', "", "ssh.host: is missing"),
         (PI[PI.index("[board.ssh]") :], "", "ssh: is missing"),
     ],
@@ -77,7 +77,7 @@ def test_what_needs_wires_at_a_chip_is_refused_before_anything_happens(tmp_path:
     fault = 'kind = "cut_mid_write"\nselect = ["{}"]\nfor_s = 1.0'
     refuse_impossible(plan(campaign(tmp_path, fault.format("b1")), read, 1), read)
     refuse_impossible(plan(campaign(tmp_path, 'kind = "cut"\nselect = ["b4"]\nfor_s = 1.0'), read, 1), read)
-    with pytest.raises(UsageError, match="may meet b4, a raspberry-pi"):
+    with pytest.raises(UsageError, match="may hit b4, a raspberry-pi"):
         refuse_impossible(plan(campaign(tmp_path, fault.format("b4")), read, 1), read)
 
 

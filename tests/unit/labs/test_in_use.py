@@ -68,7 +68,7 @@ def test_who_does_not_say_who_it_is_counts_as_a_run(tmp_path: Path) -> None:
     """So do releases from before the lock had a text."""
     with (tmp_path / in_use.LOCK).open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        with pytest.raises(RigError, match="another run has the lab in .*; wait for its end"):
+        with pytest.raises(RigError, match="another run has the lab in .*; wait for it to end"):
             held(tmp_path, by_hand=True).__enter__()
 
 

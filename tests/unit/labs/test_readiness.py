@@ -26,8 +26,8 @@ def said_of(folder: Path, line: str) -> str:
 @pytest.mark.parametrize(
     ("status", "told"),
     [
-        (201, "no access point in reach has the name that [wifi] gives"),
-        (-2, "no access point in reach has the name that [wifi] gives"),
+        (201, "no access point in range has the name given in [wifi]"),
+        (-2, "no access point in range has the name given in [wifi]"),
         (202, "the access point refuses the `password` of [wifi]"),
         (-3, "the access point refuses the `password` of [wifi]"),
         (1001, ""),
@@ -41,5 +41,5 @@ def test_a_radio_s_number_is_put_into_words(tmp_path: Path, status: int, told: s
 
 def test_a_board_that_a_firewall_keeps_out_is_told_from_one_without_a_network(tmp_path: Path) -> None:
     sentence = said_of(tmp_path, "brownout: no broker: no connection")
-    assert "b1 is in its network and does not reach 192.0.2.1:9001" in sentence
+    assert "b1 is on its network but cannot reach 192.0.2.1:9001" in sentence
     assert "`host` of [broker]" in sentence

@@ -123,7 +123,7 @@ def test_what_other_languages_add_to_their_output_is_read(tmp_path: Path, writte
 
 
 def test_one_that_does_not_begin_ends_the_run_with_a_sentence(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="the program of b1 does not begin: `python3 bad.py` ended with exit code 3"):
+    with pytest.raises(UsageError, match="the program of b1 does not start: `python3 bad.py` ended with exit code 3"):
         crash_of(tmp_path, f"open({str(tmp_path / 'starts')!r}, 'a').write('.')\nraise SystemExit(3)")
     assert (tmp_path / "starts").read_text() == "."  # to start it again takes long, and leads to the same
 

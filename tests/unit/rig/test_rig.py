@@ -140,7 +140,11 @@ def test_unknown_rigs_and_models_say_what_ships() -> None:
             'model = "pico-w"\nclock_mhz = 250',
             "board[1].clock_mhz: 250; allowed: an integer from 48 to",
         ),
-        ('model = "esp32"', 'model = "pico-w"\nclock_mhz = 199', "board[1].clock_mhz: 199 MHz cannot be made of its"),
+        (
+            'model = "esp32"',
+            'model = "pico-w"\nclock_mhz = 199',
+            "board[1].clock_mhz: 199 MHz cannot be derived from the",
+        ),
         ('mesh = "serial"', 'mesh = "radio"', "board[1].mesh: unknown mesh 'radio'; allowed: mqtt, serial"),
         ('transport = "ssh"', 'transport = "local"', "gateway.east.host: unknown key"),
         ('key = "keys/lab"', "", "gateway.east.key: is missing"),

@@ -46,15 +46,15 @@ def test_an_expression_chooses_boards(where: str, names: str) -> None:
 @pytest.mark.parametrize(
     ("where", "message"),
     [
-        ("esp23", "no board is 'esp23' (did you mean 'esp32'?); allowed: esp32, old"),
+        ("esp23", "no board has the tag 'esp23' (did you mean 'esp32'?); allowed: esp32, old"),
         ("", "allowed: tags with and, or, not"),
         ("esp32 wifi", "allowed: tags with"),
         ("esp32 (wifi)", "allowed: tags with"),
         ("esp32 and", "allowed: tags with"),
         ("()", "allowed: tags with"),
         ("(" * 400 + "esp32" + ")" * 400, "allowed: tags with"),
-        ("__import__('os')", "no board is"),
-        ("True", "no board is 'True'"),
+        ("__import__('os')", "no board has the tag"),
+        ("True", "no board has the tag 'True'"),
     ],
 )
 def test_what_is_no_expression_is_refused(where: str, message: str) -> None:
@@ -101,9 +101,9 @@ def test_a_campaign_runs_on_chosen_boards_alone(tmp_path: Path) -> None:
 
 
 def test_where_is_for_rigs_that_have_boards(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="made for each run"):
+    with pytest.raises(UsageError, match="created for each run"):
         load_rig("sim").where("wifi")
-    with pytest.raises(UsageError, match="no board is esp32 and not esp32"):
+    with pytest.raises(UsageError, match="no board matches esp32 and not esp32"):
         desk(tmp_path).where("esp32 and not esp32")
 
 
@@ -129,8 +129,8 @@ COMMANDS = ("flash", "power off", "power state", "link isolate", "link cut", "li
 def test_commands_by_hand_take_the_same_words(command: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "rig.toml").write_text(TAGGED)
     for where, message in (
-        ("esp23", "--where: no board is 'esp23' (did you mean 'esp32'?)"),
-        ("esp32 and pico", "rig.toml: no board is esp32 and pico"),
+        ("esp23", "--where: no board has the tag 'esp23' (did you mean 'esp32'?)"),
+        ("esp32 and pico", "rig.toml: no board matches esp32 and pico"),
     ):
         assert main([*command.split(), "--rig", str(tmp_path / "rig.toml"), "--where", where]) == 2
         assert message in " ".join(capsys.readouterr().err.split())

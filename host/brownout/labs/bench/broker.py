@@ -22,7 +22,7 @@ class BenchBroker:
     def __init__(self, gateway: Gateway, unit: str) -> None:
         self._gateway = gateway
         if not is_unit_name(unit):
-            raise UsageError(f"broker: {unit!r} is no name of a systemd unit")
+            raise UsageError(f"broker: {unit!r} is not a valid name for a systemd unit")
         self._unit = unit
 
     def _kill(self, signal: str) -> None:

@@ -87,6 +87,6 @@ class JigStorage:
     def wipe(self, boards: Sequence[str]) -> None:
         lit = list(self._powered(boards))
         if lit:
-            raise RigError(f"{', '.join(lit)}: a journal is wiped only without power")
+            raise RigError(f"{', '.join(lit)}: a journal can only be wiped while the power is off")
         self._jig.run("wipe", boards)
         self._wiped(boards)

@@ -62,7 +62,7 @@ class Gateways:
 
     @commands.setter
     def commands(self, commands: list[CommandResult]) -> None:
-        raise UsageError("what ran belongs to one gateway")
+        raise UsageError("commands are recorded per gateway")
 
     def run(self, argv: Sequence[str], *, timeout_s: float = 10.0, check: bool = True) -> CommandResult:
         raise UsageError("a command belongs to one gateway")
@@ -118,7 +118,7 @@ class BenchLab(Lab):
             authority = Path(self.spec.broker.ca)
             self._ca = authority.with_suffix(".der").read_bytes()
             if is_young(authority):
-                raise ValueError(f"{authority} begins after the clocks of boards do")
+                raise ValueError(f"{authority} is not yet valid at the time that the boards' clocks start from")
         except (OSError, ValueError) as error:
             raise RigError(f"{self.rig.source}: the bench's secrets: {error}; try: brownout rig setup") from error
         missing = [name for name in ("host", *self._names()) if name not in self._passwords]

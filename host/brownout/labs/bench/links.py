@@ -381,6 +381,6 @@ class BenchLink:
 
 def _ended_early() -> str:
     return (
-        "the cut ended before its time: its gateway was restarted, or did not answer for so long that the lease ran "
-        "out; what was seen since says nothing, run it again (lease_s in [links] may be longer)"
+        "the cut ended early: its gateway was restarted, or did not answer for so long that the lease ran out; later "
+        "observations prove nothing, so run it again (consider a longer lease_s in [links])"
     )

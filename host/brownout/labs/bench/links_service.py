@@ -91,8 +91,8 @@ def folder_of(rig: Rig) -> str:
     folder = posixpath.dirname(posixpath.dirname(control))
     if not control.startswith("/") or control != f"{folder}/bin/linkctl" or folder in ("", "/"):
         raise UsageError(
-            f"{rig.source}: links.control: {control!r} cannot be laid down; allowed: FOLDER/bin/linkctl with an "
-            "absolute folder such as /home/brownout/links"
+            f"{rig.source}: links.control: cannot install at {control!r}; allowed: FOLDER/bin/linkctl with an absolute "
+            "folder such as /home/brownout/links"
         )
     return folder
 
@@ -113,5 +113,5 @@ def setup_links(gateway: Gateway, rig: Rig, *, dry_run: bool = False) -> list[st
     if not dry_run:
         state = json.loads(gateway.run([links.control, "link", "state"]).stdout)
         if set(state["connected"]) != set(ports):
-            raise RigError(f"gateway {gateway.name}: other links run in {folder} than this rig's; who else uses it?")
+            raise RigError(f"gateway {gateway.name}: the proxy in {folder} serves another rig; who else uses it?")
     return done

@@ -302,7 +302,7 @@ def refuse_unproven(plan: Plan, rig: Rig) -> None:
             if board in wrong:
                 raise RigError(
                     f"fault {fault.id} ({fault.kind}) may cut the power of {board}, whose outlet could not be proven "
-                    f"({wrong[board]}); feed it by another one and run `brownout rig qualify` again, or say "
+                    f"({wrong[board]}); use another outlet and run `brownout rig qualify` again, or pass "
                     "--trust-switches and get `unknown`"
                 )
 
@@ -337,5 +337,5 @@ def _found(rig_file: str) -> dict[str, Any]:
         return {}
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise RigError(
-            f"{result_path(rig_file)} cannot be read ({error}); brownout rig qualify writes it anew"
+            f"{result_path(rig_file)} cannot be read ({error}); brownout rig qualify writes it again"
         ) from None

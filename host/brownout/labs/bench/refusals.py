@@ -35,14 +35,14 @@ def refuse_impossible(plan: Plan, rig: Rig) -> None:
         drawn = set(fault.boards or [board.name for board in plan.boards])  # some are chosen during the run
         if fault.kind in ONLY_CHIPS and (met := drawn & set(rig.computers)):
             raise UsageError(
-                f"fault {fault.id} ({fault.kind}) may meet {', '.join(sorted(met))}, a {COMPUTER}: nothing is wired to "
-                "its flash, and without power nobody reaches its journal. Let the campaign select other boards, or set "
-                "it aside: brownout rig set-aside"
+                f"fault {fault.id} ({fault.kind}) may hit {', '.join(sorted(met))}, a {COMPUTER}: nothing is wired to "
+                "its flash, and its journal cannot be reached without power. Let the campaign select other boards, or "
+                "set it aside: brownout rig set-aside"
             )
         if fault.kind == "reset" and (met := drawn & unwired):
             raise UsageError(
-                f"fault {fault.id} (reset) may meet {', '.join(sorted(met))}, and `{SERIAL_TOOL} reset` does nothing "
-                f"there: {NO_RESET}, and name what pulls it in [jig] reset"
+                f"fault {fault.id} (reset) may hit {', '.join(sorted(met))}, and `{SERIAL_TOOL} reset` does nothing "
+                f"there: {NO_RESET}, and name the command that pulls it in [jig] reset"
             )
 
 
@@ -61,7 +61,8 @@ def refuse_volts(plan: Plan, rig: Rig) -> None:
             if wanted_v > (most_v := safety.bound_v(spec.volts or 0.0)):
                 raise UsageError(
                     f"fault {fault.id} ({fault.kind}) would set {wanted_v:g} V, and {board.name} may get {most_v:g} V "
-                    "at most: a lower voltage, or `most_volts` in [safety] of the rig file where the board bears it"
+                    "at most: use a lower voltage, or raise `most_volts` in [safety] of the rig file if the board "
+                    "tolerates it"
                 )
             for each_v in volts:
                 cast("Adjustable", open_outlets(spec)).set(1, each_v)

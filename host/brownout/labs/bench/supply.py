@@ -64,8 +64,8 @@ class SuppliedPower(BenchPower):
                 raise RigError(f"board {board}: its switch sets no voltage; docs/supply.md names supplies that do")
             if volts > most:
                 raise RigError(
-                    f"board {board}: {volts:g} V would pass the {most:g} V that it may get; where it bears more, say "
-                    "so by `most_volts` in [safety] of the rig file"
+                    f"board {board}: {volts:g} V would exceed its limit of {most:g} V; if it tolerates more, raise "
+                    "`most_volts` in [safety] of the rig file"
                 )
 
         def adjust(name: str, mine: list[Feed]) -> None:
@@ -120,10 +120,10 @@ class SuppliedPower(BenchPower):
             if self._read([feed.board])[feed.board] is False:
                 return reading  # an output that is off cannot reach the voltage
             if time.monotonic() > until_s:
-                raise self._off(feed, f"gives {reading.volts:.2f} V, and was told {volts:g} V: is its current limited?")
+                raise self._off(feed, f"gives {reading.volts:.2f} V instead of {volts:g} V: is its current limited?")
             reading = self._measure(feed)
         if reading.volts > most + NEAR_V:
-            raise self._off(feed, f"gives {reading.volts:.2f} V, and its board may get {most:g} V")
+            raise self._off(feed, f"gives {reading.volts:.2f} V, but its board's limit is {most:g} V")
         return reading
 
     def _off(self, feed: Feed, why: str) -> RigError:

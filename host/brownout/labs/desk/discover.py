@@ -105,5 +105,5 @@ def tables(found: list[Found]) -> str:
             cable = {"# address": "192.0.2.101", "gateway": board.gateway, "port": board.port}
             parts.append(table("[[board]]", rows | cable) + (BY_PATH if "/by-path/" in board.port else ""))
     for unknown in [board for board in found if not board.model]:
-        parts.append(f"# {unknown.gateway}: {re.sub(r'[^ -~]', '?', unknown.port)} is no board that we know\n")
+        parts.append(f"# {unknown.gateway}: {re.sub(r'[^ -~]', '?', unknown.port)} is not a known board\n")
     return "\n".join(parts)

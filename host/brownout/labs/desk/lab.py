@@ -66,8 +66,8 @@ def own_address() -> str:
             return str(probe.getsockname()[0])
         except OSError as error:
             raise RigError(
-                f"this machine is in no network that boards could reach ({error}); say which address is theirs: "
-                '[broker] host = "..." in the rig file, or take their Wi-Fi out of it'
+                f"this machine is not on a network that boards could reach ({error}); set the address that they should "
+                'use with [broker] host = "..." in the rig file, or remove their Wi-Fi from it'
             ) from error
 
 
@@ -165,7 +165,9 @@ class DeskLab(Lab):
             for host in {self._address, "127.0.0.1"}:
                 socket.create_server((host, board.mqtt_port)).close()
         except OSError as error:
-            told = f"the run's broker cannot be at {self._address}:{board.mqtt_port} ({os.strerror(error.errno or 0)})"
+            told = (
+                f"the run's broker cannot listen on {self._address}:{board.mqtt_port} ({os.strerror(error.errno or 0)})"
+            )
             kinds = [kind for kind, _text in setup.under_test.signs(board.name).values()]
             if TOPIC in kinds or setup.under_test.own(board.name).client_id:
                 raise RigError(
@@ -309,7 +311,7 @@ class NoPower:
 
     def cut_mid_write(self, board: str, *, operation: int, byte: int) -> None:
         raise RigError(
-            f"board {board}: nothing switches its power: it takes an `outlet` of a [power.NAME], and `arm` in [jig]"
+            f"board {board}: nothing switches its power: it needs an `outlet` of a [power.NAME], and `arm` in [jig]"
         )
 
 
@@ -350,7 +352,7 @@ def restart(board: str, port: str, baud_rate: int, switched: Power | None = None
         switched.on([board])
         return
     if not pull_pin(port, baud_rate):
-        sentence = f"board {board} gives no prompt, and its cable cannot reset it; pull it and plug it in again"
+        sentence = f"board {board} gives no prompt, and its cable cannot reset it; unplug it and plug it in again"
         raise RigError(sentence, definite=False) from silent
 
 

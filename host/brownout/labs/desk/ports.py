@@ -93,7 +93,7 @@ def ports(places: Sequence[str] = (), gateway: Gateway | None = None) -> list[st
     if gateway is None:
         gateway, places = LocalGateway(), [str(Path(place).absolute()) for place in places]
         if missing := [place for place in places if not Path(place).exists()]:
-            raise RigError(f"no port {', '.join(missing)} is there; is the board plugged in?")
+            raise RigError(f"port {', '.join(missing)} does not exist; is the board plugged in?")
     if not places:
         found = discover({gateway.name: gateway})
         return [port.port for port in found if port.model != COMPUTER]
@@ -145,7 +145,7 @@ def ask(port: str, *, boot_loader: bool = True) -> Answer:
     except (TransportError, OSError, ValueError) as error:
         return Answer(port, why=f"port {port}: {error or type(error).__name__}")
     model = "virtual" if said["platform"] == "virtual" else model_of_machine(said["machine"])
-    why = "" if model else f"port {port}: {said['machine']} is no board that Brownout knows"
+    why = "" if model else f"port {port}: {said['machine']} is not a board that Brownout knows"
     return Answer(port, model, bool(said["radio"]), str(said.get("id", "")), str(said["version"]), why)
 
 
@@ -208,7 +208,9 @@ def locate(
         if unique_id in found:
             places[board.name] = found[unique_id]
         elif ids.get(board.port):
-            raise RigError(f"board {board.name}: another board is at {board.port}, and it is at no port; plug it in")
+            raise RigError(
+                f"board {board.name}: another board is at {board.port}, and no other port has it; plug it in"
+            )
     return places
 
 

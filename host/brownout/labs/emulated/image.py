@@ -60,7 +60,7 @@ def new_chip(*arguments: Any) -> Any:
 def read_image(path: Path | None) -> ChipImage:
     """Reads a MicroPython UF2 for the Pico. A UsageError says where to get one."""
     if path is None:
-        raise UsageError(f"chips run the very image that is flashed: name one by --image FILE.uf2; {WHERE} has them")
+        raise UsageError(f"emulated chips need an image to run: name one with --image FILE.uf2; {WHERE} has them")
     try:
         uf2 = path.read_bytes()
     except OSError as error:
@@ -73,7 +73,8 @@ def read_image(path: Path | None) -> ChipImage:
     end = max(address - FLASH_AT + len(piece) for address, piece in pieces)
     if end > FLASH_BYTES - FILES_BYTES:
         raise UsageError(
-            f"--image: {path} takes {end >> 10} KiB and leaves no {FILES_BYTES >> 10} KiB for files, as stock images do"
+            f"--image: {path} takes {end >> 10} KiB and does not leave the {FILES_BYTES >> 10} KiB for files that "
+            "stock images leave"
         )
     return ChipImage(path, flash[:end])
 
@@ -105,7 +106,7 @@ def flash_of(path: Path) -> bytes:
     elif path.suffix == ".bin":
         pieces = [(FLASH_AT, data)]
     else:
-        raise UsageError(f"{path} is no UF2, ELF or .bin file; a program in MicroPython needs its --image too")
+        raise UsageError(f"{path} is not a UF2, ELF or .bin file; a MicroPython program needs its --image too")
     return _flash_with(pieces, path)
 
 

@@ -183,7 +183,7 @@ class VirtualClock:
                 error = self._failure.error
             self._failure = None
             if main.is_alive():
-                main.greenlet.throw(error or Deadlock("every task of the run waits for what cannot come"))
+                main.greenlet.throw(error or Deadlock("every task of the run waits for something that cannot happen"))
         if main.error is not None:
             raise main.error
 

@@ -75,7 +75,7 @@ class LabControl:
         except ValueError:
             raise RigError(
                 f"gateway {self.gateway.name}: {Path(self.labctl).name} {words[0]} answered {result.stdout[:100]!r}, "
-                "which is no JSON",
+                "which is not JSON",
                 definite=False,
             ) from None
 
@@ -153,7 +153,7 @@ class VirtualLink(_Switch):
         standing = {count.rule for count in self._counts(self._control.ask("link", "apply", text, *self._lease))}
         missing = [rule.id for rule in rules if rule.id not in standing]
         if missing:
-            raise RigError(f"link apply: the rules {', '.join(missing)} do not stand", definite=False)
+            raise RigError(f"link apply: the rules {', '.join(missing)} are not in effect", definite=False)
 
     def clear(self, ids: Sequence[str] | None = None) -> None:
         if ids is not None and not ids:
@@ -161,7 +161,7 @@ class VirtualLink(_Switch):
         standing = {count.rule for count in self._counts(self._control.ask("link", "clear", *(ids or ())))}
         left = standing & set(ids) if ids is not None else standing
         if left:
-            raise RigError(f"link clear: the rules {', '.join(sorted(left))} still stand", definite=False)
+            raise RigError(f"link clear: the rules {', '.join(sorted(left))} are still in effect", definite=False)
 
     def counts(self, ids: Collection[str] | None = None) -> list[LinkCount]:
         counts = self._counts(self._control.ask("link", "counts"))
@@ -179,7 +179,7 @@ class VirtualLink(_Switch):
         try:
             return [LinkCount(**entry) for entry in answer]
         except TypeError as error:
-            raise RigError(f"the links answered something else than counts: {error}", definite=False) from error
+            raise RigError(f"the links did not answer with counts: {error}", definite=False) from error
 
 
 class VirtualBroker(_Switch):
@@ -244,7 +244,7 @@ class VirtualCable(_Switch):
         states = self._control.ask_by_board(list(boards), "cable", action)
         wrong = [board for board in boards if states[board].get("plugged") is not plugged]
         if wrong:
-            raise RigError(f"cable {action}: that of {', '.join(wrong)} did not move", definite=False)
+            raise RigError(f"cable {action}: the cable of {', '.join(wrong)} did not move", definite=False)
 
     def state(self, boards: Sequence[str]) -> dict[str, bool]:
         states = self._control.ask_by_board(list(boards), "cable", "state")
