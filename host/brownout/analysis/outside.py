@@ -126,7 +126,10 @@ def returns(run: Run, board: str) -> Iterator[Return]:
             works_ns = _first(signs, spell.from_ns, until_ns)
             yield Return(board, frozenset(what), kinds, lost_ns, spell.from_ns, works_ns, until_ns)
             lost_ns, what = 0, set()
-    for bad in bad_networks(run, board):
+    degraded = bad_networks(run, board)
+    for bad in degraded:
+        if bad.until_ns and any(other.overlaps(bad.until_ns + 1, bad.until_ns + 1) for other in degraded):
+            continue  # another fault still degrades the network, so the time to recover starts when that one ends
         for spell in there:
             if bad.until_ns and spell.power and spell.network and spell.from_ns <= bad.until_ns < spell.until_ns:
                 works_ns, what = _first(signs, bad.until_ns, spell.until_ns), {BAD_NETWORK}

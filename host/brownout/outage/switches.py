@@ -118,7 +118,9 @@ class SeenLink:
         gone = [rule for rule in self._cut if ids is None or rule in ids]
         self.inner.clear(ids)
         for rule in gone:
-            self._seen.network(self._cut.pop(rule), there=True, why="isolated")
+            boards = self._cut.pop(rule)
+            still_cut = {board for others in list(self._cut.values()) for board in others}
+            self._seen.network([board for board in boards if board not in still_cut], there=True, why="isolated")
 
     def counts(self, ids: Collection[str] | None = None) -> list[LinkCount]:
         found: list[LinkCount] = self.inner.counts(ids)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -9,6 +10,8 @@ from brownout import Run
 from brownout.checkers import judge
 from brownout.consoles.lines import HalfLine
 from brownout.history.types import FaultRecord, FaultStage
+from brownout.on_gateway.links.rule import LinkRule
+from brownout.outage.switches import SeenLink
 from shown import Shown
 
 
@@ -330,6 +333,31 @@ def test_a_bad_network_explains_silence_and_its_end_does_not(back_s: float, verd
     check = next(check for check in document["checks"] if check["name"] == "comes back")
     assert check["verdict"] == verdict, check
     assert "no outage of the network was judged" in str(document["provisions"])
+
+
+@pytest.mark.parametrize("kind", ["isolate", "loss"])
+@pytest.mark.parametrize("first_ends_s", [6, 16])
+@pytest.mark.parametrize(("back_s", "verdict"), [(17, "valid"), (24, "invalid")])
+def test_time_to_recover_starts_when_the_last_of_overlapping_faults_ends(kind, first_ends_s, back_s, verdict) -> None:
+    shown = Shown(works=("topic", "plant/{board}/t"), alone=None)
+    rules = SimpleNamespace(apply=lambda _rules: None, clear=lambda _ids: None)
+    link = SeenLink(rules, shown.seen, shown.names, by_address=True)
+    spans = {"f01": (2, first_ends_s), "f02": (4, 22 - first_ends_s)}
+    for second in range(30):
+        if second < 2 or second >= back_s:
+            shown.at(second).seen.message("plant/b1/t", b"20")
+        shown.at(second)
+        for fault, (from_s, until_s) in spans.items():
+            stages = {from_s: (FaultStage.APPLIED, FaultStage.PROVEN), until_s: (FaultStage.HEALED,)}.get(second, ())
+            at_ns = second * 10**9
+            shown.faults += [FaultRecord(fault, kind, stage, at_ns, at_ns, ("b1",), "injected") for stage in stages]
+            if kind == "isolate" and second == from_s:
+                link.apply([LinkRule(fault, "drop", ("b1",), ("*",))])
+            elif kind == "isolate" and second == until_s:
+                link.clear([fault])
+    found, detail = verdicts(shown, 30)["comes back"]
+    assert found == verdict, detail
+    assert verdict == "valid" or f"the end of {kind} at 16.0 s" in detail
 
 
 def test_a_board_that_nobody_heard_is_accused_of_nothing() -> None:
