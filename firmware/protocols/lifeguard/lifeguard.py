@@ -69,6 +69,7 @@ class Lifeguard(Membership):
         least = self.node.config.suspicion_ms
         if not enough:
             return least
+        # Confirmations that a cluster of three or four boards can never provide count as given.
         share = _SHARE[min(len(confirmed), enough) + _CONFIRMATIONS - enough]
         return self._suspicion_most * least - (self._suspicion_most - 1) * least * share // 1000
 
