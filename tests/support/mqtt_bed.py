@@ -90,6 +90,7 @@ class Client:
         self._client.on_connect = lambda *_arguments: settled.set()
         self._client.on_disconnect = lambda *_arguments: settled.set()
         self._client.connect("127.0.0.1", port, keepalive=30)
+        self._client.socket().setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # or a message may wait 40 ms
         self._client.loop_start()
         if not settled.wait(WITHIN_S) or not self._client.is_connected():
             self._client.loop_stop()
