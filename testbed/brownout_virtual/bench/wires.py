@@ -61,7 +61,7 @@ async def unit(broker: Broker, words: Sequence[str], starts: list[float] | None 
 
 
 class Jig:
-    """boardjig reset|unplug|plug|plugged|wipe BOARD..., boardjig arm BOARD OPERATION BYTE, boardjig fired BOARD"""
+    """boardjig reset|unplug|plug|plugged|wipe|flash BOARD..., boardjig arm BOARD OPERATION BYTE"""
 
     def __init__(self, chips: Mapping[str, Chip]) -> None:
         self._chips = chips
