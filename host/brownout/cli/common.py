@@ -207,7 +207,7 @@ def chosen_boards(rig: Rig, boards: tuple[str, ...], where: str | None, everybod
         return names
     tagged = [board.name for board in rig.where(where).for_campaigns]
     if not (found := [name for name in names if name in tagged]):
-        raise UsageError(f"--where: none of {', '.join(names)} is {where}")
+        raise UsageError(f"--where: none of {', '.join(names)} matches {where}")
     return found
 
 

@@ -149,5 +149,5 @@ def test_names_and_tags_together_mean_who_is_both(tmp_path: Path) -> None:
     assert chosen_boards(rig, (), "esp32", everybody) == ["b1"]
     assert chosen_boards(rig, ("all",), "not esp32", everybody) == ["b2"]
     assert chosen_boards(rig, ("b2",), None, everybody) == ["b2"]
-    with pytest.raises(UsageError, match="none of b2 is esp32"):
+    with pytest.raises(UsageError, match="none of b2 matches esp32"):
         chosen_boards(rig, ("b2",), "esp32", everybody)
