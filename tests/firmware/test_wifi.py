@@ -135,6 +135,41 @@ def test_an_esp32_whose_system_has_no_memory_left_says_so(run_micropython):
     assert printed.splitlines() == ["joined", "12"]
 
 
+POLL_FAILS = """
+from brownout_node.shell import Shell
+
+class Silent(Shell):
+    link = None
+    def __init__(self):
+        self._port, self.node = port, self
+    def poll(self):
+        raise OSError(5)
+    def start(self, *_):
+        pass
+    emit = _step = _tell = start
+
+try:
+    Silent().run()
+except OSError as error:
+    print(error)
+"""
+
+
+@pytest.mark.parametrize(
+    ("free", "largest", "least", "error"),
+    [
+        (1400, 1400, 1400, "no memory for Wi-Fi: 1400 bytes left"),
+        (9000, 1400, 9000, "no memory for Wi-Fi: 9000 bytes left"),
+        (40000, 40000, 300, "no memory for Wi-Fi: 300 bytes left"),
+        (40000, 40000, 30000, "[Errno 5] EIO"),
+    ],
+    ids=["short", "fragmented", "freed since", "never short"],
+)
+def test_a_poll_that_fails_for_lack_of_memory_is_reported_as_that(run_micropython, free, largest, least, error):
+    regions = f"esp32.regions = [(79912, {free}, {largest}, {least})]"
+    assert run_micropython(ESP32 + regions + POLL_FAILS, standins=True).strip() == error
+
+
 @BOTH
 def test_an_open_network_is_joined_without_a_password(run_micropython, head):
     printed = run_micropython(

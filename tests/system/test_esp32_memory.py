@@ -38,6 +38,9 @@ for kib in (0, 60, 50, 50):
         print(error.errno)
 """
 DIVIDED = """
+def left():
+    return esp32.idf_heap_info(esp32.HEAP_DATA)[0][1]
+
 held = [bytearray(1024) for _ in range(100)]
 print(left())
 sockets = divide()

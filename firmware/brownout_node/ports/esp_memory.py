@@ -19,18 +19,9 @@ _MOST = const(5)
 _KEPT_SOCKETS = const(2)  # left available for the broker connection and for probing another broker
 
 
-def _sum(column):
-    return sum([region[column] for region in esp32.idf_heap_info(esp32.HEAP_DATA)])
-
-
-def left():
-    """The number of free bytes."""
-    return _sum(1)
-
-
 def least():
     """The lowest number of free bytes since boot."""
-    return _sum(3)
+    return sum([region[3] for region in esp32.idf_heap_info(esp32.HEAP_DATA)])
 
 
 def _largest():
@@ -40,6 +31,11 @@ def _largest():
 def is_short():
     """Whether no free block is large enough for a packet."""
     return _largest() < _PACKET
+
+
+def was_short():
+    """Whether memory is short now or has been since boot. A collection can free a heap area just after a failure."""
+    return is_short() or least() < _PACKET
 
 
 def divide():
