@@ -128,7 +128,7 @@ class Beside:
             self._end()
             if "usage" in told:
                 raise UsageError(told["usage"])
-            raise RigError(f"the live page {how}; run without it: --no-live")
+            raise RigError(f"the live page {how}; run again without --live")
         self.url = told["url"]
         return self
 

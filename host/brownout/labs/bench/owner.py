@@ -39,7 +39,7 @@ changed=
 put() {{
     mkdir -p "${{1%/*}}"
     cat > "$1.new"
-    if cmp -s "$1.new" "$1"; then rm "$1.new"; else mv "$1.new" "$1"; changed=yes; echo "laid down $1"; fi
+    if cmp -s "$1.new" "$1"; then rm "$1.new"; else mv "$1.new" "$1"; changed=yes; echo "installed $1"; fi
 }}
 """
 RIGHTS = """\
