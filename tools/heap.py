@@ -57,9 +57,9 @@ PLAYED_MS = 6000  # the heap has stopped growing by then
 STARTED_MS = 60
 PLENTY = 600 * KIB
 STEP = 2 * KIB  # the precision of the search for the smallest heap
-TABLES = 3 / 8 / 32  # overhead: MicroPython keeps three bits for each block of 32 bytes
+TABLES = 3 / 8 / 32  # the share of a heap that is overhead: three bits for each block of 32 bytes
 MOST_ROOM = 48 * KIB  # the most that a board needs beyond the heap that it retains
-LEAST_PACKETS = 0.98  # a board that sends a smaller share of its usual packets has run out of heap
+LEAST_PACKETS = 0.98  # of the packets sent with PLENTY of heap; a board that sends fewer has run out
 WITHIN_S = 300.0  # only a guard against hangs
 MODEL = "esp32"
 # Loaded by every board with Wi-Fi and a stock image.

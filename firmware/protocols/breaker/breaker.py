@@ -47,7 +47,7 @@ class Breaker:
         self.node = node
         self.guarded = node.protocol("vote")
         if self.guarded is None:
-            raise ConfigError("protocols: breaker; allowed: after vote or stake, which it guards")
+            raise ConfigError("protocols: breaker must be listed after vote or stake")
         self.operations = tuple(self.guarded.operations) + (_TRIP, _RESET)  # including those of stake
         self.options = node.config.options_of("breaker", OPTIONS)
         packed = stored.get(_JOURNAL)

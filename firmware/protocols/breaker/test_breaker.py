@@ -162,7 +162,7 @@ def test_a_voter_with_another_state_is_noticed_by_itself_and_by_the_others() -> 
 
 
 def test_it_needs_the_vote_before_it() -> None:
-    with pytest.raises(ConfigError, match="breaker; allowed: after vote"):
+    with pytest.raises(ConfigError, match="breaker must be listed after vote"):
         Cluster(protocols=["breaker", "vote"])
 
 

@@ -237,7 +237,7 @@ def test_an_operation_that_is_applied_before_one_that_was_finished(tale) -> None
     late = world.ask("bput", "k", "late")
     world.apply_all(late, 1)
     world.answer(late, "ok", None, 1)
-    breach(world, "is at height 2")
+    breach(world, "ended before it began is at height 2")
 
 
 def test_a_malicious_board_may_have_invented_what_its_client_asks_for_later() -> None:

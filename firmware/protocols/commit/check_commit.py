@@ -242,7 +242,7 @@ def _derived(run: Run, key: str, account: Account, transfers: dict[Request, Tran
         gap = after - before - (told is not None)
         change = account.balances[after][0] - account.balances[before][0] - (told.fields["change"] if told else 0)
         if not gap and change:
-            detail = f"the balance of {key!r} moved by {change:+d} more than change {after} accounts for"
+            detail = f"the balance of {key!r} moved by {change:+d}, which change {after} does not account for"
             findings.wrong(detail, account.balances[before][1], account.balances[after][1])
             return
         missing += gap

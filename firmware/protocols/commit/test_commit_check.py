@@ -186,7 +186,7 @@ def test_a_change_that_nobody_asked_for() -> None:
 def test_a_balance_that_does_not_follow() -> None:
     bank = story()
     bank.change(is_event("b3", "commit_applied", number=3), balance=140)
-    breach(bank, "'bob' moved by +20 more than change 2 accounts for")
+    breach(bank, "'bob' moved by +20, which change 2 does not account for")
 
 
 def test_a_version_that_is_made_twice_is_a_lost_change() -> None:

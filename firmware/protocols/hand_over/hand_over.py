@@ -6,16 +6,17 @@ from some height on and notifies the voters, who promise to skip its rounds. It 
 promised, its successor (the proposer of the next round) has decided everything below that height, and none of its
 clients is waiting. Meanwhile it refuses new operations on the log, but keeps voting.
 
-Skipping a round is always safe, just as after a time-out, so this cannot break the promises of vote.py and needs no
-durable state: a board that forgets its promise waits for the time-out or follows the others' votes. It must not give up
-so many turns that the remaining proposers are not a quorum.
+Skipping a round is always safe, just as after a time-out, so this cannot violate vote.py's safety guarantees and
+needs no durable state: a board that forgets its promise waits for the time-out or follows the others' votes. A
+hand-over is refused if the remaining proposers would not form a quorum.
 """
 
 from . import const, schema
 from .errors import ConfigError
 
 MESSAGES = (
-    # `board`, in `boot`, proposes nothing from from_height on; 0: it proposes again. number increases within a boot.
+    # `board` stops proposing at `from_height`; a from_height of 0 means that it has resumed. `boot` is its boot number,
+    # and `number` orders its announcements within that boot.
     (192, "pass", "board:u boot:u number:u from_height:u height:u"),  # height: the sender's next height
     (193, "promise", "boot:u number:u height:u"),
 )
@@ -25,8 +26,10 @@ EVENTS = (
     (194, "handed_over", "number:u from_height:u successor:u height:u weight:u"),  # height: the successor's next one
     (195, "resumed", "number:u handed_over:o"),  # proposes again: the hand-over timed out, or power was never cut
 )
-OPERATIONS = ((192, "hand_over", {"value": None, "weight": 0, "again": False}),)  # for operators
+# An operation for operators: clients issue it only if a campaign names it (weight), and never retry it (again).
+OPERATIONS = ((192, "hand_over", {"value": None, "weight": 0, "again": False}),)
 OPTIONS = "patience_ms:3000:10:600000 hold_ms:10000:10:600000"
+# Metadata for the host's tools; class Protocol in host/brownout/protocols/registry.py explains each key.
 ABOUT = {"told": "handed_over", "bounded": True, "refuses": True, "hasty": {"patience_ms": 300, "hold_ms": 1200}}
 
 _PASS = const(192)
@@ -46,7 +49,7 @@ class HandOver:
         self.node = node
         self.vote = vote = node.protocol("vote")
         if vote is None:
-            raise ConfigError("protocols: hand_over; allowed: after vote or stake, whose turns it hands over")
+            raise ConfigError("protocols: hand_over must be listed after vote or stake")
         options = node.config.options_of("hand_over", OPTIONS)
         self._patience_ms = options["patience_ms"]
         self._hold_ms = options["hold_ms"]
@@ -64,8 +67,8 @@ class HandOver:
         self._operator = None  # (client, request) of the waiting hand_over operation
         self._until_ms = 0  # when this board takes its turns back
         self._resend_ms = 0
-        self._home = False  # whether this boot has announced that it is back, while up to date
-        self._greeted = False
+        self._greeted = False  # whether this board has announced its return since it booted
+        self._greeted_again = False  # whether it has repeated that after catching up
 
     def digest(self):
         return b"\0" * 8  # there is no state to compare between boards
@@ -75,23 +78,25 @@ class HandOver:
     def skips(self, round):
         """Whether to skip this round of the current height. A board always skips the rounds that it gave up itself."""
         proposer = self.vote.proposer(round)
-        return self._has_passed(proposer) and (proposer == self.node.board or self._leaves_quorum(0))
+        return self._has_given_up_turns(proposer) and (proposer == self.node.board or self._quorum_remains(0))
 
-    def _has_passed(self, board):
+    def _has_given_up_turns(self, board):
         row = self.away.get(board)
         return row is not None and 0 < row[2] <= self.vote.register.next_height
 
-    def _leaves_quorum(self, more):
-        # Whether the remaining proposers form a quorum, even without the board `more`.
+    def _quorum_remains(self, excluding):
+        # Whether the remaining proposers form a quorum, even without the board `excluding` (0 for none).
         weight = 0
         for board, share in self.vote.voters:
-            if board != more and not (board in self.away and self.away[board][2]):
+            if board != excluding and not (board in self.away and self.away[board][2]):
                 weight += share
         return self.vote.quorum(weight)
 
     def _is_enough(self, weight):
-        # Whether enough weight has promised to rule out concurrent hand-overs that together leave no quorum. Each voter
-        # refuses at least one board of such a group, so the promises that the group misses add up to the total weight.
+        # Whether enough weight has promised to rule out concurrent hand-overs that together leave no quorum. Such a
+        # group has at most `boards` members, if none is superfluous. No voter promises to all of them, so the weight
+        # withheld from them sums to at least total_weight. If each lacks less than total_weight / boards, they cannot
+        # all complete.
         vote = self.vote
         left = vote.total_weight
         boards = 0
@@ -136,7 +141,7 @@ class HandOver:
         vote = self.vote
         if not self.from_height:
             self.successor = self._next_in_turn(node.board)
-            if not vote.voting or not self.successor or not self._leaves_quorum(node.board):
+            if not vote.voting or not self.successor or not self._quorum_remains(node.board):
                 node.reply(client, request, schema.REFUSED, None, 0)
                 return
             height = vote.register.next_height
@@ -218,7 +223,7 @@ class HandOver:
         known = self.away.get(board)
         if known is not None and known[2] and not from_height and height + 1 < self.vote.register.next_height:
             return  # it is back but too far behind to propose; it will announce itself again
-        if from_height and not self._leaves_quorum(board):
+        if from_height and not self._quorum_remains(board):
             return  # too many boards have already given up their turns
         if known is None or (boot, number) > known[:2]:
             self.away[board] = (boot, number, from_height)
@@ -263,8 +268,8 @@ class HandOver:
         # Cancels any hand-over by an earlier boot. This is announced at once, since the log may not have grown
         # meanwhile, and again once the board has caught up.
         known = self.vote.catchup.known
-        if not self._home and (not self._greeted or 0 < known <= self.vote.register.next_height):
-            self._home = self._greeted
+        if not self._greeted_again and (not self._greeted or 0 < known <= self.vote.register.next_height):
+            self._greeted_again = self._greeted
             self._greeted = True
             self._pass(schema.VOTERS)
 

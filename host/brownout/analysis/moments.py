@@ -56,13 +56,13 @@ class Moments:
     def _sent(self) -> Mapping[tuple[int, int], int]:
         return first_sent(self._history.operations)
 
-    def told(self, found: Any) -> Any:
+    def convert(self, found: Any) -> Any:
         """Returns a copy of a part of verdict.json, with all its recorded times converted."""
         if isinstance(found, list | tuple):
-            return [self.told(part) for part in found]
+            return [self.convert(part) for part in found]
         if not isinstance(found, Mapping):
             return found
-        entry = {key: self.told(value) for key, value in found.items()}
+        entry = {key: self.convert(value) for key, value in found.items()}
         for key in TIMES:
             if isinstance(entry.get(key), int | float):
                 entry[key] = self.since_s(entry[key] * 1e9)

@@ -40,23 +40,27 @@ FIRST = {
 }
 # The checks in protocols' own folders (check_NAME.py) come between these two tables, sorted by their PLACE.
 LAST = {"liveness": (), "majority": ("vote",), "recovery": ("vote",), "crashes": (), "faults": (), "telemetry": ()}
-# An outage test has these instead.
-OF_OUTAGES = (
+# Outage tests run these checks instead of all those above.
+OUTAGE_CHECKS = (
     *("crashes", "faults", "telemetry"),
     *("outage.comes_back", "outage.remembers", "outage.reconnects", "outage.works_alone", "outage.reset_reasons"),
 )
 
 
 def checks_of(protocols: Iterable[str], served: Iterable[str] = ()) -> list[Callable[[Run], Check]]:
-    """The checks for boards that have loaded these protocols, in verdict order. served: the clients' operations."""
+    """The checks for boards that have loaded these protocols, in the order in which verdict.json lists them.
+
+    served: the names of the operations that clients issued.
+    """
     names = tuple(protocols)
-    there = {*names, *(PROTOCOLS[name].acts_as for name in names if name in PROTOCOLS)}
-    there |= set(served).intersection(LOG_OPERATIONS)  # any other operation may share its name with a protocol
+    present = {*names, *(PROTOCOLS[name].acts_as for name in names if name in PROTOCOLS)}
+    # Only the log's operations count: another could have a protocol's name, and wrongly enable its checks.
+    present |= set(served).intersection(LOG_OPERATIONS)
     first, last = (
-        [_module(name) for name, needs in table.items() if not needs or there.intersection(needs)]
+        [_module(name) for name, needs in table.items() if not needs or present.intersection(needs)]
         for table in (FIRST, LAST)
     )
-    own = [import_module(f"..protocols.check_{name}", __name__) for name in sorted(there & _with_own_check())]
+    own = [import_module(f"..protocols.check_{name}", __name__) for name in sorted(present & _with_own_check())]
     return [module.check for module in (*first, *sorted(own, key=lambda module: module.PLACE), *last)]
 
 
@@ -73,13 +77,13 @@ def _with_own_check() -> set[str]:
 def _checks(history: History, run: Run) -> list[Check]:
     """Runs the checks of the boards' protocols, or those of an outage test."""
     if history.plan.get("under_test"):
-        return [found for name in OF_OUTAGES if (found := _module(name).check(run)) is not None]
-    blind = "crashes" not in history.manifest  # then "no board crashed" would be a guess
+        return [found for name in OUTAGE_CHECKS if (found := _module(name).check(run)) is not None]
+    blind = "crashes" not in history.manifest  # crashes were not monitored, so we cannot claim that there were none
     served = {operation.operation for operation in history.operations}
     return [check(run) for check in checks_of(run.protocols, served) if not (blind and check is crashes.check)]
 
 
-@without_collector()
+@without_collector()  # pauses Python's garbage collector, for speed
 def checked(history: History) -> list[Check]:
     """Runs every check. If the run never began, reports only that fact and any crashes."""
     run = Run(history)
@@ -124,15 +128,15 @@ def described(history: History, checks: list[Check]) -> dict[str, Any]:
     manifest = history.manifest
     moments = Moments(history)
     is_outage = bool(history.plan.get("under_test"))
-    found = moments.told([document_of(check, listed=is_outage) for check in checks])
+    found = moments.convert([document_of(check, listed=is_outage) for check in checks])
     document: dict[str, Any] = {
         "verdict": str(overall(checks)),
         "campaign": manifest.get("campaign"),
         "seed": manifest.get("seed"),
-        "rung": manifest.get("rung"),
+        "rung": manifest.get("rung"),  # the kind of rig: sim, chip, virtual or bench
         "checks": found,
         "first": first_broken(lambda: Run(history), found),
-        "metrics": moments.told(summarise(history)),
+        "metrics": moments.convert(summarise(history)),
         "coverage": coverage(history),
         CLOCK: CAMPAIGN,
     }
@@ -174,7 +178,7 @@ def verdict_of(folder: Path) -> dict[str, Any]:
     if not (folder / VERDICT).exists():
         return judge(load(folder))
     document = read_verdict(folder)
-    return document if CLOCK in document else {**Moments(load(folder)).told(document), CLOCK: CAMPAIGN}
+    return document if CLOCK in document else {**Moments(load(folder)).convert(document), CLOCK: CAMPAIGN}
 
 
 def check_run(folder: Path) -> dict[str, Any]:

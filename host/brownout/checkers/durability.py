@@ -218,7 +218,7 @@ def _unheard(
     elif len(unmatched) > holes:
         item = unmatched[-1]
         detail = f"{board} acknowledged a {item.operation} of {item.key!r}, and no board ever had it:"
-        detail += f" {len(unmatched)} such writes, {holes} gaps in its update numbers"
+        detail += f" {len(unmatched)} such writes, {holes} of its update numbers never reported"
         findings.wrong(detail, item, last.start)
 
 

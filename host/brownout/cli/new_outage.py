@@ -187,7 +187,7 @@ def _rig_at(places: Sequence[str], broker: str | None) -> Rig:
         raise RigError(NO_PORTS)
     count = sum(ports.is_micropython(one, b"") for one in there)
     told = f"{len(there)} port{'' if len(there) == 1 else 's'}" + (f", {count} of them MicroPython" if count else "")
-    say(f"{told}; nothing is written to them.", err=True)
+    say(f"{told}; nothing is written to any port.", err=True)
     rig = _parsed(ports.rig_file([*map(ports.Answer, there)], None))
     for board in rig.boards:
         say(f"  {board.name}  {board.port}", err=True)

@@ -99,5 +99,5 @@ def so_far(folder: Path, now_ns: int) -> list[dict[str, Any]]:
     ended_ns = max([now_ns - LATE_NS, *(event.received_ns for event in history.events)])
     manifest = {"ended_ns": ended_ns, **history.manifest, "finished": True}
     history = replace(history, manifest=manifest, plan={**history.plan, "checker": None})
-    told: list[dict[str, Any]] = Moments(history).told([document_of(one, listed=True) for one in checked(history)])
+    told: list[dict[str, Any]] = Moments(history).convert([document_of(one, listed=True) for one in checked(history)])
     return told
