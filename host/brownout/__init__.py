@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from .checkers.analysis.boots import Boot as Boot
     from .checkers.analysis.boots import Outage as Outage
     from .checkers.analysis.run import Run as Run
+    from .checkers.analysis.tables import open_tables as open_tables
     from .checkers.evidence import Findings as Findings
     from .checkers.evidence import fault as fault
     from .checkers.evidence import operation as operation
@@ -61,6 +62,7 @@ MODULE_BY_NAME = {
     for module, names in {
         "checkers.analysis.boots": "Boot Outage",
         "checkers.analysis.run": "Run",
+        "checkers.analysis.tables": "open_tables",
         "config.campaign.file": "Campaign load_campaign read_campaign",
         "config.campaign.planner": "Plan plan",
         "checkers.evidence": "Findings fault operation step",

@@ -57,7 +57,8 @@ RENAMED = {
     " own_decisions=proposer_latencies_ms proposer_latencies_ms(record=database)"
     " rumours=measure_gossip_spread samples=metric_samples"
     " updates=gossip_arrival_delays_ms",
-    "checkers.analysis.tables": "METRICS_SUMMED=SUMMED_METRICS events_by_board=count_events_by_board",
+    "checkers.analysis.tables": "METRICS_SUMMED=SUMMED_METRICS connect=open_tables"
+    " events_by_board=count_events_by_board",
     "checkers.analysis.traffic": "Content=MessageSummary Contents=TappedMessageIndex HEAD=HEADER_FIELD_COUNT"
     " HEIGHTS=HEIGHT_COUNT_SQL Heard=ReceivedMessageCounts ITEMS_AT=UPDATES_FIELD_INDEX"
     " LOG=LOG_MESSAGE_KINDS MERGED=MERGE_COUNT_SQL MOST_BYTES=MAX_RECORDING_BYTES"

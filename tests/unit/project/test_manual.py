@@ -38,7 +38,7 @@ START_PAGE = DOCS / "README.md"
 PAGES = sorted([ROOT / "README.md", *DOCS.glob("**/*.md"), *ROOT.glob("firmware/protocols/*/*.md")])
 PAGES_AND_CHANGELOG = [*PAGES, ROOT / "CHANGELOG.md"]
 
-MAX_WORDS = 34_000
+MAX_WORDS = 32_000
 CODE_BLOCK_PATTERN = re.compile(r"^```([a-z]+)(?: ([^\n]*))?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 LINK_PATTERN = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 INLINE_COMMAND_PATTERN = re.compile(r"`((?:brownout|make) [^`]+)`")

@@ -2,7 +2,7 @@
 
 Works on finished and on interrupted runs. Use it for questions that no report answers:
 
-    with connect(Path("runs/...")) as tables:
+    with open_tables("runs/...") as tables:
         tables.sql("SELECT board, count(*) FROM events WHERE kind = 'prevoted' GROUP BY board")
 """
 
@@ -27,8 +27,9 @@ SUMMED_METRICS = ("received", "sent", "persists", "programs", "erases")
 BOARD_METRIC_NAMES = (*SUMMED_METRICS, "late_worst_ms", "least_heap_free", "least_system_free")
 
 
-def connect(folder: Path) -> Connection:
-    """Returns an in-memory connection with one view or table for each part of the record."""
+def open_tables(folder: Path | str) -> Connection:
+    """Returns an in-memory DuckDB connection to a run, with the tables `events`, `operations` and `faults`."""
+    folder = Path(folder)
     verify_checksums(folder, read_json_object(folder, MANIFEST))
     connection = table_files.create_database()
     create_events_view(connection, folder)

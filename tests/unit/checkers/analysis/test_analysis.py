@@ -5,12 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from brownout import open_tables
 from brownout.checkers.analysis import compute_coverage, compute_metrics
 from brownout.checkers.analysis.distribution import percentile, summarise_distribution
 from brownout.checkers.analysis.gossip_spread import mean_spread_curve, measure_gossip_spreads
 from brownout.checkers.analysis.latency import measure_decision_timings, operation_latencies_ms
 from brownout.checkers.analysis.recovery import measure_recoveries
-from brownout.checkers.analysis.tables import board_metrics, connect, count_events_by_board
+from brownout.checkers.analysis.tables import board_metrics, count_events_by_board
 from brownout.history.folder import load_history
 from eventful_runs import build_eventful_history, write_run_folder
 from history_builder import HistoryBuilder, booted_builder, build_healthy_run, event_matcher
@@ -98,7 +99,7 @@ def test_run_folder_is_queryable_with_sql(tmp_path: Path, finished: bool) -> Non
     history = build_eventful_history(operation_count=40).history()
     folder = write_run_folder(history, tmp_path, finished=finished)
     assert (folder / "events.parquet").exists() is finished
-    with connect(folder) as tables:
+    with open_tables(str(folder)) as tables:
         (event_count,) = tables.execute("SELECT count(*) FROM events").fetchone() or (0,)
         (put_count,) = tables.execute("SELECT count(*) FROM operations WHERE operation = 'put'").fetchone() or (0,)
         (proven_fault_count,) = tables.execute(
