@@ -163,8 +163,11 @@ class CutTrialRunner:
         return int(last_value) < int(value) <= max(next_numbers, default=int(last_value) + MAX_UNPROMISED_STEP)
 
     def has_become_blank(self, cut: PlannedCut) -> bool:
-        """For a program without promises: whether the cut leaves the storage blank, unlike before and after it."""
-        if self._has_promises or not self._runner.is_blank(cut.state.storage):
+        """For a program without promises: whether the cut leaves the storage blank, unlike before and after it.
+
+        The first start does not count: formatting, or writing defaults, may erase what it has just written.
+        """
+        if self._has_promises or cut.origin.boot_number == 1 or not self._runner.is_blank(cut.state.storage):
             return False
         before, after = cut.origin.write_boundaries(cut.operation_index)
         if self._runner.storage_name == FOLDER:  # only what it held at the start is sure to be durable

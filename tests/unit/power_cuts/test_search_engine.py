@@ -342,6 +342,18 @@ def test_program_without_promises_is_searched(behaviour: str, kinds: set[str]) -
     assert "it promised nothing" in result.unsure[-1]
 
 
+def test_formatting_in_several_passes_destroys_nothing() -> None:
+    """As CircuitPython does: it writes its first sector, erases it, and writes it again."""
+
+    def program(cells: list[object], _typed: list[str]) -> Steps:
+        if cells[0] != "formatted":
+            yield from ((0, None), (0, "boot sector"), (0, None), (0, "formatted"))
+        yield "ready"
+
+    result = search(program)
+    assert (result.broken, result.verdict, result.ended) == ([], "unknown", "all")
+
+
 @pytest.mark.parametrize(("cell_count", "verdict"), [(1, "invalid"), (2, "valid")])
 def test_typed_lines_make_program_save(cell_count: int, verdict: str) -> None:
     def program(cells: list[object], typed: list[str]) -> Steps:
