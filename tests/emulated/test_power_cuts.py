@@ -514,6 +514,11 @@ class TestMicroPythonPrograms:
         with pytest.raises(UsageError, match=r"(?s)fails even without a power cut: .*NameError"):
             search_power_cuts(build_test_program({"app.py": b"nothing"}), 5.0)
 
+    def test_failing_typed_line_shows_its_exception(self, tmp_path: Path, capsys: OutputCapture) -> None:
+        typed_lines = ["--ask", "open('missing')", "--ask", "print('x' * 200)", "--enter", "cr"]
+        assert main(["power-cuts", os.environ[IMAGE_VARIABLE], *typed_lines, "--out", str(tmp_path)]) == 2
+        assert capsys.readouterr().err.rstrip().endswith("ENOENT")
+
     def test_firmware_journal_survives_all_cuts(self) -> None:
         result = search_power_cuts(build_test_program(journal_files()), 20.0)
         assert (result.promises, result.broken, result.ended) == (40, [], "all")

@@ -247,10 +247,7 @@ class ChipBoot:
             if self.program.is_micropython and START_MARKER not in lines:
                 return True, (FILES_LOST, self.console.text[-200:])
             if TRACEBACK in lines:
-                traceback_lines = [
-                    line for line in lines[lines.index(TRACEBACK) + 1 :] if not line.startswith(BANNER_PREFIXES)
-                ]
-                return True, (FAILED, "\n".join(traceback_lines).strip())
+                return True, (FAILED, _first_traceback(lines))
             return True, None
         if chip.halted == HaltReason.NOT:
             return chip.wakes_ns == NEVER_NS and self.user.is_done, None
@@ -261,6 +258,16 @@ class ChipBoot:
         if chip.halted == HaltReason.BREAKPOINT:
             return True, None  # `main` has returned: pico-sdk's exit() ends there
         return True, (CRASHED, _describe_processor_fault(chip))
+
+
+def _first_traceback(lines: list[str]) -> str:
+    """Returns its frames and the exception's first line. At a prompt, the answers to later input follow them."""
+    traceback_lines = []
+    for line in lines[lines.index(TRACEBACK) + 1 :]:
+        traceback_lines.append(line)
+        if not line.lstrip().startswith("File "):
+            break
+    return "\n".join(traceback_lines).strip()
 
 
 def _describe_processor_fault(chip: Any) -> str:
