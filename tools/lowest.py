@@ -53,6 +53,8 @@ TEST_BY_DEPENDENCY = {
     "jinja2": FULL_RUN,
     "markupsafe": FULL_RUN,
     "greenlet": FULL_RUN,
+    "portalocker": "tests/unit/labs/test_lab_lock.py",
+    "psutil": "tests/unit/cli/test_other_systems.py::test_run_of_living_process_is_in_progress",
     "starlette": FULL_RUN,
     "uvicorn": FULL_RUN,
     "prometheus-client": "tests/unit/output/live/test_live.py::test_metrics_parse_as_prometheus_text",

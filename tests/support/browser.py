@@ -20,7 +20,7 @@ from typing import Any
 
 CHROMIUM_FLAGS = [
     "--headless",
-    "--no-sandbox",
+    *(["--no-sandbox"] if os.geteuid() == 0 else []),  # its sandbox refuses root
     "--disable-gpu",
     "--disable-quic",
     "--no-first-run",

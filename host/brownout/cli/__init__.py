@@ -23,6 +23,7 @@ import click
 from ..errors import RigError, TerminationInterrupt, UsageError, describe_disk_error
 from .firmware import FirmwareRestartError
 from .help import add_examples, handle_guessed_command, write_command_sections
+from .linux_only import guard_linux_commands
 from .printing import echo_line
 from .terminal import survive_terminal_close
 
@@ -106,6 +107,7 @@ class LazyCommandGroup(click.Group):
             module, _, attribute = COMMAND_LOCATIONS[name].partition(".")
             self._loaded_commands[name] = getattr(import_module(f"{__name__}.{module}"), attribute)
             add_examples(name, self._loaded_commands[name])
+            guard_linux_commands(name, self._loaded_commands[name])
         return self._loaded_commands[name]
 
     def make_context(self, *arguments: Any, **more: Any) -> click.Context:
@@ -148,7 +150,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         os.environ["HOME"] = "/"
     # Handle these signals like Ctrl-C: heal the rig and keep what has been recorded.
     previous_handlers = {signal.SIGTERM: signal.signal(signal.SIGTERM, _raise_terminated)}
-    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # nohup
+    if hasattr(signal, "SIGHUP") and signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # nohup
         previous_handlers[signal.SIGHUP] = signal.signal(signal.SIGHUP, _raise_keyboard_interrupt)
     try:
         with survive_terminal_close():

@@ -10,6 +10,7 @@ from pathlib import Path
 import click
 
 from ..errors import UsageError
+from ..util.operating_system import require_linux
 from .common import PATH
 from .printing import echo_line, rich_console
 
@@ -28,6 +29,7 @@ def serve_live_page(folder: Path, enabled: bool, port: int) -> Iterator[None]:
     from ..output.live import require_live_extra
 
     require_live_extra()
+    require_linux("`--live`", "`brownout serve` shows the same page")
     from ..output.live.serve import LiveServerProcess
 
     with LiveServerProcess(folder, LOOPBACK, port) as server:

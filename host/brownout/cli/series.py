@@ -105,6 +105,6 @@ def run_notify_command(command: str, exit_code: int, rows: Sequence[Mapping[str,
         else "",
         "BROWNOUT_EXIT_CODE": str(exit_code),
     }
-    process = subprocess.run(["/bin/sh", "-c", command], env={**os.environ, **environment_variables}, check=False)
+    process = subprocess.run(command, shell=True, env={**os.environ, **environment_variables}, check=False)
     if process.returncode:
         echo_line(f"--notify: {command} exited with {process.returncode}", err=True)

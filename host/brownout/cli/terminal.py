@@ -16,6 +16,8 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdout
 from typing import Any, TextIO
 
+from ..util.operating_system import IS_WINDOWS
+
 
 class _HangupSafeFile(io.FileIO):
     def write(self, data: Any, /) -> int:
@@ -46,6 +48,8 @@ def survive_terminal_close() -> Iterator[None]:
 
 def _is_terminal(stream: TextIO) -> bool:
     """Also true for a terminal that has been closed, for which isatty() returns False."""
+    if IS_WINDOWS:  # its console takes UTF-16, through Python's own stream
+        return False
     return stream in (sys.__stdout__, sys.__stderr__) and stat.S_ISCHR(os.fstat(stream.fileno()).st_mode)
 
 

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import UsageError
+from ..util.operating_system import IS_WINDOWS
 from .folder import MANIFEST, REPORT, VERDICT, read_json_object
 
 DEFAULT_RUNS_FOLDER = Path("runs")
@@ -48,6 +49,10 @@ def is_run_closed(manifest: Mapping[str, Any]) -> bool:
 def is_process_alive(pid: Any) -> bool:
     if type(pid) is not int or pid < 1:
         return False
+    if IS_WINDOWS:  # where signal 0 is Ctrl-C
+        import psutil
+
+        return bool(psutil.pid_exists(pid))
     try:
         os.kill(pid, 0)
     except ProcessLookupError:

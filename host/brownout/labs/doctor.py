@@ -19,7 +19,7 @@ from ..config.rig.boards import RFC2217_PREFIX, BoardSpec, GatewaySpec
 from ..config.rig.file import Rig
 from ..config.rig.outlets import OutletsSpec, open_outlets
 from ..contracts import Adjustable
-from ..errors import RigError, extra_install_command
+from ..errors import RigError, extra_install_command, micropython_install_advice
 from ..hardware.flashing.build import compiler_version
 from ..hardware.gateway.computers import find_remote_micropython
 from ..hardware.gateway.connection import LocalGateway, open_gateway
@@ -45,7 +45,7 @@ def find_micropython() -> str:
     beside_python = Path(sys.executable).with_name("micropython")
     program = str(beside_python) if beside_python.exists() else shutil.which("micropython")
     if program is None:
-        raise RigError(f"`micropython` was not found, and virtual boards need it: {extra_install_command('virtual')}")
+        raise RigError(f"`micropython` was not found, and virtual boards need it; {micropython_install_advice()}")
     return program
 
 

@@ -19,6 +19,7 @@ from ..config.rig.file import Rig
 from ..config.rig.lock import hold_bench_lock
 from ..contracts import Progress, quiet
 from ..errors import UsageError
+from ..util.operating_system import require_linux
 from .lab import Lab, LabSetup
 
 if TYPE_CHECKING:
@@ -93,6 +94,9 @@ def run_only_rig_error(rig: Rig) -> UsageError:
 
 
 def lab_kind_for(rig: Rig) -> LabKind:
+    """Raises UsageError if the rig cannot run on this operating system."""
+    if rig.place.needs_linux:
+        require_linux(f"the rig {rig.name!r}", "--rig sim and --rig chip run anywhere")
     kind: LabKind = import_module(f".{rig.place.lab_name}.kind", __package__).KIND(rig)
     return kind
 

@@ -5,7 +5,6 @@ The kernel releases the lock when the holder's process ends, however it ends. Mu
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import threading
@@ -14,6 +13,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Any
+
+import portalocker
 
 from ..errors import RigError
 
@@ -64,8 +65,8 @@ def current_holder(directory: Path) -> str:
     """The name of the lab's current holder; empty if the lab is free."""
     with suppress(FileNotFoundError), (directory / LOCK_FILE).open(encoding="utf-8") as lock_file:
         try:
-            fcntl.flock(lock_file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-        except BlockingIOError:
+            portalocker.lock(lock_file, portalocker.LOCK_SH | portalocker.LOCK_NB)
+        except portalocker.AlreadyLocked:
             return str(_read_holder_entry(lock_file).get("who", DEFAULT_HOLDER))
     return ""
 
@@ -74,9 +75,9 @@ def _acquire_lock(lock_file: IO[str], directory: Path) -> None:
     start_s = time.monotonic()
     while True:
         try:
-            fcntl.flock(lock_file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            portalocker.lock(lock_file, portalocker.LOCK_EX | portalocker.LOCK_NB)
             return
-        except BlockingIOError:
+        except portalocker.AlreadyLocked:
             holder_entry = _read_holder_entry(lock_file)
         timeout_s = (
             HOLDER_NAME_TIMEOUT_S if not holder_entry else MANUAL_COMMAND_TIMEOUT_S if holder_entry["by_hand"] else 0.0

@@ -14,6 +14,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from .operating_system import IS_WINDOWS
+
 MAX_SUFFIX_LENGTH = 16  # drafts keep the suffix, since writers choose formats by it; a longer one is dropped
 
 
@@ -34,7 +36,7 @@ def replace_atomically(path: Path, *, private: bool = False) -> Iterator[Path]:
     try:
         _create_draft(draft, target, private)
         yield draft
-        with draft.open("rb") as file:
+        with draft.open("r+b" if IS_WINDOWS else "rb") as file:  # Windows syncs only writable files
             os.fsync(file.fileno())  # some disks only report now that they are full
         draft.replace(target)
     except BaseException as error:
@@ -48,12 +50,9 @@ def replace_atomically(path: Path, *, private: bool = False) -> Iterator[Path]:
 def _create_draft(draft: Path, target: Path, private: bool) -> None:
     if target.exists() and not os.access(target, os.W_OK):
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(target))
-    descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600 if private else 0o666)
-    try:
-        if target.exists() and not private:
-            os.fchmod(descriptor, stat.S_IMODE(target.stat().st_mode))
-    finally:
-        os.close(descriptor)
+    draft.touch(0o600 if private else 0o666, exist_ok=False)
+    if target.exists() and not private:
+        draft.chmod(stat.S_IMODE(target.stat().st_mode))
 
 
 def write_bytes(path: Path, data: bytes, *, private: bool = False) -> None:

@@ -44,6 +44,7 @@ class LabConfig:
     # further tables that it allows, besides `table_header` and those of every rig
     tables: ClassVar[tuple[str, ...]] = ()
 
+    needs_linux = True  # it uses pseudo-terminals, process groups or /proc
     creates_boards = False  # its boards exist only during a run: up to `most_boards` boards of `model`
     most_boards = 0
     model = "virtual"

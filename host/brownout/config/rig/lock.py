@@ -8,7 +8,6 @@ is valid while the process lives, so that the queue cannot be jumped. Must not t
 
 from __future__ import annotations
 
-import fcntl
 import getpass
 import json
 import os
@@ -155,10 +154,12 @@ def _queue_path(rig_file: str) -> Path:
 @contextmanager
 def lock_rig_folder(rig_file: str) -> Iterator[None]:
     """Excludes other processes on this machine from locking or unlocking the bench, and from writing its ledger."""
+    import portalocker  # late, because every command imports this file, and few lock a bench
+
     folder_descriptor = os.open(Path(rig_file).parent, os.O_RDONLY)
     try:
-        with suppress(OSError):  # some network file systems cannot lock folders
-            fcntl.flock(folder_descriptor, fcntl.LOCK_EX)
+        with suppress(portalocker.LockException):  # some network file systems cannot lock folders
+            portalocker.lock(folder_descriptor, portalocker.LOCK_EX)
         yield
     finally:
         os.close(folder_descriptor)
@@ -169,7 +170,7 @@ def _create_file_atomically(path: Path, text: str) -> None:
     with tempfile.NamedTemporaryFile("w", dir=path.parent, prefix=".lock-", encoding="utf-8") as temporary_file:
         temporary_file.write(text)
         temporary_file.flush()
-        os.fchmod(temporary_file.fileno(), 0o644)
+        Path(temporary_file.name).chmod(0o644)
         os.link(temporary_file.name, path)
 
 

@@ -21,6 +21,7 @@ from pathlib import Path
 from ...errors import UsageError
 from ...history import integrity
 from ...util import resources
+from ...util.operating_system import IS_WINDOWS
 
 FLIGHT_FOLDER = "flight"  # inside a run's folder
 FIRMWARE_ARCHIVE = "firmware.zip"  # in FLIGHT_FOLDER: the source of the brownout_node that the boards ran
@@ -139,7 +140,7 @@ def run_with_firmware(folder: Path, arguments: Sequence[str] | None) -> int:
     _require_firmware(folder)
     command = [sys.executable, "-P", "-c", BOOTSTRAP_SCRIPT, *(sys.argv[1:] if arguments is None else arguments)]
     environment = {**os.environ, FIRMWARE_VARIABLE: str(folder.resolve())}
-    if arguments is None:
+    if arguments is None and not IS_WINDOWS:  # there, exec returns to the shell at once, with exit code 0
         sys.stdout.flush()
         sys.stderr.flush()
         os.execve(sys.executable, command, environment)

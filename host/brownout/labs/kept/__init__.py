@@ -10,6 +10,7 @@ from pathlib import Path
 from ...config.rig.boards import BoardSpec
 from ...config.rig.file import LabConfig, Rig
 from ...errors import RigError
+from ...util.operating_system import require_linux
 from ...util.toml_reader import TomlTable
 
 
@@ -22,6 +23,7 @@ class PersistentLabSpec(LabConfig):
 
     @classmethod
     def read(cls, document: TomlTable, rig: Rig) -> Rig:
+        require_linux("a virtual lab")
         directory = _read_lab_directory(document.get_table("lab"))
         return replace(rig, place=cls(directory), boards=_read_lab_boards(directory))
 

@@ -168,5 +168,5 @@ def load_chip_firmware(image: Path | None, program: str) -> tuple[ChipImage, dic
         if (image_path := image or path) is None:
             raise UsageError("chips need an image: `program` in [under_test], or --image FILE.uf2")
         return ChipImage(image_path, load_program_flash(image_path)), {}
-    files = {str(file.relative_to(path)): file.read_bytes() for file in sorted(path.rglob("*")) if file.is_file()}
+    files = {file.relative_to(path).as_posix(): file.read_bytes() for file in sorted(path.rglob("*")) if file.is_file()}
     return read_image(image), files

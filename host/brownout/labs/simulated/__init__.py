@@ -26,6 +26,7 @@ class SimSpec(LabConfig):
 
     table_header = "[sim]"
     rung = "sim"
+    needs_linux = False
     creates_boards = True
     imports_firmware = True
 

@@ -13,6 +13,7 @@ from string import Template
 
 from ...errors import UsageError
 from ...util import resources
+from ...util.operating_system import IS_WINDOWS
 from ...util.toml_writer import format_table
 from ..protocols.skeleton import create_new_folder, create_register_protocol
 
@@ -26,7 +27,7 @@ TIMEOUT_HOPS = 20  # a client's timeout is extended by this many message latenci
 # because boards run the file directly.
 LANGUAGES: dict[str, tuple[str, str, list[str]]] = {
     "micropython": ("py", "", []),
-    "python": ("py", "", ["python3", "{}.py"]),
+    "python": ("py", "", ["python" if IS_WINDOWS else "python3", "{}.py"]),
     "javascript": ("js", "", ["node", "{}.js"]),
     "go": ("go", "go build -o {0} {0}.go", ["./{}"]),
     "rust": ("rs", "rustc -O {}.rs", ["./{}"]),
