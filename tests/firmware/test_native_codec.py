@@ -35,6 +35,7 @@ def test_native_codec_matches_python_codec(run_micropython, tmp_path):
     assert int(decoded_count) > 500
 
 
+@pytest.mark.long
 @pytest.mark.skipif(IMAGE_VARIABLE not in os.environ, reason=f"{IMAGE_VARIABLE} names no image")
 def test_native_codec_matches_on_emulated_pico() -> None:
     """There alone they look at how values lie in memory."""

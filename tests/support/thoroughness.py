@@ -1,7 +1,7 @@
 """How often a test repeats itself: a few times on every change, many times where somebody has the time for it.
 
-`make long` sets BROWNOUT_TESTS=long. What a quick run leaves out are further seeds of the same test, never a kind of
-test.
+`make many-seeds` sets BROWNOUT_TESTS=long. What a quick run leaves out are further seeds of the same test, never a
+kind of test.
 """
 
 from __future__ import annotations

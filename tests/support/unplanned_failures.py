@@ -22,8 +22,8 @@ from brownout.labs.simulated.testbed import SimTestbed
 from patched_firmware import copy_and_patch_firmware
 from sim_runner import parse_campaign_text
 
-DURATION_S = 9.0
-UNPLUG_AT_S, REPLUG_AT_S, CUT_AT_S = 2.0, 3.5, 6.0
+DURATION_S = 11.0
+UNPLUG_AT_S, REPLUG_AT_S, CUT_AT_S = 2.0, 3.5, 8.0  # an emulated Pico must have booted before the cut
 CAMPAIGN = f"""
 [campaign]
 name = "unplanned"
