@@ -24,7 +24,7 @@ from pathlib import Path
 
 # These have their own code for other systems, which cannot run here.
 PORTABLE_LIBRARIES = (
-    "asyncio", "click", "concurrent.futures.process", "getpass", "multiprocessing.popen_spawn_posix",
+    "asyncio", "click", "concurrent.futures.process", "fabric", "getpass", "multiprocessing.popen_spawn_posix",
     "mpremote.transport_serial", "psutil", "rich.console", "uuid",
 )  # fmt: skip
 ONLY_ON_LINUX = {

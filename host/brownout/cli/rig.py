@@ -100,11 +100,13 @@ def doctor(rig_name: str, as_json: bool) -> None:
     If something is missing, says how to fix it and exits with code 4.
     """
     from ..config.rig.file import load_rig
-    from ..labs.doctor import check_compiler
     from ..labs.kinds import lab_kind_for
 
+    lab_kind = lab_kind_for(load_rig(rig_name))  # first: on other systems it refuses the rigs that need Linux
+    from ..labs.doctor import check_compiler
+
     findings = []
-    for check_name, run_check in (("mpy-cross", check_compiler), *lab_kind_for(load_rig(rig_name)).doctor_checks()):
+    for check_name, run_check in (("mpy-cross", check_compiler), *lab_kind.doctor_checks()):
         try:
             findings.append({"what": check_name, "ok": True, "detail": run_check()})
         except RigError as error:

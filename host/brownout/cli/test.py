@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from ..util.operating_system import require_linux
 from .common import json_option, parse_positive_duration, parse_seed_range, plain_option
 from .explore import (
     exploration_to_json,
@@ -132,6 +133,8 @@ def test(
         raise UsageError("--bin: empty; give the command that starts the program")
     if (start_error := Program(tuple(argv), str(Path.cwd())).start_error) is not None:
         raise UsageError(f"--bin: {start_error}")
+    if speaks == MAELSTROM:
+        require_linux("`--speaks maelstrom`")
     if speaks == MAELSTROM and workload not in OPERATION_FORMATS:
         raise UsageError(
             f"--workload: {workload!r} is not a supported Maelstrom workload; allowed: {', '.join(OPERATION_FORMATS)}"
