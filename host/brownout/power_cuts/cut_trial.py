@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 
 from .expected_values import PROMISED, RESTART, ExpectedValues
@@ -18,6 +19,7 @@ from .uncut_starts import MARGIN_S, SLOWDOWN_FACTOR, UncutStarts
 
 MAX_UNPROMISED_STEP = 64  # how far a number may be ahead of its last promise, where no later promise is known
 STORED_AGAIN_PREFIX = "it recovers, but after the next start "
+PAIR_COUNT, MIN_FAILED_PAIRS = 6, 2  # of starts side by side, to show that the program cannot run twice at once
 
 
 @dataclass
@@ -49,6 +51,7 @@ class CutTrialRunner:
             SLOWDOWN_FACTOR * max([0, *(report.at_ns for report in first_promises)]) / 1e9 + MARGIN_S
         )
         self._found_without_cut: dict[tuple[StartToCut, int, str, str], bool] = {}
+        self._has_seen_hang = False  # from then on no timeout is extended, since many states may hang
 
     def run(self, cut: PlannedCut, rules: RecoveryRules, stores_again: bool) -> CutTrial:
         """stores_again: record the start until its next promise, and check that a further start finds that value."""
@@ -78,10 +81,15 @@ class CutTrialRunner:
         self._check_stop()
         start = self._runner.restart(storage, boot_number, record=record)
         try:
-            recovery = RecoveryJudge(start, expected, rules).run(self._check_stop)
-            if record and recovery.damage is None:
-                timeout_s = max(self._store_timeout_s, 0 if expected.on_trial else rules.timeout_s)
-                self._run_until_promise(start, recovery, timeout_s)
+            recovery = self._judge_start(start, expected, rules, until_promise=record)
+            is_late = recovery.has_timed_out and (
+                recovery.damage is not None or (record and self._must_store(expected))
+            )
+            if is_late and rules.extended_timeout_s and not self._has_seen_hang:
+                extended_rules = replace(rules, timeout_s=rules.extended_timeout_s)
+                recovery = self._judge_start(start, expected, extended_rules, until_promise=record)
+                recovery.has_hung = recovery.has_timed_out
+                self._has_seen_hang |= recovery.has_hung
             output = start.text
         finally:
             recorded = start.stop()
@@ -91,6 +99,37 @@ class CutTrialRunner:
         if counts:
             recorded.keep_reports(next((count for count in counts if count >= recovery.report_count), counts[-1]))
         return CutTrial(recovery, output, recorded, list(start.incomplete_reasons))
+
+    def _judge_start(
+        self, start: Start, expected: ExpectedValues, rules: RecoveryRules, *, until_promise: bool
+    ) -> Recovery:
+        recovery = RecoveryJudge(start, expected, rules).run(self._check_stop)
+        if until_promise and recovery.damage is None:
+            timeout_s = max(self._store_timeout_s, 0 if expected.on_trial else rules.timeout_s)
+            self._run_until_promise(start, recovery, timeout_s)
+        return recovery
+
+    def _must_store(self, expected: ExpectedValues) -> bool:
+        """Setup lines are not typed again, so a cut before the first promise may leave the program unprepared."""
+        is_prepared = expected.has_promise or not self._runner.dialogue.setup_lines
+        return self.stores_in_each_start and is_prepared and not expected.on_trial
+
+    def fails_beside_copy(self, rules: RecoveryRules) -> bool:
+        """Whether two starts at once disturb each other, as at a fixed port, even on a storage that no cut has hit."""
+        storage, expected = self._starts.storage_between_starts, self._starts.expected_before_second
+        rules, failed_count = replace(rules, extended_timeout_s=0.0), 0
+        with ThreadPoolExecutor(1) as other_thread:  # each thread has its own copy of the storage
+            for _ in range(PAIR_COUNT):
+                start = self._runner.restart(storage, 2, record=False)
+                try:
+                    other_trial = other_thread.submit(self._run_start, storage, expected, rules, 2)
+                    damage = RecoveryJudge(start, expected, rules).run(self._check_stop).damage
+                    failed_count += bool(other_trial.result().damage or damage)
+                finally:
+                    start.stop()
+                if failed_count == MIN_FAILED_PAIRS:
+                    return True
+        return False
 
     def _run_until_promise(self, start: Start, recovery: Recovery, timeout_s: float) -> None:
         """Runs a recovered start on, through the restarts that it announces. Records in `recovery` how that fails."""
@@ -114,8 +153,7 @@ class CutTrialRunner:
         self, trial: CutTrial, start: RecordedStart, before: ExpectedValues, rules: RecoveryRules, boot_number: int
     ) -> None:
         if not start.promises and not before.on_trial:
-            # Setup lines are not typed again, so a cut before the first promise may leave the program unprepared.
-            if self.stores_in_each_start and (before.has_promise or not self._runner.dialogue.setup_lines):
+            if self._must_store(before):
                 last_line = f"its last line is `{start.lines[-1]}`" if start.lines else "it says nothing"
                 trial.recovery.damage = UNABLE_TO_STORE, f"it promises nothing after the cut; {last_line}"
             return
@@ -129,8 +167,10 @@ class CutTrialRunner:
             if not (expected.may_be_valid(key, value) and self._is_plausible(expected, key, value)):
                 break
             expected = replace(expected, in_flight=expected.in_flight | {(key, value)})
+        trial.recovery.corrected_values |= later.recovery.corrected_values
         if later.damage is not None:
             trial.recovery.damage = later.damage[0], STORED_AGAIN_PREFIX + later.damage[1]
+            trial.recovery.unexpected, trial.recovery.has_hung = later.recovery.unexpected, later.recovery.has_hung
             trial.recovery.has_timed_out = later.recovery.has_timed_out
             trial.output += f"\n(the next start)\n{later.output}"
 

@@ -31,7 +31,6 @@ QUEUED_BATCHES_PER_JOB = 3
 BATCH_S, MAX_BATCH_SIZE = 0.05, 32  # short starts are handed to a worker together
 COUNTING_TIMEOUT_S = 1.0  # for the states that were not reached; beyond it their number is estimated
 PATIENT_CORRECTION_TIMEOUT_S = 0.5
-INTERMITTENT_FAILURE_REASON = "a start after a cut failed with no other beside it, but not when it was repeated"
 
 QueuedOperation = tuple[StartToCut, int]  # a start, and the index of one of its operations
 
@@ -162,7 +161,7 @@ class _CutSearch:
         pool: ThreadPoolExecutor, job_count: int, check_stop: Callable[[], None],
     ) -> None:  # fmt: skip
         self._runner, self._starts, self._options, self._result = runner, starts, options, result
-        self._check_stop = check_stop
+        self._pool, self._check_stop = pool, check_stop
         self._depth = len(options.only_path) if options.only_path else options.depth
         self._max_pending = QUEUED_BATCHES_PER_JOB * job_count
         self._trials = CutTrialRunner(runner, starts, check_stop)
@@ -170,12 +169,14 @@ class _CutSearch:
         self._rules = starts.recovery_rules(has_setup=bool(runner.dialogue.setup_lines))
         self._patient_rules = replace(self._rules, timeout_s=max(self._rules.timeout_s, runner.lasts_s))
         if not runner.is_emulated:
+            self._rules = replace(self._rules, extended_timeout_s=self._patient_rules.timeout_s)
             self._patient_rules = replace(self._patient_rules, correction_timeout_s=PATIENT_CORRECTION_TIMEOUT_S)
         if options.only_path:
             self._rules = self._patient_rules
         self._pending: deque[_PendingBatch] = deque()
         self._batch_size = 1
         self._is_serial = job_count == 1
+        self._fails_beside_copy = self._has_intermittent_failure = False
         origins = _list_uncut_origins(starts)
         self._queue: deque[QueuedOperation] = deque(_order_operations(origins))
         self._opened_count = self._listed_state_count = 0  # operations whose states have been listed, and these states
@@ -276,25 +277,38 @@ class _CutSearch:
     ) -> CutTrial:
         """Repeats a failed trial with no other start beside it and all the time it may take, so that a finding is real.
 
-        If it passes now, the search goes on with longer waits, or with one start at a time. If neither can explain
-        the failure, the program fails only sometimes, and the search cannot call it valid.
+        If it passes now, the search goes on with longer waits, or with one start at a time. If neither is shown to be
+        the reason, the program fails only sometimes, and the search cannot call it valid.
         """
         for pending in self._pending:
             pending.future.exception()
-        trial = self.workers.submit([(cut, stores_again)], self._patient_rules).result()[0]
+        failure, rules = failed_trial.recovery, self._patient_rules
+        if failure.has_hung:  # it has had all that time once
+            rules = replace(rules, timeout_s=self._rules.timeout_s)
+        trial = self.workers.submit([(cut, stores_again)], rules).result()[0]
         if trial.damage is not None:
             return trial
-        if origin.rules != self._patient_rules and (
-            failed_trial.recovery.has_timed_out or failed_trial.recovery.unexpected
-        ):
+        was_hasty = failure.has_timed_out and not failure.has_hung
+        was_hasty |= failure.unexpected in trial.recovery.corrected_values
+        if was_hasty and origin.rules != self._patient_rules:
             self._rules = self._patient_rules
-        elif origin.runs_alone:
-            if INTERMITTENT_FAILURE_REASON not in self._result.unsure:
-                self._result.unsure.append(INTERMITTENT_FAILURE_REASON)
-        elif not self._is_serial and not self._runner.is_emulated:
-            self._is_serial = True
-            self._result.notes.append("a start failed, but not when repeated alone, so the rest ran one at a time")
+        elif not self._has_intermittent_failure and (origin.runs_alone or not self._confirm_conflict()):
+            self._has_intermittent_failure = True
+            advice = "" if origin.runs_alone else "; if two copies of the program cannot run at once, use --jobs 1"
+            self._result.unsure.append(
+                f"the start after cut {cut.name} failed ({': '.join(failure.damage or ())}), "
+                f"but not when it was repeated{advice}"
+            )
         return trial
+
+    def _confirm_conflict(self) -> bool:
+        """Returns whether starts disturb each other. Either way, the rest run one at a time."""
+        if not self._is_serial and not self._runner.is_emulated:
+            self._is_serial = True
+            self._fails_beside_copy = self._pool.submit(self._trials.fails_beside_copy, self._rules).result()
+            if self._fails_beside_copy:
+                self._result.notes.append("the program fails beside a copy of itself, so the rest ran one at a time")
+        return self._fails_beside_copy
 
     def _count_tried(self, cut: PlannedCut) -> None:
         self._result.states_tried += 1

@@ -28,6 +28,7 @@ class RecoveryRules:
     finds_first: a start reports all found values before it announces or promises any.
     life_signs: for a program without promises, the shapes of lines of which a start must print one.
     is_silent, ends_by_itself: without a cut it prints nothing, or comes to an end.
+    extended_timeout_s: a start that would fail for its timeout runs on until this one.
     """
 
     timeout_s: float
@@ -39,17 +40,23 @@ class RecoveryRules:
     is_silent: bool = False
     ends_by_itself: bool = False
     correction_timeout_s: float = CORRECTION_TIMEOUT_S
+    extended_timeout_s: float = 0.0
 
 
 @dataclass
 class Recovery:
-    """unexpected: the found value that is the damage. report_count: how many reports were needed for the verdict."""
+    """unexpected: the found value that is the damage. report_count: how many reports were needed for the verdict.
+
+    corrected_values: wrong ones that the right one followed. has_hung: it has used up the extended timeout, too.
+    """
 
     damage: Damage | None = None
     unexpected: KeyValue | None = None
     has_timed_out: bool = False
     found_values: dict[str, str] = field(default_factory=dict)
     report_count: int = 0
+    corrected_values: set[KeyValue] = field(default_factory=set)
+    has_hung: bool = False
 
 
 def line_shape(line: str) -> str:
@@ -137,10 +144,13 @@ class RecoveryJudge:
             self._rules.may_forget and (key, value) in self._expected.recent
         ):
             self._missing_keys.discard(key)
-            self._doubtful_values.pop(key, None)
+            if key in self._doubtful_values:
+                self._recovery.corrected_values.add((key, self._doubtful_values.pop(key)))
             return
         if not self._doubtful_values:
             self._doubt_ends_s = self._start.now_s + self._rules.correction_timeout_s
+        elif key in self._doubtful_values:
+            self._recovery.corrected_values.add((key, self._doubtful_values[key]))
         self._doubtful_values[key] = value
 
     def _settle_doubts(self, keys: list[str]) -> None:

@@ -24,7 +24,7 @@ from .expected_values import (
     format_key,
     last_found_value,
 )
-from .judge import RecoveryRules, line_shape
+from .judge import STEP_S, RecoveryRules, line_shape
 from .runner import RecordedStart, Runner, StartProgress
 from .target import CRASHED, FOLDER, FORGOTTEN, Damage, Storage
 
@@ -123,7 +123,58 @@ def record_uncut_starts(runner: Runner, may_forget: bool, progress: StartProgres
     else:
         _SecondStartCheck(starts, second, runner, progress).run()
         starts.damage += _losses_in_restarts(starts, first, starts.expected_before_first)
+        _require_keys_of_second_start(starts, second, runner, progress)
+        if starts.required_keys and not runner.is_emulated:
+            starts.incomplete_reasons += _explain_values_without_storage(starts, second, runner, progress)
     return starts
+
+
+def _require_keys_of_second_start(
+    starts: UncutStarts, second: RecordedStart, runner: Runner, progress: StartProgress
+) -> None:
+    """Keys that only the second start promises are checked, too, if a third start finds them."""
+    first_keys = {report.key for report in starts.first.promises}
+    reports = second.reports[: second.report_count_after(second.complete_count)]
+    new_values = {key: value for kind, key, value, _ in reports if kind == PROMISED and key not in first_keys}
+    if not new_values:
+        return
+    third = runner.record_start(second.recording.storage_after(second.complete_count), starts.first, progress)
+    promised = {report.key_value for report in second.promises}
+    unfound_keys = [key for key in new_values if (key, last_found_value(third.reports, key)) not in promised]
+    starts.required_keys |= new_values.keys() - unfound_keys
+    if unfound_keys and not (second.was_cut_short and starts.required_keys):  # else the last may not have been written
+        key_list = ", ".join(map(format_key, unfound_keys[:MAX_LISTED_KEYS]))
+        starts.incomplete_reasons.append(
+            f"a third start without any cut does not find what the second promised: {key_list}"
+        )
+
+
+def _explain_values_without_storage(
+    starts: UncutStarts, second: RecordedStart, runner: Runner, progress: StartProgress
+) -> list[str]:
+    """A value that the program also finds in the storage of its first start proves nothing about a cut."""
+    first, keys, name = starts.first, starts.required_keys, runner.storage_name
+    values = {report.key_value for report in first.reports + second.reports if report.key in keys}
+    first_values = {(key, last_found_value(first.reports, key)) for key in keys}
+    if values <= first_values and runner.is_blank(runner.initial_storage):
+        return [f"it promises only what it also finds in a blank {name}, so no loss could show"]
+    found_at_ns = {report.key: report.at_ns for report in reversed(second.reports) if report.kind == FOUND}
+    timeout_s = 2 * max(found_at_ns.values(), default=0) / 1e9 + STEP_S
+    start = runner.restart(runner.initial_storage, 2, record=False)
+    try:
+        while not (start.program_end_status()[0] or start.has_timed_out(timeout_s)):
+            if keys <= {report.key for report in start.reports}:
+                break
+            progress(int(start.now_s * 1000), int(timeout_s * 1000))
+            start.run_until(start.now_s + STEP_S)
+    finally:
+        start.stop()
+    stored_values = {report.key_value for report in first.promises + second.promises} - first_values
+    return [
+        f"it finds {format_key(key)} to be {value} even in the {name} of its first start, so it keeps that elsewhere"
+        for key in sorted(keys)
+        if (key, value := last_found_value(start.reports, key)) in stored_values
+    ][:MAX_LISTED_KEYS]
 
 
 def _losses_in_restarts(starts: UncutStarts, start: RecordedStart, expected_before: ExpectedValues) -> list[Damage]:

@@ -19,7 +19,7 @@ from .cut_trial import CutTrial, CutTrialRunner
 from .judge import RecoveryRules
 from .planned_cuts import PlannedCut, StartToCut
 
-STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+STOP_SIGNALS = [number for number in signal.Signals if number.name in ("SIGINT", "SIGTERM", "SIGHUP")]
 
 Batch = Sequence[tuple[PlannedCut, bool]]  # cuts of one operation, each with whether the program is to store again
 

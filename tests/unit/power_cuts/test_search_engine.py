@@ -15,7 +15,7 @@ from brownout.power_cuts.dialogue import Dialogue
 from brownout.power_cuts.engine import SearchOptions
 from brownout.power_cuts.planned_cuts import parse_cut_name
 from brownout.power_cuts.result import PowerCutResult
-from brownout.power_cuts.target import DEAD, DESTROYED, FAILED, FORGOTTEN, UNABLE_TO_STORE
+from brownout.power_cuts.target import DEAD, DESTROYED, FAILED, FORGOTTEN, GARBAGE, UNABLE_TO_STORE
 from model_target import TORN, Cells, ModelTarget, Program, Step, with_cell
 
 Steps = Iterator[Step]
@@ -233,29 +233,82 @@ def test_mistake_in_repair_needs_depth_two() -> None:
     assert search(after_torn_cell(repair), cut=cut.cut).broken == [cut]
 
 
-def failing_once(max_states: int) -> Program:
-    """Fails at its first start on each of the first torn states, and never again."""
-    failed_states: set[Cells] = set()
+def failing_once(*steps: Step) -> Program:
+    """Takes these steps and fails, at its first start on a torn state after a promise, and never again."""
+    failures = itertools.count()
 
     def fail_once(cells: list[object], _typed: list[str]) -> Steps:
-        if tuple(cells) not in failed_states and len(failed_states) < max_states:
-            failed_states.add(tuple(cells))
-            raise ValueError("address in use")
-        yield 0.0
+        if newest_count(cells) > 1 and not next(failures):
+            yield from steps
+            raise ValueError("exit code 1")
 
     return after_torn_cell(fail_once)
 
 
+@pytest.mark.parametrize("jobs", [1, 2])
+@pytest.mark.parametrize("steps", [(), (1e6,), ("found count 1", 1e6)], ids=["exits", "hangs", "wrong value"])
+def test_intermittent_failure_is_unknown(steps: tuple[Step, ...], jobs: int) -> None:
+    result = search(failing_once(*steps), jobs=jobs)
+    assert result.verdict == "unknown"
+    assert "not when it was repeated" in result.unsure[0]
+
+
 def test_program_that_cannot_run_twice_at_once_is_started_alone() -> None:
-    result = search(failing_once(max_states=1), jobs=2)
+    def program(cells: list[object], typed: list[str]) -> Steps:
+        is_first_trial = TORN in cells and not next(torn_starts)  # it fails even if the threads happen to take turns
+        if is_first_trial or len(target.running_boots) > 1:
+            raise ValueError("address in use")
+        yield from counter()(cells, typed)
+
+    target, torn_starts = ModelTarget(program), itertools.count()
+    result = search_command(target, Dialogue(), SearchOptions(jobs=2))
     assert result.verdict == "valid"
     assert "one at a time" in result.notes[0]
 
 
-def test_intermittent_failure_of_lone_start_is_unknown() -> None:
-    result = search(failing_once(max_states=1), jobs=1)
+def test_default_that_is_corrected_late_is_waited_for() -> None:
+    assert search(after_torn_cell(lambda *_: iter(["found count 0", 0.2]))).verdict == "valid"
+
+
+@pytest.mark.parametrize(
+    ("default", "after_damage", "verdict"),
+    [(None, 77, "valid"), (0, 0, "valid"), (0, 77, "unknown"), (None, 65535, "invalid"), (0, -1, "invalid")],
+)
+def test_value_before_first_promise_must_pass_for_default(default: int | None, after_damage: int, verdict: str) -> None:
+    def program(cells: list[object], typed: list[str]) -> Steps:
+        if not newest_count(cells) and (value := after_damage if TORN in cells else default) is not None:
+            yield f"found count {value}"
+        yield from counter()(cells, typed)
+
+    result = search(program)
+    assert (result.verdict, damage_kinds(result) - {GARBAGE}) == (verdict, set())
+    assert any("taken for its default" in note for note in result.notes) == ((default, after_damage) == (None, 77))
+
+
+@pytest.mark.parametrize(("mistakes", "verdict"), [({}, "valid"), ({3: "erases newest"}, "invalid")])
+def test_promises_that_begin_in_second_start_are_checked(mistakes: dict[int, str], verdict: str) -> None:
+    def program(cells: list[object], typed: list[str]) -> Steps:
+        if any(cells):
+            yield from counter(3, mistakes)(cells, typed)
+        else:
+            yield 0, "formatted"
+
+    result = search(program, 8)
+    assert result.verdict == verdict
+
+
+@pytest.mark.parametrize(("files", "reason"), [([], "keeps that elsewhere"), (["meter"], "no loss could show")])
+def test_value_that_is_not_in_the_storage_is_unknown(files: list[str], reason: str) -> None:
+    other_files = list(files)
+
+    def program(_cells: list[object], _typed: list[str]) -> Steps:
+        yield from (f"found name {name}" for name in other_files)
+        other_files[:] = ["meter"]
+        yield from ("promised name meter", (0, "a log line"))
+
+    result = search(program)
     assert result.verdict == "unknown"
-    assert "not when it was repeated" in result.unsure[0]
+    assert reason in result.unsure[0]
 
 
 STAGED, TRIED, CONFIRMED = range(3)

@@ -127,6 +127,8 @@ class FlashRecording:
             states.append(
                 CutState(torn_image, state.description, torn_image.key, state.cells != after, state.changed_byte_count)
             )
+        if operation_index == 0 and len(states) == 1:  # no other state shows a promise that came before this write
+            states.append(CutState(image, "before any bit had changed", image.key, is_torn=True))
         return states
 
     def storage_after(self, operation_count: int) -> FileImage:

@@ -91,7 +91,11 @@ class FolderRecording:
             size = end
         elif (tail_end := min(end, size + -size % unit_bytes)) > max(offset, size):
             self._add_change(self._new_change(TAIL, file, tail_end), self._tail_requirements(file, size))
-        for part_start, part_end in ((offset, min(end, size)), (max(offset, size), end)):
+        recent_offset = max(offset, (end // unit_bytes - MAX_UNSYNCED_CHANGES) * unit_bytes)
+        if recent_offset > offset:  # the rest of a long write displaces all before it, so that can be one change
+            self._add_change(self._new_change(DATA, file, offset, data[: recent_offset - offset]), ())
+            self._make_durable(set(self._unsynced))
+        for part_start, part_end in ((recent_offset, min(end, size)), (max(recent_offset, size), end)):
             for start, stop in split_range(part_start, part_end, unit_bytes):
                 change = self._new_change(DATA, file, start, data[start - offset : stop - offset])
                 if start >= size and not change.is_growth:  # it fills the TAIL
