@@ -259,3 +259,24 @@ os.kill(os.getpid(), 9)"""
         [sys.executable, "-c", search], capture_output=True, env=environment, check=False, timeout=60
     )
     wait_for_exit([int(result.stdout)])
+
+
+def test_unseen_change_shows_although_program_is_stopped_while_writing() -> None:
+    program = OPEN_FLASH + "print(path); print('ready')\n"
+    program += "for count in range(10**9): os.pwrite(flash, bytes(1 << 19) + b'%9d' % (count % 2), 0)"
+    with closing(FlashFileTarget(python_command(program, "{flash}"), size_bytes=1 << 20)) as target:
+        for _ in range(3):
+            boot = target.start(target.initial_storage, record=True)
+            run_to_line(boot, "ready")
+            with Path(boot.lines[0]).open("r+b") as flash:  # by a process that is not traced
+                flash.seek(-1, os.SEEK_END)
+                flash.write(b"x")
+            recording = boot.stop()
+            assert recording is not None and "cannot be followed" in recording.incomplete_reasons[0]
+
+
+def test_hole_in_flash_is_a_write() -> None:
+    program = "import ctypes; ctypes.CDLL(None).fallocate(flash, 3, ctypes.c_int64(256), ctypes.c_int64(4))"
+    recording = record_flash(program)
+    assert [(operation.kind, operation.address) for operation in recording.operations] == [("write", 256)]
+    assert not recording.incomplete_reasons

@@ -123,7 +123,7 @@ class _FlashRecorder:
             if call.args[2] & mmap.PROT_WRITE and self._is_flash_mapping(call):
                 self._stores.withhold_write_access(call)
                 self._flash_calls.add(call.thread)
-        elif call.name in (*WRITE_CALLS, *COPY_CALLS) and self._is_flash_descriptor(call):
+        elif call.name in (*WRITE_CALLS, *COPY_CALLS, "fallocate") and self._is_flash_descriptor(call):
             self._flash_calls.add(call.thread)
             return True
         return False
@@ -151,7 +151,7 @@ class _FlashRecorder:
             self._stores.restore_arguments(call)
         elif result > 0 and call.name in WRITE_CALLS:
             self._add_write(locate_write(call, result)[0], result)
-        elif result > 0:
+        elif result >= 0 and call.name not in WRITE_CALLS:
             for offset, block in list(self._recording.image.differing_blocks(self._descriptor)):
                 self._add_write(offset, len(block))
 

@@ -70,3 +70,12 @@ def test_torn_bits_move_only_one_way_within_operation() -> None:
             cells = int.from_bytes(state.storage.read(0, 2048))
             assert not (cells ^ before) & ~(before ^ after)
             assert state.is_torn == (cells != after)
+
+
+def test_first_write_can_be_cut_before_its_only_bit() -> None:
+    recording = new_recording()
+    recording.add_write(0, b"\xfe", MOMENT)
+    assert [(state.storage.read(0, 1), state.is_torn) for state in recording.cut_states(0)] == [
+        (b"\xfe", False),
+        (b"\xff", True),
+    ]

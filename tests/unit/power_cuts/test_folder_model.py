@@ -8,7 +8,14 @@ from itertools import combinations
 from typing import NamedTuple
 
 import pytest
-from brownout.power_cuts.linux.folder_model import ATOMIC_BYTES, EXT4, MAX_EXHAUSTIVE_STATES, POSIX, FolderRecording
+from brownout.power_cuts.linux.folder_model import (
+    ATOMIC_BYTES,
+    EXT4,
+    MAX_EXHAUSTIVE_STATES,
+    MAX_UNSYNCED_CHANGES,
+    POSIX,
+    FolderRecording,
+)
 from brownout.power_cuts.linux.folder_tree import ROOT, FolderTree, Node
 from brownout.power_cuts.target import RENAME, Operation
 
@@ -222,3 +229,14 @@ def test_append_within_last_page_may_leave_zeros() -> None:
     }
     program.sync("log")
     assert len(recording.cut_states(4)) == 1
+
+
+@pytest.mark.parametrize("model", [EXT4, POSIX])
+def test_long_write_can_lose_only_its_last_pages(model: str) -> None:
+    recording = FolderRecording(model, {(ROOT, "a"): 1}, {ROOT: Node(stat.S_IFDIR), 1: Node(stat.S_IFREG)})
+    data = random.Random(1).randbytes(300 * ATOMIC_BYTES[model])
+    recording.add_write(1, "a", 0, data, MOMENT)
+    contents = [state.storage.items[0].node.image.read(0, len(data)) for state in recording.cut_states(0)]
+    written_bytes = len(data) - MAX_UNSYNCED_CHANGES * ATOMIC_BYTES[model]
+    assert contents[0] == data and data[:written_bytes].ljust(len(data), b"\0") in contents
+    assert {content[:written_bytes] for content in contents} == {data[:written_bytes]}

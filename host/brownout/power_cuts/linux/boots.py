@@ -15,9 +15,10 @@ from typing import Protocol
 
 from ...errors import UsageError
 from ..target import CRASHED, FAILED, Damage, Operation, Recording
+from ..tracing.qemu_filter import QemuCallFilter
 from ..tracing.qemu_scheduler import POLL_S, read_proc_file
 from ..tracing.syscalls import ARCHITECTURES, Syscall, read_syscall_stop
-from ..tracing.tracer import PTRACE_ADVICE, SYSCALL_STOP, Tracer
+from ..tracing.tracer import EVENT_EXEC, EVENT_SECCOMP, PTRACE_ADVICE, SYSCALL_STOP, Tracer
 
 MAX_LINE_BYTES = 1 << 16
 MAX_READS = 64  # in one go, which is more than a terminal holds
@@ -178,7 +179,8 @@ class TracedCommandBoot(CommandBoot):
         on_group_left: Callable[[], None],
     ) -> None:
         super().__init__(argv, environment)
-        self._tracer = Tracer(kills_on_exit=True)
+        self._tracer = Tracer(kills_on_exit=True, can_skip_calls=self._can_skip_calls)
+        self._filter = QemuCallFilter(self._tracer)
         self._recorder = make_recorder and make_recorder(self._tracer, self.read_console)
         self._recording: Recording | None = None
         self._on_group_left = on_group_left
@@ -232,34 +234,55 @@ class TracedCommandBoot(CommandBoot):
 
     def _follow_threads(self) -> None:
         is_any_held = False
-        while self._exit_code is None and not self._is_ending:
+        while self._exit_code is None and (not self._is_ending or self._is_change_running):
             thread, status = self._tracer.wait_for_status(block=not is_any_held)
             if not thread:
                 time.sleep(POLL_S)
             elif os.WIFSTOPPED(status):
                 self._tracer.hold_thread(thread, status)
                 with self._stop_lock, suppress(ProcessLookupError):  # it was killed, and its end is reported next
-                    self._handle_stop(thread, os.WSTOPSIG(status))
+                    if self._handle_stop(thread, os.WSTOPSIG(status), status >> 16):
+                        self._tracer.resume_thread(thread)
+                        continue
             else:
                 self._handle_exit(thread, status)
             if len(self._changing_threads) > 1 and _read_stat(self._changing_threads[0])[:1] == [b"S"]:
                 self._changing_threads.pop(0)  # it may be waiting for one of the others, as at a FIFO
-            if not self._is_ending and self._exit_code is None:
-                is_any_held = self._tracer.resume_threads(excluded_threads=self._changing_threads[1:])
+            with self._stop_lock:
+                if not self._is_ending and self._exit_code is None:
+                    is_any_held = self._tracer.resume_threads(excluded_threads=self._changing_threads[1:])
 
-    def _handle_stop(self, thread: int, stop_signal: int) -> None:
-        if stop_signal == signal.SIGSEGV and self._recorder:
+    @property
+    def _is_change_running(self) -> bool:
+        """Whether a call may be changing the storage. One that is held on entry has not begun."""
+        return any(not self._tracer.is_held(thread) for thread in self._changing_threads[:1])
+
+    def _can_skip_calls(self, thread: int) -> bool:
+        return thread not in self._calls and self._filter.can_skip_calls(thread)
+
+    def _handle_stop(self, thread: int, stop_signal: int, event: int) -> bool:
+        """Returns whether the thread is at a futex and has woken no other, so that it need not wait for its turn."""
+        is_call_stop = stop_signal == SYSCALL_STOP or (event == EVENT_SECCOMP and thread not in self._calls)
+        if event == EVENT_EXEC:
+            self._calls.pop(thread, None)  # the new program has not made that call
+            self._filter.on_exec(thread)
+        elif stop_signal == signal.SIGSEGV and self._recorder:
             try:
                 self._recorder.handle_fault(thread)
             except ProcessLookupError:
                 self._may_have_missed_change = True
-        elif stop_signal != SYSCALL_STOP or (call_or_result := read_syscall_stop(thread)) is None:
-            return
+        elif not is_call_stop or (call_or_result := read_syscall_stop(thread)) is None:
+            return False
         elif isinstance(call_or_result, Syscall):
             self._enter_call(call_or_result)
-        elif (call := self._calls.pop(thread, None)) and self._recorder:
-            self._recorder.leave_call(call, call_or_result)  # if it fails, the thread's end finds it in its turn
+            return call_or_result.name == "futex"
+        elif call := self._calls.pop(thread, None):
+            self._filter.leave_call(call)
+            if self._recorder:
+                self._recorder.leave_call(call, call_or_result)  # if it fails, the thread's end finds it in its turn
             self._end_turn(thread)
+            return call.name == "futex" and call_or_result <= 0
+        return False
 
     def _enter_call(self, call: Syscall) -> None:
         self._calls[call.thread] = call
@@ -276,7 +299,8 @@ class TracedCommandBoot(CommandBoot):
 
     def _handle_exit(self, thread: int, status: int) -> None:
         self._tracer.remove_thread(thread)
-        self._may_have_missed_change |= thread in self._changing_threads
+        self._filter.on_thread_exit(thread)
+        self._may_have_missed_change |= thread in self._changing_threads[:1]
         self._end_turn(thread)
         if thread != self._pid:
             return
@@ -312,7 +336,11 @@ class TracedCommandBoot(CommandBoot):
         if self._thread.ident is None:
             return
         self._is_launched.wait()
-        self._is_ending = True
+        with self._stop_lock:
+            self._is_ending = True
+            is_change_running = bool(self._changing_threads)
+        if is_change_running:  # let it return, so that the storage can be compared with the recording
+            self._thread.join(EXIT_TIMEOUT_MS / 1000)
         if self._process_fd >= 0:
             with self._stop_lock, suppress(ProcessLookupError):
                 signal.pidfd_send_signal(self._process_fd, signal.SIGKILL)
@@ -323,7 +351,7 @@ class TracedCommandBoot(CommandBoot):
             try:
                 self._end_processes()
                 if self._recorder:
-                    is_interrupted = self._may_have_missed_change or bool(self._changing_threads)
+                    is_interrupted = self._may_have_missed_change or self._is_change_running
                     self._recording = self._recorder.finish(self._reasons, is_interrupted=is_interrupted)
             finally:
                 super().stop()

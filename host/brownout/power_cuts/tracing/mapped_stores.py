@@ -17,8 +17,9 @@ from array import array
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from .injected_calls import CONVENTIONS, RAX, RCX, RDI, RIP, RSI, CallSite, inject_call, locate_call
 from .ptrace import GET_SIGNAL_INFO, GET_SIGNAL_MASK, SET_SIGNAL_MASK, ptrace, read_registers, write_registers
-from .syscalls import AARCH64, I386, X86_64, Mapping, Syscall, list_shared_mappings, read_memory
+from .syscalls import Mapping, Syscall, list_shared_mappings, read_memory
 from .tracer import Tracer
 
 MAX_STORE_BYTES = 256  # how far from the faulting address one instruction can store
@@ -28,27 +29,8 @@ REPEATED_STORE = re.compile(rb"\xf3(\x48?)([\xa4\xa5\xaa\xab])")  # x86: rep mov
 PLAIN_STORE = re.compile(rb"(\x66?)([\x40-\x4f]?)([\x88\x89\xc6\xc7])(.)(.?)", re.DOTALL)  # x86: mov to memory
 MAX_INSTRUCTION_BYTES = 15
 REGISTER_INDEXES = (10, 11, 12, 5, 19, 4, 13, 14, 9, 8, 7, 6, 3, 2, 1, 0)  # by their numbers in an instruction
-RAX, RCX, RSI, RDI, RIP, EFLAGS = 10, 11, 13, 14, 16, 18
-DIRECTION_FLAG = 0x400
+EFLAGS, DIRECTION_FLAG = 18, 0x400
 IS_X86_64 = os.uname().machine == "x86_64"
-
-
-class CallingConvention(NamedTuple):
-    """How to make a system call. Registers are indexes into the tracer's `struct user_regs_struct`."""
-
-    instruction: bytes
-    mprotect_number: int
-    number_register: int
-    result_register: int
-    argument_registers: tuple[int, int, int]
-    program_counter: int
-
-
-CONVENTIONS = {
-    X86_64: CallingConvention(b"\x0f\x05", 10, RAX, RAX, (RDI, RSI, 12), RIP),
-    I386: CallingConvention(b"\xcd\x80", 125, RAX, RAX, (5, RCX, 12), RIP),
-    AARCH64: CallingConvention(b"\x01\x00\x00\xd4", 226, 8, 0, (0, 1, 2), 32),
-}
 
 
 class Store(NamedTuple):
@@ -84,7 +66,7 @@ class MappedStoreWatcher:
 
     def __init__(self, tracer: Tracer, path: str, descriptor: int) -> None:
         self._tracer, self._path, self._descriptor = tracer, path, descriptor
-        self._call_sites: set[tuple[int, int]] = set()  # the architecture and address of system call instructions
+        self._call_sites: set[CallSite] = set()
         self._mappings_by_thread: dict[int, list[Mapping]] = {}
 
     @property
@@ -102,9 +84,7 @@ class MappedStoreWatcher:
 
     def withhold_write_access(self, call: Syscall) -> None:
         """Call it on entry to an mmap or mprotect of the file, and `restore_arguments` on exit."""
-        self._call_sites.add(
-            (call.architecture, call.next_instruction - len(CONVENTIONS[call.architecture].instruction))
-        )
+        self._call_sites.add(locate_call(call))
         self._set_protection_argument(call, call.args[2] & ~mmap.PROT_WRITE | mmap.PROT_READ)
 
     def restore_arguments(self, call: Syscall) -> None:
@@ -124,10 +104,10 @@ class MappedStoreWatcher:
         if code != SEGV_ACCERR or not self.is_watching or (mapping := self.find_mapping(thread, address)) is None:
             return None
         store = self._emulate_store(thread, mapping, address) if IS_X86_64 else None
-        for architecture, call_site in self._call_sites if store is None else ():
-            instruction = CONVENTIONS[architecture].instruction
-            if read_memory(thread, call_site, len(instruction)) == instruction:
-                store = self._step_store(thread, mapping, address, architecture, call_site)
+        for site in self._call_sites if store is None else ():
+            instruction = CONVENTIONS[site.architecture].instruction
+            if read_memory(thread, site.address, len(instruction)) == instruction:
+                store = self._step_store(thread, mapping, address, site)
                 break
         if store is not None:
             self._tracer.discard_signal(thread)
@@ -174,28 +154,18 @@ class MappedStoreWatcher:
         write_registers(thread, registers)
         return Store(offset, byte_count, is_repeated=True)
 
-    def _step_store(self, thread: int, mapping: Mapping, address: int, architecture: int, site: int) -> Store | None:
+    def _step_store(self, thread: int, mapping: Mapping, address: int, site: CallSite) -> Store | None:
         start, end = max(mapping.start, address - MAX_STORE_BYTES), min(mapping.end, address + MAX_STORE_BYTES)
         first_page = start - start % mmap.PAGESIZE
         program_mask, step_mask = ctypes.c_uint64(), ctypes.c_uint64(SIGNALS_BLOCKED_IN_STEP)
         ptrace(GET_SIGNAL_MASK, thread, ctypes.addressof(program_mask), 8)
         ptrace(SET_SIGNAL_MASK, thread, ctypes.addressof(step_mask), 8)
         pages = (first_page, end - first_page)
-        is_stored = self._call_mprotect(thread, architecture, site, (*pages, mmap.PROT_READ | mmap.PROT_WRITE))
+        is_stored = self._call_mprotect(thread, site, (*pages, mmap.PROT_READ | mmap.PROT_WRITE))
         is_stored = is_stored and self._tracer.step_thread(thread) == signal.SIGTRAP
-        self._call_mprotect(thread, architecture, site, (*pages, mmap.PROT_READ))
+        self._call_mprotect(thread, site, (*pages, mmap.PROT_READ))
         ptrace(SET_SIGNAL_MASK, thread, ctypes.addressof(program_mask), 8)
         return Store(start - mapping.start + mapping.offset, end - start, is_repeated=False) if is_stored else None
 
-    def _call_mprotect(self, thread: int, architecture: int, call_site: int, args: tuple[int, int, int]) -> bool:
-        convention, program_registers = CONVENTIONS[architecture], read_registers(thread)
-        registers = program_registers[:]
-        registers[convention.program_counter] = call_site
-        registers[convention.number_register] = convention.mprotect_number
-        for register, argument in zip(convention.argument_registers, args, strict=True):
-            registers[register] = argument
-        write_registers(thread, registers)
-        self._tracer.step_thread(thread)
-        result = read_registers(thread)[convention.result_register]
-        write_registers(thread, program_registers)
-        return result == 0
+    def _call_mprotect(self, thread: int, site: CallSite, args: tuple[int, int, int]) -> bool:
+        return inject_call(thread, site, "mprotect", args, self._tracer.step_thread)

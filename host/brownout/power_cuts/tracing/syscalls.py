@@ -16,6 +16,7 @@ ARCHITECTURES = (X86_64, AARCH64, I386)
 NUMBERS_BY_NAME: dict[str, tuple[tuple[int, ...], ...]] = {
     "write": ((1, 20), (64, 66), (4, 146)),
     "pwrite": ((18, 296), (68, 70), (181, 334)),
+    "pread": ((17, 295), (67, 69), (180, 333)),
     "pwritev2": ((328,), (287,), (379,)),
     "sendfile": ((40,), (71,), (187, 239)),
     "splice": ((275, 326), (76, 285), (313, 377)),  # and copy_file_range
@@ -39,6 +40,7 @@ NUMBERS_BY_NAME: dict[str, tuple[tuple[int, ...], ...]] = {
     "msync": ((26,), (227,), (144,)),
     "io_submit": ((209,), (2,), (248,)),
     "io_uring_setup": ((425,), (425,), (425,)),
+    "futex": ((202,), (98,), (240,)),
     "setsid": ((109, 112), (154, 157), (57, 66)),  # and setpgid
 }
 NAME_BY_NUMBER = {
@@ -54,7 +56,7 @@ NAME_CALLS = ("rename", "link", "unlink", "mkdir")
 DESCRIPTOR_ARGUMENT = {"splice": 2, "mmap": 4}  # otherwise the first
 RWF_SYNC_FLAGS, RWF_APPEND = 0x06, 0x10
 NO_OFFSET = 2**64 - 1
-INFO_ENTRY, INFO_EXIT = 1, 2
+INFO_ENTRY, INFO_EXIT, INFO_SECCOMP = 1, 2, 3
 INFO_FORMAT = struct.Struct("B3xIQ8xq6Q")  # struct ptrace_syscall_info
 
 
@@ -97,7 +99,7 @@ def read_syscall_stop(thread: int) -> Syscall | int | None:
     info = ctypes.create_string_buffer(INFO_FORMAT.size)
     libc.ptrace(GET_SYSCALL_INFO, thread, ctypes.c_void_p(INFO_FORMAT.size), info)
     stop_kind, architecture, next_instruction, number_or_result, *args = INFO_FORMAT.unpack(info)
-    if stop_kind != INFO_ENTRY:
+    if stop_kind not in (INFO_ENTRY, INFO_SECCOMP):
         return number_or_result if stop_kind == INFO_EXIT else None
     name = NAME_BY_NUMBER.get((architecture, number_or_result), "")
     return Syscall(thread, name, tuple(args), architecture, next_instruction)

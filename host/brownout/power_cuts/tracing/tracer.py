@@ -12,9 +12,10 @@ import os
 import signal
 import time
 from collections import deque
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 
 from .ptrace import (
+    CONTINUE,
     DETACH,
     GET_EVENT,
     INTERRUPT,
@@ -28,9 +29,9 @@ from .ptrace import (
 from .qemu_scheduler import QemuThreadScheduler, is_qemu_thread, read_proc_file
 
 SPAWN_EVENTS = (1, 2, 3)  # the events of fork, vfork and clone
-EVENT_EXEC = 4
+EVENT_EXEC, EVENT_SECCOMP = 4, 7
 EVENT_STOP = 128  # the stop that INTERRUPT causes
-PTRACE_OPTIONS = 0x1F  # PTRACE_O_TRACESYSGOOD, and follow fork, vfork, clone and exec
+PTRACE_OPTIONS = 0x9F  # PTRACE_O_TRACESYSGOOD, and report fork, vfork, clone, exec and seccomp
 EXIT_KILL = 0x100000
 SYSCALL_STOP = signal.SIGTRAP | 0x80
 OWN_TRACEES = 0x60000000  # __WALL and __WNOTHREAD of waitpid(2): other threads of this process have their own
@@ -41,9 +42,13 @@ PTRACE_ADVICE = (
 
 
 class Tracer:
-    """kills_on_exit: the kernel kills all traced processes when the tracing thread ends, however it ends."""
+    """kills_on_exit: the kernel kills all traced processes when the tracing thread ends, however it ends.
 
-    def __init__(self, *, kills_on_exit: bool = False) -> None:
+    can_skip_calls: whether a thread may run on until its seccomp filter stops it.
+    """
+
+    def __init__(self, *, kills_on_exit: bool = False, can_skip_calls: Callable[[int], bool] = lambda _: False) -> None:
+        self._can_skip_calls = can_skip_calls
         self.threads: set[int] = set()
         self.seized_ns = 0  # when a thread was last interrupted
         self._options = PTRACE_OPTIONS | (EXIT_KILL if kills_on_exit else 0)
@@ -70,7 +75,7 @@ class Tracer:
         self.threads.discard(thread)
         self._qemu_threads.discard(thread)
         self._interrupted_threads.discard(thread)
-        self._scheduler.stopped_threads.pop(thread, None)
+        self._scheduler.remove_thread(thread)
 
     def wait_for_status(self, *, block: bool) -> tuple[int, int]:
         """Returns a thread that has stopped or ended, or 0, and its status. ChildProcessError: none is left."""
@@ -98,21 +103,24 @@ class Tracer:
                 self._register_thread(other_thread.value)
         self._scheduler.hold_thread(thread, pending_signal)
 
+    def is_held(self, thread: int) -> bool:
+        return thread in self._scheduler.stopped_threads
+
     def discard_signal(self, thread: int) -> None:
         self._scheduler.stopped_threads[thread] = 0
 
-    def step_thread(self, thread: int) -> int:
-        """Lets a held thread execute one instruction. Returns the signal that stopped it: SIGTRAP if all went well.
+    def step_thread(self, thread: int, request: int = SINGLE_STEP) -> int:
+        """Lets a held thread execute one instruction, or with SYSCALL enter or leave a call.
 
-        Raises ProcessLookupError if it was killed.
+        Returns the signal that stopped it: SIGTRAP after a single step. Raises ProcessLookupError if it was killed.
         """
-        ptrace(SINGLE_STEP, thread)
+        ptrace(request, thread)
         while True:
             other_thread, status = os.waitpid(-1, OWN_TRACEES)
             if other_thread == thread and os.WIFSTOPPED(status):
                 if not status >> 16 and os.WSTOPSIG(status) != signal.SIGSTOP:
                     return os.WSTOPSIG(status)
-                ptrace(SINGLE_STEP, thread)
+                ptrace(request, thread)
                 continue
             self._deferred_statuses.append((other_thread, status))
             if other_thread == thread:
@@ -125,11 +133,18 @@ class Tracer:
         for thread in self._scheduler.threads_to_resume(self._qemu_threads) if takes_turns else list(held_threads):
             if thread in excluded_threads:
                 continue
-            stays_traced = not is_detaching or thread in self._interrupted_threads
-            ptrace(SYSCALL if stays_traced else DETACH, thread, held_threads.pop(thread))
-            if not stays_traced:
+            if not is_detaching or thread in self._interrupted_threads:
+                self.resume_thread(thread)
+            else:
+                ptrace(DETACH, thread, held_threads[thread])
                 self.remove_thread(thread)
         return bool(held_threads)
+
+    def resume_thread(self, thread: int) -> None:
+        """Resumes a held thread, whether or not it is its turn."""
+        ptrace(
+            CONTINUE if self._can_skip_calls(thread) else SYSCALL, thread, self._scheduler.stopped_threads.pop(thread)
+        )
 
     def is_qemu_idle(self) -> bool:
         """Whether no traced QEMU thread has unfinished work from another."""
