@@ -58,10 +58,14 @@ def _collect_module_paths(folder, paths):
             paths.append(path)
 
 
-def _hash_files_and_unload():
+def _hash_files_and_unload(between_files=None):
     # Returns each file's (name, hash) and the frozen firmware's hash (b"" if not frozen), and unloads this module.
     frozen_hash = __import__("brownout_frozen").HASH if _is_loaded_from(".frozen") else b""
-    hashes = [(name, _file_hash(name)) for name in files()]
+    hashes = []
+    for name in files():
+        if between_files is not None:
+            between_files()
+        hashes.append((name, _file_hash(name)))
     del sys.modules["brownout_node"].inventory, sys.modules["brownout_node.inventory"]
     return hashes, frozen_hash
 
@@ -80,9 +84,12 @@ def firmware_hash():
     return hasher.digest()[:8]
 
 
-def describe(node, request):
-    """Emits a FILE event for each file, then a DESCRIBED event that completes the answer to `request`."""
-    hashes, frozen_hash = _hash_files_and_unload()
+def describe(node, request, between_files=None):
+    """Emits a FILE event for each file, then a DESCRIBED event that completes the answer to `request`.
+
+    between_files(): called before each file is read, since hashing them all can take seconds.
+    """
+    hashes, frozen_hash = _hash_files_and_unload(between_files)
     if frozen_hash:
         hashes.append((".frozen/brownout_node", frozen_hash))
     for name, file_hash in hashes:

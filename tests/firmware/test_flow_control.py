@@ -129,6 +129,95 @@ report(max_unread=max(unread), received=len(unread))
     assert run_board_script(run_micropython, "esp32", script)[1] == {"max_unread": max_unread, "received": 40}
 
 
+BUSY_ESP32_PREAMBLE = """
+port_module.esp_memory.divide = list
+Port.memory = port_module.esp_memory
+PEER_PACKET = b"\\x30\\x0e\\0\\x0bbed/g/b2/b1x"
+HOST_PACKET = b"\\x30\\x0d\\0\\x0abed/cmd/b1x"
+"""
+
+
+def test_overloaded_esp32_drops_peer_messages_instead_of_holding_packets(run_micropython: ScriptRunner) -> None:
+    script = f"""
+board = boot({IDLE_SETTINGS})
+run(board, 1200)
+connection, unread, sources = board._mqtt._socket, [], []
+dropped_before = board._mqtt.dropped
+
+def receive_slowly(source, data, now_ms):  # three more arrive meanwhile
+    lwip.sleep_ms(20)
+    if len(sources) < 100:
+        connection.answers += 3 * PEER_PACKET + (b"" if len(sources) % 10 else HOST_PACKET)
+    sources.append(source)
+    unread.append(connection.answers.count(b"bed/"))
+
+board.node.receive = receive_slowly
+connection.answers += PEER_PACKET
+run(board, 10000)
+dropped = board._mqtt.dropped - dropped_before
+report(max_unread=max(unread), from_host=sources.count(shell.schema.HOST), from_peer=sources.count(2) + dropped)
+"""
+    _lines, results = run_board_script(run_micropython, "esp32", BUSY_ESP32_PREAMBLE + script)
+    assert results == {"max_unread": 4, "from_host": 10, "from_peer": 301}
+
+
+def test_esp32_empties_socket_while_hashing_files(run_micropython: ScriptRunner) -> None:
+    script = f"""
+import builtins, os
+board = boot({IDLE_SETTINGS})
+run(board, 1200)
+os.mkdir("brownout_node")
+for number in range(15):
+    open("brownout_node/%d.mpy" % number, "w").close()
+connection, unread, open_file = board._mqtt._socket, [], open
+
+def open_slowly(path, mode):  # another packet arrives meanwhile
+    lwip.sleep_ms(100)
+    connection.answers += PEER_PACKET
+    unread.append(connection.answers.count(PEER_PACKET))
+    return open_file(path, mode)
+
+builtins.open = open_slowly
+board._describe_id = 1
+run(board, 4000)
+report(unread=unread)
+"""
+    assert run_board_script(run_micropython, "esp32", BUSY_ESP32_PREAMBLE + script)[1] == {"unread": [1] * 15}
+
+
+@pytest.mark.parametrize("accepted_bytes", [64, 0], ids=["115,200 baud", "no reader"])
+def test_esp32_sends_event_backlog_between_long_steps(run_micropython: ScriptRunner, accepted_bytes: int) -> None:
+    script = f"""
+class Console:
+    packet, most, stream = 1, 64, None
+
+    def write(self, data):
+        lwip.sleep_ms({accepted_bytes} // 11)
+        return min(len(data), {accepted_bytes})
+
+Port.console = lambda port: Console()
+board = boot({IDLE_SETTINGS}, telemetry="serial")
+run(board, 1200)
+telemetry, ring_bytes, flush_ms = board.telemetry, [], []
+for height in range(30):  # as when it catches up
+    lwip.sleep_ms(200)
+    for _ in range(30):
+        board.node.emit(shell.schema.CAUGHT_UP, (height, height + 1, 2))
+    board._run_step()
+    ring_bytes.append(telemetry._bytes)
+    before_ms = Link.now_ms
+    board._flush_telemetry()
+    flush_ms.append(Link.now_ms - before_ms)
+    telemetry.acknowledge(telemetry.sequence, board.now())  # only what was sent is released
+report(ring_bytes=max(ring_bytes), flush_ms=max(flush_ms))
+"""
+    _lines, results = run_board_script(run_micropython, "esp32", BUSY_ESP32_PREAMBLE + script)
+    if accepted_bytes:
+        assert results["ring_bytes"] < 2000 and results["flush_ms"] < 120
+    else:
+        assert results["flush_ms"] == 0, "it does not wait for a console that takes nothing"
+
+
 TRAFFIC_SCRIPT = """
 import lwip, random
 from lwip import Link

@@ -137,6 +137,8 @@ class CatchUp:
                     break
                 free_bytes -= len(value) + 4
                 values.append((value,))
+                if _MAX_VALUES_BYTES - free_bytes >= self.node.config.fetch_bytes:
+                    break
             if not values:
                 return  # decided in the current step, so not in the journal yet
         self.node.send(peer, ENTRIES, (height, next_height, values))
@@ -156,9 +158,14 @@ class CatchUp:
                 self.register.copy = None
                 self._request_state_page(source, 0, 0)
             return
+        # A step holds the records and events of all its decisions, so a board with little memory takes only a few.
+        free_bytes = self.node.config.fetch_bytes
         for index in range(len(values)):
             if first_height + index == self.register.next_height:
                 self.vote.decide(values[index][0], 0, 0, True)
+                free_bytes -= len(values[index][0]) + 4
+                if free_bytes <= 0:
+                    break
         new_height = self.register.next_height
         if new_height > old_height:
             self._poll_count = 0

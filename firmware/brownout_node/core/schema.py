@@ -178,7 +178,7 @@ EVENTS = (
     (CONNECTED, "connected", "transport:k"),
     (REJECTED, "rejected", "source:i reason:t"),  # a message that was malformed, foreign or forged
     # system_least, system_free: on an ESP32, the bytes that the system has free for Wi-Fi, at least since boot and now;
-    # 0 on other boards. dropped: QoS-0 messages that the MQTT client could not send
+    # 0 on other boards. dropped: QoS-0 messages over MQTT that the board could not send, or had no room to receive
     (
         METRICS,
         "metrics",

@@ -15,7 +15,7 @@ from typing import Any, Self
 
 from ..config.faults.kinds import HOST
 from ..config.faults.planned import PlannedFault, link_rules
-from ..config.rig.boards import load_board_model
+from ..config.rig.boards import SMALL_HEAP_FETCH_BYTES, SMALL_HEAP_PLATFORM, load_board_model
 from ..config.rig.file import PlannedBoard, Rig, choose_boards
 from ..config.rig.ledger import read_set_aside_boards
 from ..contracts import Progress, Support, quiet
@@ -233,6 +233,8 @@ class OpenRig:
         if self.rig.boards and (mhz := self.rig.board(board.name).clock_mhz):
             config["clock_mhz"] = mhz
         if board.mesh == "mqtt":
+            if self.rig.boards and load_board_model(board.model).platform == SMALL_HEAP_PLATFORM:
+                config.setdefault("fetch_bytes", SMALL_HEAP_FETCH_BYTES)
             config["mqtt"] = {
                 "host": endpoints.mqtt_host,
                 "port": endpoints.mqtt_port,

@@ -134,7 +134,8 @@ class poll:
     _socket = None
 
     def register(self, stream, events):
-        self._socket, self._events = stream, events
+        if isinstance(stream, socket):  # a console is never ready
+            self._socket, self._events = stream, events
 
     modify = register
 

@@ -57,6 +57,23 @@ def test_absence_beyond_log_triggers_state_transfer(board: int) -> None:
     assert wait_for_same_state(cluster)
 
 
+@pytest.mark.parametrize(("fetch_bytes", "max_decisions"), [(1, 1), (60, 3), (420, 8)])
+@pytest.mark.parametrize("limited_boards", [(3,), (1, 2)], ids=["receiver", "senders"])
+def test_fetch_bytes_bounds_each_catch_up_step(
+    fetch_bytes: int, max_decisions: int, limited_boards: tuple[int, ...]
+) -> None:
+    cluster = make_vote_cluster(3)
+    cluster.power_off(3)
+    for _ in range(30):
+        execute_command(cluster, 1, PUT, "key", "value")
+    cluster.power_on(3)
+    for board in limited_boards:
+        cluster.node(board).config.fetch_bytes = fetch_bytes
+    assert wait_for_same_state(cluster)
+    steps = [event.fields["next"] - event.fields["first"] for event in cluster.find_events("caught_up")]
+    assert (max(steps), sum(steps)) == (max_decisions, 30)
+
+
 @pytest.mark.parametrize("missed_put_count", [30, 2 * schema.LOG_ENTRIES], ids=["entries", "state"])
 def test_catch_up_sends_one_answer_per_fetch(missed_put_count: int) -> None:
     """So it sets the pace itself: what a slow board has not read waits in the memory of its Wi-Fi."""

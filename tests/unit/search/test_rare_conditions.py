@@ -33,6 +33,7 @@ store_keys = 8
 sessions = 9
 pool = 8
 journal_blocks = 8
+fetch_bytes = 1
 [workload]
 clients = 12
 operations_per_s = 60.0

@@ -58,6 +58,7 @@ BOUND_SETTINGS = {  # limits on what a board stores, in the same format
     "sessions": (9, 32, "number of clients whose last reply is remembered"),
     "pool": (8, 64, "maximum number of commands waiting to enter the log"),
     "journal_blocks": (6, 32, "size of the journal in flash blocks"),
+    "fetch_bytes": (1, 420, "bytes of missed decisions after which a catch-up step ends; 96 on an ESP32 with Wi-Fi"),
 }
 MAX_VOTERS = 16
 MAX_MAELSTROM_NODES = 60  # Maelstrom nodes do not run Brownout's firmware, so its limit does not apply

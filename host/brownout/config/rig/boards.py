@@ -34,6 +34,8 @@ DEAD_PEER_TIMEOUT_S = 2.5  # a computer that loses power does not close its conn
 # the chip whose clock a rig file may set; CLOCK_RANGE_MHZ is the range in its data sheet
 ADJUSTABLE_CLOCK_CHIP = "rp2040"
 SMALL_HEAP_PLATFORM = "esp32"  # the platform with no heap to spare, where the flight recorder is off by default
+# Its `fetch_bytes` over Wi-Fi: about three decisions. With eight, a step takes half a second and 5 KB of heap.
+SMALL_HEAP_FETCH_BYTES = 96
 CLOCK_RANGE_MHZ = (48, 200)
 
 

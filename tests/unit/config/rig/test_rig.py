@@ -5,15 +5,17 @@ from __future__ import annotations
 import json
 import re
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from brownout.config.faults.kinds import KINDS
-from brownout.config.rig.boards import load_board_model
-from brownout.config.rig.file import Rig, choose_boards, load_rig, parse_rig
+from brownout.config.rig.boards import SMALL_HEAP_FETCH_BYTES, load_board_model
+from brownout.config.rig.file import PlannedBoard, Rig, choose_boards, load_rig, parse_rig
 from brownout.contracts import Support
 from brownout.errors import RigError, UsageError
 from brownout.labs.emulated import ChipSpec
+from brownout.labs.open_rig import BoardEndpoints, OpenRig
 from brownout.util import resources
 from brownout.util.toml_reader import TomlTable, parse_toml
 from hypothesis import given
@@ -166,6 +168,19 @@ def test_pico_clock_speed_reaches_configuration() -> None:
     assert [board.clock_mhz for board in rig.boards][:2] == [0, 200]
     chip = parse_rig_text('[rig]\nname = "c"\nrung = "chip"\n[chip]\nclock_mhz = 200\n').with_image(Path("x.uf2")).place
     assert chip == ChipSpec(image=Path("x.uf2"), clock_mhz=200)
+
+
+def test_esp32_with_wifi_catches_up_in_small_steps() -> None:
+    def fetch_bytes(model: str, mesh: str, **campaign_bounds: int) -> int | None:
+        open_rig = OpenRig(parse_rig_text(BENCH_TOML.replace('"esp32"', f'"{model}"')))
+        open_rig.endpoints = {"b2": BoardEndpoints("b2", "", "10.0.0.1", 1883)}
+        open_rig.lab = SimpleNamespace(mqtt_options=lambda name: {})
+        board = PlannedBoard(board=2, name="b2", weight=1, mesh=mesh, model=model)
+        return open_rig.board_config(board, [], cluster=1, seed=1, **campaign_bounds).get("fetch_bytes")
+
+    assert fetch_bytes("esp32", "mqtt") == SMALL_HEAP_FETCH_BYTES
+    assert fetch_bytes("esp32", "mqtt", fetch_bytes=200) == 200
+    assert fetch_bytes("esp32", "serial") is fetch_bytes("pico-w", "mqtt") is None
 
 
 def test_esp32_flight_recording_is_opt_in() -> None:
