@@ -115,6 +115,16 @@ def test_local_links_and_anchors_exist(page: Path) -> None:
         assert not anchor or anchor in heading_anchors(path), f"{page_name(page)} links to {target}: no such heading"
 
 
+def test_pictures_are_shown_and_small() -> None:
+    shown = {
+        (page.parent / source).resolve()
+        for page in PAGES
+        for source in re.findall(r'\bsrc(?:set)?="([^"]+)"', read_page(page))
+    }
+    assert shown == set((DOCS / "pictures").iterdir())
+    assert max(picture.stat().st_size for picture in shown) < 100_000
+
+
 def test_pages_named_in_code_exist() -> None:
     for path in tracked_text_files():
         for name in re.findall(r"\bdocs/[\w/-]+\.md\b", read_page(path) if path.name != "CHANGELOG.md" else ""):
@@ -517,7 +527,8 @@ def tracked_text_files() -> list[Path]:
     for path in ROOT.rglob("*"):
         parts = path.relative_to(ROOT).parts
         is_ignored = any(
-            part in IGNORED_FOLDERS or (part.startswith(".") and part not in (".ci", ".gitignore")) for part in parts
+            part in IGNORED_FOLDERS or (part.startswith(".") and part not in (".ci", ".github", ".gitignore"))
+            for part in parts
         )
         if not is_ignored and path.is_file() and path.suffix in TEXT_SUFFIXES:
             files.append(path)

@@ -1,0 +1,157 @@
+"""Takes the manual's pictures, in light and dark, and the README's sample output from real runs: part of `make docs`.
+
+    python tools/pictures.py [--runs FOLDER]
+
+It needs Chromium and a quiet machine, and about two minutes. With --runs, the runs are kept there and used again, which
+helps when only a page's style changes. It fails if a run does not end with the verdict that its picture is to show.
+"""
+
+from __future__ import annotations
+
+import argparse
+import base64
+import json
+import re
+import shlex
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+sys.path.insert(0, str(ROOT / "tests" / "support"))
+
+from browser import Browser  # noqa: E402
+
+PICTURES_FOLDER = ROOT / "docs" / "pictures"
+BROWNOUT = (sys.executable, "-m", "brownout")
+PAGE_WIDTH, PIXELS_PER_POINT, WEBP_QUALITY = 900, 1.5, 75
+MARGIN = 8
+# Left out, to keep the pictures small and free of this machine's paths.
+OMITTED_PARTS = "p.about, #first ~ .broken, #waits, #waits + figure, #lanes, .save"
+QUOTED_DEMO_LINE = re.compile(r"valid +(agreement|durability|faults) |VALID ")
+DEMO_SECTION = re.compile(r"(<!-- demo: [^>]*>\n).*?(<!-- /demo -->)", re.DOTALL)
+NEXT_FRAMES = "new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))"
+
+# A log of numbers in one sector. Its bug: when the sector is full, it erases the only copy.
+ONE_SECTOR_PROGRAM = """
+import struct, sys
+with open(sys.argv[1], "r+b", buffering=0) as flash:
+    records = [record for record in struct.iter_unpack("<II", flash.read(256)) if record != (2**32 - 1,) * 2]
+    count = max((number for number, inverse in records if number ^ inverse == 2**32 - 1), default=0)
+    if count:
+        print("found count", count)
+    slot = len(records)
+    for count in range(count + 1, count + 41):
+        print("saving count", count)
+        if slot == 32:
+            slot = flash.seek(0)
+            flash.write(b"\\xff" * 256)
+        flash.seek(8 * slot)
+        flash.write(struct.pack("<II", count, count ^ 2**32 - 1))
+        slot += 1
+        print("promised count", count)
+"""
+
+
+def run_once(folder: Path, expected_exit_code: int, *args: str) -> Path:
+    """Runs a command in this folder, unless its run is already there, and returns the run's report."""
+    if not any(folder.glob("runs/*/report.html")):
+        folder.mkdir(parents=True, exist_ok=True)
+        exit_code = subprocess.run([*BROWNOUT, *args, "--plain"], cwd=folder, check=False).returncode
+        if exit_code != expected_exit_code:
+            sys.exit(f"brownout {shlex.join(args)}: exit code {exit_code}, and not {expected_exit_code}")
+    return max(folder.glob("runs/*/report.html"))
+
+
+def run_raft_with_bug(folder: Path) -> Path:
+    if not (folder / "raft").exists():
+        folder.mkdir(parents=True, exist_ok=True)
+        new_example = ("new", "example", "raft", "--bug", "older-term-committed")
+        subprocess.run([*BROWNOUT, *new_example], cwd=folder, check=True)
+    return run_once(folder, 1, "run", "raft/figure-8.toml", "--rig", "sim", "--seed", "1")
+
+
+def search_one_sector_program(folder: Path) -> Path:
+    folder.mkdir(parents=True, exist_ok=True)
+    (folder / "counter.py").write_text(ONE_SECTOR_PROGRAM, encoding="utf-8")
+    command = f"{shlex.quote(sys.executable)} -ISu counter.py {{flash}}"
+    return run_once(folder, 1, "power-cuts", "--run", command, "--flash", "1k", "--sector", "256")
+
+
+@contextmanager
+def serve_runs(runs_folder: Path) -> Iterator[str]:
+    """Yields the address of the live page."""
+    with subprocess.Popen(
+        [*BROWNOUT, "serve", runs_folder, "--port", "0"], stdout=subprocess.PIPE, text=True
+    ) as server:
+        try:
+            assert server.stdout is not None
+            yield server.stdout.readline().split()[1]
+        finally:
+            server.terminate()
+
+
+def save_pictures(browser: Browser, name: str, first_selector: str, last_selector: str) -> None:
+    """Saves the open page, from the top of one element to the bottom of another, in both themes."""
+    style = json.dumps(f"<style>{OMITTED_PARTS} {{ display: none !important }}</style>")
+    browser.evaluate(f"document.head.insertAdjacentHTML('beforeend', {style})")
+    for theme in ("light", "dark"):
+        browser.set_dark_mode(theme == "dark")
+        browser.evaluate(NEXT_FRAMES)
+        top, bottom = (
+            browser.evaluate(f"document.querySelector({selector!r}).getBoundingClientRect().{edge} + scrollY")
+            for selector, edge in ((first_selector, "top"), (last_selector, "bottom"))
+        )
+        top = max(0, top - MARGIN)
+        clip = {"x": 0, "y": top, "width": PAGE_WIDTH, "height": bottom + MARGIN - top, "scale": PIXELS_PER_POINT}
+        screenshot = browser.send_command("Page.captureScreenshot", format="webp", quality=WEBP_QUALITY, clip=clip)
+        path = PICTURES_FOLDER / f"{name}-{theme}.webp"
+        path.write_bytes(base64.b64decode(screenshot["data"]))
+        print(f"wrote {path.relative_to(ROOT)}")
+
+
+def write_demo_output_to_readme(run_folder: Path) -> None:
+    """Quotes some lines of the run that the README's picture shows."""
+    output = subprocess.check_output([*BROWNOUT, "check", run_folder], text=True)
+    lines = "".join(f"{line}\n" for line in output.splitlines() if QUOTED_DEMO_LINE.match(line))
+    readme = ROOT / "README.md"
+    text = DEMO_SECTION.sub(lambda match: f"{match[1]}```text\n{lines}```\n{match[2]}", readme.read_text("utf-8"))
+    readme.write_text(text, encoding="utf-8")
+
+
+def take_pictures(runs_folder: Path, profile: Path) -> None:
+    demo_report = run_once(runs_folder / "demo", 0, "demo")
+    write_demo_output_to_readme(demo_report.parent)
+    raft_report = run_raft_with_bug(runs_folder / "raft")
+    search_report = search_one_sector_program(runs_folder / "search")
+    PICTURES_FOLDER.mkdir(exist_ok=True)
+    with Browser(profile) as browser:
+        browser.send_command(
+            "Emulation.setDeviceMetricsOverride", width=PAGE_WIDTH, height=2400, deviceScaleFactor=1, mobile=False
+        )
+        browser.send_command("Emulation.setScrollbarsHidden", hidden=True)
+        browser.open(demo_report.as_uri())
+        save_pictures(browser, "demo", ".verdict", "#timeline")
+        browser.open(raft_report.as_uri())
+        save_pictures(browser, "report", ".verdict", "#timeline")
+        browser.open(search_report.as_uri())
+        save_pictures(browser, "power-cuts", ".verdict", "#writes")
+        with serve_runs(demo_report.parent.parent) as address:
+            browser.open(f"{address.rstrip('/')}/run/{demo_report.parent.name}")
+            browser.wait_until("document.querySelector('.most td')")
+            save_pictures(browser, "live", ".replicas .strip", ".most tbody tr:nth-child(4)")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--runs", type=Path, help="keep the runs in this folder, and use those that it has")
+    kept_folder = parser.parse_args().runs
+    with tempfile.TemporaryDirectory() as folder:
+        take_pictures((kept_folder or Path(folder)).resolve(), Path(folder) / "browser")
+
+
+if __name__ == "__main__":
+    main()
