@@ -9,11 +9,14 @@ from __future__ import annotations
 import json
 import os
 import re
+import subprocess
+import sys
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+import wasmtime
 from brownout.cli import main
 from brownout.cli.power_cuts import read_program_sources
 from brownout.config.rig.boards import load_board_model
@@ -29,6 +32,7 @@ from brownout.power_cuts.program import ProgramUnderTest, build_micropython_prog
 from brownout.power_cuts.result import DamagingCut, PowerCutResult
 from brownout.power_cuts.target import CRASHED, FAILED, FILES_LOST, FORGOTTEN, GARBAGE
 from brownout.power_cuts.user_input import SimulatedUser
+from other_system import run_commands_as_on
 from patched_firmware import copy_firmware_with_bug
 from small_images import COMPILER, EXAMPLE_SOURCE, compile_image
 
@@ -236,6 +240,23 @@ class TestCPrograms:
         assert main([*args, "--cut", "4.1"]) == 1
         assert rerun_command.startswith("power-cuts setting.uf2 --promised")
         assert capsys.readouterr().out.startswith("found number ")
+
+    @pytest.mark.rest
+    def test_search_needs_nothing_that_windows_lacks(self, tmp_path: Path) -> None:
+        compile_image("settings", tmp_path, "-DKIND=PLAIN")
+        ((exit_code, output),) = run_commands_as_on("win32", [["power-cuts", "settings.elf", "--jobs", "2"]], tmp_path)
+        assert (exit_code, output.splitlines()[-1].split()[0]) == (1, "INVALID"), output
+
+    @pytest.mark.rest
+    def test_search_fits_in_small_address_space(self, tmp_path: Path) -> None:
+        compile_image("settings", tmp_path, "-DKIND=PLAIN")
+        limited_python = ["sh", "-c", 'ulimit -v 2000000 && exec "$@"', "-", sys.executable]
+        command = [*limited_python, "-m", "brownout", "power-cuts", "settings.elf", "--jobs", "2"]
+        process = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+        if hasattr(wasmtime.Config, "memory_reservation"):
+            assert process.returncode == 1, process.stderr
+        else:
+            assert process.returncode == 4 and "ulimit -v" in process.stderr
 
     def test_promises_over_usb_are_counted(self, tmp_path: Path) -> None:
         image = compile_image("program", tmp_path, r'-DSAYS="found a 1\r\npromised a 1\r\n"')

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ..errors import UsageError, require_writable_file
+from ..util.operating_system import require_linux
 from .common import NEW_FILE, json_option, parse_positive_duration, parse_seconds, plain_option
 from .printing import echo_line, format_shell_command, print_json
 from .progress import LiveProgress
@@ -174,6 +175,7 @@ def _prepare_search(
     line_ending = LINE_ENDINGS[enter or ("lf" if "{folder}" in (command or "") else "crlf")]
     dialogue_fields |= {"typed_lines": asks, "setup_lines": setup, "line_ending": line_ending}
     if command is not None:
+        require_linux("`--run`", "an image for the Pico runs anywhere")
         from ..power_cuts.command_runner import search_command
 
         lasts_s = None if lasts is None else parse_positive_duration(lasts, "--lasts")

@@ -66,6 +66,7 @@ def test_what_needs_linux_says_so_in_one_line(system: str, tmp_path: Path) -> No
         "run demo --rig sim --live",
         "rig doctor virtual",
         "sag only-copy",
+        "power-cuts --run 'cat {folder}'",
         "test --speaks maelstrom --bin cat",
     ]
     results = run_commands_as_on(system, [shlex.split(command) for command in commands], tmp_path)

@@ -55,6 +55,9 @@ def new_chip(*arguments: Any) -> Any:
         return Chip(*arguments)
     except ImportError:
         raise RigError(f"emulated chips need wasmtime: {extra_install_command('chip')}") from None
+    except MemoryError as error:
+        advice = "raise `ulimit -v`, use fewer --jobs, or upgrade wasmtime"
+        raise RigError(f"there is no memory for an emulated chip ({error}); {advice}") from None
 
 
 def read_image(path: Path | None) -> ChipImage:
