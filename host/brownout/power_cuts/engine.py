@@ -217,6 +217,7 @@ class _CutSearch:
     def _plan_trial(self, cut: PlannedCut) -> bool | None:
         """Returns whether the program is to store again, or None if an equal state has had such a trial already."""
         expected, key, cuts_left = cut.expected, cut.state.key, self._depth - len(cut.path)
+        self._has_cut_after_promise |= bool(expected.on_trial)  # an update promises one of its two versions
         if expected.has_promise and not self._has_cut_after_promise:
             # A folder can lose a write after its promise. A flash cannot, so another operation has to follow.
             before = cut.origin.promises.expected_after(cut.origin.start.report_counts[cut.operation_index])

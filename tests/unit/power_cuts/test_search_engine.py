@@ -361,6 +361,16 @@ def test_update_boots_old_or_new_until_confirmed(behaviour: str, kinds: set[str]
     assert result.operations >= 2  # the trial boot is recorded, too
 
 
+@pytest.mark.parametrize(("behaviour", "verdict"), [("confirms", "valid"), ("bricks", "invalid")])
+def test_update_needs_no_promise_of_old_version(behaviour: str, verdict: str) -> None:
+    def program(cells: list[object], typed: list[str]) -> Steps:
+        is_updated = cells[STAGED] == 1
+        yield from (step for step in updater(behaviour)(cells, typed) if is_updated or step != "promised version 1")
+
+    result = search(program)
+    assert (result.verdict, result.unsure) == (verdict, [])
+
+
 def test_value_lost_in_announced_restart_is_invalid() -> None:
     def program(cells: list[object], typed: list[str]) -> Steps:
         yield from counter(3)(cells, typed)
