@@ -62,6 +62,7 @@ TEST_BY_DEPENDENCY = {
     "ppk2-api": "tests/unit/drivers/test_supplies.py::test_board_keeps_power_between_commands",
     "littlefs-python": "tests/system/test_board_image.py",
     "iotcore": "tests/system/test_lab.py::test_both_brokers_serve_restart_and_exit[iotcore]",
+    "wsproto": "tests/system/test_device_proxy.py::test_every_client_protocol_connects[mosquitto]",
     "unicorn": EMULATED_TEST,
     "wasmtime": EMULATED_TEST,
     "labgrid": "tests/unit/drivers/test_labgrid.py",

@@ -238,6 +238,7 @@ def _format_allowed_values(parameter: Any) -> str:
     if parameter.type == "choice":
         return " or ".join(inline_code(choice) for choice in parameter.choices)
     type_descriptions = {"kinds": "message names", "ends": "board names or `host`", "pattern": "message fields"}
+    type_descriptions |= {"topic": "with `{board}`", "text": "its payload"}
     return (type_descriptions | {"site": "a site name", "sites": "the two sites that the bridge joins"})[parameter.type]
 
 

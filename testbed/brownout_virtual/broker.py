@@ -39,11 +39,13 @@ max_connections = 1000
 max_outgoing_packet_count = 200
 max_segment_size = 1048576
 max_segment_count = 4
-[v4.1]
-name = "v4-1"
+"""
+RUMQTTD_LISTENER = """\
+[{version}.1]
+name = "{version}-1"
 listen = "{address}"
 next_connection_delay_ms = 1
-[v4.1.connections]
+[{version}.1.connections]
 connection_timeout_ms = 60000
 max_payload_size = 268435455
 max_inflight_count = 100
@@ -77,6 +79,7 @@ class Broker:
     _last_exit: str | None = None
     _stdin_pipe_fd: int | None = None  # iotcore exits when its standard input is closed
     _should_run = False
+    mqtt5_port: int | None = None  # iotcore has a port of its own for MQTT 5
 
     def __init__(self, directory: Path, log: BoundedLog, kind: str | None = None, more: Sequence[str] = ()) -> None:
         """more: further lines of mosquitto.conf."""
@@ -89,7 +92,13 @@ class Broker:
         elif importlib.util.find_spec("iotcore") is not None and kind in (None, "iotcore"):
             self.kind, self.version = "iotcore", importlib.metadata.version("iotcore")
             path = directory / "rumqttd.toml"
-            path.write_text(RUMQTTD.format(address=f"{HOST}:{self.port}"), encoding="utf-8")
+            while self.mqtt5_port in (None, self.port):
+                self.mqtt5_port = free_port()
+            listeners = [
+                RUMQTTD_LISTENER.format(version=version, address=f"{HOST}:{port}")
+                for version, port in (("v4", self.port), ("v5", self.mqtt5_port))
+            ]
+            path.write_text(RUMQTTD + "".join(listeners), encoding="utf-8")
             self._command = [sys.executable, "-c", IOTCORE, json.dumps({"config_path": str(path)})]
         else:
             broker_name = kind or "MQTT broker"
@@ -179,7 +188,7 @@ class Broker:
             self._on_process_exit(self._process.returncode)
 
     async def listening(self) -> bool:
-        return await is_port_open(self.host, self.port)
+        return all([await is_port_open(self.host, port) for port in (self.port, self.mqtt5_port) if port])
 
     async def state(self) -> dict[str, Any]:
         """The kernel's view of the process. `running`: it can serve; a stalled one only accepts connections."""

@@ -16,6 +16,9 @@ from brownout.on_gateway.links.proxy import LinkProxy
 from .broker import Broker
 from .chip import Chip
 from .command.board import CommandBoard
+from .devices.packets import REFUSAL_CODES
+from .devices.port import ACCEPTS, REFUSES, SILENT
+from .devices.proxy import DeviceProxy
 from .flash_image import BLOCK_BYTES, WAYS
 from .process import CommandError, LabError
 from .sites import VirtualSites
@@ -32,8 +35,10 @@ supply set MILLIVOLTS WEAKNESS BOARD...      set the voltage; WEAKNESS: `reset`,
 supply state BOARD...                        read it back
 reset BOARD...                               pull the reset pin
 link apply JSON | clear [ID...] | counts     rules on the links: a list of {id, action, sources, targets, ...}
-link attempts                                who has begun to connect since the last asking, and how many ms ago
+link events                                  what users' own firmware has done at the broker since the last asking
 broker kill|stall|start|state [SITE]         one site's, where there are sites; without: all, bridges too
+broker off                                   for such firmware: as `kill`, but its port does not answer at all
+broker refuse REASON                         for such firmware: refuse logins; REASON: not authorised, unavailable
 bridge cut|join|state SITE SITE              what joins the brokers of two sites
 uplink cut|join|state SITE BOARD...          what leads these boards to that site's broker
 cable unplug|plug|state BOARD...
@@ -180,10 +185,10 @@ class Commands:
         return _board_states(boards)
 
     async def _run_link_command(self, args: Sequence[str]) -> Any:
-        action = _parse_action("link", args, ("apply", "clear", "counts", "attempts"))
+        action = _parse_action("link", args, ("apply", "clear", "counts", "events"))
         proxy = self._lab.proxy
-        if action == "attempts":
-            return proxy.pop_connection_attempts()
+        if action == "events":
+            return self._require_device_proxy("link events").pop_events()
         if action == "apply":
             if len(args) != 2:
                 raise CommandError("link apply takes one argument, a JSON list of rules")
@@ -195,8 +200,27 @@ class Commands:
             proxy.clear(list(args[1:]) or None)
         return proxy.counts()
 
+    def _require_device_proxy(self, command: str) -> DeviceProxy:
+        if not isinstance(self._lab.proxy, DeviceProxy):
+            raise CommandError(f"{command} needs boards that run their users' own firmware")
+        return self._lab.proxy
+
     async def _run_broker_command(self, args: Sequence[str]) -> Any:
-        action = _parse_action("broker", args, ("kill", "stall", "start", "state"))
+        action = _parse_action("broker", args, ("kill", "stall", "start", "state", "off", "refuse"))
+        if action not in ("off", "refuse") and not isinstance(self._lab.proxy, DeviceProxy):
+            return await self._switch_brokers(action, args)
+        proxy = self._require_device_proxy(f"broker {action}")
+        if action == "refuse":
+            proxy.set_broker_mode(_parse_action("broker refuse", args[1:], tuple(REFUSAL_CODES)))
+        elif action in ("kill", "off"):  # in one step, so that no board and no last will gets through in between
+            self._lab.broker.kill()
+            proxy.set_broker_mode(REFUSES if action == "kill" else SILENT)
+        state = await self._switch_brokers(action, args[:1])
+        if action == "start" and state["running"]:
+            proxy.set_broker_mode(ACCEPTS)
+        return state | await proxy.probe_broker_ports()
+
+    async def _switch_brokers(self, action: str, args: Sequence[str]) -> dict[str, Any]:
         brokers = self._resolve_brokers(args[1:])
         for broker in brokers:
             if action == "kill":

@@ -54,6 +54,7 @@ RUN_HEALTH_CHECKS = ("crashes", "faults", "telemetry")
 OUTAGE_CHECKS = (
     *RUN_HEALTH_CHECKS,
     *("outage.comes_back", "outage.remembers", "outage.reconnects", "outage.works_alone", "outage.reset_reasons"),
+    *("outage.still_listens", "outage.presence", "outage.retained_commands"),
 )
 
 

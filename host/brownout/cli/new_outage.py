@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -20,8 +22,9 @@ from .rig_new import NO_PORTS_MESSAGE
 if TYPE_CHECKING:
     from ..config.campaign.under_test import UnderTest
     from ..config.rig.file import Rig
+    from ..labs.outage.field_outages import FaultTargets
     from ..labs.outage.listening import OutputCapture
-    from ..labs.outage.wizard import FaultTargets, PatternOptions
+    from ..labs.outage.wizard import Interview, PatternOptions
 
 DEFAULT_LISTEN_S = 15.0
 RIG_FILE = Path("rig.toml")
@@ -38,6 +41,10 @@ NO_POWER_SWITCH_NOTE = "the boards have no power switch, so no power is cut; doc
     "--run", "command", metavar="COMMAND", help="For a new rig file: run this emulator or program as the board."
 )
 @click.option("--flash", metavar="FILE|SIZE", help="With --run: an image to copy to {flash}, or a size such as 64k.")
+@click.option("--program", type=click.Path(exists=True, file_okay=False, path_type=Path), metavar="FOLDER",
+              help="Run this MicroPython program on virtual boards, which have Wi-Fi.")  # fmt: skip
+@click.option("--boards", "board_count", type=click.IntRange(1, 60), metavar="N",
+              help="With --run or --program: how many boards; three show retries in lockstep.")  # fmt: skip
 @click.option("--night", is_flag=True, help="Plan eight hours of random faults, about one a minute.")
 @click.option("--works", help="A regular expression for the console line that shows a board is working.")
 @click.option(
@@ -63,13 +70,15 @@ def outage(
     night: bool = False,
     command: str | None = None,
     flash: str | None = None,
+    program: Path | None = None,
+    board_count: int | None = None,
 ) -> None:
     """Create a campaign for your own firmware.
 
     Listens to the boards' consoles and MQTT topics, and asks which line or topic shows that a board is working. If
     there is no rig file, it writes one for this machine's serial ports. Nothing is sent to a console.
 
-    With --run you need no board. COMMAND may use {flash}, {host}, {port}, {name}, {number} and {free}; see
+    With --run or --program you need no board. COMMAND may use {flash}, {host}, {port}, {name}, {number} and {free}; see
     docs/emulators.md.
     """
     from ..config.rig.file import load_rig
@@ -82,9 +91,22 @@ def outage(
         raise UsageError(f"--out: {path} already exists; allowed: another name, or --force")
     require_writable_file(path)
     given_patterns = wizard.PatternOptions(works, promised, found)
+    write_for_virtual_boards = partial(
+        _write_campaign_for_virtual_boards,
+        given_patterns=given_patterns,
+        listen_s=for_s,
+        path=path,
+        night=night,
+        board_count=board_count or 1,
+    )
+    if program is not None:
+        if command is not None or flash is not None or _has_rig_options():
+            raise UsageError("--program uses virtual boards: leave out --run, --flash, --rig, --port and --broker")
+        write_for_virtual_boards(load_rig("virtual"), program=_describe_program(program))
+        return
     if command is not None or flash is not None:
         rig_text = _format_command_rig_file(command, flash, force=force)
-        _write_campaign_for_command_board(_parse_rig_text(rig_text), rig_text, given_patterns, for_s, path, night=night)
+        write_for_virtual_boards(_parse_rig_text(rig_text), rig_text)
         return
     if rig_name is None and _rig_file_runs_command():
         rig_name = str(RIG_FILE)
@@ -92,17 +114,20 @@ def outage(
         raise UsageError(f"--port and --broker are for a new rig file, but {rig_name} exists; edit it, or remove it")
     rig = _rig_from_serial_ports(places, broker) if rig_name is None else load_rig(rig_name)
     if isinstance(rig.place, VirtualSpec) and rig.place.command is not None:
-        _write_campaign_for_command_board(rig, None, given_patterns, for_s, path, night=night)
+        write_for_virtual_boards(rig)
         return
+    if board_count is not None:
+        raise UsageError("--boards needs --run or --program; real boards are listed in the rig file")
     if not rig.boards:
         raise UsageError(
-            f"{rig.source}: there are no boards to listen to; `brownout run outage --rig {rig.name}` has some"
+            f"{rig.source}: there are no boards to listen to; `brownout run outage --rig {rig.name}` has some,"
+            " and --program runs yours"
         )
     set_aside_boards = read_set_aside_boards(rig.source)
     rig = replace(rig, chosen=tuple(board.name for board in rig.boards if board.name not in set_aside_boards))
     observations = listening.listen_to_boards(rig, for_s, lambda message: echo_line(message, err=True))
-    under_test, idle_boards = wizard.interview_user(observations, given_patterns, _prompt_for_choice)
-    _print_storage_pattern_notes(under_test, observations)
+    interview = _interview_user(observations, given_patterns)
+    under_test, idle_boards = interview.under_test, interview.idle_boards
     if rig_name is None:
         rig = replace(rig, boards=tuple(board for board in rig.boards if board.name not in idle_boards))
     for board in idle_boards:
@@ -113,6 +138,7 @@ def outage(
         observations,
         [name for name, identity in under_test.boards.items() if identity.client_id or identity.address],
     )
+    fault_targets = _adapt_fault_targets(fault_targets, observations, interview)
     campaign = wizard.build_campaign(under_test, fault_targets, night=night)
     if rig_name is None:
         write_text(RIG_FILE, _format_rig_file(rig, fault_targets))
@@ -135,12 +161,34 @@ def _rig_file_runs_command() -> bool:
     return isinstance(virtual_table, dict) and "run" in virtual_table
 
 
-def _print_storage_pattern_notes(under_test: UnderTest, observations: OutputCapture) -> None:
-    """Raises UsageError if one of the user's patterns is too slow for a line that was heard."""
+def _interview_user(observations: OutputCapture, given_patterns: PatternOptions) -> Interview:
+    """Also prints notes. Raises UsageError if one of the user's patterns is too slow for a line that was heard."""
+    from ..config.campaign.under_test import MAX_AWAITED_KEEP_ALIVE_S, time_to_notice_s
+    from ..labs.outage.health import describe_unsupported_protocol
     from ..labs.outage.storage_patterns import describe_stored_value_coverage
+    from ..labs.outage.wizard import interview_user
 
-    for note in describe_stored_value_coverage(under_test, observations.distinct_lines):
+    for protocol in sorted(observations.unsupported_protocols):
+        echo_line(f"note      {describe_unsupported_protocol(protocol)}", err=True)
+    interview = interview_user(observations, given_patterns, _prompt_for_choice)
+    notes = list(describe_stored_value_coverage(interview.under_test, observations.distinct_lines))
+    for keep_alive_s in sorted({client.keep_alive_s for client in observations.clients.values()}):
+        consequence = f"a board gets {time_to_notice_s(keep_alive_s)} s to notice a dead connection"
+        if keep_alive_s > MAX_AWAITED_KEEP_ALIVE_S:
+            consequence = "dead connections are not tested"
+        notes.append(f"with a keep-alive of {keep_alive_s} s, {consequence}")
+    if request := interview.under_test.ask:
+        notes.append(f"the run sends {request.text!r} to {request.topic} every {request.every_s:g} s")
+    if command := interview.retained_command:
+        notes.append(f"for a while, it leaves {command[1]!r} retained on {command[0]}")
+    for note in notes:
         echo_line(f"note      {note}", err=True)
+    return interview
+
+
+def _adapt_fault_targets(targets: FaultTargets, observations: OutputCapture, interview: Interview) -> FaultTargets:
+    connect_s = max(observations.connect_times_s.values(), default=targets.connect_s)
+    return replace(targets, connect_s=connect_s, retained_command=interview.retained_command)
 
 
 def _print_next_steps(fault_targets: FaultTargets, path: Path, rig_name: str | None) -> None:
@@ -151,10 +199,28 @@ def _print_next_steps(fault_targets: FaultTargets, path: Path, rig_name: str | N
     echo_line(f"next      {format_shell_command('run', path, '--rig', rig_name or RIG_FILE)}")
 
 
-def _format_command_rig_file(command: str | None, flash: str | None, *, force: bool) -> str:
+def _has_rig_options() -> bool:
     context = click.get_current_context()
-    parameter_sources = [context.get_parameter_source(name) for name in ("rig_name", "places", "broker")]
-    if command is None or click.core.ParameterSource.COMMANDLINE in parameter_sources:
+    return click.core.ParameterSource.COMMANDLINE in map(context.get_parameter_source, ("rig_name", "places", "broker"))
+
+
+def _describe_program(folder: Path) -> UnderTest:
+    """The settings with which virtual boards run this folder. Its settings.json tells them where their broker is."""
+    from ..config.campaign.file import load_campaign
+
+    if not (folder / "main.py").is_file():
+        raise UsageError(f"--program: {folder} has no main.py, which a board needs to start")
+    bundled = load_campaign("outage").under_test
+    assert bundled is not None
+    files = {
+        name: (folder / name).read_text(encoding="utf-8", errors="replace") if (folder / name).is_file() else template
+        for name, template in bundled.files.items()
+    }
+    return replace(bundled, program=str(folder.absolute()), files=files)
+
+
+def _format_command_rig_file(command: str | None, flash: str | None, *, force: bool) -> str:
+    if command is None or _has_rig_options():
         raise UsageError("--flash needs --run, and --run writes a new rig file: leave out --rig, --port and --broker")
     if str(RIG_FILE) in find_local_rig_files():
         raise UsageError(f"{RIG_FILE} lists real boards; use --run in another folder")
@@ -165,24 +231,38 @@ def _format_command_rig_file(command: str | None, flash: str | None, *, force: b
     return text
 
 
-def _write_campaign_for_command_board(
-    rig: Rig, rig_text: str | None, given_patterns: PatternOptions, listen_s: float, path: Path, *, night: bool
+def _write_campaign_for_virtual_boards(
+    rig: Rig,
+    rig_text: str | None = None,
+    program: UnderTest | None = None,
+    *,
+    given_patterns: PatternOptions,
+    listen_s: float,
+    path: Path,
+    night: bool,
+    board_count: int,
 ) -> None:
-    """Writes a campaign for one board that is a command. rig_text: the contents of the rig file, if it is new."""
+    """For boards that are a command, or run `program`. rig_text: the contents of the rig file, if it is new."""
     from ..contracts import Support
     from ..labs.outage import command_for_search, listening, wizard
+    from ..labs.outage.field_outages import FaultTargets
     from ..util.atomic_write import write_text
 
-    observations = listening.listen_to_command(rig, listen_s, lambda message: echo_line(message, err=True))
-    under_test, _idle_boards = wizard.interview_user(observations, given_patterns, _prompt_for_choice)
-    _print_storage_pattern_notes(under_test, observations)
-    named_boards = {
-        name: replace(identity, client_id="") for name, identity in under_test.boards.items() if identity.topic_name
+    observations = listening.listen_to_virtual_boards(rig, board_count, listen_s, partial(echo_line, err=True), program)
+    interview = _interview_user(observations, given_patterns)
+    named_boards = {  # each board has a port of its own
+        name: replace(identity, client_id="")
+        for name, identity in interview.under_test.boards.items()
+        if identity.topic_name or identity.works
     }
-    under_test = replace(under_test, boards=named_boards)  # each board has a port of its own
-    fault_targets = wizard.FaultTargets(
-        [*observations.lines], [*observations.clients], [*observations.lines], rig.support
+    under_test = replace(interview.under_test, boards=named_boards)
+    if program is not None:
+        under_test = replace(under_test, program=os.path.relpath(program.program, path.parent), files=program.files)
+    boards = [*observations.lines]
+    fault_targets = FaultTargets(
+        boards, [*observations.clients], boards, rig.support, has_wifi_switch=program is not None
     )
+    fault_targets = _adapt_fault_targets(fault_targets, observations, interview)
     campaign = wizard.build_campaign(under_test, fault_targets, night=night)
     if rig.support["cut_mid_write"] is Support.ABSENT:
         requirement = rig.place.describe_missing_support("cut_mid_write", ())
@@ -201,8 +281,9 @@ def _write_campaign_for_command_board(
         campaign = wizard.add_power_cut_search(campaign)
     if rig_text is not None:
         write_text(RIG_FILE, rig_text)
-    write_text(path, wizard.format_campaign_file(campaign, str(path), rig.source))
-    _print_next_steps(fault_targets, path, rig.source if rig_text is None else None)
+    rig_name = rig.source if program is None else rig.name
+    write_text(path, wizard.format_campaign_file(campaign, str(path), rig_name))
+    _print_next_steps(fault_targets, path, rig_name if rig_text is None else None)
 
 
 def _parse_rig_text(text: str) -> Rig:
@@ -257,12 +338,14 @@ def _format_rig_file(rig: Rig, fault_targets: FaultTargets) -> str:
 def _find_fault_targets(rig: Rig, observations: OutputCapture, connected_boards: Sequence[str]) -> FaultTargets:
     from ..labs.desk import DeskSpec, ports
     from ..labs.desk.lab import has_reset_pin
-    from ..labs.outage.wizard import FaultTargets
+    from ..labs.outage.field_outages import FaultTargets
 
     boards = rig.for_campaigns
     names = [board.name for board in boards]
     if not isinstance(rig.place, DeskSpec):  # a bench's file defines its own broker and wiring
-        return FaultTargets(names, [board.name for board in boards if board.mesh == "mqtt"], names, rig.support)
+        connected_boards = [board.name for board in boards if board.mesh == "mqtt"]
+        has_wifi_switch = all(rig.board(name).access_point for name in connected_boards)
+        return FaultTargets(names, connected_boards, names, rig.support, has_wifi_switch=has_wifi_switch)
     console_output = {name: "\n".join(text for _, text in lines).encode() for name, lines in observations.lines.items()}
     resettable_boards = [
         board.name

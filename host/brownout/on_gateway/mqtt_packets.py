@@ -100,19 +100,7 @@ def parse_credentials(packet: bytes, body_offset: int) -> tuple[str, str]:
     return texts[3], texts[4]
 
 
-def parse_client_id(packet: bytes, body_offset: int) -> str:
-    """The client identifier of a whole CONNECT of MQTT 3.1, 3.1.1 or 5; empty if the packet is something else."""
-    offset = body_offset + 2 + int.from_bytes(packet[body_offset : body_offset + 2], "big")  # after the protocol name
-    if packet[0] >> 4 != CONNECT or offset + 6 > len(packet):
-        return ""
-    has_properties, offset = packet[offset] == 5, offset + 4
-    if has_properties:  # their length is encoded like a packet's
-        end = packet_bounds(packet[:1] + packet[offset:], 0)[1]
-        offset = offset + end - 1 if end else len(packet)
-    return packet[offset + 2 : offset + 2 + int.from_bytes(packet[offset : offset + 2], "big")].decode(errors="replace")
-
-
-def _build_packet(first_byte: int, body: bytes) -> bytes:
+def build_packet(first_byte: int, body: bytes) -> bytes:
     encoded_length, remaining_length = bytearray(), len(body)
     while True:
         remaining_length, byte = remaining_length >> 7, remaining_length & 0x7F
@@ -121,7 +109,7 @@ def _build_packet(first_byte: int, body: bytes) -> bytes:
             return bytes((first_byte,)) + bytes(encoded_length) + body
 
 
-def _length_prefixed(text: bytes) -> bytes:
+def length_prefixed(text: bytes) -> bytes:
     return len(text).to_bytes(2, "big") + text
 
 
@@ -134,28 +122,28 @@ def build_connect(
     will: tuple[str, bytes] | None = None,
 ) -> bytes:
     """A CONNECT with a clean session; `will` is (topic, payload), retained, at QoS 1."""
-    flags, payload = 0x02, _length_prefixed(client.encode())
+    flags, payload = 0x02, length_prefixed(client.encode())
     if will is not None:
         flags |= 0x04 | 0x08 | 0x20
-        payload += _length_prefixed(will[0].encode()) + _length_prefixed(will[1])
+        payload += length_prefixed(will[0].encode()) + length_prefixed(will[1])
     if user is not None:
         flags |= 0x80
-        payload += _length_prefixed(user.encode())
+        payload += length_prefixed(user.encode())
         if password is not None:
             flags |= 0x40
-            payload += _length_prefixed(password.encode())
-    variable_header = _length_prefixed(b"MQTT") + bytes((PROTOCOL_LEVEL, flags)) + keep_alive_s.to_bytes(2, "big")
-    return _build_packet(CONNECT << 4, variable_header + payload)
+            payload += length_prefixed(password.encode())
+    variable_header = length_prefixed(b"MQTT") + bytes((PROTOCOL_LEVEL, flags)) + keep_alive_s.to_bytes(2, "big")
+    return build_packet(CONNECT << 4, variable_header + payload)
 
 
 def build_publish(topic: bytes, payload: bytes, *, qos: int = 0, packet_id: int = 0, retain: bool = False) -> bytes:
     encoded_id = packet_id.to_bytes(2, "big") if qos else b""
-    return _build_packet(PUBLISH << 4 | qos << 1 | int(retain), _length_prefixed(topic) + encoded_id + payload)
+    return build_packet(PUBLISH << 4 | qos << 1 | int(retain), length_prefixed(topic) + encoded_id + payload)
 
 
 def build_subscribe(packet_id: int, topics: list[tuple[str, int]]) -> bytes:
-    body = b"".join(_length_prefixed(topic.encode()) + bytes((qos,)) for topic, qos in topics)
-    return _build_packet(SUBSCRIBE << 4 | 2, packet_id.to_bytes(2, "big") + body)
+    body = b"".join(length_prefixed(topic.encode()) + bytes((qos,)) for topic, qos in topics)
+    return build_packet(SUBSCRIBE << 4 | 2, packet_id.to_bytes(2, "big") + body)
 
 
 def build_acknowledgement(kind: int, packet_id: int) -> bytes:

@@ -31,7 +31,9 @@ POWERED_RESET_CAUSES = ("soft", "hard", "wdt", "watchdog", "reset", "deepsleep",
 NETWORK_KINDS = frozenset(kinds_where(lambda kind: kind.group in ("link", "broker")))
 CLOCK_KINDS = frozenset(kinds_where(lambda kind: kind.group == "clock"))
 DEGRADING_KINDS = frozenset(kinds_where(lambda kind: kind.group in ("storage", "memory") or kind.handler == SUPPLY))
-REBOOTING_KINDS = DEGRADING_KINDS | frozenset(kinds_where(lambda kind: kind.power_effect)) | frozenset(CABLE_KINDS)
+REBOOTING_KINDS = (
+    DEGRADING_KINDS | frozenset(kinds_where(lambda kind: kind.power_effect)) | {*CABLE_KINDS, "retained_command"}
+)
 
 
 @dataclass(frozen=True)
@@ -116,7 +118,7 @@ def _is_boot_explained(run: RunIndex, previous_boot: Boot, boot: Boot) -> bool:
             continue
         if outage.kind == "cut_mid_write" and first_received_ns < outage.from_ns:
             continue  # the cut was only armed
-        grace_ns = SELF_RECOVERY_GRACE_NS if outage.kind in DEGRADING_KINDS else HEAL_GRACE_NS
+        grace_ns = SELF_RECOVERY_GRACE_NS if outage.kind in (*DEGRADING_KINDS, "retained_command") else HEAL_GRACE_NS
         # it can still fire
         is_still_armed = outage.kind in TRIGGERED_POWER_OFF_KINDS and outage.fault not in run.proven
         if outage.until_ns is None or is_still_armed or start_ns <= outage.until_ns + grace_ns:

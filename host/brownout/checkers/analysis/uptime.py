@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from ...config.campaign.under_test import UnderTest
 from ...config.faults.kinds import POWER_FAULTS
+from ...history.consoles.parser import classify_reset_reason
 from ...history.types import BoardEvent
 from .run import Run
 
@@ -85,6 +86,20 @@ def sorted_board_events(run: Run, board: str, *kinds: str) -> list[BoardEvent]:
     """A board's events of these kinds, in time order."""
     events = (event for event in run.of(*kinds) if event.board == board)
     return sorted(events, key=lambda event: (event.received_ns, event.boot, event.sequence))
+
+
+def event_time_ns(event: BoardEvent) -> int:
+    """When an event happened. The host learns of those at the link proxy a little later."""
+    return event.received_ns - int(event.fields.get("ago_ms", 0)) * 1_000_000
+
+
+def find_deep_sleep_wakes(run: Run) -> set[tuple[str, int]]:
+    """The boots, as (board, number), that ended a deep sleep."""
+    return {
+        (event.board, event.boot)
+        for event in run.of("reason")
+        if classify_reset_reason(event.fields["reason"]) == "deep-sleep"
+    }
 
 
 def find_console_gaps(run: Run, board: str) -> list[tuple[int, int]]:

@@ -36,7 +36,7 @@ from .uptime import (
 
 BAD_NETWORK = "bad network"  # connected, but slow or lossy
 # Faults that may silence a board, or hide its signs of work, although it keeps its power and network.
-DISTURBING_KINDS = frozenset((*AMOUNT_PARAMETERS, "sag", "unplug"))
+DISTURBING_KINDS = frozenset((*AMOUNT_PARAMETERS, "sag", "unplug", "retained_command"))
 # Faults that may take power or network away at any time while they last.
 DELAYED_KINDS = frozenset(("power_flap", "link_flap", "sag", "cut_mid_write"))
 RACE_WINDOW_NS = 100_000_000  # a fault that begins this soon after an outage was started during it
@@ -207,7 +207,7 @@ class WorkTimeline:
         return {record.id: record.at_ns for record in self._run.history.faults if record.stage is FaultStage.PLANNED}
 
     @cached_property
-    def _excused_periods(self) -> list[OutagePeriod]:
+    def excused_periods(self) -> list[OutagePeriod]:
         """The periods in which the board need not show that it works."""
         return merge_periods([*self.power_cuts, *self.network_outages, *self.disturbances, *self.announced_restarts])
 
@@ -231,8 +231,8 @@ class WorkTimeline:
 
     def find_excused_period(self, at_ns: int) -> OutagePeriod | None:
         """The last excused period that had begun by that time."""
-        index = bisect_right(self._excused_periods, at_ns, key=lambda period: period.from_ns)
-        return self._excused_periods[index - 1] if index else None
+        index = bisect_right(self.excused_periods, at_ns, key=lambda period: period.from_ns)
+        return self.excused_periods[index - 1] if index else None
 
     def is_ended_by_ongoing_fault(self, from_ns: int, until_ns: int) -> bool:
         """Whether the calm from..until was ended by a fault that was already under way, such as a flapping one."""
@@ -248,8 +248,8 @@ class WorkTimeline:
     @cached_property
     def silences(self) -> list[WorkSilence]:
         """In the order of time."""
-        starts_ns = [self._run.zero_ns, *(period.until_ns for period in self._excused_periods)]
-        ends_ns = [*(period.from_ns for period in self._excused_periods), self._run.ended_ns]
+        starts_ns = [self._run.zero_ns, *(period.until_ns for period in self.excused_periods)]
+        ends_ns = [*(period.from_ns for period in self.excused_periods), self._run.ended_ns]
         return [
             silence
             for from_ns, until_ns in zip(starts_ns, ends_ns, strict=True)

@@ -10,17 +10,26 @@ from bisect import bisect_right
 from collections import Counter
 from collections.abc import Sequence
 from functools import cached_property
+from itertools import pairwise
 
 from ...config.campaign.under_test import LINE
-from ...history.consoles.parser import classify_reset_reason
 from ...history.types import BoardEvent, Check
 from ..analysis.boots import Outage
 from ..analysis.interval_index import duration_excluding_ns
 from ..analysis.run import Run
 from ..analysis.unplanned import SILENCE
-from ..analysis.uptime import NETWORK, POWER, find_console_gaps, sorted_board_events, under_test_config
+from ..analysis.uptime import (
+    NETWORK,
+    POWER,
+    find_console_gaps,
+    find_deep_sleep_wakes,
+    sorted_board_events,
+    under_test_config,
+)
 from ..analysis.work_timeline import BAD_NETWORK, OutageRecovery, WorkSilence, WorkTimeline
 from ..evidence import EvidenceSource, Findings
+from .causes import describe_unnoticed_dead_connection, explain_outage, find_fault_kinds
+from .retained_commands import RESTART_WINDOW_NS
 
 WRONG = "a board did not work again in time after an outage, or stopped working without one"
 CAUSE_LABELS = {POWER: "power cut", NETWORK: "network outage", BAD_NETWORK: "bad network"}
@@ -119,15 +128,20 @@ class SilenceReporter:
         if not silence.follows_outage:
             times_text = f"from {run.moment(silence.from_ns)} to {run.moment(silence.until_ns)}"
             return f"{board} did not work {times_text}, and no fault explains that"
+        if detail := describe_unnoticed_dead_connection(
+            run, board, silence.from_ns, silence.from_ns + silence.allowed_ns
+        ):
+            return detail
         outage = self._timeline.find_excused_period(silence.from_ns)
-        faults = self._timeline.find_faults(outage.from_ns, outage.until_ns) if outage else ()
-        kinds_text = " and ".join(dict.fromkeys(fault.kind.replace("_", " ") for fault in faults))
+        fault_kinds = find_fault_kinds(self._timeline, silence.from_ns)
+        kinds_text = " and ".join(kind.replace("_", " ") for kind in fault_kinds)
         reference = f"the end of {kinds_text}" if kinds_text else "a start without a fault"
         if not kinds_text and outage in self._timeline.announced_restarts:
             reference = "the restart that it announced"
         detail = f"{board} did not work again within {self._under_test.back_within_s:g} s of {reference}"
-        late_text = f", only after {(silence.until_ns - silence.from_ns) / 1e9:.1f} s" if silence.ends_with_work else ""
-        return f"{detail} at {run.moment(silence.from_ns)}{late_text}"
+        late_text = f", only after {(silence.until_ns - silence.from_ns) / 1e9:.1f} s"
+        ending = late_text if silence.ends_with_work else explain_outage(fault_kinds)
+        return f"{detail} at {run.moment(silence.from_ns)}{ending}"
 
     def _find_excuse_for_silence(self, silence: WorkSilence) -> str:
         """Returns why the board may not be to blame for this silence, or an empty string."""
@@ -177,13 +191,12 @@ class SilenceReporter:
 def _report_unplanned_restarts(run: Run, timelines: dict[str, WorkTimeline], findings: Findings) -> None:
     """Reports restarts that no fault explains. A restart during a network outage may be how a board reconnects."""
     timeout_ns = int(under_test_config(run).back_within_s * 1e9)
-    deep_sleep_wakes = {
-        (event.board, event.boot)
-        for event in run.of("reason")
-        if classify_reset_reason(event.fields["reason"]) == "deep-sleep"
-    }
+    restarted_boards = {restart.board for restart in run.unplanned}
+    expected_boots = find_deep_sleep_wakes(run).union(
+        *(_find_requested_boots(run, board) for board in restarted_boards)
+    )
     for restart in run.unplanned:
-        if restart.kind == SILENCE or (restart.board, restart.evidence[-1].boot) in deep_sleep_wakes:
+        if restart.kind == SILENCE or (restart.board, restart.evidence[-1].boot) in expected_boots:
             continue
         timeline = timelines[restart.board]
         network_faults = [*timeline.network_outages, *(period for period in timeline.disturbances if period.causes)]
@@ -192,6 +205,24 @@ def _report_unplanned_restarts(run: Run, timelines: dict[str, WorkTimeline], fin
             for period in network_faults
         ):
             findings.open(f"{restart.description}, and no fault explains that", *restart.evidence)
+
+
+def _find_requested_boots(run: Run, board: str) -> set[tuple[str, int]]:
+    """The boots that `ask` caused: if the board restarts after most requests, they are commands to restart."""
+    events = sorted_board_events(run, board, "asked", "boot")
+    boots = {
+        (board, event.boot)
+        for request, event in pairwise(events)
+        if (request.kind, event.kind) == ("asked", "boot")
+        and event.received_ns - request.received_ns <= RESTART_WINDOW_NS
+        and not run.disturbed(board, request.received_ns, event.received_ns)
+    }
+    undisturbed_requests = [
+        event
+        for event in events
+        if event.kind == "asked" and not run.disturbed(board, event.received_ns, event.received_ns)
+    ]
+    return boots if 2 * len(boots) > len(undisturbed_requests) else set()
 
 
 def _format_outage_counts(recoveries: Sequence[OutageRecovery]) -> str:

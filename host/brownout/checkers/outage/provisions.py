@@ -21,7 +21,7 @@ def build_provision_rows(checks: Sequence[Check]) -> list[dict[str, Any]]:
     missing_power_evidence = [] if metrics.get("power") else ["no outage of power was judged"]
     missing_network_evidence = [] if metrics.get("network") else ["no outage of the network was judged"]
     missing_work_evidence = [] if "works alone" in tested_checks else ["nothing showed local work without a network"]
-    missing_attempt_evidence = [] if "reconnects" in tested_checks else ["attempts to connect were not counted"]
+    missing_attempt_evidence = _find_missing_attempt_evidence(tested_checks.get("reconnects"))
     recovery_title = "Works locally without a network, and recovers cleanly from a loss of power"
     provisions = (
         (
@@ -39,11 +39,18 @@ def build_provision_rows(checks: Sequence[Check]) -> list[dict[str, Any]]:
         (
             "5.9-3",
             "Connects again in an orderly way",
-            "reconnects",
+            "reconnects, still listens, presence, retained commands",
             missing_network_evidence + missing_attempt_evidence,
         ),
     )
     return [_build_provision_row(tested_checks, *provision) for provision in provisions]
+
+
+def _find_missing_attempt_evidence(reconnects: Check | None) -> list[str]:
+    if reconnects is None or reconnects.metrics.get("retries_unseen"):
+        return ["attempts to connect were not counted"]
+    is_lockstep_allowed = reconnects.metrics.get("lockstep") and reconnects.verdict is Verdict.VALID
+    return ["the boards retry in lockstep, at the same instants"] if is_lockstep_allowed else []
 
 
 def _build_provision_row(

@@ -1,4 +1,4 @@
-"""Checks that boards reconnect in an orderly way: none makes more attempts per second than the campaign allows.
+"""Checks that boards connect again, and in an orderly way: not too often in a second, and not all at the same instants.
 
 Many boards that all retry at once can keep a broker from starting, or an access point from serving any client.
 """
@@ -6,19 +6,30 @@ Many boards that all retry at once can keep a broker from starting, or an access
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections.abc import Mapping, Sequence
+from functools import partial
 
-from ...history.types import Check
+from ...config.campaign.under_test import MAX_AWAITED_KEEP_ALIVE_S, TOPIC
+from ...history.types import Check, MqttEventKind
+from ..analysis.expectations import CONNECT, BoardExpectations, Expectation
 from ..analysis.run import Run
-from ..analysis.uptime import sorted_board_events, under_test_config
+from ..analysis.uptime import event_time_ns, sorted_board_events, under_test_config
 from ..evidence import Findings
+from . import lockstep
+from .causes import describe_unnoticed_dead_connection, explain_outage, find_fault_kinds
+from .overdue import report_if_overdue
 
-WRONG = "a board tried to connect to its broker more often in a second than the campaign allows"
+WRONG = "a board did not connect to its broker again, tried too often in a second, or retried in step with the others"
 SECOND_NS = 1_000_000_000
+PORT_CLOSING_KINDS = frozenset(("broker_kill", "broker_off", "roaming"))
 
 
 def check(run: Run) -> Check:
     findings = Findings("reconnects")
-    attempts_by_board = {board: _connection_attempt_times_ns(run, board) for board in run.boards}
+    attempts_by_board = {
+        board: sorted(map(event_time_ns, sorted_board_events(run, board, MqttEventKind.ATTEMPT)))
+        for board in run.boards
+    }
     if not any(attempts_by_board.values()):
         return findings.not_tested("no attempt to connect to the broker was counted")
     max_attempts = under_test_config(run).attempts_per_s
@@ -30,17 +41,72 @@ def check(run: Run) -> Check:
                 f" limit: {max_attempts}",
                 {"board": board, "at_s": round(from_ns / 1e9, 6), "attempts": attempt_count},
             )
+        _report_missing_connections(run, board, findings)
     all_times_ns = sorted(at_ns for times_ns in attempts_by_board.values() for at_ns in times_ns)
     peak_count, from_ns = busiest_second(all_times_ns)
     findings.metrics |= {"attempts": len(all_times_ns), "most_in_a_second": peak_count}
     summary = f"{len(all_times_ns)} connection attempts, at most {peak_count} per second from all boards together"
-    return findings.check(f"{summary}, at {run.moment(from_ns)}")
+    notes = [
+        _report_lockstep(run, attempts_by_board, findings),
+        _report_uncounted_attempts(run, findings),
+        _describe_long_keep_alive(run),
+    ]
+    return findings.check("; ".join([f"{summary}, at {run.moment(from_ns)}", *filter(None, notes)]))
 
 
-def _connection_attempt_times_ns(run: Run, board: str) -> list[int]:
-    """The sorted times at which a board began a connection attempt."""
-    attempts = sorted_board_events(run, board, "attempt")
-    return sorted(event.received_ns - event.fields["ago_ms"] * 1_000_000 for event in attempts)
+def _report_missing_connections(run: Run, board: str, findings: Findings) -> None:
+    """If the sign of work is a topic, `comes back` already shows whether the board connected again."""
+    if under_test_config(run).health_checks(board)["works"][0] != TOPIC:
+        expectations = BoardExpectations(run, board)
+        for expectation in expectations.of(CONNECT):
+            describe = partial(_describe_missing_connection, run, expectations, expectation)
+            report_if_overdue(run, expectations, expectation, describe, findings)
+
+
+def _describe_missing_connection(
+    run: Run, expectations: BoardExpectations, expectation: Expectation, from_ns: int
+) -> str:
+    board, timeout_ns = expectation.cause.board, expectation.timeout_ns
+    return describe_unnoticed_dead_connection(run, board, from_ns, from_ns + timeout_ns) or (
+        f"{board} did not connect to its broker again within {timeout_ns / 1e9:g} s, from {run.moment(from_ns)}"
+        + explain_outage(find_fault_kinds(expectations.timeline, from_ns))
+    )
+
+
+def _report_lockstep(run: Run, attempts_by_board: Mapping[str, Sequence[int]], findings: Findings) -> str:
+    """Returns a note for the summary. Lockstep is a violation only if the campaign asks for staggered retries."""
+    counts = lockstep.count_retries(run, attempts_by_board)
+    if not counts.total:
+        return ""
+    findings.metrics |= {"retries": counts.total, "retries_in_step": counts.in_step, "lockstep": counts.is_lockstep}
+    if not counts.is_lockstep:
+        return ""
+    detail = (
+        f"{counts.boards} boards retry in lockstep: {counts.in_step} of {counts.total} retries coincided"
+        " with the others'; usual cause: the delay between attempts has no random part"
+    )
+    if under_test_config(run).staggered:
+        findings.wrong(detail, {"at_s": round(counts.first_ns / 1e9, 6)})
+    return detail
+
+
+def _report_uncounted_attempts(run: Run, findings: Findings) -> str:
+    """Returns a note if the lab could not see attempts at a closed port."""
+    kinds = {outage.kind for outage in run.outages}
+    if run.history.manifest.get("counts_syns", True) or not kinds & PORT_CLOSING_KINDS:
+        return ""
+    if "broker_refuse" not in kinds:
+        findings.metrics["retries_unseen"] = True
+    return "attempts at a closed port were not counted, which takes root or CAP_NET_RAW"
+
+
+def _describe_long_keep_alive(run: Run) -> str:
+    cuts = (cut for cut in run.of(MqttEventKind.CUT) if cut.fields.get("keep_alive_s", 0) > MAX_AWAITED_KEEP_ALIVE_S)
+    texts = (
+        f"{cut.board}'s keep-alive of {cut.fields['keep_alive_s']} s is too long to test a dead connection"
+        for cut in cuts
+    )
+    return next(texts, "")
 
 
 def busiest_second(times_ns: list[int]) -> tuple[int, int]:

@@ -20,6 +20,7 @@ from ..analysis.interval_index import IntervalIndex
 from ..analysis.run import Run
 from ..analysis.uptime import find_console_gaps, find_unproven_power_cuts, sorted_board_events, under_test_config
 from ..evidence import Findings
+from .causes import explain_outage
 from .consoles import format_sample_lines
 from .promises import TRACKED_KINDS, ValueComparison, compare_stored_values, learn_value_patterns
 from .value_patterns import ValuePattern
@@ -196,8 +197,10 @@ def _report_comparison(
         )
         if comparison.report_event.kind == "forgot":
             description = f"it had {expected_value!r} and says {comparison.report_event.fields['text']!r}"
+        faults = run.outages_in(comparison.power_off_ns, comparison.report_event.received_ns)
+        cause_text = explain_outage({fault.kind for fault in faults if board in fault.boards} & {"power_flap"})
         findings.wrong(
-            f"{board} lost `{key}`{saved_text}, at {time_text}; {description}",
+            f"{board} lost `{key}`{saved_text}, at {time_text}; {description}{cause_text}",
             comparison.expected_event,
             comparison.report_event,
         )

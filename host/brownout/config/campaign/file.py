@@ -26,7 +26,7 @@ from ...util.toml_reader import MAX_DOCUMENT_BYTES, MAX_SEED, REQUIRED, TomlTabl
 from ..faults import kinds
 from ..faults.voltage import total_sag_duration_s
 from ..rig.sites import Sites, read_sites
-from .under_test import UnderTest, read_under_test, require_black_box_faults
+from .under_test import MAX_REQUEST_LENGTH, UnderTest, read_publish_topic, read_under_test, require_black_box_faults
 from .workload import PlannedOperation, WorkloadPlan, read_workload
 
 MAX_DURATION_S = 86_400.0
@@ -432,6 +432,10 @@ def _parse_fault_parameter(table: TomlTable, parameter: kinds.FaultParameter) ->
         return table.get_text_list(name, default, choices=tuple(registry.MESSAGE_IDS))
     if parameter.type == "pattern":
         return _parse_message_pattern(table, name)
+    if parameter.type == "topic":
+        return read_publish_topic(table, default)
+    if parameter.type == "text":
+        return table.get_text(name, default, max_length=MAX_REQUEST_LENGTH)
     if parameter.type == "site":
         return table.get_identifier(name, default)
     if parameter.type == "sites":

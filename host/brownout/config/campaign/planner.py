@@ -158,6 +158,12 @@ def require_fault_support(campaign: Campaign, rig: Rig) -> None:
             f"{rig.source}: a program that speaks {line_protocol!r} runs with --rig"
             f" {' or '.join(BACKENDS_BY_LINE_PROTOCOL[line_protocol])}"
         )
+    if campaign.under_test is None and (
+        device_kinds := [kind for kind in campaign.kinds if kind in kinds.DEVICE_KINDS]
+    ):
+        raise UsageError(
+            f"{campaign.source}: {device_kinds[0]} is a fault for your own firmware, and needs [under_test]"
+        )
     model = campaign.workload.model
     if (
         campaign.program is not None

@@ -44,8 +44,11 @@ DEFAULT_RESTARTS_PATTERN = r"(?i)^restarting\b|\brestarting\W*$"
 BLACK_BOX_FAULTS = (
     *("cut", "cycle", "power_flap", "blackout", "reset", "cut_mid_write", "sag"),
     *("isolate", "loss", "delay", "bandwidth", "link_flap", "roaming"),
-    *("broker_kill", "broker_stall", "unplug"),
+    *("broker_kill", "broker_stall", "broker_off", "broker_refuse", "retained_command", "unplug"),
 )
+MAX_AWAITED_KEEP_ALIVE_S = 300  # with a longer one, a connection that `isolate` silenced is reset when the fault ends
+UNANNOUNCED_NOTICE_S = 60  # the time to notice a dead connection without a keep-alive
+MAX_REQUEST_LENGTH = 400  # characters of a text or topic that the host sends
 MAX_SEARCH_S = 86_400
 MAX_FILE_LENGTH = 4096  # characters per file in [under_test.files]
 
@@ -57,6 +60,7 @@ class PeriodicRequest:
     every_s: float
     text: str
     topic: str = ""  # if empty, the text is sent as a line over the serial cable
+    retain: bool = False
 
 
 @dataclass(frozen=True)
@@ -72,6 +76,7 @@ class UnderTest:
     certificate, key: PEM files for TLS between the run's broker and the boards; without them there is no TLS.
     writes_within_s: how long `cut_mid_write` waits for a write. boards: name -> that board's own settings.
     search_s: the time limit for a search of every state that a cut can leave of the flash; 0: no search.
+    staggered: whether it is a violation if several boards retry at the same instants.
     """
 
     works: HealthCheckSpec
@@ -94,6 +99,7 @@ class UnderTest:
     boards: Mapping[str, BoardOverrides] = field(default_factory=dict)
     restarts: str = DEFAULT_RESTARTS_PATTERN
     search_s: float = 0.0
+    staggered: bool = False
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> UnderTest:
@@ -150,6 +156,11 @@ class UnderTest:
         return merged
 
 
+def time_to_notice_s(keep_alive_s: int) -> int:
+    """How long a board may take to notice a dead connection: one keep-alive until it pings, and one for the answer."""
+    return 2 * keep_alive_s + 1 if keep_alive_s else UNANNOUNCED_NOTICE_S
+
+
 def read_under_test(table: TomlTable) -> UnderTest:
     table.reject_unknown_keys(*(key for key in UnderTest.__dataclass_fields__))
     works, alone = read_health_checks(table)
@@ -177,6 +188,7 @@ def read_under_test(table: TomlTable) -> UnderTest:
         ask=_read_periodic_request(table.get_table("ask")) if "ask" in table else None,
         writes_within_s=table.get_seconds("writes_within_s", 0.1, 3600, UnderTest.writes_within_s),
         search_s=table.get_seconds("search_s", 0, MAX_SEARCH_S, UnderTest.search_s),
+        staggered=table.get_boolean("staggered", UnderTest.staggered),
         boards={
             name: _read_board_overrides(board_table) for name, board_table in table.get_named_tables("boards").items()
         },
@@ -206,9 +218,20 @@ def _read_existing_path(table: TomlTable, name: str, allowed: str) -> str:
 
 
 def _read_periodic_request(table: TomlTable) -> PeriodicRequest:
-    table.reject_unknown_keys("every_s", "text", "topic")
-    return PeriodicRequest(
+    table.reject_unknown_keys("every_s", "text", "topic", "retain")
+    request = PeriodicRequest(
         table.get_seconds("every_s", 0.05, 3600),
-        table.get_text("text", max_length=400),
-        table.get_text("topic", "", max_length=400),
+        table.get_text("text", max_length=MAX_REQUEST_LENGTH),
+        read_publish_topic(table, ""),
+        table.get_boolean("retain", False),
     )
+    if request.retain and not request.topic:
+        raise table.make_error("retain", "only MQTT messages can be retained", "a `topic`, or no `retain`")
+    return request
+
+
+def read_publish_topic(table: TomlTable, default: Any) -> str:
+    topic: str = table.get_text("topic", default, max_length=MAX_REQUEST_LENGTH)
+    if {*topic} & {*"+#"}:
+        raise table.make_error("topic", short_repr(topic), "a topic to publish to, without + and #")
+    return topic

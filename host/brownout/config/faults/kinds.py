@@ -30,6 +30,7 @@ TRAP_ACTIONS = {"halt": schema.HALT, "power off": schema.POWER_OFF}
 BITROT_BOARD_STATES = ("off", "running")
 HAND_OVER = "hand over"  # value of `first`: what a board does before it loses power
 WEAR_MODES = ("fails", "sticks")
+LOGIN_REFUSALS = ("not authorised", "unavailable")
 SAG_LEVELS_V = (2.2, 2.45, 2.5, 2.55, 2.6, 2.65)  # for an ESP32: the first resets it, the others make its flash fail
 BITROT_BIT_COUNTS = (1, 1, 4, 16, 64)  # any log detects many flips, but a single one only if it checks every record
 HOST = "host"  # in `from` and `to`: the controller with its clients
@@ -40,7 +41,7 @@ class FaultParameter:
     """A key that one kind of fault accepts in addition to the common keys.
 
     type: integer | number | choice | kinds | pattern (for a program's message) | ends (board names or "host") | site |
-        sites (two that are connected).
+        sites (two that are connected) | topic | text.
     minimum, maximum: for a number. random_values: the values from which a random fault picks.
     is_varied_by_search: whether a search also picks from `random_values`, overriding the campaign's value.
     """
@@ -60,6 +61,7 @@ class FaultParameter:
 # Which part of the host injects a kind: the keys of FAULT_HANDLERS in injector.py.
 POWER, SUPPLY, LINKS, BROKER, SITES, CABLE = "power", "supply", "links", "broker", "sites", "cable"
 TRAP, MALICIOUS, CONDITION, UPGRADE, RESTORE = "trap", "malice", "condition", "upgrade", "restore"
+DEVICE = "device"  # the kinds that exist only for users' own firmware
 # How a kind affects its boards' power.
 POWERS_OFF = "off"  # they are powered off as soon as the fault is applied, and its proof confirms that
 RESTARTS = "anew"  # they restart at some point during the fault
@@ -190,6 +192,12 @@ _ALL_KINDS = (
               BROKER, stops_broker=True, allowed_in_nemesis=True),
     FaultKind("broker_stall", "broker", "the broker stops responding, and resumes later",
               BROKER, stops_broker=True, allowed_in_nemesis=True),
+    FaultKind("broker_off", "broker", "like `broker_kill`, but nothing answers at its port, as when its machine is off",
+              DEVICE, stops_broker=True),
+    FaultKind("broker_refuse", "broker", "the broker drops its clients and refuses their logins",
+              DEVICE, parameters=(
+                  FaultParameter("reason", "choice", default=LOGIN_REFUSALS[0], choices=LOGIN_REFUSALS),
+              )),
     FaultKind("broker", "broker", "one site's broker is killed, and restarts without its state; the others stay up",
               SITES, stops_broker=True, parameters=(
                   FaultParameter("site", "site", required=True),
@@ -211,6 +219,11 @@ _ALL_KINDS = (
               LINKS, parameters=(
                   *_MESSAGE_FILTER_PARAMETERS,
                   FaultParameter("copies", "integer", 1, 10, default=1),
+              )),
+    FaultKind("retained_command", "message", "a message stays retained on `topic`, so each new subscription gets it",
+              DEVICE, "all", parameters=(
+                  FaultParameter("topic", "topic", required=True),
+                  FaultParameter("text", "text", required=True),
               )),
     FaultKind("trap", "board", "the firmware halts or cuts its own power when it has reached `point` `count` times",
               TRAP, "one", 0.5, power_effect=OFF_WHEN_TRIGGERED, allowed_in_nemesis=True, parameters=(
@@ -304,10 +317,11 @@ PAIR_CUT_KINDS = frozenset(kinds_where(lambda kind: kind.cuts_pairs))
 JOURNAL_LOSS_KINDS = frozenset(kinds_where(lambda kind: kind.journal_effect == JOURNAL_LOST))
 SUPPLY_KINDS = kinds_where(lambda kind: kind.handler == SUPPLY)
 CABLE_KINDS = kinds_where(lambda kind: kind.handler == CABLE)
+DEVICE_KINDS = kinds_where(lambda kind: kind.handler == DEVICE)
 CLOCK_KINDS = kinds_where(lambda kind: kind.group == "clock")
 CHIP_ONLY_KINDS = kinds_where(lambda kind: kind.needs_chip)
 DESK_KINDS = (  # these need no switched power or wiring, only links, the broker or the board itself
     "reset",
-    *kinds_where(lambda kind: kind.handler in (LINKS, BROKER, MALICIOUS, TRAP)),
+    *kinds_where(lambda kind: kind.handler in (LINKS, BROKER, DEVICE, MALICIOUS, TRAP)),
 )
 NEMESIS_KINDS = kinds_where(lambda kind: kind.allowed_in_nemesis)  # the kinds that a [nemesis] may draw

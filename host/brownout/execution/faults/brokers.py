@@ -14,7 +14,7 @@ from ...config.rig.sites import Sites
 from ...history.types import FaultStage
 from .lifecycle import PROOF_TIMEOUT_S, ActiveFault
 from .monitor import BROKER_KEY_PREFIX, is_broker_serving
-from .testbed import SiteBrokers
+from .testbed import DeviceBroker, SiteBrokers
 
 BROKER_TIMEOUT_S = 5.0  # how long a broker may take to stop or resume answering
 PROBE_TIMEOUT_S = 1.0  # how long a probe message may take, on top of the bridges' own latency
@@ -111,12 +111,17 @@ def _kill_or_stall_broker(active: ActiveFault) -> None:
     broker = active.testbed.broker
     if active.fault.kind == "broker_kill":
         broker.kill()
+    elif active.fault.kind == "broker_off":
+        cast("DeviceBroker", broker).switch_off()
     else:
         broker.stall()
     active.record_stage(FaultStage.APPLIED, {})
     is_unreachable = active.testbed.wait_for_broker(answers=False, within_s=PROOF_TIMEOUT_S)
     state = broker.state()
-    active.record_proof(is_unreachable, {"state": state, "answers_a_connection": not is_unreachable})
+    is_port_open = active.fault.kind != "broker_stall" and "accepts" in state.get("boards_find", ())
+    active.record_proof(
+        is_unreachable and not is_port_open, {"state": state, "answers_a_connection": not is_unreachable}
+    )
     removed = {BROKER_KEY_PREFIX: "the broker"}
     active.hold_resources_removed(removed, lambda: removed if is_broker_serving(state, broker.state()) else ())
     broker.start()

@@ -14,7 +14,7 @@ from ...config.faults.planned import PlannedFault, link_rules
 from ...errors import RigError
 from ...history.types import FaultRecord, FaultStage
 from ...util.clock import Task
-from . import boards, brokers, flash_clock_heap, links, power, radio, sag
+from . import boards, brokers, devices, flash_clock_heap, links, power, radio, sag
 from .lifecycle import ActiveFault, SharedFaultState
 from .testbed import FaultTestbed
 
@@ -91,12 +91,18 @@ def _dispatch_link_fault(active: ActiveFault) -> None:
         (radio.run_radio_fault if active.testbed.link.silences(rules) else links.run_link_fault)(active, rules)
 
 
+def _dispatch_device_fault(active: ActiveFault) -> None:
+    handlers = {"broker_refuse": devices.refuse_logins, "retained_command": devices.leave_retained_command}
+    handlers.get(active.fault.kind, brokers.run_broker_fault)(active)
+
+
 FAULT_HANDLERS: Mapping[str, Callable[[ActiveFault], None]] = {  # keyed by `handler` in kinds.py
     kinds.POWER: power.run_power_fault,
     kinds.SUPPLY: sag.run_sag_fault,
     kinds.LINKS: _dispatch_link_fault,
     kinds.BROKER: brokers.run_broker_fault,
     kinds.SITES: brokers.run_broker_fault,
+    kinds.DEVICE: _dispatch_device_fault,
     kinds.CABLE: boards.run_unplug_fault,
     kinds.TRAP: boards.run_trap_fault,
     kinds.MALICIOUS: boards.run_byzantine_fault,

@@ -103,6 +103,18 @@ class FaultTestbed(Protocol):
         """Opens a client that saves and restores boards' states."""
 
 
+class DeviceBroker(Broker, Protocol):
+    """The broker of boards that run their users' own firmware. `start` ends these faults too.
+
+    Its state also has `boards_find`, what their ports do when a client connects, and `refused_logins`: board -> count,
+    or None while logins are accepted.
+    """
+
+    def switch_off(self) -> None: ...
+
+    def refuse_logins(self, reason: str) -> None: ...
+
+
 class SiteBrokers(Broker, Protocol):
     """The brokers of a testbed whose boards are at several sites."""
 

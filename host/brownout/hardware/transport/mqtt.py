@@ -128,6 +128,7 @@ class MqttConnection:
         of two connections with the same id, and the two would displace each other for ever.
     batch_delay_ms: how long to let messages accumulate after a batch. At thousands per second, handling them one by one
         costs twice as much.
+    speaks_mqtt5: otherwise 3.1.1.
     """
 
     client: str
@@ -136,6 +137,7 @@ class MqttConnection:
     subscriptions: Sequence[tuple[str, int]]
     handler: MessageHandler
     batch_delay_ms: int = 0
+    speaks_mqtt5: bool = False
 
     def __post_init__(self) -> None:
         self.client_id = f"{self.client}-{os.getpid()}-{next(_client_numbers)}"
@@ -168,13 +170,13 @@ class MqttConnection:
     def wait_until_ready(self, timeout_s: float) -> bool:
         return self.subscribed.wait(timeout_s)
 
-    def publish(self, topic: str, payload: bytes, qos: int = 1) -> bool:
+    def publish(self, topic: str, payload: bytes, qos: int = 1, *, retain: bool = False) -> bool:
         """Queues a message for sending. Returns False, and sends nothing, if there is no connection.
 
         Messages in flight when the connection ends are lost, at either QoS. A caller that needs an answer must retry.
         """
         session = self._session
-        return session is not None and self.subscribed.is_set() and session.publish(topic, payload, qos)
+        return session is not None and self.subscribed.is_set() and session.publish(topic, payload, qos, retain)
 
     def close(self) -> None:
         self.closed.set()
@@ -215,7 +217,10 @@ class _PahoSession:
         credentials = broker_keys.find_credentials(connection.host, connection.port)
         self._socket_wrapper = PahoSocketWrapper(credentials)
         client = self._client = paho.Client(
-            paho.CallbackAPIVersion.VERSION2, client_id=connection.client_id, reconnect_on_failure=False
+            paho.CallbackAPIVersion.VERSION2,
+            client_id=connection.client_id,
+            protocol=paho.MQTTv5 if connection.speaks_mqtt5 else paho.MQTTv311,
+            reconnect_on_failure=False,
         )
         client.tls_set_context(self._socket_wrapper)  # type: ignore[arg-type]
         if credentials is not None:
@@ -285,8 +290,8 @@ class _PahoSession:
             self._connection.closed.wait(RETRY_S)
         return False
 
-    def publish(self, topic: str, payload: bytes, qos: int) -> bool:
-        sent = self._client.publish(topic, payload, qos).rc == 0
+    def publish(self, topic: str, payload: bytes, qos: int, retain: bool) -> bool:
+        sent = self._client.publish(topic, payload, qos, retain).rc == 0
         self.wake_thread()
         return sent
 

@@ -136,7 +136,9 @@ class BlackBoxChipTestbed(HealthCheckMixin, VirtualTimeTestbed):
     def _release_resources(self) -> None:
         self.lockstep.close()
 
-    def connect(self, _topics: object, _handler: object) -> Any:
+    connect: Any = None  # there are no clients
+
+    def open_publisher(self) -> Any:
         raise RigError("emulated chips have no network: give `ask` no topic, so that it uses the console")
 
     def facts(self) -> dict[str, Any]:

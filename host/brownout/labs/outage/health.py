@@ -13,8 +13,18 @@ from ...history.consoles import notices
 from ...history.types import Crash
 from ...util.clock import Clock
 from .observer import BoardObserver
+from .requests import PeriodicRequester
 
 USAGE_EXIT_WINDOW_NS = 5_000_000_000  # a command that exits this soon, and never works, was given a wrong command line
+
+
+def describe_unsupported_protocol(protocol: str) -> str:
+    advice = (
+        "set `certificate` and `key` in [under_test]"
+        if protocol == "TLS"
+        else "it takes MQTT 3.1, 3.1.1 and 5, also over WebSocket"
+    )
+    return f"a client spoke {protocol} to the broker: {advice}"
 
 
 class HealthCheckMixin:
@@ -28,6 +38,7 @@ class HealthCheckMixin:
     progress: Progress
     observer: BoardObserver
     under_test: UnderTest
+    requester: PeriodicRequester
 
     @contextmanager
     def _board_event_condition(self) -> Iterator[Any]:
@@ -61,7 +72,14 @@ class HealthCheckMixin:
         self.progress("waiting until the boards work", 0, 1)
         timeout_s = self.under_test.back_within_s + self.under_test.every_s
         started_ns = self.observer.now_ns()
-        working_boards = self.wait_for_working_boards(since_ns, timeout_s)
+        self.requester = PeriodicRequester(self, self.under_test.ask)
+        self.requester.start()
+        working_boards: set[str] = set()
+        try:
+            working_boards = self.wait_for_working_boards(since_ns, timeout_s)
+        finally:
+            if not working_boards:
+                self.requester.stop()
         self.progress("waiting until the boards work", 1, 1)
         if not working_boards:
             health_checks = [
@@ -72,6 +90,8 @@ class HealthCheckMixin:
                 f"{board} last printed {line!r}" for board, line in self._last_firmware_lines().items()
             )
             errors_text = "".join(f"{board}: {error}; " for board, error in self.observer.probe_errors.items())
+            for protocol in self.observer.sessions.unsupported_protocols:
+                errors_text += f"{describe_unsupported_protocol(protocol)}; "
             errors_text += self._dismiss_usage_error_exits(started_ns)
             raise RigError(
                 f"no board showed a sign of work within {timeout_s:g} s ({checks_text}); {errors_text}"
@@ -106,8 +126,8 @@ class HealthCheckMixin:
         finally:
             self.observer.message_listeners.remove(forward_if_selected)
 
-    def collect_connection_attempts(self) -> None:
-        """Records the boards' attempts to connect to the broker since the last call, if this testbed counts them."""
+    def collect_link_events(self) -> None:
+        """Records what the boards have done at the broker since the last call, if this testbed can see that."""
 
     @property
     def crashes(self) -> list[Crash]:

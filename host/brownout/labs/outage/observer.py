@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -25,12 +25,14 @@ from ...history.consoles.parser import BootStart, ConsoleFinding, ConsoleParser,
 from ...history.consoles.parser import ConsoleCrash as Panic
 from ...history.types import ANNOUNCED_RESTART, BoardEvent, Crash
 from ...util.patterns import SlowPatternError, TimeLimitedPattern, captured_key_values
+from .broker_sessions import BrokerSessions
 
 SERIAL_CHANNEL, MQTT_CHANNEL, HOST_CHANNEL = "serial", "mqtt", "host"
 STARTUP_WINDOW_NS = 1_000_000_000  # a board prints its startup lines within this time
 STALE_OUTPUT_NS = 20_000_000  # for this long after a reset, output of the previous boot may still arrive
 CRASH_CONTEXT_LINES = 12  # how many console lines are kept before and after a crash
 MAX_TEXT_LENGTH = 500  # characters of a line or message that are kept
+MAX_EARLY_EVENTS = 100  # MQTT events that are kept until a board's first output
 MAX_LINES_PER_S = 400  # how many lines are kept per board and second
 
 
@@ -55,6 +57,7 @@ class BootState:
     trace_lines_remaining: int = 0  # how many more lines to add to that crash's trace
     dropped_line_count: int = 0
     network_failures: set[str] = field(default_factory=set)  # the reasons why the board has no network
+    early_events: list[tuple[int, str, Mapping[str, Any]]] = field(default_factory=list)  # time, kind, fields
 
 
 class BoardObserver(Telemetry):
@@ -92,8 +95,7 @@ class BoardObserver(Telemetry):
         self._topic_checks = {
             board: {name: text for name, (kind, text) in health_checks[board] if kind == TOPIC} for board in boards
         }
-        request_topic = under_test.ask.topic if under_test.ask else ""
-        self._request_topic = "/".join("+" if "{count}" in level else level for level in request_topic.split("/"))
+        self.sessions = BrokerSessions(self, boards, under_test)
         # board -> when it last gave a sign of life that no other device can give
         self.last_alive_ns: dict[str, int] = {}
 
@@ -126,6 +128,7 @@ class BoardObserver(Telemetry):
             for board in boards:
                 self.power_cut_count += not available
                 self._emit_event(board, "power", {"there": available, "why": reason}, HOST_CHANNEL)
+                self.sessions.end_dead_connection(board)
 
     @contextmanager
     def buffer_output_during_reset(self, boards: Collection[str]) -> Iterator[None]:
@@ -150,6 +153,7 @@ class BoardObserver(Telemetry):
                         self.on_console_line(board, text)
                     self._expect_next_boot(board, "reset", self.stale_output_ns)
                     self._emit_event(board, "power", {"there": True, "why": "reset"}, HOST_CHANNEL)
+                    self.sessions.end_dead_connection(board)
                     for text in buffered_lines[start_index:]:
                         self.on_console_line(board, text)
 
@@ -172,14 +176,10 @@ class BoardObserver(Telemetry):
                     (failures.discard if available else failures.add)(reason)
                     self._emit_event(board, "network", {"there": available, "why": reason}, HOST_CHANNEL)
 
-    def record_connection_attempt(self, board: str, ago_ms: int) -> None:
+    def record_sent_request(self, board: str, text: str, count: int = 0) -> None:
+        """Records that the host sent this text to a board. count: the number of the request."""
         with self._state_lock:
-            self._emit_event(board, "attempt", {"ago_ms": ago_ms}, MQTT_CHANNEL)
-
-    def record_sent_request(self, board: str, text: str) -> None:
-        """Records that the host sent this text to a board."""
-        with self._state_lock:
-            self._emit_event(board, "asked", {"text": text[:MAX_TEXT_LENGTH]}, HOST_CHANNEL)
+            self._emit_event(board, "asked", {"text": text[:MAX_TEXT_LENGTH], "count": count}, HOST_CHANNEL)
 
     # What the boards do.
 
@@ -231,35 +231,40 @@ class BoardObserver(Telemetry):
                 board, "console_gap", {"from_ns": state.last_line_ns, "bytes": byte_count, "why": reason}, HOST_CHANNEL
             )
 
+    def on_link_events(self, events: Iterable[Mapping[str, Any]]) -> None:
+        """Records what the link proxy saw; see BrokerSessions.on_link_events."""
+        with self._state_lock:
+            self.sessions.on_link_events(events, self._now_ns())
+
+    def record_mqtt_event(self, board: str, kind: str, fields: Mapping[str, Any]) -> None:
+        with self._state_lock:
+            state = self._boot_states[board]
+            if state.boot:
+                self._emit_event(board, str(kind), dict(fields), MQTT_CHANNEL)
+            else:
+                state.early_events = [*state.early_events, (self._now_ns(), str(kind), fields)][-MAX_EARLY_EVENTS:]
+
     def on_mqtt_message(self, topic: str, payload: bytes) -> None:
         """Records an MQTT message for the board that its topic names. The host's own messages are ignored."""
-        if not (board := self._board_for_topic(topic)):
-            return
         text = payload[:MAX_TEXT_LENGTH].decode(errors="backslashreplace")
-        passed_checks = [
-            name for name, topic_filter in self._topic_checks[board].items() if topic_matches_sub(topic_filter, topic)
-        ]
         with self._state_lock:
-            state = self._assign_output_to_boot(board)
+            is_will = self.sessions.record_status_message(topic, text)
+            if not (board := self._board_for_topic(topic)):
+                return
+            checks = {} if is_will else self._topic_checks[board]
+            passed_checks = [name for name, topic_filter in checks.items() if topic_matches_sub(topic_filter, topic)]
+            state = self._boot_states[board] if is_will else self._assign_output_to_boot(board)
             for name in passed_checks:
                 self._emit_event(board, name, {}, MQTT_CHANNEL)
             if self._admit_within_rate_limit(board, state):
                 self._emit_event(board, "message", {"topic": topic, "payload": text}, MQTT_CHANNEL)
-        # other topics may come from other clients, or be its last will
-        if passed_checks or not self._topic_checks[board]:
+        if passed_checks or not (is_will or self._topic_checks[board]):  # other topics may come from other clients
             for listener in tuple(self.message_listeners):
                 listener(board)
 
     def _board_for_topic(self, topic: str) -> str:
         """Returns the board that has this topic as a sign, or else one whose name is a level of the topic."""
-        boards = [
-            board
-            for board in self._boot_states
-            if not (
-                self._request_topic
-                and topic_matches_sub(self._under_test.topic_for_board(board, self._request_topic), topic)
-            )
-        ]
+        boards = [board for board in self._boot_states if not self.sessions.is_host_topic(board, topic)]
         by_health_check = (
             board
             for board in boards
@@ -335,6 +340,10 @@ class BoardObserver(Telemetry):
         fields = {"reset_cause": cause, "journal": schema.JOURNAL_VALID, "next_height": 0}
         fields |= {"unheard": True} if missed_early_output else {}
         self._emit_event(board, "boot", {**fields, "implementation": "", "version": "", "firmware": ""}, SERIAL_CHANNEL)
+        early_events, state.early_events = state.early_events, []
+        for at_ns, kind, early_fields in early_events:
+            ago_ms = early_fields.get("ago_ms", 0) + (now_ns - at_ns) // 1_000_000
+            self._emit_event(board, kind, {**early_fields, "ago_ms": ago_ms}, MQTT_CHANNEL)
 
     def _admit_within_rate_limit(self, board: str, state: BootState) -> bool:
         """Whether this line is within the limit for the current second. Lines beyond the limit are only counted."""
@@ -373,6 +382,12 @@ class BoardObserver(Telemetry):
     def events(self) -> list[BoardEvent]:
         with self._lock:
             return list(self._recent_events)
+
+    def follow(self, on_events: Callable[[list[BoardEvent]], None]) -> None:
+        """Passes on the events so far and all later ones, without a gap."""
+        with self._state_lock:
+            on_events(self.events())
+            self.subscribe(on_events)
 
     def make_working_boards_query(self, since_ns: int) -> Callable[[], set[str]]:
         """Returns a function that lists the boards that have shown a sign of work since `since_ns`."""

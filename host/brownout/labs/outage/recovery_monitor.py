@@ -1,7 +1,8 @@
 """Follows the boards during a run, so that the run can wait until it is clear whether each of them works.
 
 A board is undecided until it has worked steadily since its last outage and has shown a recent sign of work, or until
-its time for that has run out. Must not judge: the check `comes back` does that, from the record.
+its time for that has run out. The same goes for what else it did before the outage: connect, answer, say "online".
+Must not judge: the checks do that, from the record.
 """
 
 from __future__ import annotations
@@ -10,9 +11,10 @@ import threading
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
+from ...checkers.analysis.expectations import EVENT_KINDS, Expectation, ExpectationTracker
 from ...checkers.analysis.uptime import max_work_pause_ns, required_steady_work_ns
 from ...config.campaign.under_test import UnderTest
-from ...history.types import BoardEvent
+from ...history.types import DEAD_CONNECTION, BoardEvent
 from .observer import BoardObserver
 
 DEADLINE_MARGIN_NS = 500_000_000  # added to each deadline, so that a board is sure to get all of its time
@@ -24,6 +26,8 @@ class BoardRecoveryState:
 
     needs_network: bool
     restored_ns: int
+    tracker: ExpectationTracker
+    overdue: set[Expectation] = field(default_factory=set)  # those that the run no longer waits for
     has_power: bool = True
     network_failures: set[str] = field(default_factory=set)
     first_healthy_ns: int | None = None
@@ -40,22 +44,41 @@ class RecoveryMonitor:
         self._steady_ns = required_steady_work_ns(under_test.every_s)
         self._recovery_timeout_ns = int(under_test.back_within_s * 1e9)
         self._board_states = {
-            board: BoardRecoveryState(under_test.needs_network(board), self._now_ns()) for board in boards
+            board: BoardRecoveryState(
+                under_test.needs_network(board), self._now_ns(), ExpectationTracker(under_test, board)
+            )
+            for board in boards
         }
         self._lock = threading.Lock()
-        self._on_events([event for event in observer.events() if event.kind == "works"])
-        observer.subscribe(self._on_events)
+        self._has_begun = False  # until then, changes of power and network only bring the boards up
+        observer.follow(self._on_events)
+        self._has_begun = True
 
     def expect_recovery(self, boards: Iterable[str]) -> None:
         """Records the end of a fault that took away neither power nor network, such as packet loss."""
         with self._lock:
             for board in boards:
                 self._board_states[board].restored_ns, self._board_states[board].first_healthy_ns = self._now_ns(), None
+                self._board_states[board].overdue.clear()
 
     def is_any_board_undecided(self, boards: Iterable[str], healthy_since_ns: int) -> bool:
         """Whether one of these boards may yet recover or fail. healthy_since_ns: older signs of work are not recent."""
         with self._lock:
-            return any(self._is_board_undecided(self._board_states[board], healthy_since_ns) for board in boards)
+            states = [self._board_states[board] for board in boards]
+            return any(self._is_board_undecided(state, healthy_since_ns) or self._is_awaited(state) for state in states)
+
+    def _is_awaited(self, state: BoardRecoveryState) -> bool:
+        """Whether the board may yet notice its dead connection, or meet an expectation."""
+        if not state.has_power or state.network_failures:
+            return state.has_power and state.network_failures == {DEAD_CONNECTION}
+        ready_ns = max(state.restored_ns, state.announced_restart_ns, state.tracker.reconnected_ns)
+        pending = state.tracker.pending
+        state.overdue.update(
+            expectation
+            for expectation in pending
+            if self._now_ns() > max(ready_ns, expectation.since_ns) + expectation.timeout_ns + DEADLINE_MARGIN_NS
+        )
+        return not state.overdue.issuperset(pending)
 
     def _is_board_undecided(self, state: BoardRecoveryState, healthy_since_ns: int) -> bool:
         deadline_ns = (
@@ -72,10 +95,13 @@ class RecoveryMonitor:
         return state.last_healthy_ns < healthy_since_ns and not state.network_failures
 
     def _on_events(self, events: Sequence[BoardEvent]) -> None:
-        for event in events:
-            if event.kind in ("works", "power", "network", "restarting"):
-                with self._lock:
-                    self._update_board_state(self._board_states[event.board], event)
+        with self._lock:
+            for event in events:
+                state = self._board_states[event.board]
+                if event.kind in EVENT_KINDS:
+                    state.tracker.feed(event)
+                if event.kind == "works" or (self._has_begun and event.kind in ("power", "network", "restarting")):
+                    self._update_board_state(state, event)
 
     def _update_board_state(self, state: BoardRecoveryState, event: BoardEvent) -> None:
         at_ns = event.received_ns

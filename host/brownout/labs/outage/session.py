@@ -12,16 +12,12 @@ from dataclasses import asdict
 from functools import partial
 from typing import Any
 
-from ...config.campaign.under_test import PeriodicRequest
-from ...config.campaign.workload import WorkloadPlan
 from ...errors import TerminationInterrupt
 from ...execution.faults.injector import FaultInjector
 from ...execution.session import RunSession
-from ...hardware.transport.mqtt import BrokerConnection, Connector
-from ...util.clock import Signal, Task
+from ...util.clock import Signal
 from .injector import POLL_INTERVAL_S, RecoveryAwareInjector
 from .recovery_monitor import RecoveryMonitor
-from .testbed import fill_placeholders
 
 PROGRESS_INTERVAL_S = 600.0
 POST_RECOVERY_NS = 1_000_000_000  # the last sign of work must come this long after the boards have recovered
@@ -51,8 +47,7 @@ class OutageSession(RunSession):
             raise self.testbed.observer.slow_pattern_errors[0]
 
     def _create_workload(self) -> Any:
-        assert self.plan.under_test is not None
-        return PeriodicRequester(self.testbed, self.plan.under_test.ask)
+        return self.testbed.requester
 
     def _run_final_reads(self, workload: Any) -> None:
         """Does nothing: Brownout cannot read from unknown firmware."""
@@ -113,56 +108,9 @@ class OutageSession(RunSession):
             self.testbed.clock.sleep(POLL_INTERVAL_S)
 
     def _collect_final_events(self) -> None:
-        self.testbed.collect_connection_attempts()
+        self.testbed.collect_link_events()
         self.testbed.check_standing()
 
     def _initial_metadata(self) -> dict[str, Any]:
         boards = [{**asdict(board), "files": {}} for board in self.plan.boards]
         return {"boards": boards, **self.testbed.facts()}
-
-
-class PeriodicRequester:
-    """Periodically sends the campaign's `ask` text to each board, for as long as the run lasts."""
-
-    plan = WorkloadPlan(clients=0, operations_per_s=0.0, mix={}, rumours_per_s=0.0)  # it has no clients
-
-    def __init__(self, testbed: Any, request: PeriodicRequest | None) -> None:
-        self._testbed = testbed
-        self._request = request
-        self._stop_signal: Signal = testbed.clock.signal()
-        self._tasks: list[Task] = []
-        self._connection: BrokerConnection | None = None
-
-    def start(self, connect: Connector) -> None:
-        if self._request is None:
-            return
-        if self._request.topic:
-            self._connection = connect([], lambda _topic, _payload: None)
-        self._tasks.append(self._testbed.clock.start(partial(self._send_requests, self._request), "asks boards"))
-
-    def _send_requests(self, request: PeriodicRequest) -> None:
-        request_number = 0
-        while not self._stop_signal.wait(request.every_s):
-            request_number += 1
-            for board in self._testbed.names:
-                values = {"board": board, "count": request_number}
-                text = fill_placeholders(request.text, values)
-                self._testbed.observer.record_sent_request(board, text)
-                if self._connection is None:
-                    self._testbed.send_console_line(board, text)
-                else:
-                    self._connection.publish(
-                        fill_placeholders(self._testbed.under_test.topic_for_board(board, request.topic), values),
-                        text.encode(),
-                        0,
-                    )
-
-    def stop(self) -> None:
-        self._stop_signal.set()
-
-    def close(self) -> None:
-        self.stop()
-        for task in self._tasks:
-            task.join(5.0)
-        if self._connection is not None:
-            self._connection.close()

@@ -9,13 +9,13 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from typing import Any
 
-from ...contracts import Broker, LinkCount, Power, PowerState, Reading, Supply
+from ...contracts import LinkCount, Power, PowerState, Reading, Supply
 from ...on_gateway.links.rule import LinkRule
 from ...on_gateway.links.rules import HOST
 from .observer import BoardObserver
 
 OUTPUT_DRAIN_NS = 1_000_000_000  # output from before a power cut may still arrive this long after it
-DISCONNECTING_ACTIONS = ("drop", "reset")  # actions that leave a board without its network
+DISCONNECTING_ACTIONS = ("drop", "reset", "mute")  # actions that leave a board without its network
 
 
 class ObservedPower:
@@ -106,9 +106,19 @@ class ObservedLink:
     """Satisfies contracts.Link. A board that is cut off loses its whole connection, since its messages are opaque.
 
     by_address: true if `inner` cuts boards off by address, as gateways do, and does not see individual messages.
+    collect_events: has the observer record what a new rule did to the boards' connections.
     """
 
-    def __init__(self, inner: Any, observer: BoardObserver, boards: Sequence[str], *, by_address: bool) -> None:
+    def __init__(
+        self,
+        inner: Any,
+        observer: BoardObserver,
+        boards: Sequence[str],
+        *,
+        by_address: bool,
+        collect_events: Callable[[], None] = lambda: None,
+    ) -> None:
+        self._collect_events = collect_events
         self.inner = inner
         self._by_address = by_address
         self._observer = observer
@@ -125,6 +135,7 @@ class ObservedLink:
                     name for name in self._boards if name in rule.sources + rule.targets
                 )
                 self._observer.record_network_change(isolated, available=False, reason="isolated")
+        self._collect_events()
 
     def clear(self, ids: Collection[str] | None = None) -> None:
         cleared_ids = [rule_id for rule_id in self._isolated_by_rule if ids is None or rule_id in ids]
@@ -149,7 +160,7 @@ class ObservedLink:
     def _to_broker_rule(rule: LinkRule) -> LinkRule:
         """Adapts a rule about pairs of boards, since here all of a board's traffic goes to and from its broker."""
         if rule.action == "drop":
-            return replace(rule, action="reset")
+            return replace(rule, action="mute")
         return replace(rule, sources=(*rule.sources, HOST), targets=(*rule.sources, HOST))
 
     def _is_redundant_rule(self, rule: LinkRule) -> bool:
@@ -158,9 +169,9 @@ class ObservedLink:
 
 
 class ObservedBroker:
-    """Satisfies contracts.Broker."""
+    """Satisfies DeviceBroker if `inner` does, and otherwise contracts.Broker."""
 
-    def __init__(self, inner: Broker, observer: BoardObserver, boards: Sequence[str]) -> None:
+    def __init__(self, inner: Any, observer: BoardObserver, boards: Sequence[str]) -> None:
         self._inner = inner
         self._observer = observer
         self._boards = boards
@@ -174,6 +185,14 @@ class ObservedBroker:
         self._inner.stall()
         self._record_availability(available=False)
 
+    def switch_off(self) -> None:
+        self._inner.switch_off()
+        self._record_availability(available=False)
+
+    def refuse_logins(self, reason: str) -> None:
+        self._inner.refuse_logins(reason)
+        self._record_availability(available=False)
+
     def start(self) -> None:
         self._inner.start()
         if self._is_down:
@@ -184,4 +203,4 @@ class ObservedBroker:
         self._observer.record_network_change(self._boards, available=available, reason="broker")
 
     def state(self) -> dict[str, Any]:
-        return self._inner.state()
+        return dict(self._inner.state())

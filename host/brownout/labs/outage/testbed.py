@@ -9,11 +9,12 @@ from __future__ import annotations
 import os
 import socket
 import ssl
+import threading
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Mapping, Sequence
-from contextlib import nullcontext, suppress
+from collections.abc import Callable, Sequence
+from contextlib import closing, nullcontext, suppress
 from dataclasses import replace
 from functools import cache, partial
 from http.client import HTTPException
@@ -25,22 +26,23 @@ from ...config.campaign.under_test import HTTP, PORT, TOPIC, UnderTest
 from ...config.rig.file import Rig
 from ...contracts import Progress
 from ...errors import RigError
+from ...execution.faults.lifecycle import PROOF_TIMEOUT_S
 from ...hardware.transport.cables import SerialHub
 from ...hardware.transport.host_lag import HostLagMonitor
-from ...hardware.transport.mqtt import connect_to_brokers
+from ...hardware.transport.mqtt import MqttConnection
 from ...hardware.transport.telemetry import Telemetry
 from ...history.types import BoardEvent
 from ..bench.power import BenchPower
 from ..lab import Lab, LabSetup
-from ..virtual.switches import VirtualLinkSwitch
+from ..virtual.switches import VirtualLinkSwitch, fetch_link_events
 from ..watched_rig import WatchedRig
 from .health import HealthCheckMixin
 from .observer import BoardObserver
+from .requests import Publish, fill_placeholders
 from .switches import OUTPUT_DRAIN_NS, ObservedBroker, ObservedLink, ObservedPower, ObservedSupply
 
 POLL_INTERVAL_S = 0.25  # the polling interval for boards' ports and URLs
 PROBE_TIMEOUT_S = 1.0
-ATTEMPT_POLL_INTERVAL_S = 1.0
 
 
 class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
@@ -55,6 +57,7 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
         self.observer.subscribe(self.cluster_state.on_events)
         self.telemetry = self.observer
         self._stop_signal = self.clock.signal()
+        self._link_events_lock = threading.Lock()  # keeps the events in order
         self._must_restore_power = False  # whether the run may have switched off boards that outlive it
 
     def __enter__(self) -> Self:
@@ -87,7 +90,8 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
         self.power.on([name for name, state in states.items() if not state.on or name in maybe_powered])
         lab.set_serial_hub(self.hub)
         self._stack.callback(self._stop_signal.set)
-        self.clock.start(self._poll_boards, "looks at what boards show")
+        self.clock.start(partial(self._poll, self._probe_endpoints), "polls ports and URLs")
+        self.clock.start(partial(self._poll, self.collect_link_events), "polls the links")
         self.require_working_board(since_ns)
 
     def _find_silent_boards(self, boards: Sequence[str]) -> set[str]:
@@ -109,7 +113,13 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
         """Wraps the power, link, broker and supply controls, so that every change is recorded, whoever makes it."""
         observer, names = self.observer, self.names
         self.power = ObservedPower(self.power, observer, self._finish_console_output)
-        self.link = ObservedLink(self.link, observer, names, by_address=not isinstance(self.link, VirtualLinkSwitch))
+        self.link = ObservedLink(
+            self.link,
+            observer,
+            names,
+            by_address=not isinstance(self.link, VirtualLinkSwitch),
+            collect_events=self.collect_link_events,
+        )
         self.broker = ObservedBroker(self.broker, observer, names)
         if self.supply is not None:
             self.supply = ObservedSupply(self.supply, self.power, names)
@@ -155,7 +165,14 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
             else:
                 self.observer.on_mqtt_message(topic, payload)
 
-        subscriber = connect_to_brokers("ears", self.broker_addresses, [("#", 0), (probe_topic, 1)], on_message)
+        # iotcore cannot pass a message with MQTT 5 properties to an older client.
+        host, port = self.broker_addresses[0]
+        mqtt5_port = self.lab.description["mqtt"].get("mqtt5_port")
+        subscriptions = [("#", 0), (probe_topic, 1)]
+        subscriber = MqttConnection(
+            "ears", host, mqtt5_port or port, subscriptions, on_message, speaks_mqtt5=bool(mqtt5_port)
+        )
+        subscriber.start()
         self._stack.callback(subscriber.close)
         lag = self.observer.lag = HostLagMonitor(lambda data: subscriber.publish(probe_topic, data), self.now_ns)
         lag.is_broker_responsive = partial(self._is_broker_answering, self.broker_addresses[0])
@@ -169,14 +186,9 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
             if is_reset or not event.fields["there"]:
                 self.hub.end_line(event.board)
 
-    def _poll_boards(self) -> None:
-        """Polls the boards' ports and URLs, and collects connection attempts from the links."""
-        last_collected_ns = 0
+    def _poll(self, poll_once: Callable[[], None]) -> None:
         while not self._stop_signal.wait(POLL_INTERVAL_S):
-            self._probe_endpoints()
-            if self.now_ns() - last_collected_ns > ATTEMPT_POLL_INTERVAL_S * 1e9:
-                last_collected_ns = self.now_ns()
-                self.collect_connection_attempts()
+            poll_once()
 
     def _probe_endpoints(self) -> None:
         for board in self.boards:
@@ -199,18 +211,53 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
 
     def facts(self) -> dict[str, Any]:
         """Adds `counts_connections`. If it is true, network faults never reached a board that has no connections."""
-        return {**super().facts(), "counts_connections": isinstance(self._unwrapped_link, VirtualLinkSwitch)}
+        return {
+            **super().facts(),
+            "counts_connections": isinstance(self._unwrapped_link, VirtualLinkSwitch),
+            "counts_syns": self.lab.description["mqtt"].get("counts_syns", False),  # attempts at a closed port
+        }
 
     @property
     def _unwrapped_link(self) -> Any:
         return self.link.inner if isinstance(self.link, ObservedLink) else self.link
 
-    def collect_connection_attempts(self) -> None:
-        link = self._unwrapped_link
-        if isinstance(link, VirtualLinkSwitch):
-            with suppress(RigError):  # the next poll will get them
-                for board, ago_ms in link.connection_attempts():
-                    self.observer.record_connection_attempt(board, ago_ms)
+    def collect_link_events(self) -> None:
+        if isinstance(self._unwrapped_link, VirtualLinkSwitch):
+            with self._link_events_lock, suppress(RigError):  # the next poll will get them
+                self.observer.on_link_events(fetch_link_events(self.lab.description))
+
+    def open_publisher(self) -> Publish:
+        """Connects to the broker until the run ends. What is retained by then is removed, as the broker may live on."""
+        connection = MqttConnection("requests", *self.broker_addresses[0], [], lambda _topic, _payload: None)
+        connection.start()
+        self._stack.callback(connection.close)
+        retained_topics: set[str] = set()
+        self._stack.callback(lambda: [connection.publish(topic, b"", 0, retain=True) for topic in [*retained_topics]])
+
+        def publish(topic: str, text: str, retain: bool) -> None:
+            retained_topics.update([topic] if retain else [])
+            connection.publish(topic, text.encode(), 0, retain=retain)
+
+        return publish
+
+    def publish_retained_command(self, board: str, topic: str, text: str) -> bool:
+        """See execution/faults/devices.py."""
+        topic, payload = (
+            self.under_test.topic_for_board(board, topic),
+            fill_placeholders(text, {"board": board}).encode(),
+        )
+        self.observer.sessions.add_command_topic(board, topic)
+        returned = self.clock.signal()
+        connection = MqttConnection(
+            "command",
+            *self.broker_addresses[0],
+            [(topic, 1)],
+            lambda _topic, echo: returned.set() if echo == payload else None,
+        )
+        with suppress(RigError), closing(connection):  # another fault has taken the broker away
+            connection.start()
+            return connection.publish(topic, payload, retain=True) and returned.wait(PROOF_TIMEOUT_S)
+        return False
 
     def send_console_line(self, board: str, text: str) -> None:
         """Sends a line to a board over its cable."""
@@ -229,13 +276,6 @@ def create_console_hub(rig: Rig, lab: Lab, names: Sequence[str], telemetry: Tele
 def without_unique_ids(rig: Rig) -> Rig:
     """Returns the rig without the boards' unique ids, because finding a board by id means interrupting it to ask."""
     return replace(rig, boards=tuple(replace(board, unique_id="") for board in rig.boards))
-
-
-def fill_placeholders(text: str, values: Mapping[str, Any]) -> str:
-    """Replaces each {name} in the text with its value. Other braces are left unchanged."""
-    for name, value in values.items():
-        text = text.replace("{" + name + "}", str(value))
-    return text
 
 
 @cache

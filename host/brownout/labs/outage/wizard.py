@@ -6,7 +6,7 @@ Must not depend on how questions are asked; the command handles that.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -20,6 +20,8 @@ from ...contracts import Support
 from ...errors import RigError, UsageError
 from ...util.patterns import TimeLimitedPattern
 from . import storage_patterns, suggestions
+from .command_topics import NO_ANSWER, PromptFunction, add_requests
+from .field_outages import FaultTargets, add_field_outages
 from .listening import ObservedMqttClient, OutputCapture, TimedTexts
 from .suggestions import Suggestion
 
@@ -27,7 +29,6 @@ MAX_CHOICES = 9
 PERIOD_MARGIN_FACTOR = 3.0  # the time between two signs may be this many times the usual period
 MAX_STRETCH_FACTOR = 8.0  # how far the bundled campaign may be stretched for boards that rarely show signs of work
 MAX_TIME_S = 3600.0  # the limit of the times in [under_test]
-NO_ANSWER = "none"
 # (operation, byte) of the extra cuts inside writes. From byte 128 on, an erase has begun to change cells.
 WRITE_CUTS = ((1, 130), (2, 3), (2, 200), (3, 140), (4, 40), (5, 160), (7, 131), (10, 20), (15, 250), (22, 135))
 SEARCH_S = 600.0
@@ -35,9 +36,6 @@ FILE_HEADER = """\
 Power and network go and come back, while the boards run their firmware unchanged.
 docs/own-firmware.md explains the keys. Run it with: brownout run {file} --rig {rig}
 """
-
-# Takes a question, its choices (answer -> text) and the default answer; returns the answer, which may be any text.
-PromptFunction = Callable[[str, Mapping[str, str], str], str]
 
 
 @dataclass(frozen=True)
@@ -55,22 +53,17 @@ class PatternOptions:
 
 
 @dataclass(frozen=True)
-class FaultTargets:
-    """What faults can do to the boards. connected, resettable: the boards that use the network, or can be reset."""
+class Interview:
+    """The outcome. idle_boards: those that showed no sign of work. retained_command: its topic and text."""
 
-    boards: Sequence[str]
-    connected: Collection[str]
-    resettable: Collection[str]
-    support: Mapping[str, Support]
+    under_test: UnderTest
+    idle_boards: list[str]
+    retained_command: tuple[str, str] | None
 
 
-def interview_user(
-    capture: OutputCapture, options: PatternOptions, prompt: PromptFunction
-) -> tuple[UnderTest, list[str]]:
-    """Returns the campaign's [under_test] settings, and the boards that showed no sign of work."""
-    clients = _match_clients_to_boards(
-        capture, prompt if options.works is None else lambda _question, _choices, default: default
-    )
+def interview_user(capture: OutputCapture, options: PatternOptions, prompt: PromptFunction) -> Interview:
+    prompt_unless_given = prompt if options.works is None else lambda _question, _choices, default: default
+    clients = _match_clients_to_boards(capture, prompt_unless_given)
     all_suggestions = suggestions.build_suggestions(capture.lines, clients, capture.start_times_s, capture.ended_s)
     suggestion_by_board = _choose_health_checks(all_suggestions, list(capture.lines), options, prompt)
     first_choice = next(iter(suggestion_by_board.values()))
@@ -102,9 +95,14 @@ def interview_user(
         every_s=min(every_s, MAX_TIME_S),
         back_within_s=min(max(UnderTest.back_within_s, 2 * every_s), MAX_TIME_S),
         boards={board: overrides for board, overrides in overrides_by_board.items() if overrides != BoardOverrides()},
+        staggered=len(clients) > 1,
     )
     under_test = _add_storage_patterns(under_test, all_suggestions, capture.distinct_lines, options, prompt)
-    return under_test, [board for board in capture.lines if board not in suggestion_by_board]
+    working_clients = {board: client for board, client in clients.items() if board in suggestion_by_board}
+    under_test, retained_command = add_requests(under_test, working_clients, prompt_unless_given)
+    return Interview(
+        under_test, [board for board in capture.lines if board not in suggestion_by_board], retained_command
+    )
 
 
 def _match_clients_to_boards(capture: OutputCapture, prompt: PromptFunction) -> dict[str, ObservedMqttClient]:
@@ -376,7 +374,7 @@ def build_campaign(under_test: UnderTest, targets: FaultTargets, *, night: bool 
         for fault in _retarget_fault(bundled_fault, targets)
     ]
     end_s = max((fault.at_s + fault.for_s for fault in faults), default=0.0)
-    return replace(campaign, faults=tuple(faults), duration_s=round(end_s + 4))
+    return add_field_outages(replace(campaign, faults=tuple(faults), duration_s=round(end_s + 4)), targets)
 
 
 def add_mid_write_cuts(campaign: Campaign) -> Campaign:
@@ -411,13 +409,14 @@ def _can_nemesis_use(kind: str, targets: FaultTargets) -> bool:
 
 def _retarget_fault(fault: FaultSpec, targets: FaultTargets) -> list[FaultSpec]:
     """Aims a bundled fault at a board that it can affect. Drops network faults if no board uses the network."""
-    is_network_fault = _is_network_fault(fault.kind)
-    if is_network_fault and not targets.connected:
+    if _is_network_fault(fault.kind) and not targets.connected:
         return []
     if not isinstance(fault.select, tuple):
         return [fault]
+    if fault.kind == "isolate":  # any of them may fail to notice a dead connection
+        return [replace(fault, select=tuple(board for board in targets.boards if board in targets.connected))]
     can_switch = targets.support["cut"] is not Support.ABSENT
-    affectable = targets.connected if is_network_fault else targets.boards if can_switch else targets.resettable
+    affectable = targets.boards if can_switch else targets.resettable
     boards = [board for board in targets.boards if board in affectable] or targets.boards
     board = boards[(int(fault.select[0].removeprefix("b")) - 1) % len(boards)]
     fallback_kind = NO_FALLBACK if fault.instead == "reset" and board not in targets.resettable else fault.instead

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ...config.campaign.under_test import BLACK_BOX_FAULTS
-from ...config.faults.kinds import KINDS, LINKS
+from ...config.faults.kinds import DEVICE, KINDS, LINKS
 from ...contracts import Support
 from ...subjects.programs.command import Program
 from ...util.toml_reader import TomlTable, short_repr
@@ -67,7 +67,8 @@ class BoardCommand:
             set(BLACK_BOX_FAULTS) - {"sag"} - ({"cut_mid_write"} if self.missing_write_cut_requirement else set())
         )
         levels = {
-            name: Support.INJECTED if KINDS[name].handler == LINKS else Support.PHYSICAL for name in supported_kinds
+            name: Support.INJECTED if KINDS[name].handler in (LINKS, DEVICE) else Support.PHYSICAL
+            for name in supported_kinds
         }
         return {name: levels.get(name, Support.ABSENT) for name in KINDS}
 

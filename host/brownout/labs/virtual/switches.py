@@ -2,8 +2,8 @@
 
     labctl power off|on|state BOARD...    labctl power cut-mid-write BOARD OPERATION BYTE    labctl reset BOARD...
     labctl supply set MILLIVOLTS WEAKNESS BOARD...                                       labctl supply state BOARD...
-    labctl link apply RULES               labctl link clear [ID...]                          labctl link counts|attempts
-    labctl broker kill|stall|start|state [SITE]
+    labctl link apply RULES               labctl link clear [ID...]                          labctl link counts
+    labctl broker kill|stall|start|state [SITE]                                          labctl broker off|refuse REASON
     labctl bridge cut|join SITE SITE      labctl uplink cut|join SITE BOARD...
     labctl cable unplug|plug|state BOARD...
     labctl flash wipe-journal BOARD...    labctl flash refuse WAY MASK AFTER BOARD...
@@ -17,7 +17,10 @@ It answers in JSON with the resulting state of the boards. This module must not 
 from __future__ import annotations
 
 import json
+import os
+import socket
 from collections.abc import Collection, Sequence
+from contextlib import ExitStack
 from dataclasses import asdict, astuple
 from pathlib import Path
 from typing import Any
@@ -57,6 +60,27 @@ def open_lab_switches(description: dict[str, Any]) -> Switches:
         conditions=VirtualConditions(control),
         supply=VirtualSupply(control),
     )
+
+
+def fetch_link_events(description: dict[str, Any]) -> list[dict[str, Any]]:
+    """Returns what users' own firmware has done at the broker of this lab since the last call.
+
+    It is called several times a second, so it asks the lab directly instead of starting `labctl` on the gateway.
+    """
+    control_path = Path(description["control"])
+    try:
+        with ExitStack() as stack:
+            folder_fd = os.open(control_path.parent, os.O_RDONLY)
+            stack.callback(os.close, folder_fd)
+            connection = stack.enter_context(socket.socket(socket.AF_UNIX))
+            connection.settimeout(COMMAND_TIMEOUT_S)
+            connection.connect(f"/proc/self/fd/{folder_fd}/{control_path.name}")  # an address has only 108 bytes
+            connection.sendall(b"link\0events")
+            connection.shutdown(socket.SHUT_WR)
+            _exit_code, _, answer = stack.enter_context(connection.makefile("rb")).read().partition(b"\n")
+        return list(json.loads(answer))
+    except (OSError, ValueError) as error:
+        raise RigError(f"the lab did not report its connections: {error}", definite=False) from error
 
 
 class LabControlClient:
@@ -170,10 +194,6 @@ class VirtualLinkSwitch(_VirtualSwitch):
         counts = self._parse_counts(self._control.request("link", "counts"))
         return [count for count in counts if ids is None or count.rule in ids]
 
-    def connection_attempts(self) -> list[tuple[str, int]]:
-        """(board, milliseconds ago) for each attempt to connect to the broker since the last call."""
-        return [(str(board), int(ago_ms)) for board, ago_ms in self._control.request("link", "attempts")]
-
     def silences(self, rules: Sequence[LinkRule]) -> bool:
         return are_all_resets(rules)
 
@@ -196,6 +216,12 @@ class VirtualBrokerSwitch(_VirtualSwitch):
 
     def start(self, site: str | None = None) -> None:
         self._control.request("broker", "start", *_site_args(site))
+
+    def switch_off(self) -> None:
+        self._control.request("broker", "off")
+
+    def refuse_logins(self, reason: str) -> None:
+        self._control.request("broker", "refuse", reason)
 
     def cut_bridge(self, between: Sequence[str]) -> None:
         self._set_bridge("cut", between, False)

@@ -25,8 +25,6 @@ from .rules import HOST, MessageRow, RuleBook
 from .session import MAX_HELD_MESSAGES, RelayedMessage, RelaySession, SessionSide
 
 LOOPBACK = "127.0.0.1"
-UNKNOWN_BOARD = ""  # the board name for an unknown client on a shared port
-MAX_RECORDED_ATTEMPTS = 100_000  # connection attempts that are remembered until they are fetched
 
 
 class HeldMessage(NamedTuple):
@@ -52,8 +50,6 @@ class LinkProxy:
         passwords: Mapping[str, str] | None = None,
         tls: ssl.SSLContext | None = None,
         routes: Mapping[str, Mapping[str, tuple[str, int]]] | None = None,
-        foreign: bool = False,
-        addresses: Mapping[str, str] | None = None,
     ) -> None:
         """Sets up the proxy, without listening yet.
 
@@ -62,15 +58,10 @@ class LinkProxy:
         passwords: board -> password. Boards that are not listed need none.
         tls: for connections from boards. The connection to the broker is unencrypted.
         routes: with several brokers, board -> site -> address, own site first. Each gets a port in `route_ports`.
-        foreign: the boards run third-party firmware, so all their traffic counts as to or from the host; see stream.py.
-        addresses: address or MQTT client identifier -> board, to identify boards on a shared port.
         """
         self._passwords = dict(passwords or {})
         self._tls = tls
         self.topic_prefix = topic_prefix
-        self.foreign = foreign
-        self._board_by_address = dict(addresses or {})
-        self._connection_attempts: deque[tuple[str, float]] = deque(maxlen=MAX_RECORDED_ATTEMPTS)
         self.boards = tuple(boards)
         self._listen_addresses = listen if isinstance(listen, Mapping) else dict.fromkeys(self.boards, listen)
         self.upstream = (upstream_host, upstream_port)
@@ -80,7 +71,7 @@ class LinkProxy:
         self._routes = dict(routes or {})
         self._cut_site_links: set[tuple[str, str]] = set()  # (board, site) pairs whose link is cut
         self._servers: list[asyncio.Server] = []
-        self._sessions: dict[str, list[RelaySession]] = {board: [] for board in (*self.boards, UNKNOWN_BOARD)}
+        self._sessions: dict[str, list[RelaySession]] = {board: [] for board in self.boards}
         self._held_messages: deque[HeldMessage] = deque()
         self._held_count_by_rule: dict[str, int] = {}
         self._pair_cache: dict[tuple[str, bool, bytes], tuple[str, str] | None] = {}
@@ -88,51 +79,20 @@ class LinkProxy:
     async def start(self, ports: Mapping[str, int] | None = None) -> dict[str, int]:
         """Starts listening, on `ports` if given and otherwise on free ports. Returns board -> port."""
         loop = asyncio.get_running_loop()
-        fixed_ports = {board: port for board, port in (ports or {}).items() if port}
-        identifiable_boards = {*self._board_by_address.values()}
-        sharing_boards = [
-            board
-            for board, port in fixed_ports.items()
-            if board in identifiable_boards or [*fixed_ports.values()].count(port) > 1
-        ]
-        for port in {
-            fixed_ports[board] for board in sharing_boards
-        }:  # clients are identified by address or client identifier
-            await self._listen_on_shared_port([board for board in sharing_boards if fixed_ports[board] == port], port)
-        for board in [board for board in self.boards if board not in sharing_boards]:
+        for board in self.boards:
             routes: list[tuple[str, tuple[str, int] | None]] = list(self._routes.get(board, {}).items())
             routes = routes or [("", None)]
             for site, upstream in routes:
                 port = (ports or {}).get(board, 0) if site == routes[0][0] else 0
                 create_session = partial(self._create_session, board, site, upstream)
                 server = await loop.create_server(
-                    create_session, self._listen_hosts(board, port), port, backlog=128, ssl=self._tls
+                    create_session, self._listen_addresses[board], port, backlog=128, ssl=self._tls
                 )
                 self._servers.append(server)
                 port = server.sockets[0].getsockname()[1]
                 self.ports.setdefault(board, port)
                 self.route_ports[board][site] = port
         return dict(self.ports)
-
-    async def _listen_on_shared_port(self, boards: list[str], port: int) -> None:
-        """Listens on one port for several boards, as needed for firmware with a fixed broker address."""
-        loop = asyncio.get_running_loop()
-        create_session = partial(self._create_session, UNKNOWN_BOARD, "", None)
-        server = await loop.create_server(
-            create_session, self._listen_hosts(boards[0], port), port, backlog=128, ssl=self._tls
-        )
-        self._servers.append(server)
-        for board in boards:
-            self.ports[board] = self.route_ports[board][""] = port
-
-    def _listen_hosts(self, board: str, port: int) -> list[str]:
-        """Returns the addresses to listen on. With third-party firmware these include loopback, for local tools."""
-        host = self._listen_addresses[board]
-        return [host, LOOPBACK] if self.foreign and port and host not in (LOOPBACK, "0.0.0.0") else [host]
-
-    def identify_board(self, address_or_client: str) -> str:
-        """Returns the board with this address or client identifier, or UNKNOWN_BOARD, whose messages pass untouched."""
-        return self._board_by_address.get(address_or_client, UNKNOWN_BOARD)
 
     def _create_session(self, board: str, site: str, upstream: tuple[str, int] | None) -> SessionSide:
         return RelaySession(self, board, site, upstream).up_side
@@ -159,12 +119,6 @@ class LinkProxy:
     def connection_states(self) -> dict[str, bool]:
         """Returns board -> whether it has an open connection that the broker has accepted."""
         return {board: any(session.is_established for session in self._sessions[board]) for board in self.boards}
-
-    def pop_connection_attempts(self) -> list[tuple[str, int]]:
-        """Returns (board, milliseconds ago) for each connection attempt since the last call."""
-        now_s, attempts = time.monotonic(), list(self._connection_attempts)
-        self._connection_attempts.clear()
-        return [(board, round(1000 * (now_s - at_s))) for board, at_s in attempts]
 
     def cut_from_site(self, site: str, boards: Iterable[str]) -> None:
         """Cuts these boards off from that site's broker, by resetting their current and future connections."""
@@ -317,8 +271,6 @@ class LinkProxy:
     # Sessions.
 
     def add_session(self, session: RelaySession) -> None:
-        if session.board != UNKNOWN_BOARD:
-            self._connection_attempts.append((session.board, time.monotonic()))
         self._sessions[session.board].append(session)
         if (session.board, session.site) in self._cut_site_links:
             session.close()

@@ -19,8 +19,8 @@ from .rule import LinkRule
 
 HOST = "host"
 WILDCARD = "*"
-ACTIONS = ("drop", "hold", "duplicate", "delay", "loss", "bandwidth", "stall", "reset")
-CONNECTION_ACTIONS = ("stall", "reset")  # these act on connections, not on messages
+ACTIONS = ("drop", "hold", "duplicate", "delay", "loss", "bandwidth", "stall", "reset", "mute")
+CONNECTION_ACTIONS = ("stall", "reset", "mute")  # these act on connections, not on messages
 ACTIONS_WITH_AMOUNT = ("delay", "loss", "bandwidth")
 HEIGHT_FIELDS = ("height:", "first:")  # a first field with one of these names is the message's height
 MessageRow = tuple[int, str, str]  # a row of the table of messages: kind, name, fields
@@ -105,7 +105,7 @@ def expand_to_pairs(rule: LinkRule, boards: Iterable[str]) -> list[tuple[str, st
 
 
 def affected_boards(rule: LinkRule, boards: Iterable[str]) -> tuple[set[str], set[str]]:
-    """For stall and reset rules, returns the boards whose uplink is affected and those whose downlink is.
+    """For rules on connections, returns the boards whose uplink is affected and those whose downlink is.
 
     One connection carries all of a board's pairs, so only named boards count; a "*" opposite a name adds none.
     """
@@ -264,7 +264,7 @@ class RuleBook:
     # Stalls and resets.
 
     def boards_affected_by(self, action: str) -> tuple[set[str], set[str]]:
-        """Returns the boards whose uplink, and those whose downlink, a rule with this action (stall, reset) covers."""
+        """Returns the boards whose uplink, and those whose downlink, a rule with this action covers."""
         up: set[str] = set()
         down: set[str] = set()
         for active in self._rules.values():

@@ -16,7 +16,7 @@ soft_reset = reset
 
 
 def reset_cause():
-    return PWRON_RESET if brownout_rom.reset_cause == "power" else HARD_RESET
+    return PWRON_RESET if brownout_rom.reset_cause == "power on" else HARD_RESET
 
 
 def unique_id():

@@ -4,6 +4,7 @@ It knows nothing about Brownout. `settings.json` holds the address of its broker
 """
 
 import json
+import random
 import time
 
 import network
@@ -19,7 +20,7 @@ store = Store("count")
 count = store.value
 print("found count %d" % count)
 broker = Publisher(settings["host"], settings["port"], settings["name"])
-wait_ms = 500
+wait_ms = 1000
 try_at_ms = time.ticks_ms()
 
 while True:
@@ -34,10 +35,12 @@ while True:
             if not broker.connected:
                 broker.connect()
             broker.publish("plant/%s/degrees" % settings["name"], str(degrees))
-            wait_ms = 500
+            wait_ms = 1000
         except OSError as error:
             print("no broker: %r" % error)
             broker.close()
-            try_at_ms = time.ticks_add(time.ticks_ms(), wait_ms)
+            try_at_ms = time.ticks_add(
+                time.ticks_ms(), random.randint(wait_ms // 2, wait_ms)
+            )  # out of step with others
             wait_ms = min(4000, 2 * wait_ms)  # back off, so that a returning broker is not flooded
     time.sleep_ms(500)

@@ -1,0 +1,52 @@
+"""Checks that a retained command, which comes again with each subscription, does not restart a board over and over."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import groupby
+
+from ...history.types import BoardEvent, Check, MqttEventKind
+from ..analysis.run import Run
+from ..analysis.uptime import POWER, event_time_ns, find_deep_sleep_wakes, sorted_board_events
+from ..evidence import Findings
+
+WRONG = "a retained command restarted a board again each time that it subscribed"
+RESTART_WINDOW_NS = 10_000_000_000  # a restart this soon after a command is put down to it
+MIN_RESTARTS_IN_A_ROW = 2  # a board may obey once, if it then clears the command
+
+
+def check(run: Run) -> Check:
+    findings = Findings("retained commands")
+    delivery_count = 0
+    for board in run.boards:
+        outcomes = list(_find_delivery_outcomes(run, board))
+        delivery_count += len(outcomes)
+        for has_restarted, group in groupby(outcomes, key=lambda outcome: outcome[1]):
+            deliveries = [delivery for delivery, _has_restarted in group]
+            if has_restarted and len(deliveries) >= MIN_RESTARTS_IN_A_ROW:
+                findings.wrong(
+                    f"{board} restarted {len(deliveries)} times in a row, each time after the retained command on"
+                    f" {deliveries[0].fields['topic']}, from {run.moment(event_time_ns(deliveries[0]))};"
+                    " usual cause: it obeys retained commands and does not clear them",
+                    *deliveries[:MIN_RESTARTS_IN_A_ROW],
+                )
+    findings.metrics["deliveries"] = delivery_count
+    if not delivery_count:
+        return findings.not_tested("no board found a retained command when it subscribed")
+    count_text = "once" if delivery_count == 1 else f"{delivery_count} times"
+    return findings.check(f"a board found a retained command {count_text}, and none kept restarting")
+
+
+def _find_delivery_outcomes(run: Run, board: str) -> Iterator[tuple[BoardEvent, bool]]:
+    """Yields each boot's last delivery of a retained command, and whether the board then restarted by itself."""
+    deep_sleep_wakes = find_deep_sleep_wakes(run)
+    delivery: BoardEvent | None = None
+    for event in sorted(sorted_board_events(run, board, MqttEventKind.DELIVERY, "boot", POWER), key=event_time_ns):
+        if event.kind == MqttEventKind.DELIVERY:
+            delivery = event if event.fields["retained"] else delivery
+        elif delivery is not None:
+            is_own_restart = event.kind == "boot" and (board, event.boot) not in deep_sleep_wakes
+            yield delivery, is_own_restart and event.received_ns - event_time_ns(delivery) <= RESTART_WINDOW_NS
+            delivery = None
+    if delivery is not None:
+        yield delivery, False

@@ -1,0 +1,74 @@
+"""Checks that a board that answered the host's requests (`ask`) before an outage answers them again after it.
+
+A board that has lost its subscription goes on publishing, so nothing else would show that it no longer takes commands.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from ...history.types import Check
+from ..analysis.answers import DELIVERY
+from ..analysis.expectations import ANSWER, BoardExpectations, Expectation
+from ..analysis.run import Run
+from ..analysis.uptime import find_console_gaps, sorted_board_events, under_test_config
+from ..evidence import Findings
+from .causes import find_fault_kinds
+from .overdue import is_proven_by, report_if_overdue
+
+WRONG = "a board that answered requests before an outage did not answer them after it"
+STATE_LOSING_KINDS = frozenset(("broker_kill", "broker_off"))
+SECOND_NS = 1_000_000_000
+
+
+def check(run: Run) -> Check:
+    findings = Findings("still listens")
+    if under_test_config(run).ask is None:
+        return findings.not_tested("the campaign sends no requests (`ask`)")
+    outage_count = sum(_check_answers(run, board, findings) for board in run.boards)
+    findings.metrics["outages"] = outage_count
+    if not outage_count:
+        return findings.not_tested("no board was seen to answer a request before an outage")
+    return findings.check(
+        f"{outage_count} outage{'' if outage_count == 1 else 's'}, and requests were answered again after each"
+    )
+
+
+def _check_answers(run: Run, board: str, findings: Findings) -> int:
+    """Returns the number of outages after which the board answered again."""
+    expectations = BoardExpectations(run, board)
+    dropped_lines = [
+        (event.received_ns - SECOND_NS, event.received_ns) for event in sorted_board_events(run, board, "unkept")
+    ]
+    console_gaps = sorted([*find_console_gaps(run, board), *dropped_lines])
+    answered_outages, reported_until_ns = set(), 0
+    for expectation in expectations.of(ANSWER):  # several channels of one outage make one finding
+        assert expectation.channel is not None
+        describe = partial(_describe_deafness, run, expectations, expectation)
+        gaps = console_gaps if expectation.channel.is_on_console else []
+        if expectation.since_ns < reported_until_ns:
+            continue
+        if report_if_overdue(run, expectations, expectation, describe, findings, gaps):
+            reported_until_ns = expectations.span_of(expectation)[1]
+        elif expectation.channel.method != DELIVERY and is_proven_by(expectations, expectation, run):
+            answered_outages.add(expectations.timeline.find_excused_period(expectation.met_ns or 0))
+    return len(answered_outages)
+
+
+def _describe_deafness(run: Run, expectations: BoardExpectations, expectation: Expectation, from_ns: int) -> str:
+    board, channel = expectation.cause.board, expectation.channel
+    assert channel is not None
+    fault_kinds = find_fault_kinds(expectations.timeline, from_ns)
+    outage_text = " and ".join(kind.replace("_", " ") for kind in fault_kinds) or "an outage"
+    detail = (
+        f"{board} stayed deaf for {expectation.timeout_ns / 1e9:g} s after {outage_text}, from {run.moment(from_ns)}"
+    )
+    if channel.method != DELIVERY:
+        answer_text = f"lines like {channel.example!r}" if channel.is_on_console else channel.example
+        return f"{detail}: it no longer answered with {answer_text}; usual cause: it stops receiving when it reconnects"
+    topic = under_test_config(run).topic_for_board(board, channel.example)
+    lost_state_text = "" if STATE_LOSING_KINDS.isdisjoint(fault_kinds) else "the broker lost its sessions, and "
+    return (
+        f"{detail}: {lost_state_text}it connected again without a subscription to {topic};"
+        " usual cause: it subscribes once at startup, not after every connect"
+    )

@@ -1,0 +1,101 @@
+"""Turns what the link proxy saw of the boards' MQTT sessions into events. Must not judge.
+
+A connection that has gone silent for good is a network outage until the board opens another one, or until the time
+that its keep-alive gives it is over.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Protocol
+
+from paho.mqtt.client import topic_matches_sub
+
+from ...config.campaign.under_test import UnderTest, time_to_notice_s
+from ...history.types import DEAD_CONNECTION, MqttEventKind
+
+MAX_WILL_TEXTS = 16  # a will may differ from one connection to the next
+
+
+class EventRecorder(Protocol):
+    """The part of the observer that is used here."""
+
+    def record_mqtt_event(self, board: str, kind: str, fields: Mapping[str, Any]) -> None: ...
+
+    def record_network_change(self, boards: Iterable[str], *, available: bool, reason: str) -> None: ...
+
+
+@dataclass
+class BoardSession:
+    request_filter: str  # matches the topics of the campaign's `ask`
+    command_topics: set[str] = field(default_factory=set)  # where faults have left retained commands
+    will_topic: str = ""
+    will_texts: deque[str] = field(default_factory=lambda: deque(maxlen=MAX_WILL_TEXTS))
+    notice_by_ns: int | None = None  # while it holds a dead connection
+
+
+class BrokerSessions:
+    """Its caller holds the observer's lock."""
+
+    def __init__(self, recorder: EventRecorder, boards: Iterable[str], under_test: UnderTest) -> None:
+        self._recorder = recorder
+        levels = (under_test.ask.topic if under_test.ask else "").split("/")
+        request_filter = "/".join("+" if "{count}" in level else level for level in levels)
+        self._sessions = {board: BoardSession(under_test.topic_for_board(board, request_filter)) for board in boards}
+        self.unsupported_protocols: dict[str, None] = {}  # what clients spoke instead of MQTT, in order
+
+    def add_command_topic(self, board: str, topic: str) -> None:
+        self._sessions[board].command_topics.add(topic)
+
+    def is_host_topic(self, board: str, topic: str) -> bool:
+        """Whether the host sends to this board there."""
+        return self._is_request_topic(board, topic) or topic in self._sessions[board].command_topics
+
+    def _is_request_topic(self, board: str, topic: str) -> bool:
+        request_filter = self._sessions[board].request_filter
+        return bool(request_filter) and topic_matches_sub(request_filter, topic)
+
+    def on_link_events(self, events: Iterable[Mapping[str, Any]], now_ns: int) -> None:
+        """Also call it regularly without events, so that the time to notice a dead connection can run out."""
+        for event in events:
+            if event["kind"] == MqttEventKind.UNSUPPORTED:
+                self.unsupported_protocols[event["fields"]["protocol"]] = None
+            if event["board"] in self._sessions and event["kind"] != MqttEventKind.PUBLISH:
+                self._on_link_event(
+                    event["board"], event["kind"], {**event["fields"], "ago_ms": event["ago_ms"]}, now_ns
+                )
+        for board, session in self._sessions.items():
+            if session.notice_by_ns is not None and now_ns > session.notice_by_ns:
+                self.end_dead_connection(board)
+
+    def _on_link_event(self, board: str, kind: str, fields: dict[str, Any], now_ns: int) -> None:
+        session = self._sessions[board]
+        if kind == MqttEventKind.DELIVERY:
+            if not self.is_host_topic(board, fields["topic"]):
+                return
+            fields["asked"] = self._is_request_topic(board, fields["topic"])
+        self._recorder.record_mqtt_event(board, kind, fields)
+        if kind == MqttEventKind.ATTEMPT:
+            self.end_dead_connection(board)
+        elif kind == MqttEventKind.LOGIN and fields["will_topic"]:
+            session.will_topic = fields["will_topic"]
+            session.will_texts.append(fields["will_text"])
+        elif kind == MqttEventKind.CUT and fields["for_good"]:
+            session.notice_by_ns = now_ns + int(time_to_notice_s(fields["keep_alive_s"]) * 1e9)
+            self._recorder.record_network_change([board], available=False, reason=DEAD_CONNECTION)
+
+    def end_dead_connection(self, board: str) -> None:
+        if self._sessions[board].notice_by_ns is not None:
+            self._sessions[board].notice_by_ns = None
+            self._recorder.record_network_change([board], available=True, reason=DEAD_CONNECTION)
+
+    def record_status_message(self, topic: str, text: str) -> bool:
+        """Records a message to the topic of a board's will. Returns whether it is a will, which no board has sent."""
+        boards = [board for board, session in self._sessions.items() if session.will_topic == topic]
+        is_will = any(text in self._sessions[board].will_texts for board in boards)
+        if len(boards) == 1:  # a topic that boards share does not tell whose status it carries
+            kind = MqttEventKind.WILL if is_will else MqttEventKind.ONLINE
+            self._recorder.record_mqtt_event(boards[0], kind, {"topic": topic, "text": text})
+        return is_will

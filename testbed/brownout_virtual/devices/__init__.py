@@ -1,0 +1,1 @@
+"""The network of boards that run their users' own firmware: a proxy that makes outages as the field does."""

@@ -1,0 +1,152 @@
+"""Reads what Brownout needs to know from the traffic of any MQTT client: 3.1, 3.1.1 or 5, with packets of any size.
+
+Must not do any I/O, and must not trust a length before checking it.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from brownout.on_gateway.mqtt_packets import CONNACK, CONNECT, PacketError, build_packet, length_prefixed
+
+MAX_BODY_BYTES = 4096  # how much of each packet is read; the rest is only counted
+MQTT_5 = 5  # protocol levels
+MQTT_3_1_1 = 4
+PROTOCOL_NAMES = {3: "MQTT 3.1", MQTT_3_1_1: "MQTT 3.1.1", MQTT_5: "MQTT 5"}
+WILL_FLAG = 0x04
+# Why a login is refused -> CONNACK's code in MQTT 3 and in MQTT 5.
+REFUSAL_CODES = {"not authorised": (5, 0x87), "unavailable": (3, 0x88)}
+MAX_KEEP_ALIVE_S = 0xFFFF
+
+
+class FieldReader:
+    """Reads the fields of a packet's body in turn. Raises PacketError if the body ends too early."""
+
+    def __init__(self, body: bytes) -> None:
+        self._body = body
+        self.offset = 0
+
+    def read_bytes(self, count: int) -> bytes:
+        self.offset += count
+        if self.offset > len(self._body):
+            raise PacketError("a field is longer than its packet")
+        return self._body[self.offset - count : self.offset]
+
+    def read_integer(self, size: int) -> int:
+        return int.from_bytes(self.read_bytes(size), "big")
+
+    def read_string(self) -> bytes:
+        return self.read_bytes(self.read_integer(2))
+
+    def read_length(self) -> int:
+        """Reads an integer of one to four bytes, as in the length of a packet."""
+        length = 0
+        for shift in range(0, 28, 7):
+            byte = self.read_integer(1)
+            length |= (byte & 0x7F) << shift
+            if byte < 0x80:
+                return length
+        raise PacketError("a length does not end within 4 bytes")
+
+    def skip_properties(self, level: int) -> None:
+        if level == MQTT_5:
+            self.read_bytes(self.read_length())
+
+    def read_rest(self) -> bytes:
+        return self.read_bytes(len(self._body) - self.offset)
+
+
+class PacketScanner:
+    """Finds the packets in one direction of a connection. After bytes that are not MQTT it finds no more."""
+
+    def __init__(self) -> None:
+        self._buffer = b""
+        self._bytes_to_skip = 0
+        self._is_lost = False
+
+    def feed(self, data: bytes) -> list[tuple[int, bytes]]:
+        """Returns (first byte, start of the body) for each new packet."""
+        skipped = min(self._bytes_to_skip, len(data))
+        self._bytes_to_skip -= skipped
+        buffer, start = b"" if self._is_lost else self._buffer + data[skipped:], 0
+        packets = []
+        while start < len(buffer):
+            header = FieldReader(buffer[start + 1 : start + 5])
+            try:
+                length = header.read_length()
+            except PacketError:
+                self._is_lost = len(buffer) - start >= 5
+                break
+            body_offset = start + 1 + header.offset
+            body = buffer[body_offset : body_offset + min(length, MAX_BODY_BYTES)]
+            if len(body) < min(length, MAX_BODY_BYTES):
+                break
+            packets.append((buffer[start], body))
+            start = body_offset + length
+        self._bytes_to_skip += max(0, start - len(buffer))
+        self._buffer = buffer[start:]
+        return packets
+
+
+@dataclass(frozen=True)
+class Login:
+    """A CONNECT. properties, after_client_id: those parts of it as they were sent."""
+
+    level: int
+    flags: int
+    keep_alive_s: int
+    properties: bytes
+    client_id: bytes
+    after_client_id: bytes
+    will_topic: bytes = b""
+    will_payload: bytes = b""
+
+    def build_refusal(self, reason: str) -> bytes:
+        old_code, new_code = REFUSAL_CODES[reason]
+        return build_packet(CONNACK << 4, bytes((0, new_code, 0) if self.level == MQTT_5 else (0, old_code)))
+
+    def build_for_iotcore(self) -> bytes:
+        """Returns an equivalent CONNECT without what iotcore refuses: MQTT 3.1, keep-alive 0, and +$#/ in the id."""
+        client_id = b"".join(b"%%%02x" % byte if byte in b"+$#/%" else bytes((byte,)) for byte in self.client_id)
+        header = length_prefixed(b"MQTT") + bytes((max(self.level, MQTT_3_1_1), self.flags))
+        keep_alive = (self.keep_alive_s or MAX_KEEP_ALIVE_S).to_bytes(2, "big")
+        body = header + keep_alive + self.properties + length_prefixed(client_id[:0xFFFF]) + self.after_client_id
+        return build_packet(CONNECT << 4, body)
+
+
+def parse_login(body: bytes) -> Login:
+    reader = FieldReader(body)
+    name, level = reader.read_string(), reader.read_integer(1)
+    if name not in (b"MQTT", b"MQIsdp") or level not in PROTOCOL_NAMES:
+        raise PacketError(f"MQTT at protocol level {level}")
+    flags, keep_alive_s = reader.read_integer(1), reader.read_integer(2)
+    properties_offset = reader.offset
+    reader.skip_properties(level)
+    properties = body[properties_offset : reader.offset]
+    client_id = reader.read_string()
+    after_client_id, will = body[reader.offset :], (b"", b"")
+    if flags & WILL_FLAG:
+        reader.skip_properties(level)
+        will = reader.read_string(), reader.read_string()
+    return Login(level, flags, keep_alive_s, properties, client_id, after_client_id, *will)
+
+
+def parse_publish(first_byte: int, body: bytes, level: int) -> tuple[bytes, bytes]:
+    """Returns the topic and the payload."""
+    reader = FieldReader(body)
+    topic = reader.read_string()
+    reader.read_bytes(2 if first_byte & 0x06 else 0)  # the packet identifier, at QoS 1 and 2
+    reader.skip_properties(level)
+    return topic, reader.read_rest()
+
+
+def parse_subscribe(body: bytes, level: int) -> list[bytes]:
+    """Returns the topic filters."""
+    reader = FieldReader(body)
+    reader.read_bytes(2)
+    reader.skip_properties(level)
+    topic_filters = []
+    while reader.offset < len(body):
+        topic_filters.append(reader.read_string())
+        reader.read_bytes(1)
+    return topic_filters

@@ -1,0 +1,220 @@
+"""The link proxy for boards that run their users' own firmware. All their traffic counts as to or from the host.
+
+| cause                | open connections                 | new connections                         |
+|----------------------|----------------------------------|-----------------------------------------|
+| a `mute` rule        | go silent for good               | get no answer until the rule is lifted  |
+| a `reset` rule       | are reset; Wi-Fi is gone         | are refused, or reset on a shared port  |
+| the broker is killed | are reset                        | are refused                             |
+| its machine is off   | go silent, and are reset later   | time out                                |
+| it refuses logins    | are reset                        | get a CONNACK that refuses              |
+
+It also records what the boards do at the broker, which the host fetches. Must not know why a rule was set.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import time
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Any, cast
+
+from brownout.config.campaign.under_test import MAX_AWAITED_KEEP_ALIVE_S
+from brownout.history.types import MqttEventKind
+from brownout.on_gateway.links.proxy import LOOPBACK, LinkProxy
+from brownout.on_gateway.links.rules import HOST
+from brownout.on_gateway.links.session import RelaySession
+
+from .packets import MQTT_5, REFUSAL_CODES, Login
+from .port import ACCEPTS, REFUSES, SILENT, SwitchablePort
+from .session import DeviceSession
+
+NO_BOARD = ""  # the board of a client that has not been identified; faults of single boards leave it alone
+MAX_RECORDED_EVENTS = 100_000  # until they are fetched
+MAX_MUTED_SESSIONS = 8  # for each board; older ones are reset
+
+
+class DeviceProxy(LinkProxy):
+    """addresses: address or MQTT client identifier -> board, to identify boards on a shared port.
+
+    iotcore_mqtt5_port: if the broker is iotcore, its port for MQTT 5.
+    on_wifi(board, is_there): called whenever a rule may have changed that.
+    """
+
+    def __init__(
+        self,
+        *arguments: Any,
+        addresses: Mapping[str, str] | None = None,
+        iotcore_mqtt5_port: int | None = None,
+        on_wifi: Callable[[str, bool], None] = lambda _board, _is_there: None,
+        **options: Any,
+    ) -> None:
+        super().__init__(*arguments, **options)
+        self._board_by_client_key = dict(addresses or {})
+        self._iotcore_mqtt5_port = iotcore_mqtt5_port
+        self._on_wifi = on_wifi
+        self._sessions[NO_BOARD] = []
+        self._ports: list[tuple[SwitchablePort, str]] = []  # each with its board, or NO_BOARD if it is shared
+        self._accept_tasks: set[asyncio.Task[None]] = set()
+        self._address_by_board: dict[str, str] = {}  # from where each has last connected
+        self._events: deque[tuple[float, dict[str, Any]]] = deque(maxlen=MAX_RECORDED_EVENTS)
+        self._broker_mode = ACCEPTS  # a mode of the ports, or a reason to refuse logins
+        self._refusal_counts: Counter[str] = Counter()  # has a zero for each board that was thrown out
+
+    async def start(self, ports: Mapping[str, int] | None = None) -> dict[str, int]:
+        fixed_ports = {board: number for board, number in (ports or {}).items() if number}
+        for board in self.boards:
+            if board in self.ports:
+                continue
+            number = fixed_ports.get(board, 0)
+            boards = [name for name in fixed_ports if fixed_ports[name] == number] or [board]
+            is_shared = number and (len(boards) > 1 or board in self._board_by_client_key.values())
+            owner, host = NO_BOARD if is_shared else board, self._listen_addresses[board]
+            hosts = [host, LOOPBACK] if number and host not in (LOOPBACK, "0.0.0.0") else [host]  # for local tools
+            port = SwitchablePort(hosts, number, partial(self._accept, owner), partial(self._count_unaccepted, owner))
+            self._ports.append((port, owner))
+            for name in boards:
+                self.ports[name] = self.route_ports[name][""] = port.number
+        return dict(self.ports)
+
+    async def stop(self) -> None:
+        while self._ports:
+            self._ports.pop()[0].close()
+        for task in self._accept_tasks:
+            task.cancel()
+        await super().stop()
+
+    # Connections.
+
+    def _accept(self, owner: str, connection: socket.socket) -> None:
+        task = asyncio.get_running_loop().create_task(self._open_session(owner, connection))
+        self._accept_tasks.add(task)
+        task.add_done_callback(self._accept_tasks.discard)
+
+    async def _open_session(self, owner: str, connection: socket.socket) -> None:
+        try:
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            address = connection.getpeername()[0]
+        except OSError:  # the board has reset it already
+            connection.close()
+            return
+        session = DeviceSession(self, owner or self._board_by_client_key.get(address, NO_BOARD), address)
+        self._count_attempt(session)
+        with suppress(OSError):  # the TLS handshake failed
+            await asyncio.get_running_loop().connect_accepted_socket(lambda: session.up_side, connection, ssl=self._tls)
+
+    def _count_attempt(self, session: DeviceSession) -> None:
+        if session.board != NO_BOARD:
+            self._address_by_board[session.board] = session.address
+            self.record_event(session, MqttEventKind.ATTEMPT)
+
+    def _count_unaccepted(self, owner: str, address: str) -> None:
+        """On a shared port, only an address that a single board has used tells whose attempt this is."""
+        boards = [board for board, last_address in self._address_by_board.items() if last_address == address]
+        if board := owner or (boards[0] if len(boards) == 1 and address != LOOPBACK else NO_BOARD):
+            self._events.append((time.monotonic(), {"board": board, "kind": MqttEventKind.ATTEMPT, "fields": {}}))
+
+    def identify_board(self, session: DeviceSession) -> None:
+        """Called once a session's login is known, whose client identifier may name its board."""
+        if session.board == NO_BOARD and (board := self._board_by_client_key.get(_client_id_of(session))):
+            self.remove_session(session)
+            session.board = board
+            self._count_attempt(session)
+            self.add_session(session)
+
+    def admit_login(self, session: DeviceSession, login: Login) -> None:
+        if self._broker_mode in REFUSAL_CODES:
+            self._refusal_counts[session.board] += 1
+            session.refuse_login(login.build_refusal(self._broker_mode))
+        elif self._iotcore_mqtt5_port is None:
+            session.connect_to_broker(self.upstream)
+        else:
+            port = self._iotcore_mqtt5_port if login.level == MQTT_5 else self.upstream[1]
+            session.connect_to_broker((self.upstream[0], port), login.build_for_iotcore())
+
+    # Events.
+
+    def record_event(self, session: DeviceSession, kind: MqttEventKind, **fields: Any) -> None:
+        client = {"address": session.address, "id": _client_id_of(session)}
+        self._events.append(
+            (time.monotonic(), {"board": session.board, "kind": kind, "fields": fields, "client": client})
+        )
+
+    def pop_events(self) -> list[dict[str, Any]]:
+        """Returns what the clients have done since the last call, each event with its age."""
+        now_s, events = time.monotonic(), list(self._events)
+        self._events.clear()
+        return [{**event, "ago_ms": round(1000 * (now_s - at_s))} for at_s, event in events]
+
+    # Faults.
+
+    def set_broker_mode(self, mode: str) -> None:
+        """mode: what the broker's port does (ACCEPTS, REFUSES, SILENT), or why the broker refuses logins."""
+        self._broker_mode = mode
+        self._refusal_counts.clear()
+        if mode in REFUSAL_CODES:
+            self._refusal_counts.update({board: 0 for board, is_up in self.connection_states().items() if is_up})
+        self._apply_connection_rules()
+
+    async def probe_broker_ports(self) -> dict[str, Any]:
+        """What the boards find at the broker's address, and how many logins of each have been refused."""
+        behaviours = await asyncio.gather(*(port.probe() for port, _owner in self._ports))
+        refusals = {board: count for board, count in self._refusal_counts.items() if board != NO_BOARD}
+        is_refusing = self._broker_mode in REFUSAL_CODES
+        return {"boards_find": sorted(set(behaviours)), "refused_logins": refusals if is_refusing else None}
+
+    def _boards_under(self, action: str) -> set[str]:
+        uplinks, downlinks = self.rules.boards_affected_by(action)
+        return uplinks | downlinks
+
+    def _apply_connection_rules(self) -> None:
+        boards_without_wifi = self._boards_under("reset")
+        for board in self.boards:
+            self._on_wifi(board, board not in boards_without_wifi)
+        for port, owner in self._ports:
+            broker_port_mode = self._broker_mode if self._broker_mode in (REFUSES, SILENT) else ACCEPTS
+            port.set_mode(REFUSES if owner in boards_without_wifi else broker_port_mode)
+        for action in ("reset", "mute"):  # a board that has never connected may be using another broker
+            for board in self._boards_under(action) & {*self._address_by_board}:
+                self.rules.count_affected_connection(action, board, HOST)
+        super()._apply_connection_rules()
+
+    def _apply_rules_to_session(self, session: RelaySession) -> None:
+        session = cast("DeviceSession", session)
+        is_isolated = session.board in self._boards_under("mute")
+        if session.board in self._boards_under("reset"):
+            self.rules.count_affected_connection("reset", session.board, HOST)
+            self._cut_session(session)
+        elif is_isolated and not (session.is_established or session.is_muted):
+            self.rules.count_affected_connection("mute", session.board, HOST)
+            session.hold()
+        elif session.is_established and (is_isolated or self._broker_mode == SILENT):
+            self._mute_session(session, is_for_good=is_isolated)
+        elif session.is_muted:
+            if not (session.is_dead or is_isolated or self._broker_mode == SILENT):
+                session.close()
+        elif self._broker_mode in (REFUSES, SILENT) or (session.is_established and self._broker_mode != ACCEPTS):
+            self._cut_session(session)
+        else:
+            session.release()
+
+    def _cut_session(self, session: DeviceSession) -> None:
+        if session.is_established:
+            self.record_event(session, MqttEventKind.CUT, for_good=False)
+        session.close()
+
+    def _mute_session(self, session: DeviceSession, *, is_for_good: bool) -> None:
+        keep_alive_s = cast("Login", session.login).keep_alive_s
+        session.is_dead = is_for_good and keep_alive_s <= MAX_AWAITED_KEEP_ALIVE_S
+        self.record_event(session, MqttEventKind.CUT, for_good=session.is_dead, keep_alive_s=keep_alive_s)
+        session.mute()
+        sessions = cast("Iterable[DeviceSession]", self._sessions[session.board])
+        for old_session in [other for other in sessions if other.is_dead][:-MAX_MUTED_SESSIONS]:
+            old_session.close()
+
+
+def _client_id_of(session: DeviceSession) -> str:
+    return "" if session.login is None else session.login.client_id.decode(errors="replace")

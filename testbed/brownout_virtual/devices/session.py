@@ -1,0 +1,242 @@
+"""Relays one connection of a user's own firmware to the broker, and reports what the firmware does on it.
+
+The bytes pass unchanged, through stream.py's bad network. Must not decide when a fault applies: proxy.py does.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Protocol, cast
+
+from brownout.history.types import MqttEventKind
+from brownout.on_gateway.links.rules import HOST
+from brownout.on_gateway.links.session import HIGH_WATER_BYTES, RelaySession, SessionOwner, SessionSide
+from brownout.on_gateway.links.stream import ImpairedStream
+from brownout.on_gateway.mqtt_packets import CONNACK, CONNECT, PUBLISH, SUBSCRIBE, PacketError, packet_bounds
+
+from . import packets
+from .socket_filters import stop_acknowledging
+
+if TYPE_CHECKING:
+    from .websocket import WebSocketFraming
+
+MAX_TEXT_BYTES = 500  # of a topic or a payload in an event
+RETAIN_FLAG = 0x01
+TLS_HANDSHAKE, HTTP_GET = 0x16, ord("G")  # the first bytes of other protocols
+
+
+class DeviceSessionOwner(SessionOwner, Protocol):
+    """The part of the proxy that such a session uses."""
+
+    def identify_board(self, session: DeviceSession) -> None: ...
+
+    def admit_login(self, session: DeviceSession, login: packets.Login) -> None: ...
+
+    def record_event(self, session: DeviceSession, kind: MqttEventKind, **fields: Any) -> None: ...
+
+
+class DeviceSide(SessionSide):
+    """Hands all that it receives to its session. stream: what carries that on, once the broker is connected."""
+
+    session: DeviceSession
+    stream: ImpairedStream | None = None
+    framing: WebSocketFraming | None = None
+
+    def _handle_data(self, data: bytes) -> None:
+        if self.session.is_muted:
+            return
+        if self.is_downlink:
+            self.session.on_broker_data(data)
+        else:
+            self.session.on_board_data(data)
+
+    def write(self, data: bytes) -> None:
+        self.write_unframed(data if self.framing is None else self.framing.encode(data))
+
+    def write_unframed(self, data: bytes) -> None:
+        if data and not self.session.is_muted:
+            super().write(data)
+
+    def connection_lost(self, error: Exception | None) -> None:
+        if self.is_downlink and self.session.is_muted:
+            return  # the board must not learn of it
+        if self.stream is None or not self.stream.mark_sender_closed():
+            self.session.close()
+
+
+class DeviceSession(RelaySession):
+    """board: empty until the client is identified, and for clients that are no board."""
+
+    side_class = DeviceSide
+    proxy: DeviceSessionOwner
+    up_side: DeviceSide
+    down_side: DeviceSide
+
+    def __init__(self, proxy: DeviceSessionOwner, board: str, address: str) -> None:
+        super().__init__(proxy, board)
+        self.address = address
+        self.login: packets.Login | None = None
+        self.is_muted = False  # nothing passes any more, and the board is not told
+        self.is_dead = False  # it stays muted for good
+        self._is_held = False
+        self._held_data = b""  # as it was received
+        self._unsent_data = b""  # MQTT bytes from before the broker was connected
+        self._login_size = 0
+        self._has_begun = self._is_admitted = False
+        self._uplink_scanner, self._downlink_scanner = packets.PacketScanner(), packets.PacketScanner()
+
+    def on_side_connected(self, side: SessionSide) -> None:
+        if self.is_closed:
+            side.abort()
+        elif side is self.up_side:
+            self.proxy.add_session(self)
+        else:
+            for sender, pair in ((self.up_side, (self.board, HOST)), (self.down_side, (HOST, self.board))):
+                sender.stream = ImpairedStream(self.proxy.rules, pair, sender, self.opposite_side(sender), self.close)
+            unsent_data, self._unsent_data = self._unsent_data, b""
+            self._forward_to_broker(unsent_data)
+
+    # What the board sends.
+
+    def on_board_data(self, data: bytes) -> None:
+        if len(self._held_data) + len(self._unsent_data) > HIGH_WATER_BYTES:
+            self.close()
+        elif self._is_held:
+            self._held_data += data
+        else:
+            try:
+                self._handle_mqtt_data(self._remove_framing(data))
+            except PacketError as error:
+                self.proxy.record_event(self, MqttEventKind.UNSUPPORTED, protocol=str(error))
+                self.close()
+
+    def _remove_framing(self, data: bytes) -> bytes:
+        if data and not self._has_begun:
+            self._has_begun = True
+            if data[0] == HTTP_GET:
+                from .websocket import WebSocketFraming  # most labs never need it
+
+                self.up_side.framing = WebSocketFraming()
+        if self.up_side.framing is None or not data:
+            return data
+        payload, answer = self.up_side.framing.decode(data)
+        self.up_side.write_unframed(answer)
+        return payload
+
+    def _handle_mqtt_data(self, data: bytes) -> None:
+        if self.up_side.stream is not None:
+            self._forward_to_broker(data)
+            return
+        self._unsent_data += data
+        if self.login is None and self._unsent_data:
+            self._read_login()
+        if self.login is not None and not (self._is_admitted or self._is_held or self.is_closed):
+            self._is_admitted = True
+            self.proxy.admit_login(self, self.login)
+
+    def _read_login(self) -> None:
+        if self._unsent_data[0] != CONNECT << 4:
+            raise PacketError("TLS" if self._unsent_data[0] == TLS_HANDSHAKE else "something other than MQTT")
+        body_offset, self._login_size = packet_bounds(self._unsent_data, 0)
+        if self._login_size:
+            self.login = packets.parse_login(self._unsent_data[body_offset : self._login_size])
+            self.proxy.identify_board(self)
+
+    def connect_to_broker(self, address: tuple[str, int], login_packet: bytes = b"") -> None:
+        """login_packet: sent instead of the board's own CONNECT."""
+        if login_packet:
+            self._unsent_data = login_packet + self._unsent_data[self._login_size :]
+        self._upstream = address
+        self._connect_task = asyncio.get_running_loop().create_task(self._connect_to_broker())
+
+    def refuse_login(self, connack: bytes) -> None:
+        self.up_side.write(connack)
+        self.up_side.close_gracefully()  # not a reset, which could overtake the refusal
+
+    def _forward_to_broker(self, data: bytes) -> None:
+        self._inspect_packets(self._uplink_scanner.feed(data), self._inspect_board_packet)
+        assert self.up_side.stream is not None
+        self.up_side.stream.forward(data)
+
+    def _inspect_packets(
+        self, packet_starts: list[tuple[int, bytes]], inspect: Callable[[packets.Login, int, bytes], None]
+    ) -> None:
+        for first_byte, body in packet_starts:
+            with suppress(PacketError):  # whether a packet is acceptable is for its receiver to say
+                inspect(cast("packets.Login", self.login), first_byte, body)
+
+    def _inspect_board_packet(self, login: packets.Login, first_byte: int, body: bytes) -> None:
+        if first_byte >> 4 == SUBSCRIBE:
+            for topic_filter in packets.parse_subscribe(body, login.level):
+                self.proxy.record_event(self, MqttEventKind.SUBSCRIBE, topic=_decode(topic_filter))
+        elif first_byte >> 4 == PUBLISH:
+            topic, payload = packets.parse_publish(first_byte, body, login.level)
+            if topic:  # MQTT 5 may give an alias instead
+                self.proxy.record_event(self, MqttEventKind.PUBLISH, topic=_decode(topic))
+            if topic and topic == login.will_topic and payload != login.will_payload:
+                self.proxy.record_event(self, MqttEventKind.ONLINE, topic=_decode(topic), text=_decode(payload))
+
+    # What the broker sends.
+
+    def on_broker_data(self, data: bytes) -> None:
+        self._inspect_packets(self._downlink_scanner.feed(data), self._inspect_broker_packet)
+        assert self.down_side.stream is not None
+        self.down_side.stream.forward(data)
+
+    def _inspect_broker_packet(self, login: packets.Login, first_byte: int, body: bytes) -> None:
+        if first_byte >> 4 == PUBLISH:
+            topic, _payload = packets.parse_publish(first_byte, body, login.level)
+            is_retained = bool(first_byte & RETAIN_FLAG)
+            self.proxy.record_event(self, MqttEventKind.DELIVERY, topic=_decode(topic), retained=is_retained)
+        elif first_byte >> 4 == CONNACK and len(body) > 1:
+            self.is_established = body[1] == 0
+            self.proxy.record_event(
+                self,
+                MqttEventKind.LOGIN,
+                accepted=self.is_established,
+                protocol=packets.PROTOCOL_NAMES[login.level] + (" over WebSocket" if self.up_side.framing else ""),
+                keep_alive_s=login.keep_alive_s,
+                will_topic=_decode(login.will_topic),
+                will_text=_decode(login.will_payload),
+            )
+
+    # What faults do.
+
+    def hold(self) -> None:
+        """Leaves a new connection unanswered until `release`, as if its first packets had to be sent again."""
+        if self._is_admitted:
+            self.close()  # its login is under way
+        self._is_held = True
+
+    def release(self) -> None:
+        if self._is_held:
+            held_data, self._held_data, self._is_held = self._held_data, b"", False
+            self.on_board_data(held_data)
+
+    def mute(self) -> None:
+        """Stops all traffic, without a reset or a FIN. The broker's connection stays open, too."""
+        self.is_muted, self.is_established = True, False
+        self._cancel_streams()
+        if self.up_side.transport is not None and not self.up_side.transport.is_closing():
+            stop_acknowledging(self.up_side.transport.get_extra_info("socket"))
+
+    def _streams(self) -> list[ImpairedStream]:
+        return [side.stream for side in (self.up_side, self.down_side) if side.stream is not None]
+
+    def _cancel_streams(self) -> None:
+        for stream in self._streams():
+            stream.cancel_timer()
+
+    def release_delayed_messages(self) -> None:
+        for stream in () if self.is_muted else self._streams():
+            stream.deliver_due_segments()
+
+    def close(self) -> None:
+        self._cancel_streams()
+        super().close()
+
+
+def _decode(data: bytes) -> str:
+    return data[:MAX_TEXT_BYTES].decode(errors="backslashreplace")
