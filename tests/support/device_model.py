@@ -10,10 +10,12 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 from brownout.history.consoles.lines import PartialLine
+from device_session import SESSION_BUGS, SessionModel
 
 SILENCE_BUGS = ("hangs", "hangs in one life", "pauses", "works once", "recovers late", "never reconnects", "exits")
-STORAGE_BUGS = ("forgets one key", "returns to defaults", "loses the last write")
-BUGS = (*SILENCE_BUGS, *STORAGE_BUGS, "crashes", "reboots", "floods the broker", "stops without a network")
+STORAGE_BUGS = ("forgets one key", "returns to defaults", "loses the last write", "resets on flicker")
+OTHER_BUGS = ("crashes", "reboots", "floods the broker", "stops without a network")
+BUGS = (*SILENCE_BUGS, *STORAGE_BUGS, *SESSION_BUGS, *OTHER_BUGS)
 TIMED_BUGS = ("hangs in one life", "pauses", "exits", "crashes", "reboots")  # they strike in one life
 DEFAULT_VALUES = {"count": "0", "relay": "off", "site": "factory", "level": "50", "target": "none"}
 ANNOUNCED_KEYS = ("relay", "level")  # their values repeat or wander, so the manual asks for `saving` lines
@@ -23,7 +25,10 @@ MARGIN_S = 1.2  # a bug that exceeds a limit by less than the console's delay ne
 
 @dataclass(frozen=True)
 class FirmwareModel:
-    """health_check: "line" (needs no network), "sent line" (does), "topic" or "http". bug_at_s: from a boot."""
+    """health_check: "line" (needs no network), "sent line" (does), "topic" or "http". bug_at_s: from a boot.
+
+    notice_s: how long it takes to notice a dead connection. answer: how it answers a request by MQTT, if it does.
+    """
 
     health_check: str
     every_s: float
@@ -38,6 +43,10 @@ class FirmwareModel:
     writes_defaults: bool
     keys: tuple[str, ...]
     write_probability: float
+    keep_alive_s: int
+    notice_s: float
+    has_will: bool
+    answer: str
     bug: str = ""
     bug_at_s: float = 0.0
     bug_boot: int = 0
@@ -95,16 +104,18 @@ class ConsoleModel:
 class DeviceModel:
     def __init__(self, rig, name, firmware, random, console):
         self.rig, self.name, self.firmware, self.random, self.console = rig, name, firmware, random, console
-        self.has_power = self.is_running = self.is_connected = self.cuts_at_write = False
+        self.session = SessionModel(self)
+        self.has_power = self.is_running = self.cuts_at_write = False
         self.boot_number = -1
         self.flash, self.values = {}, {}
         self._epoch = 0  # calls that were scheduled in an earlier epoch are void
-        self._booted_s = self._resume_at_s = self._retry_at_s = 0.0
-        self._has_lost_network = self._is_writing = self._is_reloading = False
+        self._booted_s = self._resume_at_s = self._powered_s = 0.0
+        self._quick_cycle_count = 0
+        self._is_writing = self._is_reloading = False
         self._previous_values = {}
         # The truth.
-        self.heartbeats_s, self.local_heartbeats_s, self.attempts_s = [], [], []
-        self.disruptions = []  # [from_s, until_s, kind]: "power", "network", "bad network" or "cable"
+        self.heartbeats_s, self.local_heartbeats_s = [], []
+        self.disruptions = []  # [from_s, until_s, kind]: "power", "network", "bad network", "cable" or "dead"
         self.reboots_s = []
         self.crashes_s = []  # when the host could know
         self.has_unobserved_write = False
@@ -118,8 +129,6 @@ class DeviceModel:
 
     def start_disruption(self, kind):
         self.disruptions.append([self.rig.now_s, float("inf"), kind])
-        if kind == "network" and self.is_connected:
-            self.is_connected, self._has_lost_network = False, True
 
     def end_disruption(self, kind):
         next(disruption for disruption in self.disruptions if disruption[1:] == [float("inf"), kind])[1] = (
@@ -140,6 +149,8 @@ class DeviceModel:
     def power_on(self):
         if not self.has_power:
             self.has_power = True
+            self._quick_cycle_count = self._quick_cycle_count + 1 if self.rig.now_s - self._powered_s < 5 else 0
+            self._powered_s = self.rig.now_s
             # Without a startup line, a write that arrives after this looks like a default that the new boot has stored.
             is_ambiguous = self.firmware.writes_defaults and not self.firmware.has_banner
             self.has_unobserved_write |= is_ambiguous and self.console.is_delivering
@@ -154,7 +165,14 @@ class DeviceModel:
 
     # The firmware.
 
-    def _call_later(self, delay_s, function, *arguments):
+    def restart(self):
+        """Restarts, unless a write is under way. Returns whether it did."""
+        can_restart = not self._is_writing
+        if can_restart:
+            self._boot("SW_CPU_RESET")
+        return can_restart
+
+    def call_later(self, delay_s, function, *arguments):
         self.rig.call_at(self.rig.now_s + delay_s, self._call_if_current, self._epoch, function, arguments)
 
     def _call_if_current(self, epoch, function, arguments):
@@ -163,7 +181,8 @@ class DeviceModel:
 
     def _stop_firmware(self):
         self._epoch += 1
-        self.is_running = self.is_connected = self._is_writing = self._has_lost_network = self._is_reloading = False
+        self.is_running = self._is_writing = self._is_reloading = False
+        self.session.stop()
         self._value_lost_at_s = None
 
     def _boot(self, reason):
@@ -171,14 +190,14 @@ class DeviceModel:
         self.dead_since_s = None
         if self.firmware.has_banner:
             code = {"POWERON_RESET": "0x1", "SW_CPU_RESET": "0xc"}[reason]
-            self._call_later(0.05, self.console.print, f"rst:{code} ({reason}),boot:0x13 (SPI_FAST_FLASH_BOOT)")
+            self.call_later(0.05, self.console.print, f"rst:{code} ({reason}),boot:0x13 (SPI_FAST_FLASH_BOOT)")
         is_late = self.firmware.bug == "recovers late" and self.boot_number >= max(1, self.firmware.bug_boot)
-        self._call_later(
+        self.call_later(
             self.firmware.back_within_s + 7 if is_late else self.firmware.boot_s, self._start_firmware, self.rig.now_s
         )
 
     def _start_firmware(self, powered_s):
-        self.is_running, self._booted_s, self._retry_at_s = True, self.rig.now_s, 0.0
+        self.is_running, self._booted_s = True, self.rig.now_s
         self._damage_flash()
         for key in self.firmware.keys:
             self._load_value(key, powered_s)
@@ -188,12 +207,14 @@ class DeviceModel:
         if self.firmware.bug == "hangs" or (
             self.firmware.bug in TIMED_BUGS and self.boot_number == self.firmware.bug_boot
         ):
-            self._call_later(self.firmware.bug_at_s, self._trigger_bug)
+            self.call_later(self.firmware.bug_at_s, self._trigger_bug)
 
     def _damage_flash(self):
         bug, keys = self.firmware.bug, self.firmware.keys
         if bug not in STORAGE_BUGS or self.boot_number < max(1, self.firmware.bug_boot):
             return
+        if bug == "resets on flicker" and self._quick_cycle_count >= 3:
+            self.flash = {}
         if bug == "loses the last write":
             self.flash |= self._previous_values
         for key in {"forgets one key": keys[-1:], "returns to defaults": keys}.get(bug, ()):
@@ -228,7 +249,7 @@ class DeviceModel:
             panic = "Guru Meditation Error: Core  0 panic'ed (LoadProhibited). Exception was unhandled."
             self.crashes_s.append(self.console.print(panic, flush=True) or float("inf"))
             self._stop_firmware()
-            self._call_later(0.1, self._boot, "SW_CPU_RESET")
+            self.call_later(0.1, self._boot, "SW_CPU_RESET")
         else:
             if bug == "exits" and self.firmware.has_banner:  # with an error code, which the lab reports
                 self.rig.report_exit(self.name)
@@ -241,19 +262,23 @@ class DeviceModel:
 
     def _tick(self):
         firmware, now_s = self.firmware, self.rig.now_s
-        self._call_later(firmware.period_s, self._tick)
+        self.call_later(firmware.period_s, self._tick)
         if now_s < self._resume_at_s:
             return
-        self._connect()
+        self.session.tick()
         if not self.is_running or (firmware.bug == "stops without a network" and self.has_disruption("network")):
             return
         if firmware.has_local_work:
             self.console.print("measured 21 degrees")
             self.local_heartbeats_s.append(now_s)
-        is_sent = self.is_connected and not (self.has_disruption("bad network") and self.random.random() < 0.8)
-        if is_sent:
+        is_sent = self.session.is_connected and not (self.has_disruption("bad network") and self.random.random() < 0.8)
+        if is_sent and firmware.health_check == "sent line":  # it says so even if its connection is dead
+            self.console.print("sent 21")
+        if is_sent and not self.session.is_dead:
             self.rig.transmit(self)
-        if is_sent or firmware.health_check == "line":
+        if firmware.health_check == "line" or (
+            is_sent and (firmware.health_check == "sent line" or not self.session.is_dead)
+        ):
             self._record_heartbeat()
         if (
             self.is_running
@@ -275,24 +300,6 @@ class DeviceModel:
         if self.firmware.bug == "works once" and self.boot_number >= self.firmware.bug_boot:
             self._halt()
 
-    def _connect(self):
-        firmware, now_s = self.firmware, self.rig.now_s
-        if self.is_connected or now_s < self._retry_at_s:
-            return
-        if self._has_lost_network and firmware.bug == "never reconnects":
-            return
-        if self._has_lost_network and firmware.restarts_to_reconnect and not self._is_writing:
-            self._boot("SW_CPU_RESET")
-            return
-        is_network_up = not self.has_disruption("network")
-        for attempt_index in range(12 if firmware.bug == "floods the broker" and not is_network_up else 1):
-            self._call_later(attempt_index / 20, self._record_connection_attempt)
-        self.is_connected, self._retry_at_s = is_network_up, now_s + firmware.retry_s
-
-    def _record_connection_attempt(self):
-        self.attempts_s.append(self.rig.now_s)
-        self.rig.observer.record_connection_attempt(self.name, 0)
-
     def _change_random_value(self):
         key = self.random.choice(self.firmware.keys)
         old_value = self.values[key]
@@ -312,7 +319,7 @@ class DeviceModel:
             self.console.print(f"saving {key} {value}", flush=True)
             self._promises.pop(key, None)  # an unfinished write leaves either value
         if duration_s:
-            self._call_later(duration_s / 2, self._store_value, key, value, duration_s / 2)
+            self.call_later(duration_s / 2, self._store_value, key, value, duration_s / 2)
         else:  # a setting that is made once, and that nothing announces
             self._store_value(key, value, 0.0)
 
@@ -326,7 +333,7 @@ class DeviceModel:
             self.cuts_at_write = False
             self.power_off()
         elif remaining_s:
-            self._call_later(remaining_s, self._print_promise, key, value)
+            self.call_later(remaining_s, self._print_promise, key, value)
         else:
             self._print_promise(key, value, flush=True)
 
@@ -350,7 +357,7 @@ class DeviceModel:
         return (
             any(at_s < ended_s for at_s in self.crashes_s)
             or self._has_shown_loss
-            or any(later - earlier < 1 for earlier, later in zip(self.attempts_s, self.attempts_s[6:], strict=False))
+            or self.session.has_shown_bug()
             or any(start_s < at_s < ended_s - MARGIN_S and self._is_undisturbed(at_s) for at_s in self.reboots_s)
             or self._was_silent_too_long(start_s, ended_s)
             or self._has_stopped_local_work()

@@ -16,15 +16,17 @@ from brownout.config.campaign.under_test import PeriodicRequest, UnderTest
 from brownout.config.rig.file import load_rig
 from brownout.contracts import LinkCount, PowerState
 from brownout.history.types import Crash
+from brownout.labs.outage.field_outages import FaultTargets
 from brownout.labs.outage.health import HealthCheckMixin
 from brownout.labs.outage.observer import BoardObserver
 from brownout.labs.outage.session import OutageSession
 from brownout.labs.outage.switches import ObservedBroker, ObservedLink, ObservedPower
-from brownout.labs.outage.wizard import FaultTargets, add_mid_write_cuts, build_campaign
+from brownout.labs.outage.wizard import add_mid_write_cuts, build_campaign
 from brownout.labs.simulated.engine import SimEngine
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.labs.simulated.testbed import VirtualTimeTestbed
 from device_model import BUGS, DEFAULT_VALUES, STORAGE_BUGS, ConsoleModel, DeviceModel, FirmwareModel
+from device_session import ANSWERS, LISTENING_BUGS
 
 HEALTH_CHECKS = {
     "line": ("line", "^measured "),
@@ -33,7 +35,22 @@ HEALTH_CHECKS = {
     "http": ("http", "http://{address}/"),
 }
 POWER_KINDS = ("cut", "cycle", "blackout", "reset", "power_flap", "cut_mid_write")
-OTHER_KINDS = ("isolate", "isolate", "broker_kill", "broker_stall", "link_flap", "loss", "unplug")
+OTHER_KINDS = (
+    *("isolate", "isolate", "roaming", "link_flap", "loss", "unplug"),
+    *("broker_kill", "broker_stall", "broker_off", "broker_refuse", "retained_command"),
+)
+COMMAND = ("plant/{board}/restart", "1")
+# The faults that show a bug. Without help from these, few cases would.
+KINDS_BY_BUG = {
+    "never pings": "isolate",
+    "takes a refusal as final": "broker_refuse",
+    "subscribes once": "roaming",
+    "stops answering": "broker_kill",
+    "says online once": "broker_refuse",
+    "obeys retained commands": "retained_command",
+    "retries in lockstep": "broker_kill",
+    "resets on flicker": "power_flap",
+}
 
 
 class ModelPowerSwitch:
@@ -75,10 +92,12 @@ class ModelLinks:
     def apply(self, rules):
         for rule in rules:
             boards = [name for name in self.rig.names if name in rule.sources and self.rig.defect != "leaky link"]
-            kind = "network" if rule.action == "reset" else "bad network"
+            kind = "network" if rule.action in ("reset", "mute") else "bad network"
             self.rules[rule.id] = (boards if len(rule.sources) <= len(rule.targets) else [], kind)
             for board in self.rules[rule.id][0]:
                 self.rig.devices[board].start_disruption(kind)
+                if kind == "network":
+                    self.rig.devices[board].session.cut(is_silent=rule.action == "mute")
 
     def clear(self, ids=None):
         for rule_id in [rule_id for rule_id in self.rules if ids is None or rule_id in ids]:
@@ -98,21 +117,39 @@ class ModelLinks:
 class ModelBroker:
     def __init__(self, rig):
         self.rig, self.is_running = rig, True
+        self.refused_logins = None  # while it refuses them: board -> count
+        self.retained_commands = {}  # board -> topic
+
+    def _take_away(self, *, fires_wills):
+        for device in self.rig.devices.values():
+            if self.is_running and self.refused_logins is None:
+                device.start_disruption("network")
+            device.session.cut(fires_will=fires_wills and self.is_running)
 
     def kill(self):
-        for device in self.rig.devices.values() if self.is_running else ():
-            device.start_disruption("network")
-        self.is_running = False
+        self._take_away(fires_wills=False)
+        self.is_running, self.refused_logins, self.retained_commands = False, None, {}
 
-    stall = kill
+    stall = switch_off = kill
+
+    def refuse_logins(self, _reason):
+        counts = {name: 0 for name, device in self.rig.devices.items() if device.session.is_connected}
+        self._take_away(fires_wills=True)
+        self.refused_logins = counts
+
+    def refuse_login(self, board):
+        """Returns whether this attempt got a refusal."""
+        if self.refused_logins is not None:
+            self.refused_logins[board] = self.refused_logins.get(board, 0) + 1
+        return self.refused_logins is not None
 
     def start(self):
-        for device in self.rig.devices.values() if not self.is_running else ():
+        for device in self.rig.devices.values() if not self.is_running or self.refused_logins is not None else ():
             device.end_disruption("network")
-        self.is_running = True
+        self.is_running, self.refused_logins = True, None
 
     def state(self):
-        return {"running": self.is_running}
+        return {"running": self.is_running, "refused_logins": self.refused_logins and dict(self.refused_logins)}
 
 
 class ModelCables:
@@ -157,7 +194,8 @@ class DeviceRig(HealthCheckMixin, VirtualTimeTestbed):
             self.devices[name] = DeviceModel(self, name, firmware, random, console)
         self.power = ObservedPower(ModelPowerSwitch(self), self.observer)
         self.link = ObservedLink(ModelLinks(self), self.observer, self.names, by_address=False)
-        self.broker = ObservedBroker(ModelBroker(self), self.observer, self.names)
+        self.broker_model = ModelBroker(self)
+        self.broker = ObservedBroker(self.broker_model, self.observer, self.names)
         self.cable = ModelCables(self)
 
     # For devices.
@@ -170,11 +208,8 @@ class DeviceRig(HealthCheckMixin, VirtualTimeTestbed):
         self.engine.call_at(int(at_s * 1e9), function, *arguments)
 
     def transmit(self, device):
-        health_check = device.firmware.health_check
-        self.observer.on_mqtt_message(f"plant/{device.name}/degrees", b"21")
-        if health_check == "sent line":
-            device.console.print("sent 21")
-        elif health_check == "http":
+        self.observer.on_mqtt_message(f"plant/{device.name}/degrees", b"21.5 on 3 of 4")
+        if device.firmware.health_check == "http":
             self.observer.record_probe_answer(device.name, "works")
 
     def report_exit(self, board):
@@ -197,7 +232,19 @@ class DeviceRig(HealthCheckMixin, VirtualTimeTestbed):
 
     connect = None
 
-    def collect_connection_attempts(self):
+    def open_publisher(self):
+        return lambda topic, text, _retain: self.devices[topic.split("/")[1]].session.receive_request(topic, text)
+
+    def publish_retained_command(self, board, topic, text):
+        topic = topic.replace("{board}", board)
+        self.observer.sessions.add_command_topic(board, topic)
+        if self.broker_model.is_running:
+            self.broker_model.retained_commands[board] = topic if text else ""
+            if text:
+                self.devices[board].session.receive_command(topic, is_retained=False)
+        return self.broker_model.is_running
+
+    def collect_link_events(self):
         for device in self.devices.values():
             device.console.report_loss()
 
@@ -258,6 +305,7 @@ def generate_firmware(random):
     has_local_work = health_check == "line" or random.random() < 0.5
     restarts_to_reconnect = has_banner and not (has_local_work or startup_pause_s) and random.random() < 0.3
     max_recovery_s = boot_s + startup_pause_s + retry_s + 3 * period_s + 1.5
+    keep_alive_s = random.choice((0, 2, 5, 5, 15))
     return FirmwareModel(
         health_check=health_check,
         every_s=every_s,
@@ -272,6 +320,10 @@ def generate_firmware(random):
         writes_defaults=random.random() < 0.3,
         keys=tuple(random.sample(sorted(DEFAULT_VALUES), random.choice((0, 1, 2, 3)))),
         write_probability=random.choice((0.1, 0.5, 1.0)),
+        keep_alive_s=keep_alive_s,
+        notice_s=random.uniform(0.3, 1) * (2 * keep_alive_s or 20),
+        has_will=random.random() < 0.5,
+        answer=random.choice(("", "", *ANSWERS)),
     )
 
 
@@ -279,28 +331,37 @@ def plant_bug(firmware, random):
     bug = random.choice(BUGS)
     if bug in STORAGE_BUGS:
         firmware = replace(firmware, keys=tuple(random.sample(sorted(DEFAULT_VALUES), 2)), write_probability=1.0)
+    if bug in LISTENING_BUGS:
+        keys = tuple(key for key in firmware.keys if key != "target")  # a campaign has only one `ask`
+        firmware = replace(firmware, answer=random.choice(ANSWERS), keys=keys, restarts_to_reconnect=False)
     return replace(
         firmware,
         bug=bug,
+        has_will=firmware.has_will or bug == "says online once",
         bug_at_s=random.choice((0.3, 1.0, random.uniform(0, 6), random.uniform(3, 12))),
         bug_boot=random.choice((0, 0, 1, 1, 2)),
-        has_banner=firmware.has_banner or bug == "reboots",
+        has_banner=firmware.has_banner or bug in ("reboots", "obeys retained commands"),
     )
 
 
-def generate_faults(random, boards):
+def generate_faults(random, boards, bug):
     """Faults that overlap, follow each other at once or leave room. The first may be at second 0."""
     kinds = [random.choice(POWER_KINDS), *random.choices(POWER_KINDS + OTHER_KINDS, k=random.choice((0, 1, 2, 3)))]
     random.shuffle(kinds)
+    if bug in KINDS_BY_BUG:
+        kinds.insert(random.choice((0, len(kinds))), KINDS_BY_BUG[bug])
     faults, at_s = [], random.choice((0.0, 1.0, random.uniform(0, 10)))
+    at_s += 10 if bug in KINDS_BY_BUG else 0  # after the device has shown what it does
     for kind in kinds:
         for_s = {"reset": 0.0, "power_flap": 0.0, "cycle": 0.3}.get(kind, random.choice((0.5, 2.0, 5.0, 12.0)))
         parameters = {
             "blackout": {"stagger_s": random.choice((0, 0, 0.5))},
-            "power_flap": {"times": 3, "period_s": random.choice((0.3, 1.0, 4.0))},
+            "power_flap": {"times": random.choice((3, 3, 7)), "period_s": random.choice((0.3, 1.0, 4.0))},
             "cut_mid_write": {"operation": 1, "byte": 0},
             "link_flap": {"times": 2},
             "loss": {"percent": 50},
+            "broker_refuse": {"reason": "unavailable"},
+            "retained_command": dict(zip(("topic", "text"), COMMAND, strict=True)),
         }.get(kind, {})
         select = None if kind.startswith("broker") else "all"
         if kind != "blackout" and select and random.random() < 0.6:
@@ -310,12 +371,13 @@ def generate_faults(random, boards):
     return faults
 
 
-def generate_campaign(random, under_test, boards):
+def generate_campaign(random, under_test, boards, bug):
     """Mostly a random plan; now and then the one that `brownout new outage` writes."""
     if random.random() < 0.02:
-        campaign = build_campaign(under_test, FaultTargets(boards, boards, boards, load_virtual_rig().support))
+        targets = FaultTargets(boards, boards, boards, load_virtual_rig().support, 3.0, True, COMMAND)
+        campaign = build_campaign(under_test, targets)
         return add_mid_write_cuts(campaign) if random.random() < 0.3 else campaign
-    faults = generate_faults(random, boards)
+    faults = generate_faults(random, boards, bug)
     duration_s = max(fault.at_s + fault.for_s for fault in faults) + random.choice((0.1, 0.1, 3.0))
     return replace(
         load_bundled_campaign(), voters=len(boards), under_test=under_test, faults=tuple(faults), duration_s=duration_s
@@ -333,26 +395,53 @@ class OutageCase:
     has_shown_bug: bool
 
 
+def has_shown_lockstep(rig, history):
+    """Whether a fleet with that bug retried three times in a broker outage, with no other fault before or during it."""
+    devices = list(rig.devices.values())
+    return (
+        devices[0].firmware.bug == "retries in lockstep"
+        and not devices[0].firmware.restarts_to_reconnect
+        and history.faults[0].kind == "broker_kill"
+        and history.faults[0].at_ns > 5e9
+        and all(
+            len(device.session.attempts_s) > 4 and device.disruptions[0][1] - device.disruptions[0][0] > 3.5
+            for device in devices
+        )
+        and all(other[0] > device.disruptions[0][1] + 2 for device in devices for other in device.disruptions[1:])
+    )
+
+
 def run_outage_case(seed):
     random = Random(seed)
     firmware, boards = generate_firmware(random), ["b1", "b2"][: random.choice((1, 1, 1, 2))]
     faulty_firmware = plant_bug(firmware, random) if random.random() < 0.6 else firmware
     firmwares = random.sample([faulty_firmware, firmware][: len(boards)], len(boards))
+    if faulty_firmware.bug == "retries in lockstep" or (not faulty_firmware.bug and random.random() < 0.03):
+        boards, firmwares = ["b1", "b2", "b3", "b4"], [faulty_firmware] * 4
+    if faulty_firmware.answer and "target" not in faulty_firmware.keys:
+        request = PeriodicRequest(1.0, "{count}", "plant/{board}/set")
+    else:
+        request = (
+            PeriodicRequest(2.0, "set target t{count}") if "target" in faulty_firmware.keys + firmware.keys else None
+        )
     under_test = UnderTest(
         works=HEALTH_CHECKS[firmware.health_check],
         alone=HEALTH_CHECKS["line"] if firmware.has_local_work else None,
         every_s=firmware.every_s,
         back_within_s=firmware.back_within_s,
         writes_within_s=6.0,
-        ask=PeriodicRequest(2.0, "set target t{count}") if "target" in faulty_firmware.keys + firmware.keys else None,
+        ask=request,
+        staggered=True,
     )
     defect = random.choice(("lossy console", "lossy console", "leaky link", "stuck switch", *[""] * 16))
-    run_plan = plan(generate_campaign(random, under_test, boards), load_virtual_rig(), seed)
+    run_plan = plan(generate_campaign(random, under_test, boards, faulty_firmware.bug), load_virtual_rig(), seed)
     rig, record = DeviceRig(run_plan, firmwares, random, defect), InMemoryRunRecorder(run_plan)
     OutageSession(run_plan, rig.rig, record, rig).run()
     history = record.history()
     times_s = [history.manifest[name] / 1e9 for name in ("began_ns", "healed_ns", "ended_ns")]
-    has_shown_bug = any(device.has_shown_bug(*times_s) for device in rig.devices.values())
+    has_shown_bug = any(device.has_shown_bug(*times_s) for device in rig.devices.values()) or has_shown_lockstep(
+        rig, history
+    )
     checks = checkers.run_checks(history)
     return OutageCase(
         seed, rig, history, checks, str(checkers.overall_verdict(checks)), faulty_firmware.bug, has_shown_bug

@@ -83,6 +83,11 @@ class OutageScript:
             self._record_fault(stage, boards, "isolate")
         return self
 
+    def report_link_event(self, board: str, kind: str, ago_ms: int = 0, **fields: Any) -> OutageScript:
+        """What the link proxy saw."""
+        self.observer.on_link_events([{"board": board, "kind": kind, "fields": fields, "ago_ms": ago_ms}])
+        return self
+
     def history(self, ended_s: float | None = None) -> History:
         """The run as it was recorded, from second 0 on."""
         ended_ns = int((self.now_s if ended_s is None else ended_s) * 1e9)

@@ -17,7 +17,7 @@ from ...config.campaign.under_test import PeriodicRequest
 
 DIGITS = re.compile(r"\d+")
 ECHO, PROMPT, DELIVERY = "echo", "prompt", "delivery"  # how an answer is recognised; a delivery is the broker's doing
-MIN_ANSWERS_IN_A_ROW = {ECHO: 2, PROMPT: 4, DELIVERY: 2}
+MIN_ANSWERS_IN_A_ROW = {ECHO: 3, PROMPT: 4, DELIVERY: 2}
 MAX_REQUESTS_PER_ANSWER = 2  # a board may skip every other request
 MAX_MISMATCHES = 3  # outputs that answer nothing, before a channel counts as the board's own talk
 MIN_RECENT_S, MAX_PROMPT_S = 3.0, 1.0
@@ -41,6 +41,7 @@ class AnswerChannel:
     mismatch_count: int = 0  # for an echo: in a row
     answers_in_a_row: int = 0
     has_answered_steadily: bool = False
+    last_numbers: frozenset[str] = frozenset()  # those in its last output; one that stays the same echoes nothing
 
     @property
     def is_answer(self) -> bool:
@@ -76,6 +77,12 @@ class AnswerFinder:
         while self._recent_requests[0].sent_ns < sent_ns - self._recent_ns:
             self._recent_requests.popleft()
 
+    def record_boot(self) -> None:
+        """What a board prints at startup, such as a value that it loaded, answers no earlier request."""
+        self._recent_requests.clear()
+        for channel in self._channels.values():
+            channel.answers_in_a_row = 0
+
     def find_answering_channels(self, at_ns: int) -> list[AnswerChannel]:
         """The channels that have been answering until just before that time."""
         return [
@@ -95,8 +102,9 @@ class AnswerFinder:
         """Yields each channel on which this may be an answer, and when its request was sent. topic: "" for a line."""
         source = topic or text
         if self._can_echo and (channel := self._find_channel(ECHO, source, is_on_console=not topic)):
-            numbers = {*DIGITS.findall(f"{topic} {text}")}
-            echoed = [request for request in self._recent_requests if str(request.number) in numbers]
+            numbers = frozenset(DIGITS.findall(f"{topic} {text}"))
+            new_numbers, channel.last_numbers = numbers - channel.last_numbers, numbers
+            echoed = [request for request in self._recent_requests if str(request.number) in new_numbers]
             if echoed and channel.is_new_request(echoed[-1]):
                 channel.record_answer(echoed[-1])
                 yield channel, echoed[-1].sent_ns

@@ -19,7 +19,7 @@ from .work_timeline import OutagePeriod, WorkTimeline, merge_periods
 CONNECT, ANSWER, ONLINE = "connect", "answer", "online"
 # `back_within_s` is about the sign of work. If that needs no broker, reconnecting may take as long as a usual back-off.
 MIN_RECONNECT_TIMEOUT_S = 120
-OUTPUT_KINDS = ("asked", "line", "message")
+OUTPUT_KINDS = ("asked", "boot", "line", "message")
 EVENT_KINDS = frozenset((POWER, NETWORK, *OUTPUT_KINDS, *MqttEventKind))
 
 
@@ -112,6 +112,8 @@ class ExpectationTracker:
         answers: Iterable[tuple[AnswerChannel, int]] = ()
         if event.kind == "asked" and "count" in fields:  # earlier releases recorded none
             finder.record_request(fields["count"], event.received_ns)
+        elif event.kind == "boot":
+            finder.record_boot()
         elif event.kind == "line":
             answers = finder.match_output("", fields["text"], event.received_ns)
         elif event.kind == "message":
@@ -136,12 +138,12 @@ class ExpectationTracker:
 class BoardExpectations:
     """The expectations of one board in a recorded run, and the time that it had to meet them."""
 
-    def __init__(self, run: Run, board: str) -> None:
+    def __init__(self, run: Run, board: str, *, with_answers: bool = False) -> None:
+        """with_answers: also find those of kind ANSWER, for which all output has to be read."""
         self._run = run
         self.timeline = WorkTimeline(run, board)
-        under_test = under_test_config(run)
-        tracker = ExpectationTracker(under_test, board)
-        for event in sorted_board_events(run, board, *(EVENT_KINDS - (set() if under_test.ask else {*OUTPUT_KINDS}))):
+        tracker = ExpectationTracker(under_test_config(run), board)
+        for event in sorted_board_events(run, board, *(EVENT_KINDS - (set() if with_answers else {*OUTPUT_KINDS}))):
             tracker.feed(event)
         self._expectations = tracker.expectations
 

@@ -13,7 +13,7 @@ from functools import cached_property
 from itertools import pairwise
 
 from ...config.campaign.under_test import LINE
-from ...history.types import BoardEvent, Check
+from ...history.types import BoardEvent, Check, MqttEventKind
 from ..analysis.boots import Outage
 from ..analysis.interval_index import duration_excluding_ns
 from ..analysis.run import Run
@@ -141,7 +141,15 @@ class SilenceReporter:
         detail = f"{board} did not work again within {self._under_test.back_within_s:g} s of {reference}"
         late_text = f", only after {(silence.until_ns - silence.from_ns) / 1e9:.1f} s"
         ending = late_text if silence.ends_with_work else explain_outage(fault_kinds)
+        if not silence.ends_with_work and "power_flap" not in fault_kinds and self._has_logged_in_during(silence):
+            ending = ", although it connected to the broker"
         return f"{detail} at {run.moment(silence.from_ns)}{ending}"
+
+    def _has_logged_in_during(self, silence: WorkSilence) -> bool:
+        logins = sorted_board_events(self._run, self._board, MqttEventKind.LOGIN)
+        return any(
+            login.fields["accepted"] and silence.from_ns <= login.received_ns <= silence.until_ns for login in logins
+        )
 
     def _find_excuse_for_silence(self, silence: WorkSilence) -> str:
         """Returns why the board may not be to blame for this silence, or an empty string."""

@@ -36,7 +36,7 @@ def check(run: Run) -> Check:
 
 def _check_answers(run: Run, board: str, findings: Findings) -> int:
     """Returns the number of outages after which the board answered again."""
-    expectations = BoardExpectations(run, board)
+    expectations = BoardExpectations(run, board, with_answers=True)
     dropped_lines = [
         (event.received_ns - SECOND_NS, event.received_ns) for event in sorted_board_events(run, board, "unkept")
     ]

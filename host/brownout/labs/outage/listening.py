@@ -203,7 +203,7 @@ def listen_to_virtual_boards(
         setup = LabSetup(folder, boards, 1, {}, None, quiet, program)
         lab = stack.enter_context(lab_kind.open_lab("brownout new outage", setup))
         power = stack.enter_context(closing(lab.open_switches())).power
-        hub = create_console_hub(rig, lab, names, Telemetry(""), on_line=capture.on_console_line)
+        hub = create_console_hub(rig, lab, names, Telemetry(""), on_line=capture.on_console_line, starting=names)
         stack.enter_context(closing(hub)).start()
         flash_path, flash_digests = Path(lab.description["boards"][names[0]]["flash"]), set()
         for _ in range(2):

@@ -17,6 +17,7 @@ from brownout.on_gateway.links.proxy import LinkProxy
 from brownout.on_gateway.links.session import RelaySession
 from brownout.subjects.protocols.registry import MESSAGES
 from brownout_node.core import schema
+from brownout_virtual.devices.proxy import DeviceProxy
 from hypothesis import given
 from hypothesis import strategies as st
 from mqtt_helpers import EventLoopThread, MosquittoBroker, QueueingMqttClient, free_port, wait_until
@@ -37,11 +38,11 @@ def encode_precommit(height, round_=0):
 class ProxyTestbed:
     """A broker, the proxy in a thread, and boards that are plain clients behind it."""
 
-    def __init__(self, directory, **options):
+    def __init__(self, directory, proxy_class=LinkProxy, **options):
         self.broker = MosquittoBroker(directory)
         self.broker.start()
         self.thread = EventLoopThread()
-        self.proxy = LinkProxy("bed", BOARDS, "127.0.0.1", self.broker.port, messages=MESSAGES, **options)
+        self.proxy = proxy_class("bed", BOARDS, "127.0.0.1", self.broker.port, messages=MESSAGES, **options)
         self.ports = self.thread.call(self.proxy.start)
         self.clients = []
 
@@ -95,7 +96,7 @@ def testbed(tmp_path):
 @pytest.fixture
 def user_firmware_testbed(tmp_path):
     """The same for firmware that is not ours."""
-    testbed = ProxyTestbed(tmp_path, foreign=True)
+    testbed = ProxyTestbed(tmp_path, DeviceProxy)
     yield testbed
     testbed.close()
 
@@ -588,35 +589,3 @@ def test_truncated_connect_is_rejected_or_parsed(rest):
     packet = b"\x00\x04MQTT\x04\xc6\x00\x0a" + rest
     with contextlib.suppress(mqtt_packets.PacketError):
         assert all(isinstance(text, str) for text in mqtt_packets.parse_credentials(packet, 0))
-
-
-@system
-@needs_broker
-def test_shared_port_identifies_boards_by_client_id(tmp_path):
-    with contextlib.closing(ProxyTestbed(tmp_path, foreign=True, addresses={"plug": "b1", "lamp": "b2"})) as testbed:
-        port = free_port()
-        testbed.thread.call(testbed.proxy.start, {"b1": port, "b2": port})
-        plug, lamp, stranger = (
-            testbed._track_client(QueueingMqttClient(name, port, "news")) for name in ("plug", "lamp", "dashboard")
-        )
-        assert [board for board, _ago_ms in testbed.thread.call(testbed.proxy.pop_connection_attempts)] == ["b1", "b2"]
-        testbed.apply_rule("reset", ["b1"], ["host"])
-        assert plug.disconnect_reasons.get(timeout=10)
-        with pytest.raises(ConnectionError):
-            QueueingMqttClient("plug", port)
-        stranger.publish("news", b"still here")
-        assert lamp.next_message()[1] == b"still here"
-
-
-@pytest.mark.parametrize(
-    "header",
-    [
-        b"\x00\x06MQIsdp\x03\x02\x00\x3c",
-        b"\x00\x04MQTT\x04\x02\x00\x3c",
-        b"\x00\x04MQTT\x05\x02\x00\x3c\x03\x21\x00\x0a",
-    ],
-)
-def test_client_id_is_parsed_in_every_version(header):
-    packet = bytes((0x10, len(header) + 6)) + header + b"\x00\x04plug"
-    assert mqtt_packets.parse_client_id(packet, 2) == "plug"
-    assert all(mqtt_packets.parse_client_id(packet[:end], 2) in "plug" for end in range(2, len(header) + 2))

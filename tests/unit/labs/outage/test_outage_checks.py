@@ -455,8 +455,8 @@ def test_reconnect_storm_is_reported() -> None:
         "b1", 6, 10
     ).print_heartbeats("b2", 6, 10)
     for attempt in range(30):
-        script.at(6 + attempt / 40).observer.record_connection_attempt("b1", 0)
-    script.at(7).observer.record_connection_attempt("b2", 500)
+        script.at(6 + attempt / 40).report_link_event("b1", "attempt", 0)
+    script.at(7).report_link_event("b2", "attempt", 500)
     verdict, detail = verdicts_by_check(script, 10)["reconnects"]
     assert (verdict, detail) == (
         "invalid",
@@ -498,7 +498,7 @@ def test_unmatched_alone_pattern_gives_unknown() -> None:
 
 def test_board_using_other_broker_gives_unknown() -> None:
     script = OutageScript(2).print_heartbeats("b1", 0, 5).print_heartbeats("b2", 0, 5)
-    script.at(3).observer.record_connection_attempt("b2", 0)
+    script.at(3).report_link_event("b2", "attempt", 0)
     script.at(5).set_network(False, "b1", "b2").print_heartbeats("b1", 5, 15).print_heartbeats("b2", 5, 15).at(
         15
     ).set_network(True, "b1", "b2")

@@ -1,0 +1,211 @@
+"""The proxy for users' own firmware, as its clients see it: in a real lab, through the kernel's own TCP."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import queue
+import socket
+
+import paho.mqtt.client as paho
+import pytest
+from brownout.hardware.transport.mqtt import MqttConnection
+from brownout.labs.virtual.switches import fetch_link_events
+from brownout.on_gateway import mqtt_packets
+from brownout.on_gateway.links.rule import LinkRule
+from mqtt_helpers import TIMEOUT_S, QueueingMqttClient, free_port, wait_until
+from paho.mqtt.packettypes import PacketTypes
+from paho.mqtt.properties import Properties
+from virtual_lab_helpers import start_lab
+
+pytestmark = pytest.mark.system
+
+ACCEPTED = b"\x20\x02\0\0"
+MUTE_B1 = [LinkRule("mute", "mute", ("b1",), ("*",))]
+
+
+class DeviceLab:
+    def __init__(self, lab, switches):
+        self.description, self.link, self.broker = lab.description, switches.link, switches.broker
+        self.port = lab.description["boards"]["b1"]["mqtt_port"]
+        self._events = []
+
+    def list_events(self, kind):
+        self._events += fetch_link_events(self.description)
+        return [event for event in self._events if event["kind"] == kind]
+
+    def send_login(self, keep_alive_s=10):
+        connection = socket.create_connection(("127.0.0.1", self.port), TIMEOUT_S)
+        connection.sendall(mqtt_packets.build_connect("sensor", keep_alive_s=keep_alive_s))
+        return connection
+
+    def log_in(self, keep_alive_s=10):
+        connection = self.send_login(keep_alive_s)
+        assert connection.recv(4) == ACCEPTED
+        return connection
+
+
+@contextlib.contextmanager
+def start_device_lab(folder, **options):
+    with (
+        start_lab(folder, "b1", "b2", real=True, foreign=True, **options) as lab,
+        contextlib.closing(lab.open_switches()) as switches,
+    ):
+        yield DeviceLab(lab, switches)
+
+
+@pytest.fixture(scope="module")
+def shared_lab(tmp_path_factory):
+    with start_device_lab(tmp_path_factory.mktemp("lab")) as lab:
+        yield lab
+
+
+@pytest.fixture
+def lab(shared_lab):
+    shared_lab.link.clear()
+    shared_lab.broker.start()
+    shared_lab.list_events("")
+    shared_lab._events.clear()
+    return shared_lab
+
+
+def test_isolated_connection_stays_dead_and_new_one_waits(lab):
+    with lab.log_in() as old_connection:
+        lab.link.apply(MUTE_B1)
+        with lab.send_login() as new_connection:
+            wait_until(lambda: len(lab.list_events("attempt")) == 2, "the second attempt is counted")
+            assert len(lab.list_events("mqtt_login")) == 1
+            lab.link.clear()
+            assert new_connection.recv(4) == ACCEPTED
+        # Not even TCP answers: the sender's own timer expires, where an acknowledged ping would leave it waiting.
+        old_connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 300)
+        old_connection.sendall(mqtt_packets.PING_PACKET)
+        with pytest.raises(TimeoutError) as raised:
+            old_connection.recv(2)
+        assert raised.value.errno == errno.ETIMEDOUT
+    assert [event["fields"] for event in lab.list_events("mqtt_cut")] == [{"for_good": True, "keep_alive_s": 10}]
+
+
+def test_connection_with_very_long_keep_alive_is_reset_afterwards(lab):
+    with lab.log_in(keep_alive_s=3600) as connection:
+        lab.link.apply(MUTE_B1)
+        lab.link.clear()
+        with pytest.raises(ConnectionResetError):
+            connection.recv(2)
+
+
+def test_killed_broker_refuses_and_keeps_its_port(lab):
+    with lab.log_in() as connection:
+        lab.broker.kill()
+        with pytest.raises(ConnectionResetError):
+            connection.recv(2)
+    for _ in range(3):
+        with pytest.raises(ConnectionRefusedError):
+            lab.send_login()
+    with socket.socket() as intruder, pytest.raises(OSError, match="in use"):
+        intruder.bind(("127.0.0.1", lab.port))
+    assert lab.broker.state()["boards_find"] == ["refuses"]
+    expected_count = 4 if lab.description["mqtt"]["counts_syns"] else 1
+    wait_until(lambda: len(lab.list_events("attempt")) == expected_count, "each attempt, and no probe, is counted")
+    lab.broker.start()
+    lab.log_in().close()
+
+
+def test_broker_that_is_off_answers_nothing_until_it_is_back(lab):
+    with lab.log_in() as connection:
+        lab.broker.switch_off()
+        with pytest.raises(TimeoutError):
+            socket.create_connection(("127.0.0.1", lab.port), 0.3)
+        connection.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            connection.recv(2)
+        connection.settimeout(TIMEOUT_S)
+        lab.broker.start()
+        with pytest.raises(ConnectionResetError):
+            connection.recv(2)
+    lab.log_in().close()
+
+
+def connect_paho(port, client_id, protocol, transport="tcp", keep_alive_s=10):
+    """Returns the client, and the reason in the broker's answer."""
+    reasons = queue.Queue()
+    client = paho.Client(
+        paho.CallbackAPIVersion.VERSION2, client_id, protocol=protocol, transport=transport, reconnect_on_failure=False
+    )
+    client.on_connect = lambda _client, _data, _flags, reason, _properties: reasons.put(str(reason))
+    client.will_set(f"status/{protocol}", "offline")
+    client.connect("127.0.0.1", port, keep_alive_s)
+    client.loop_start()
+    return client, reasons.get(timeout=TIMEOUT_S)
+
+
+@pytest.mark.parametrize(
+    ("reason", "text"), [("not authorised", "Not authorized"), ("unavailable", "Server unavailable")]
+)
+def test_refusal_is_understood_in_every_version(lab, reason, text):
+    lab.broker.refuse_logins(reason)
+    for protocol, transport in ((paho.MQTTv31, "tcp"), (paho.MQTTv311, "websockets"), (paho.MQTTv5, "tcp")):
+        assert connect_paho(lab.port, "sensor", protocol, transport)[1] == text
+    assert lab.broker.state()["refused_logins"] == {"b1": 3}
+
+
+@pytest.mark.parametrize("broker", [pytest.param("mosquitto", marks=pytest.mark.needs("mosquitto")), "iotcore"])
+def test_every_client_protocol_connects(tmp_path, broker):
+    """Also with what iotcore itself refuses: no keep-alive, a slash in the identifier, properties."""
+    with start_device_lab(tmp_path, broker=broker) as lab:
+        mqtt, payloads = lab.description["mqtt"], queue.Queue()
+        host = MqttConnection(
+            "host", mqtt["host"], mqtt["mqtt5_port"] or mqtt["port"], [("reading", 0)], lambda _topic, payload: payloads.put(payload),
+            speaks_mqtt5=bool(mqtt["mqtt5_port"]),
+        )  # fmt: skip
+        host.start()
+        properties = Properties(PacketTypes.PUBLISH)
+        properties.UserProperty = ("unit", "K")
+        for protocol in (paho.MQTTv31, paho.MQTTv311, paho.MQTTv5):
+            for transport in ("tcp", "websockets"):
+                client, reason = connect_paho(
+                    lab.port, f"home/{protocol}", protocol, transport, keep_alive_s=0 if transport == "tcp" else 10
+                )
+                assert reason == "Success"
+                client.publish("reading", b"7" * 70_000, 1, properties=properties if protocol == paho.MQTTv5 else None)
+                assert payloads.get(timeout=TIMEOUT_S) == b"7" * 70_000
+                client.disconnect()
+                client.loop_stop()
+        host.close()
+        logins = [event["fields"] for event in lab.list_events("mqtt_login")]
+    versions = ("MQTT 3.1", "MQTT 3.1.1", "MQTT 5")
+    assert [login["protocol"] for login in logins] == [
+        name + way for name in versions for way in ("", " over WebSocket")
+    ]
+    assert [login["keep_alive_s"] for login in logins] == [0, 10] * 3
+    assert {login["will_text"] for login in logins} == {"offline"}
+
+
+@pytest.mark.parametrize(
+    ("first_bytes", "protocol"),
+    [
+        (b"\x16\x03\x01\x02\x00", "TLS"),
+        (b"GET / HTTP/1.1\r\nHost: broker\r\n\r\n", "HTTP"),
+        (b"\x10\x0c\0\4MQTT\6\2\0\0\0\0", "MQTT at protocol level 6"),
+    ],
+)
+def test_other_protocols_are_named(lab, first_bytes, protocol):
+    with socket.create_connection(("127.0.0.1", lab.port), TIMEOUT_S) as connection:
+        connection.sendall(first_bytes)
+        (event,) = wait_until(lambda: lab.list_events("mqtt_unsupported"), "the proxy reports it")
+    assert event["fields"] == {"protocol": protocol}
+
+
+def test_shared_port_identifies_boards_by_client_id(tmp_path):
+    port = free_port()
+    with start_device_lab(tmp_path, ports={"b1": port, "b2": port}, addresses={"plug": "b1", "lamp": "b2"}) as lab:
+        plug, lamp, stranger = (QueueingMqttClient(name, port, "news") for name in ("plug", "lamp", "dashboard"))
+        assert [event["board"] for event in lab.list_events("attempt")] == ["b1", "b2"]
+        lab.link.apply([LinkRule("wifi", "reset", ("b1",), ("*",))])
+        assert plug.disconnect_reasons.get(timeout=TIMEOUT_S)
+        with pytest.raises(ConnectionError):
+            QueueingMqttClient("plug", port)
+        stranger.publish("news", b"still here")
+        assert lamp.next_message()[1] == b"still here"
+        for client in (plug, lamp, stranger):
+            client.close()
