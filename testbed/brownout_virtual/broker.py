@@ -83,7 +83,8 @@ class Broker:
 
     def __init__(self, directory: Path, log: BoundedLog, kind: str | None = None, more: Sequence[str] = ()) -> None:
         """more: further lines of mosquitto.conf."""
-        self.port = free_port()
+        self._port_holders: list[socket.socket] = []
+        self.port = self._reserve_port()
         self._log = log
         mosquitto = shutil.which("mosquitto", path=SYSTEM_PATH)
         if mosquitto is not None and kind in (None, "mosquitto"):
@@ -92,8 +93,7 @@ class Broker:
         elif importlib.util.find_spec("iotcore") is not None and kind in (None, "iotcore"):
             self.kind, self.version = "iotcore", importlib.metadata.version("iotcore")
             path = directory / "rumqttd.toml"
-            while self.mqtt5_port in (None, self.port):
-                self.mqtt5_port = free_port()
+            self.mqtt5_port = self._reserve_port()
             listeners = [
                 RUMQTTD_LISTENER.format(version=version, address=f"{HOST}:{port}")
                 for version, port in (("v4", self.port), ("v5", self.mqtt5_port))
@@ -103,6 +103,14 @@ class Broker:
         else:
             broker_name = kind or "MQTT broker"
             raise LabError(f"no {broker_name}: install mosquitto, or iotcore with: {extra_install_command('virtual')}")
+
+    def _reserve_port(self) -> int:
+        """Binds a free port without listening, so that no other socket takes it while the broker is down."""
+        holder = socket.socket()
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        holder.bind((HOST, 0))
+        self._port_holders.append(holder)
+        return int(holder.getsockname()[1])
 
     def _write_mosquitto_config(self, directory: Path, extra_lines: Sequence[str]) -> Path:
         lines = [
@@ -213,6 +221,8 @@ class Broker:
         if self._process is not None and process_state(self._process.pid) == "T":
             self._process.send_signal(signal.SIGCONT)
         self._stop_process(signal.SIGTERM)
+        for holder in self._port_holders:
+            holder.close()
 
 
 def mosquitto_version(program: str) -> str:

@@ -102,8 +102,9 @@ def test_killed_broker_refuses_and_keeps_its_port(lab):
     for _ in range(3):
         with pytest.raises(ConnectionRefusedError):
             lab.send_login()
-    with socket.socket() as intruder, pytest.raises(OSError, match="in use"):
-        intruder.bind(("127.0.0.1", lab.port))
+    for port in (lab.port, lab.description["mqtt"]["port"]):
+        with socket.socket() as intruder, pytest.raises(OSError, match="in use"):
+            intruder.bind(("127.0.0.1", port))
     assert lab.broker.state()["boards_find"] == ["refuses"]
     expected_count = 4 if lab.description["mqtt"]["counts_syns"] else 1
     wait_until(lambda: len(lab.list_events("attempt")) == expected_count, "each attempt, and no probe, is counted")

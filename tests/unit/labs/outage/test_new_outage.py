@@ -30,7 +30,7 @@ def run_interview(observations: OutputCapture, *answers: str) -> UnderTest:
     def next_answer(_question: str, _choices: Mapping[str, str], default: str) -> str:
         return remaining_answers.pop(0) if remaining_answers else default
 
-    return wizard.interview_user(observations, wizard.PatternOptions(), next_answer)[0]
+    return wizard.interview_user(observations, wizard.PatternOptions(), next_answer).under_test
 
 
 def make_desk_rig(folder: Path, *board_settings: str) -> Rig:
@@ -154,7 +154,8 @@ def test_health_checks_and_faults_are_per_board(tmp_path: Path) -> None:
     assert identities == [("", ""), ("192.0.2.7", ""), ("", "DVES_D851A7")]
     assert {(fault.kind, fault.boards) for fault in planned.faults if fault.kind != "broker_kill"} == {
         ("reset", ("b1",)),
-        ("isolate", ("b2",)),
+        ("isolate", ("b2", "b3")),
+        ("broker_refuse", ()),
     }
     night_plan = plan(write_and_load_campaign(tmp_path, under_test, fault_targets, night=True), rig, 1)
     assert night_plan.duration_s == 8 * 3600 and {fault.kind for fault in night_plan.faults} == {"broker_kill"}

@@ -38,7 +38,7 @@ def observe_two_boots(boot_lines: Sequence[str], repeated_lines: Sequence[str], 
 def accept_suggestions(observations: OutputCapture, options: wizard.PatternOptions | None = None) -> UnderTest:
     return wizard.interview_user(
         observations, options or wizard.PatternOptions(), lambda _question, _choices, default: default
-    )[0]
+    ).under_test
 
 
 def round_trip_through_campaign_file(folder: Path, under_test: UnderTest) -> UnderTest:

@@ -1,0 +1,147 @@
+"""The checks on what a board does at its broker, in the cases that the model of devices does not generate."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+from brownout import checkers
+from brownout.config.campaign.under_test import PeriodicRequest
+from brownout.history.types import FaultStage
+from outage_script import OutageScript
+
+ASK = PeriodicRequest(0.5, "{count}", "dev/{board}/set")
+NEW_CHECKS = ("still listens", "presence", "retained commands")
+
+
+def run_checks(script, **manifest):
+    history = script.history()
+    history.manifest.update(manifest)
+    return {check.name: check for check in checkers.run_checks(history)}
+
+
+def log_in(script, board="b1", keep_alive_s=10, will_topic=""):
+    script.report_link_event(board, "attempt")
+    fields = {"keep_alive_s": keep_alive_s, "will_topic": will_topic, "will_text": "offline"}
+    return script.report_link_event(board, "mqtt_login", accepted=True, **fields)
+
+
+def script_requests(publish, *, until_s=40, outage_s=(10, 12)):
+    """Asks twice a second around one outage. publish(count, is_after_outage) returns the topics and payloads."""
+    script = OutageScript(ask=ASK)
+    log_in(script.print_lines("b1", "sent"))
+    for count in range(1, 2 * until_s):
+        at_s = count / 2
+        if at_s in outage_s:
+            script.at(at_s - 0.01).set_network(at_s == outage_s[1], "b1")
+        script.at(at_s).observer.record_sent_request("b1", str(count), count)
+        script.at(at_s + 0.3).print_lines("b1", "sent")
+        for topic, payload in () if outage_s[0] <= at_s < outage_s[1] else publish(count, at_s >= outage_s[1]):
+            script.observer.on_mqtt_message(topic, payload.encode())
+    return script
+
+
+def test_checks_without_evidence_are_not_tested():
+    checks = run_checks(script_requests(lambda _count, _is_after: []))
+    assert [checks[name].tested for name in NEW_CHECKS] == [False] * 3
+
+
+@pytest.mark.parametrize(
+    "publish",
+    [
+        lambda _count, _is_after: [("dev/b1/reading", "2.3 of 4, 5")],  # constants that were once counts
+        lambda count, is_after: [("dev/b1/uptime", str(count - 30 * is_after))],  # a counter that kept step
+    ],
+)
+def test_own_numbers_are_not_taken_for_answers(publish):
+    check = run_checks(script_requests(publish))["still listens"]
+    assert (check.verdict, check.tested) == ("valid", False)
+
+
+@pytest.mark.parametrize(("is_deaf", "verdict"), [(False, "valid"), (True, "invalid")])
+def test_periodic_state_must_show_a_new_request(is_deaf, verdict):
+    def publish(count, is_after):
+        return [("dev/b1/state", f'{{"target": {19 if is_deaf and is_after else count}, "rssi": -{1000 + count}}}')]
+
+    check = run_checks(script_requests(publish))["still listens"]
+    assert (check.verdict, check.tested) == (verdict, True)
+
+
+def test_run_that_ends_before_an_answer_is_unknown():
+    script = script_requests(lambda count, is_after: [] if is_after else [("dev/b1/state", str(count))], until_s=14)
+    assert run_checks(script)["still listens"].verdict == "unknown"
+
+
+def test_will_is_no_sign_of_work_and_may_come_late():
+    script = OutageScript(works=("topic", "dev/{board}/status"), alone=None, every_s=60.0)
+    script.observer.on_mqtt_message("dev/b1/status", b"online")
+    log_in(script, will_topic="dev/b1/status").report_link_event("b1", "mqtt_online", topic="dev/b1/status", text="online")
+    script.at(5).observer.on_mqtt_message("dev/b1/status", b"offline")
+    assert [event.received_ns for event in script.events if event.kind == "works"] == [0]
+    assert "the will of an old connection" in run_checks(script.at(200))["presence"].detail
+
+
+def test_dead_connection_is_found_although_the_console_goes_on():
+    script = OutageScript()
+    log_in(script.print_heartbeats("b1", 0, 5))
+    script.set_network(False, "b1", cause="isolated").report_link_event("b1", "mqtt_cut", for_good=True, keep_alive_s=10)
+    script.print_heartbeats("b1", 5, 8).set_network(True, "b1", cause="isolated").print_heartbeats("b1", 8, 27)
+    script.observer.on_link_events([])
+    check = run_checks(script.print_heartbeats("b1", 27, 150))["reconnects"]
+    assert check.verdict == "invalid"
+    assert "b1 did not notice a dead connection in 142 s, from 5.0 s; its keep-alive is 10 s" in check.detail
+
+
+@pytest.mark.parametrize(("request_period_s", "verdict"), [(10, "valid"), (1, "unknown")])
+def test_only_commands_to_restart_explain_restarts(request_period_s, verdict):
+    script = OutageScript(ask=ASK)
+    script.print_lines("b1", "rst:0x1 (POWERON_RESET),boot:0x13 (SPI_FAST_FLASH_BOOT)").print_heartbeats("b1", 0, 3)
+    script.set_network(False, "b1").at(3.1).power_off("b1").at(3.2).power_on("b1").set_network(True, "b1")
+    script.faults[:] = [record for record in script.faults if record.kind == "cut"]
+    for second in range(4, 60):
+        if second % request_period_s == 0:
+            script.at(second).observer.record_sent_request("b1", "restart", second)
+        if second % 10 == 0 or second == 4:
+            script.at(second + 0.1).print_lines("b1", "rst:0xc (SW_CPU_RESET),boot:0x13 (SPI_FAST_FLASH_BOOT)")
+        script.at(second + 0.5).print_lines("b1", "sent")
+    assert run_checks(script)["comes back"].verdict == verdict
+
+
+def script_fleet(board_count, next_delay_s, *, sees_refused_attempts, **settings):
+    """The broker is killed from 5 to 11.3 s."""
+    script = OutageScript(board_count, **settings)
+    for board in script.board_names:
+        log_in(script.at(0).print_heartbeats(board, 0, 30).at(0), board)
+    script.at(5).set_network(False, *script.board_names).at(11.3).set_network(True, *script.board_names)
+    script.faults[:] = [replace(record, kind="broker_kill") for record in script.faults]
+    assert script.faults[-1].stage is FaultStage.HEALED
+    for board in script.board_names:
+        at_s = 5.0
+        while (at_s := at_s + next_delay_s()) < 11.3:
+            if sees_refused_attempts:
+                script.at(at_s).report_link_event(board, "attempt")
+        log_in(script.at(at_s), board)
+    return script.at(30)
+
+
+@pytest.mark.parametrize("sees_refused_attempts", [True, False])
+def test_lockstep_is_told_from_random_delays(sees_refused_attempts):
+    for seed in range(40):
+        random = Random(seed)
+        for (low_s, high_s), is_lockstep in {(1, 1.01): True, (0.6, 2.5): False, (0.25, 0.5): False}.items():
+            script = script_fleet(8, lambda: random.uniform(low_s, high_s), sees_refused_attempts=sees_refused_attempts)  # noqa: B023
+            assert run_checks(script)["reconnects"].metrics["lockstep"] == is_lockstep, (seed, low_s)
+
+
+@pytest.mark.parametrize(("staggered", "verdict"), [(False, "valid"), (True, "invalid")])
+def test_lockstep_is_never_shown_as_orderly(staggered, verdict):
+    checks = run_checks(script_fleet(3, lambda: 1, sees_refused_attempts=True, staggered=staggered))
+    assert checks["reconnects"].verdict == verdict
+    assert "lockstep" in " ".join(checkers.provisions.build_provision_rows([*checks.values()])[2]["why"])
+
+
+def test_unseen_retries_do_not_show_order():
+    checks = run_checks(script_fleet(1, lambda: 0.01, sees_refused_attempts=False), counts_syns=False)
+    assert "takes root or CAP_NET_RAW" in checks["reconnects"].detail
+    assert "attempts to connect were not counted" in checkers.provisions.build_provision_rows([*checks.values()])[2]["why"]
