@@ -155,10 +155,10 @@ def test_every_client_protocol_connects(tmp_path, broker):
     """Also with what iotcore itself refuses: no keep-alive, a slash in the identifier, properties."""
     with start_device_lab(tmp_path, broker=broker) as lab:
         mqtt, payloads = lab.description["mqtt"], queue.Queue()
+        address, speaks_mqtt5 = (mqtt["host"], mqtt["mqtt5_port"] or mqtt["port"]), bool(mqtt["mqtt5_port"])
         host = MqttConnection(
-            "host", mqtt["host"], mqtt["mqtt5_port"] or mqtt["port"], [("reading", 0)], lambda _topic, payload: payloads.put(payload),
-            speaks_mqtt5=bool(mqtt["mqtt5_port"]),
-        )  # fmt: skip
+            "host", *address, [("reading", 0)], lambda _topic, payload: payloads.put(payload), 0, speaks_mqtt5
+        )
         host.start()
         properties = Properties(PacketTypes.PUBLISH)
         properties.UserProperty = ("unit", "K")

@@ -143,6 +143,10 @@ def outage(
     if rig_name is None:
         write_text(RIG_FILE, _format_rig_file(rig, fault_targets))
     write_text(path, wizard.format_campaign_file(campaign, str(path), rig_name or str(RIG_FILE)))
+    if "power_flap" in campaign.kinds:
+        echo_line(
+            "note      the run ends with quick power cycles, which some firmware takes for a factory reset", err=True
+        )
     if rig.safety is None:
         reset_text = (
             f"{', '.join(fault_targets.resettable)} can be reset"

@@ -34,7 +34,12 @@ def test_scanner_finds_packets_in_any_chunks(shapes, chunk_sizes):
 )
 def test_login_is_read_and_adapted_in_every_version(body):
     login = packets.parse_login(body)
-    assert (login.client_id, login.keep_alive_s, login.will_topic, login.will_payload) == (b"a/b", 0, b"status", b"offline")
+    assert (login.client_id, login.keep_alive_s, login.will_topic, login.will_payload) == (
+        b"a/b",
+        0,
+        b"status",
+        b"offline",
+    )
     adapted = packets.parse_login(login.build_for_iotcore()[2:])
     assert (adapted.client_id, adapted.keep_alive_s, adapted.will_payload) == (b"a%2fb", 65535, b"offline")
     assert (adapted.level, adapted.properties) == (max(4, login.level), login.properties)

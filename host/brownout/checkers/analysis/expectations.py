@@ -110,7 +110,7 @@ class ExpectationTracker:
     def _follow_answers(self, finder: AnswerFinder, event: BoardEvent) -> None:
         fields = event.fields
         answers: Iterable[tuple[AnswerChannel, int]] = ()
-        if event.kind == "asked" and "count" in fields:  # earlier releases recorded none
+        if event.kind == "asked" and "count" in fields:  # only those of `ask` have one, and not in earlier releases
             finder.record_request(fields["count"], event.received_ns)
         elif event.kind == "boot":
             finder.record_boot()

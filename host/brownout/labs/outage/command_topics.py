@@ -16,7 +16,7 @@ DEFAULT_TEXT, COMMAND_TEXT = "{count}", "1"
 WILDCARD_LEVEL = "brownout"  # what stands for + and #
 RESTART_WORDS = re.compile(r"restart|reboot", re.IGNORECASE)
 DANGEROUS_WORDS = re.compile(
-    r"reset|erase|wipe|format|factory|ota\b|update|upgrade|firmware|shutdown|lock", re.IGNORECASE
+    r"reset|erase|wipe|format|factory|ota\b|update|upgrade|firmware|shutdown|\b(?:un)?lock", re.IGNORECASE
 )
 COMMAND_WORDS = re.compile(r"ping|\bset\b|cmn?d|command", re.IGNORECASE)
 

@@ -176,10 +176,11 @@ class BoardObserver(Telemetry):
                     (failures.discard if available else failures.add)(reason)
                     self._emit_event(board, "network", {"there": available, "why": reason}, HOST_CHANNEL)
 
-    def record_sent_request(self, board: str, text: str, count: int = 0) -> None:
-        """Records that the host sent this text to a board. count: the number of the request."""
+    def record_sent_request(self, board: str, text: str, count: int | None = None) -> None:
+        """Records that the host sent this text to a board. count: its number, if it is one of `ask`."""
         with self._state_lock:
-            self._emit_event(board, "asked", {"text": text[:MAX_TEXT_LENGTH], "count": count}, HOST_CHANNEL)
+            fields = {"text": text[:MAX_TEXT_LENGTH]} | ({} if count is None else {"count": count})
+            self._emit_event(board, "asked", fields, HOST_CHANNEL)
 
     # What the boards do.
 

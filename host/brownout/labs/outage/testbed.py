@@ -247,6 +247,7 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
             fill_placeholders(text, {"board": board}).encode(),
         )
         self.observer.sessions.add_command_topic(board, topic)
+        self.observer.record_sent_request(board, payload.decode())
         returned = self.clock.signal()
         connection = MqttConnection(
             "command",

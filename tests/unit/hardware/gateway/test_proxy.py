@@ -20,7 +20,7 @@ from brownout_node.core import schema
 from brownout_virtual.devices.proxy import DeviceProxy
 from hypothesis import given
 from hypothesis import strategies as st
-from mqtt_helpers import EventLoopThread, MosquittoBroker, QueueingMqttClient, free_port, wait_until
+from mqtt_helpers import EventLoopThread, MosquittoBroker, QueueingMqttClient, wait_until
 
 BOARDS = ("b1", "b2", "b3")
 system = pytest.mark.system

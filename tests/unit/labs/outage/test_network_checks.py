@@ -76,7 +76,9 @@ def test_run_that_ends_before_an_answer_is_unknown():
 def test_will_is_no_sign_of_work_and_may_come_late():
     script = OutageScript(works=("topic", "dev/{board}/status"), alone=None, every_s=60.0)
     script.observer.on_mqtt_message("dev/b1/status", b"online")
-    log_in(script, will_topic="dev/b1/status").report_link_event("b1", "mqtt_online", topic="dev/b1/status", text="online")
+    log_in(script, will_topic="dev/b1/status").report_link_event(
+        "b1", "mqtt_online", topic="dev/b1/status", text="online"
+    )
     script.at(5).observer.on_mqtt_message("dev/b1/status", b"offline")
     assert [event.received_ns for event in script.events if event.kind == "works"] == [0]
     assert "the will of an old connection" in run_checks(script.at(200))["presence"].detail
@@ -85,7 +87,9 @@ def test_will_is_no_sign_of_work_and_may_come_late():
 def test_dead_connection_is_found_although_the_console_goes_on():
     script = OutageScript()
     log_in(script.print_heartbeats("b1", 0, 5))
-    script.set_network(False, "b1", cause="isolated").report_link_event("b1", "mqtt_cut", for_good=True, keep_alive_s=10)
+    script.set_network(False, "b1", cause="isolated").report_link_event(
+        "b1", "mqtt_cut", for_good=True, keep_alive_s=10
+    )
     script.print_heartbeats("b1", 5, 8).set_network(True, "b1", cause="isolated").print_heartbeats("b1", 8, 27)
     script.observer.on_link_events([])
     check = run_checks(script.print_heartbeats("b1", 27, 150))["reconnects"]
@@ -144,4 +148,6 @@ def test_lockstep_is_never_shown_as_orderly(staggered, verdict):
 def test_unseen_retries_do_not_show_order():
     checks = run_checks(script_fleet(1, lambda: 0.01, sees_refused_attempts=False), counts_syns=False)
     assert "takes root or CAP_NET_RAW" in checks["reconnects"].detail
-    assert "attempts to connect were not counted" in checkers.provisions.build_provision_rows([*checks.values()])[2]["why"]
+    assert (
+        "attempts to connect were not counted" in checkers.provisions.build_provision_rows([*checks.values()])[2]["why"]
+    )
