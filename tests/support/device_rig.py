@@ -43,6 +43,9 @@ COMMAND = ("plant/{board}/restart", "1")
 # The faults that show a bug. Without help from these, few cases would.
 KINDS_BY_BUG = {
     "never pings": "isolate",
+    "never reconnects": "broker_kill",
+    "stops without a network": "roaming",
+    "connects only at boot": "broker_off",
     "takes a refusal as final": "broker_refuse",
     "subscribes once": "roaming",
     "stops answering": "broker_kill",
@@ -354,6 +357,10 @@ def generate_faults(random, boards, bug):
     at_s += 10 if bug in KINDS_BY_BUG else 0  # after the device has shown what it does
     for kind in kinds:
         for_s = {"reset": 0.0, "power_flap": 0.0, "cycle": 0.3}.get(kind, random.choice((0.5, 2.0, 5.0, 12.0)))
+        if for_s and kind == KINDS_BY_BUG.get(bug):
+            for_s = random.choice((5.0, 12.0))
+            if bug == "connects only at boot":
+                faults.append(FaultSpec("fault", "cycle", round(at_s, 2), 0.3, select="all"))
         parameters = {
             "blackout": {"stagger_s": random.choice((0, 0, 0.5))},
             "power_flap": {"times": random.choice((3, 3, 7)), "period_s": random.choice((0.3, 1.0, 4.0))},

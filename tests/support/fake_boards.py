@@ -8,13 +8,17 @@ from __future__ import annotations
 import contextlib
 import itertools
 import os
+import select
 import socket
 import threading
+import time
 import tty
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from brownout.on_gateway import mqtt_packets
+
+PING_TIMEOUT_S = 3.0
 
 TICK_S = 0.2
 FakeFirmware = Callable[["FakeSerialBoard"], Iterator[None]]  # yields once a tick
@@ -45,6 +49,7 @@ class FakeSerialBoard:
         self.port.parent.mkdir(exist_ok=True)
         self.port.symlink_to(os.ttyname(self._slave_fd))
         self.relay_file.write_text("1\n")
+        self._heard_s = 0.0  # when the broker last answered
         self._thread = threading.Thread(target=self._run_firmware)
         self._thread.start()
 
@@ -58,7 +63,12 @@ class FakeSerialBoard:
             if self._connection is None:
                 self._connection = socket.create_connection(("127.0.0.1", self._broker_port), 1)
                 self._connection.sendall(mqtt_packets.build_connect(client_id))
-            self._connection.sendall(mqtt_packets.build_publish(topic.encode(), b"21"))
+                self._heard_s = time.monotonic()
+            if select.select([self._connection], [], [], 0)[0] and self._connection.recv(4096):
+                self._heard_s = time.monotonic()
+            if time.monotonic() - self._heard_s > PING_TIMEOUT_S:
+                raise TimeoutError
+            self._connection.sendall(mqtt_packets.build_publish(topic.encode(), b"21") + mqtt_packets.PING_PACKET)
             self.publish_count += 1
         except OSError:
             self._disconnect_broker()

@@ -116,13 +116,13 @@ def test_outage_wizard_defaults_give_valid_run(plug_board: PlugBoard, capsys: An
     assert wizard.returncode == 0, prompts
     assert "Which part of `stored offset=" in prompts
     campaign = load_campaign("outage.toml")
-    assert [fault.select for fault in campaign.faults if fault.kind == "isolate"] == [("b2",)]
+    assert [fault.select for fault in campaign.faults if fault.kind == "isolate"] == [("b2", "b3")]
 
     exit_code = main(["run", "outage.toml", "--rig", "rig.toml", "--seed", "1", "--for", "26s", "--json"])
     output = capsys.readouterr().out
     assert exit_code == 0, output
     check_results = checks_by_name(output)
-    assert check_results["comes back"]["metrics"]["network"] == 3, "b2 alone, then both that have connected"
+    assert check_results["comes back"]["metrics"]["network"] == 4, "two outages of both that have connected"
     assert {"reconnects", "works alone"} <= check_results.keys()
     assert [board.read_input() for board in boards] == [b""] * 3
 

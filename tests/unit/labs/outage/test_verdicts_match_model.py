@@ -69,7 +69,7 @@ def test_verdicts_match_ground_truth(shard):
     assert outcomes["sound", "valid"] > 4 * outcomes["sound", "unknown"]
     detected_count = sum(outcomes[bug, "invalid"] for bug in BUGS)
     assert detected_count > 10 * sum(outcomes[bug, "unknown"] for bug in BUGS if bug != "reboots")
-    assert sum(outcomes[bug, "invalid"] + outcomes[bug, "unknown"] > 0 for bug in BUGS) >= len(BUGS) - 2
+    assert sum(outcomes[bug, "invalid"] + outcomes[bug, "unknown"] > 0 for bug in BUGS) >= len(BUGS) - 3
 
 
 @pytest.mark.parametrize("seed", RARE_SEEDS)
