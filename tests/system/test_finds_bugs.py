@@ -48,5 +48,6 @@ def test_campaign_finds_bug_within_three_runs(name: str, tmp_path: Path) -> None
     for check in violated_checks:
         board_steps = [step for step in check["evidence"] if step.get("board") in BOARDS]
         assert board_steps, f"{check['name']} names no board: {check['evidence']}"
-        assert any("step" in step for step in board_steps), f"{check['name']} names no step: {board_steps}"
+        kind = "operation" if check["name"] == "linearizability" else "step"  # that check sees only the clients
+        assert any(kind in step for step in board_steps), f"{check['name']} names no {kind}: {board_steps}"
         assert any(board in check["detail"] for board in BOARDS), check["detail"]
