@@ -5,6 +5,7 @@ At depth 2 it also cuts the start after each cut. Must not know the kind of stor
 
 from __future__ import annotations
 
+import math
 import mmap
 import os
 import time
@@ -22,7 +23,7 @@ from .order import prioritize_operations
 from .planned_cuts import CutPath, PlannedCut, StartToCut
 from .result import DamagingCut, OperationCoverage, PowerCutResult
 from .runner import Runner, StartProgress
-from .target import ERASE, FLASH
+from .target import ERASE, FLASH, GARBAGE
 from .uncut_starts import UncutStarts, record_uncut_starts
 from .workers import Batch, ForkedWorkers, ThreadWorkers
 
@@ -40,6 +41,7 @@ class SearchOptions:
     """only_path: make just this cut, and keep the program's output. may_forget: accept the loss of recent promises.
 
     jobs: how many starts run at once; by default one for each core. evidence_folder: where failing states are saved.
+    time_after_finding_s: once a cut has broken something, look for further ones only this long.
     may_fork: the caller has no busy threads, so that the starts of a command can be spread over processes.
     """
 
@@ -52,6 +54,7 @@ class SearchOptions:
     may_fork: bool = False
     progress: Callable[[int, int], None] = lambda done, total: None
     baseline_progress: StartProgress = lambda done, total: None
+    time_after_finding_s: float = math.inf
 
 
 @dataclass(frozen=True)
@@ -184,6 +187,7 @@ class _CutSearch:
         self._found_values_by_state: dict[Hashable, dict[str, str]] = {}
         self._stored_again_states: set[Hashable] = set()
         self._has_cut_after_promise = False
+        self._deadline_s = math.inf
         can_fork = options.may_fork and not runner.is_emulated and self._depth == 1 and not options.only_path
         self.workers: ThreadWorkers | ForkedWorkers = ThreadWorkers(pool, self._trials)
         if can_fork and job_count > 1:
@@ -192,6 +196,8 @@ class _CutSearch:
     def run(self) -> None:
         while self._queue or self._pending:
             self._check_stop()
+            if time.monotonic() >= self._deadline_s:
+                raise _SearchStoppedError
             cuts = self._open_next_operation() if self._queue else []
             new_cuts = [(cut, stores_again) for cut in cuts if (stores_again := self._plan_trial(cut)) is not None]
             while new_cuts:
@@ -261,6 +267,8 @@ class _CutSearch:
         if self._options.only_path is not None:
             self._result.text = trial.output
         self._findings.add(cut, trial, is_certain)
+        if is_certain and trial.damage is not None and trial.damage[0] != GARBAGE:  # which may turn out to be a default
+            self._deadline_s = min(self._deadline_s, time.monotonic() + self._options.time_after_finding_s)
         if trial.damage is None:
             self._found_values_by_state[cut.state.key] = trial.recovery.found_values
         if trial.damage is None and trial.recovery_start is not None and len(cut.path) < self._depth:

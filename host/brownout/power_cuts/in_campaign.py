@@ -31,6 +31,7 @@ from .report import command_for_cut, describe_result, write_run_folder
 from .result import PowerCutResult, first_cut_per_damage_kind
 
 SEARCH_FOLDER = "power-cuts"  # within the run's folder
+TIME_AFTER_FINDING_S = 10.0  # by then the verdict is settled
 PATTERN_KEYS = ("promised", "found", "saving", "restarts")  # of [under_test], and options of `power-cuts`
 
 
@@ -91,6 +92,7 @@ def _search_board_command(
     lasts_s = under_test.writes_within_s if under_test.writes_within_s > UnderTest.writes_within_s else None
     options = SearchOptions(
         time_limit_s=under_test.search_s,
+        time_after_finding_s=TIME_AFTER_FINDING_S,
         jobs=1 if _uses_ports(command) else None,  # two starts would share a port, or a client's name
         evidence_folder=folder,
         progress=lambda done, total: progress("searching the states that a power cut can leave", done, total),

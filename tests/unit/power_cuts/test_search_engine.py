@@ -179,6 +179,12 @@ def test_interrupted_search_has_tried_telling_states_first() -> None:
     assert [row.tried for row in result.timeline if row.kind == "erase"] == [0] * 40 + [2] * 4
 
 
+def test_search_can_end_soon_after_a_finding() -> None:
+    result = search(counter(6, {2: "erases newest"}), time_after_finding_s=0.0, jobs=1)
+    assert (result.verdict, result.ended) == ("invalid", "time")
+    assert search(counter(), time_after_finding_s=0.0).verdict == "valid"
+
+
 def test_time_limit_includes_starts_without_cut() -> None:
     result = search(counter(), time_limit_s=0.0)
     assert (result.verdict, result.ended, result.cuts) == ("unknown", "time", 0)
