@@ -5,10 +5,13 @@ The program is a small one in C, whose own start is so short that it hides none 
 
 from __future__ import annotations
 
+import os
 import shlex
 import shutil
 import subprocess
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from statistics import fmean
 
@@ -96,6 +99,18 @@ def measure(workbench: Workbench) -> list[Measurement]:
     ]  # fmt: skip
 
 
+@contextmanager
+def _restricted_to_cores(count: int) -> Iterator[None]:
+    """One job would otherwise use two cores: one for the search and one for the program."""
+    cores = os.sched_getaffinity(0)
+    os.sched_setaffinity(0, sorted(cores)[:count])
+    try:
+        yield
+    finally:
+        os.sched_setaffinity(0, cores)
+
+
+@_restricted_to_cores(1)
 def _measure_bare_start_ms(program: Path) -> float:
     """Returns the mean time to run the program, as after a cut, and to read its output."""
     flash = program.with_name("bare.bin")
@@ -109,7 +124,8 @@ def _measure_bare_start_ms(program: Path) -> float:
 def _measure_state_ms(program: Path, save_count: int, job_count: int) -> tuple[float, int]:
     """Returns the time of a whole search for each state that was started, and their number."""
     target = FlashFileTarget(f"{shlex.quote(str(program))} {{flash}} {save_count}", size_bytes=FLASH_BYTES)
-    result = search_command(target, Dialogue(), SearchOptions(jobs=job_count, may_fork=True))
+    with _restricted_to_cores(job_count):
+        result = search_command(target, Dialogue(), SearchOptions(jobs=job_count, may_fork=True))
     if result.verdict != "valid":
         raise RigError(f"the search of a sound program is {result.verdict}: {[*result.broken, *result.unsure][0]}")
     return result.seconds / result.cuts * 1000, result.cuts
