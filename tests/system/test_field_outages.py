@@ -43,7 +43,7 @@ CASES = {
     "says-online-once": (['kind = "broker_refuse"\nfor_s = 1'], "presence", "stayed 'offline' on dev/b2/status"),
     "obeys-retained": (
         ['kind = "retained_command"\ntopic = "dev/{board}/restart"\ntext = "1"\nfor_s = 8', BLACKOUT],
-        "retained commands",
+        "retained",
         "each time after the retained command on dev/b2/restart",
     ),
     "resets-on-flicker": (

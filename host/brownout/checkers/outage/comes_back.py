@@ -30,6 +30,7 @@ from ..analysis.work_timeline import BAD_NETWORK, OutageRecovery, WorkSilence, W
 from ..evidence import EvidenceSource, Findings
 from .causes import describe_unnoticed_dead_connection, explain_outage, find_fault_kinds
 from .retained_commands import RESTART_WINDOW_NS
+from .starved_boots import describe_starved_boots
 
 WRONG = "a board did not work again in time after an outage, or stopped working without one"
 CAUSE_LABELS = {POWER: "power cut", NETWORK: "network outage", BAD_NETWORK: "bad network"}
@@ -52,6 +53,8 @@ def check(run: Run) -> Check:
             report(f"{board} never worked" + (f": {error}" if error else ""), {"board": board})
         else:
             SilenceReporter(run, board, timeline, findings).report_silences()
+            for detail in describe_starved_boots(run, board, timeline):
+                findings.open(detail, {"board": board})
     _report_unplanned_restarts(run, timelines, findings)
     return findings.check(_report_recovery_coverage(run, recoveries, findings))
 

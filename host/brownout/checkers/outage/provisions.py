@@ -39,7 +39,7 @@ def build_provision_rows(checks: Sequence[Check]) -> list[dict[str, Any]]:
         (
             "5.9-3",
             "Connects again in an orderly way",
-            "reconnects, still listens, presence, retained commands",
+            "reconnects, still listens, presence, retained",
             missing_network_evidence + missing_attempt_evidence,
         ),
     )

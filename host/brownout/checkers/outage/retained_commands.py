@@ -16,7 +16,7 @@ MIN_RESTARTS_IN_A_ROW = 2  # a board may obey once, if it then clears the comman
 
 
 def check(run: Run) -> Check:
-    findings = Findings("retained commands")
+    findings = Findings("retained")
     delivery_count = 0
     for board in run.boards:
         outcomes = list(_find_delivery_outcomes(run, board))

@@ -12,7 +12,7 @@ from brownout.history.types import FaultStage
 from outage_script import OutageScript
 
 ASK = PeriodicRequest(0.5, "{count}", "dev/{board}/set")
-NEW_CHECKS = ("still listens", "presence", "retained commands")
+NEW_CHECKS = ("still listens", "presence", "retained")
 
 
 def run_checks(script, **manifest):
@@ -151,3 +151,17 @@ def test_unseen_retries_do_not_show_order():
     assert (
         "attempts to connect were not counted" in checkers.provisions.build_provision_rows([*checks.values()])[2]["why"]
     )
+
+
+@pytest.mark.parametrize(("has_tried", "verdict"), [(True, "valid"), (False, "unknown")])
+def test_starved_board_may_have_booted_after_its_broker(has_tried, verdict):
+    script = OutageScript()
+    log_in(script.print_heartbeats("b1", 0, 5)).set_network(False, "b1").power_off("b1").at(6).power_on("b1")
+    script.faults[:] = [replace(record, id=record.kind) for record in script.faults]
+    script.at(9).print_lines("b1", "sent")
+    if has_tried:
+        script.report_link_event("b1", "attempt")
+    script.at(10).set_network(True, "b1").faults[-1] = replace(script.faults[-1], id="isolate")
+    log_in(script.at(10.2)).print_heartbeats("b1", 10.5, 20)
+    assert run_checks(script)["comes back"].verdict == "valid"
+    assert run_checks(script, processor={"spells": [[6e9, 9e9, 90]]})["comes back"].verdict == verdict
