@@ -540,6 +540,7 @@ class TestMicroPythonPrograms:
         assert main(["power-cuts", os.environ[IMAGE_VARIABLE], *typed_lines, "--out", str(tmp_path)]) == 2
         assert capsys.readouterr().err.rstrip().endswith("ENOENT")
 
+    @pytest.mark.timeout(1800)  # several CPU minutes
     def test_firmware_journal_survives_all_cuts(self) -> None:
         result = search_power_cuts(build_test_program(journal_files()), 20.0)
         assert (result.promises, result.broken, result.ended) == (40, [], "all")

@@ -7,7 +7,7 @@ from collections.abc import Hashable
 from dataclasses import replace
 from pathlib import Path
 
-from .cut_trial import CutTrial
+from .cut_trial import STORED_AGAIN_PREFIX, CutTrial
 from .expected_values import format_key
 from .planned_cuts import CutPath, PlannedCut
 from .result import DamagingCut, PowerCutResult, damage_kind
@@ -52,7 +52,8 @@ class Findings:
 
     def _describe(self, cut: PlannedCut, damage: Damage, output: str) -> DamagingCut:
         kind, detail = damage
-        if self._runner.is_emulated and kind == DESTROYED and cut.expected.required:
+        had_promise = bool(cut.expected.required) or detail.startswith(STORED_AGAIN_PREFIX)
+        if self._runner.is_emulated and kind == DESTROYED and had_promise:
             kind = FORGOTTEN  # the JSON of Pico searches has one name for every lost promise
         operation = cut.operation
         return DamagingCut(
