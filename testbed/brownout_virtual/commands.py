@@ -24,6 +24,7 @@ from .process import CommandError, LabError
 from .sites import VirtualSites
 
 MAX_NUMBER = 2**31 - 1
+HOST_HEAD_START_S = 0.1  # for the host to subscribe to a restarted broker, before boards can publish there
 MOST_KIB = 128  # the most heap that `memory press` can leave free
 
 HELP = """\
@@ -215,9 +216,12 @@ class Commands:
         elif action in ("kill", "off"):  # in one step, so that no board and no last will gets through in between
             self._lab.broker.kill()
             proxy.set_broker_mode(REFUSES if action == "kill" else SILENT)
+        start_count = self._lab.broker.start_count
         state = await self._switch_brokers(action, args[:1])
-        if action == "start" and state["running"]:
-            proxy.set_broker_mode(ACCEPTS)
+        if action == "start":
+            await asyncio.sleep(HOST_HEAD_START_S if self._lab.broker.start_count > start_count else 0)
+            if self._lab.broker.pid is not None:  # another command may have killed it meanwhile
+                proxy.set_broker_mode(ACCEPTS)
         return state | await proxy.probe_broker_ports()
 
     async def _switch_brokers(self, action: str, args: Sequence[str]) -> dict[str, Any]:

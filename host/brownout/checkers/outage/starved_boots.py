@@ -18,12 +18,20 @@ def describe_starved_boots(run: Run, board: str, timeline: WorkTimeline) -> Iter
     if not run.starved_ns:
         return
     attempts_ns = [event_time_ns(event) for event in sorted_board_events(run, board, MqttEventKind.ATTEMPT)]
+    starved_ns_by_kinds, tested_kinds = {}, set()
     for outage in timeline.network_outages if attempts_ns else ():
-        for cut in timeline.power_cuts:
-            window = cut.until_ns, outage.until_ns
-            has_tried = any(window[0] <= at_ns <= window[1] for at_ns in attempts_ns)
-            if outage.from_ns <= window[0] < window[1] and not has_tried and _is_mostly_starved(run, *window):
-                yield f"{TOO_SLOW} {board} booted before its network, at {run.moment(window[0])}"
+        kinds = frozenset(fault.kind for fault in timeline.find_faults(outage.from_ns, outage.until_ns))
+        for powered_ns in (
+            cut.until_ns for cut in timeline.power_cuts if outage.from_ns <= cut.until_ns < outage.until_ns
+        ):
+            has_tried = any(powered_ns <= at_ns <= outage.until_ns for at_ns in attempts_ns)
+            if has_tried or not _is_mostly_starved(run, powered_ns, outage.until_ns):
+                tested_kinds.add(kinds)
+            else:
+                starved_ns_by_kinds[kinds] = powered_ns
+    for kinds, powered_ns in starved_ns_by_kinds.items():
+        if kinds not in tested_kinds:  # or another outage like it has made up for this one
+            yield f"{TOO_SLOW} {board} booted before its network, at {run.moment(powered_ns)}"
     for fault in timeline.faults:
         is_flicker = fault.kind == "power_flap" and fault.applied.evidence.get("period_s", 0) >= MIN_FLICKER_PERIOD_S
         if is_flicker and _is_mostly_starved(run, fault.from_ns, fault.until_ns or run.ended_ns):

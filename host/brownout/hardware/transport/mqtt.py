@@ -128,7 +128,7 @@ class MqttConnection:
         of two connections with the same id, and the two would displace each other for ever.
     batch_delay_ms: how long to let messages accumulate after a batch. At thousands per second, handling them one by one
         costs twice as much.
-    speaks_mqtt5: otherwise 3.1.1.
+    speaks_mqtt5: otherwise 3.1.1. retry_s: the time between attempts to connect.
     """
 
     client: str
@@ -138,6 +138,7 @@ class MqttConnection:
     handler: MessageHandler
     batch_delay_ms: int = 0
     speaks_mqtt5: bool = False
+    retry_s: float = RETRY_S
 
     def __post_init__(self) -> None:
         self.client_id = f"{self.client}-{os.getpid()}-{next(_client_numbers)}"
@@ -196,7 +197,7 @@ class MqttConnection:
                 self.subscribed.clear()
                 session.disconnect()
             self._was_refused = session.was_refused
-            is_closed = self.closed.wait(REFUSED_RETRY_S if session.was_refused else RETRY_S)
+            is_closed = self.closed.wait(REFUSED_RETRY_S if session.was_refused else self.retry_s)
             self._session = None if is_closed else _PahoSession(self)
 
 
@@ -287,7 +288,7 @@ class _PahoSession:
             with contextlib.suppress(OSError):  # refused: the broker is down, which is normal under faults
                 self._client.reconnect()
                 return True
-            self._connection.closed.wait(RETRY_S)
+            self._connection.closed.wait(self._connection.retry_s)
         return False
 
     def publish(self, topic: str, payload: bytes, qos: int, retain: bool) -> bool:

@@ -43,6 +43,7 @@ from .switches import OUTPUT_DRAIN_NS, ObservedBroker, ObservedLink, ObservedPow
 
 POLL_INTERVAL_S = 0.25  # the polling interval for boards' ports and URLs
 PROBE_TIMEOUT_S = 1.0
+BROKER_RETRY_S = 0.04  # after a restart of its broker, a lab lets the boards wait longer than this
 
 
 class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
@@ -170,7 +171,13 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
         mqtt5_port = self.lab.description["mqtt"].get("mqtt5_port")
         subscriptions = [("#", 0), (probe_topic, 1)]
         subscriber = MqttConnection(
-            "ears", host, mqtt5_port or port, subscriptions, on_message, speaks_mqtt5=bool(mqtt5_port)
+            "ears",
+            host,
+            mqtt5_port or port,
+            subscriptions,
+            on_message,
+            speaks_mqtt5=bool(mqtt5_port),
+            retry_s=BROKER_RETRY_S,
         )
         subscriber.start()
         self._stack.callback(subscriber.close)
@@ -228,7 +235,9 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
 
     def open_publisher(self) -> Publish:
         """Connects to the broker until the run ends. What is retained by then is removed, as the broker may live on."""
-        connection = MqttConnection("requests", *self.broker_addresses[0], [], lambda _topic, _payload: None)
+        connection = MqttConnection(
+            "requests", *self.broker_addresses[0], [], lambda _topic, _payload: None, retry_s=BROKER_RETRY_S
+        )
         connection.start()
         self._stack.callback(connection.close)
         retained_topics: set[str] = set()
