@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import pairwise
 
 from ...history.types import MqttEventKind
 from ..analysis.interval_index import duration_excluding_ns
@@ -17,14 +18,19 @@ MIN_FLICKER_PERIOD_S = 1.0  # quicker power cycles are not meant to let a board 
 def describe_starved_boots(run: Run, board: str, timeline: WorkTimeline) -> Iterator[str]:
     if not run.starved_ns:
         return
-    attempts_ns = [event_time_ns(event) for event in sorted_board_events(run, board, MqttEventKind.ATTEMPT)]
+    events = sorted(sorted_board_events(run, board, MqttEventKind.ATTEMPT, MqttEventKind.LOGIN), key=event_time_ns)
+    failed_attempts_ns = [  # the network is back a little before the record says so
+        event_time_ns(event)
+        for event, following in pairwise(events)
+        if event.kind == following.kind == MqttEventKind.ATTEMPT
+    ]
     starved_ns_by_kinds, tested_kinds = {}, set()
-    for outage in timeline.network_outages if attempts_ns else ():
+    for outage in timeline.network_outages if events else ():
         kinds = frozenset(fault.kind for fault in timeline.find_faults(outage.from_ns, outage.until_ns))
         for powered_ns in (
             cut.until_ns for cut in timeline.power_cuts if outage.from_ns <= cut.until_ns < outage.until_ns
         ):
-            has_tried = any(powered_ns <= at_ns <= outage.until_ns for at_ns in attempts_ns)
+            has_tried = any(powered_ns <= at_ns <= outage.until_ns for at_ns in failed_attempts_ns)
             if has_tried or not _is_mostly_starved(run, powered_ns, outage.until_ns):
                 tested_kinds.add(kinds)
             else:

@@ -73,6 +73,9 @@ class SharedFaultState:
                 self._locked_boards -= requested
                 self._switches_free.notify_all()
 
+    def wait_before_healing(self, fault: PlannedFault) -> None:
+        """Called when a fault's duration is over. An injector may keep the fault in place for longer."""
+
     def record_stage(
         self, fault: PlannedFault, stage: FaultStage, boards: tuple[str, ...], evidence: Mapping[str, Any]
     ) -> None:
@@ -155,6 +158,7 @@ class ActiveFault:
         hold_fault(
             self.testbed, self.shared.stop, self.fault.for_s, poll, partial(self.record_stage, FaultStage.UNPROVEN)
         )
+        self.shared.wait_before_healing(self.fault)
 
     def wait_and_select_boards(self) -> None:
         """Waits for the fault's trigger, if it has one, then chooses its boards: only now is the proposer known."""

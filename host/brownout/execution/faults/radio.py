@@ -68,6 +68,7 @@ def run_radio_fault(active: ActiveFault, rules: Sequence[LinkRule]) -> None:
             active.record_stage(FaultStage.APPLIED, {"rules": len(rules), "heard_before": traffic_before})
             proven_ns = _prove_links_down(active, listener, is_listening, [rule.id for rule in rules])
             active.shared.stop.wait(max(0.0, active.fault.for_s - (testbed.now_ns() - started_ns) / 1e9))
+            active.shared.wait_before_healing(active.fault)
             if proven_ns and (leaked := listener.boards_active_since(proven_ns)):
                 active.record_proof(False, {"leaked": leaked})
         active.record_stage(

@@ -3,7 +3,7 @@
 Otherwise the next fault would revive a hung board and hide the hang. So the campaign's clock pauses while it is unclear
 whether a board that a fault is about to hit works (recovery_monitor.py). It also pauses for an earlier fault that
 should have ended by then, because switches are slow on a busy machine. Faults that were planned for the same moment, or
-close together, keep their spacing. Must not judge.
+close together, keep their spacing. So does a network outage that was planned to outlast a power cut. Must not judge.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import threading
 from typing import Any
 
 from ...checkers.analysis.work_timeline import DISTURBING_KINDS
+from ...config.faults.kinds import KINDS, POWERS_OFF
 from ...config.faults.planned import PlannedFault
 from ...execution.faults.injector import FaultInjector
 from .recovery_monitor import RecoveryMonitor
@@ -28,6 +29,7 @@ class RecoveryAwareInjector(FaultInjector):
         super().__init__(*arguments)
         self.pending_fault_count = len(self.faults)
         self._active_faults: list[PlannedFault] = []  # faults that have begun and not yet ended
+        self._started_ns: dict[str, int] = {}  # fault -> when it began
         self.skipped_fault_ids: list[str] = []  # ids of those that `skip_pending_faults` has dropped
         self.next_write_timeout_s = self.testbed.under_test.writes_within_s
         self.recovery = RecoveryMonitor(self.testbed.observer, self.testbed.names, self.testbed.under_test)
@@ -53,6 +55,7 @@ class RecoveryAwareInjector(FaultInjector):
             with self._lock:
                 self.pending_fault_count -= 1
                 self._active_faults.append(fault)
+                self._started_ns[fault.id] = self.testbed.now_ns()
 
     def _wait_until_fault_can_start(self, fault: PlannedFault) -> None:
         boards = fault.boards or self.testbed.names
@@ -74,6 +77,24 @@ class RecoveryAwareInjector(FaultInjector):
                 return
             self._set_clock_paused(paused=True)
             self.no_new_faults.wait(POLL_INTERVAL_S)
+
+    def wait_before_healing(self, fault: PlannedFault) -> None:
+        """Gives boards their planned time without a network after power-on, however slow their switches were."""
+        if KINDS[fault.kind].group not in ("link", "broker"):
+            return
+        end_s = fault.at_s + fault.for_s
+        for cut in self.faults:
+            is_inside = fault.at_s <= cut.at_s + cut.for_s < end_s
+            if is_inside and KINDS[cut.kind].power_effect == POWERS_OFF and cut.id in self._started_ns and cut.boards:
+                while self._is_still_off(cut) and not self.stop.wait(POLL_INTERVAL_S):
+                    continue
+                powered_s = min(self.recovery.power_on_times_ns(cut.boards)) / 1e9
+                self.stop.wait(max(0.0, powered_s + end_s - cut.at_s - cut.for_s - self.testbed.now_ns() / 1e9))
+
+    def _is_still_off(self, cut: PlannedFault) -> bool:
+        with self._lock:
+            is_active = cut in self._active_faults
+        return is_active and min(self.recovery.power_on_times_ns(cut.boards)) < self._started_ns[cut.id]
 
     def _can_start_fault(self, fault: PlannedFault) -> bool:
         if self.no_new_faults.is_set():

@@ -29,6 +29,7 @@ class BoardRecoveryState:
     tracker: ExpectationTracker
     overdue: set[Expectation] = field(default_factory=set)  # those that the run no longer waits for
     has_power: bool = True
+    powered_ns: int = 0  # when its power last returned
     network_failures: set[str] = field(default_factory=set)
     first_healthy_ns: int | None = None
     last_healthy_ns: int = 0
@@ -60,6 +61,10 @@ class RecoveryMonitor:
             for board in boards:
                 self._board_states[board].restored_ns, self._board_states[board].first_healthy_ns = self._now_ns(), None
                 self._board_states[board].overdue.clear()
+
+    def power_on_times_ns(self, boards: Iterable[str]) -> list[int]:
+        with self._lock:
+            return [self._board_states[board].powered_ns for board in boards]
 
     def is_any_board_undecided(self, boards: Iterable[str], healthy_since_ns: int) -> bool:
         """Whether one of these boards may yet recover or fail. healthy_since_ns: older signs of work are not recent."""
@@ -118,6 +123,7 @@ class RecoveryMonitor:
         is_restored = event.fields["there"]
         if event.kind == "power":
             state.has_power = state.has_power if event.fields["why"] == "reset" else is_restored
+            state.powered_ns = at_ns if is_restored else state.powered_ns
         elif is_restored:
             state.network_failures.discard(event.fields["why"])
         else:

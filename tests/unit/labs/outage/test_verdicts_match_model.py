@@ -6,10 +6,24 @@ To look into a failing case: `device_rig.run_outage_case(SEED)` returns its hist
 from __future__ import annotations
 
 from collections import Counter
+from dataclasses import replace
+from random import Random
 
 import pytest
+from brownout.config.campaign.file import FaultSpec
+from brownout.config.campaign.planner import plan
+from brownout.config.campaign.under_test import UnderTest
+from brownout.labs.outage.session import OutageSession
+from brownout.labs.simulated.runs import InMemoryRunRecorder
 from device_model import BUGS
-from device_rig import run_outage_case
+from device_rig import (
+    HEALTH_CHECKS,
+    DeviceRig,
+    generate_firmware,
+    load_bundled_campaign,
+    load_virtual_rig,
+    run_outage_case,
+)
 from thoroughness import quick_or_long
 
 SHARD_COUNT = 4  # so that several workers share the cases
@@ -75,3 +89,16 @@ def test_verdicts_match_ground_truth(shard):
 @pytest.mark.parametrize("seed", RARE_SEEDS)
 def test_rare_cases_match_ground_truth(seed):
     assert describe_verdict_error(run_outage_case(seed)) is None
+
+
+def test_slow_switch_does_not_shorten_boot_without_broker():
+    firmware = generate_firmware(Random(1))
+    under_test = UnderTest(HEALTH_CHECKS[firmware.health_check], every_s=firmware.every_s)
+    faults = (FaultSpec("fault", "broker_kill", 1.0, 5.0), FaultSpec("fault", "blackout", 1.0, 1.0, select="all"))
+    campaign = replace(load_bundled_campaign(), voters=1, under_test=under_test, faults=faults, duration_s=7)
+    run_plan = plan(campaign, load_virtual_rig(), 1)
+    rig = DeviceRig(run_plan, [firmware], Random(1), "")
+    rig.switch_delay_s = 3.0
+    OutageSession(run_plan, rig.rig, InMemoryRunRecorder(run_plan), rig).run()
+    ends_s = {kind: until_s for _from_s, until_s, kind in rig.devices["b1"].disruptions}
+    assert ends_s["network"] - ends_s["power"] >= 0.99  # the planned 4 s count from the command, which takes 3
