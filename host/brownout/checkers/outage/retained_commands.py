@@ -43,7 +43,11 @@ def _find_delivery_outcomes(run: Run, board: str) -> Iterator[tuple[BoardEvent, 
     delivery: BoardEvent | None = None
     for event in sorted(sorted_board_events(run, board, MqttEventKind.DELIVERY, "boot", POWER), key=event_time_ns):
         if event.kind == MqttEventKind.DELIVERY:
-            delivery = event if event.fields["retained"] else delivery
+            if event.fields["retained"]:
+                delivery = event
+            elif delivery is not None and event.fields["topic"] == delivery.fields["topic"]:
+                yield delivery, False  # a restart after this obeys the new command
+                delivery = None
         elif delivery is not None:
             is_own_restart = event.kind == "boot" and (board, event.boot) not in deep_sleep_wakes
             yield delivery, is_own_restart and event.received_ns - event_time_ns(delivery) <= RESTART_WINDOW_NS

@@ -165,3 +165,15 @@ def test_starved_board_may_have_booted_after_its_broker(has_tried, verdict):
     log_in(script.at(10.2)).print_heartbeats("b1", 10.5, 20)
     assert run_checks(script)["comes back"].verdict == "valid"
     assert run_checks(script, processor={"spells": [[6e9, 9e9, 90]]})["comes back"].verdict == verdict
+
+
+@pytest.mark.parametrize(("obeys_retained", "verdict"), [(False, "valid"), (True, "invalid")])
+def test_restart_is_put_down_to_the_latest_command(obeys_retained, verdict):
+    script = OutageScript(ask=replace(ASK, retain=True))
+    for at_s in range(0, 20, 4):
+        script.at(at_s).print_lines("b1", "rst:0xc (SW_CPU_RESET),boot:0x13 (SPI_FAST_FLASH_BOOT)", "sent")
+        script.at(at_s + 1).report_link_event("b1", "mqtt_delivery", topic="dev/b1/set", retained=True)
+        if not obeys_retained:
+            script.at(at_s + 3).report_link_event("b1", "mqtt_delivery", topic="dev/b1/set", retained=False)
+    check = run_checks(script)["retained"]
+    assert (check.verdict, check.tested) == (verdict, True)
