@@ -85,7 +85,7 @@ def search_one_sector_program(folder: Path) -> Path:
 def serve_runs(runs_folder: Path) -> Iterator[str]:
     """Yields the address of the live page."""
     with subprocess.Popen(
-        [*BROWNOUT, "serve", runs_folder, "--port", "0"], stdout=subprocess.PIPE, text=True
+        [*BROWNOUT, "serve", runs_folder, "--port", "0"], stdout=subprocess.PIPE, encoding="utf-8"
     ) as server:
         try:
             assert server.stdout is not None
@@ -115,7 +115,7 @@ def save_pictures(browser: Browser, name: str, first_selector: str, last_selecto
 
 def write_demo_output_to_readme(run_folder: Path) -> None:
     """Quotes some lines of the run that the README's picture shows."""
-    output = subprocess.check_output([*BROWNOUT, "check", run_folder], text=True)
+    output = subprocess.check_output([*BROWNOUT, "check", run_folder], encoding="utf-8")
     lines = "".join(f"{line}\n" for line in output.splitlines() if QUOTED_DEMO_LINE.match(line))
     readme = ROOT / "README.md"
     text = DEMO_SECTION.sub(lambda match: f"{match[1]}```text\n{lines}```\n{match[2]}", readme.read_text("utf-8"))

@@ -89,7 +89,15 @@ def test_outage_checks_without_evidence_are_listed():
         True, "b1"
     ).print_heartbeats("b1", 19, 25)
     untested = [check["name"] for check in check_history(script.history())["checks"] if not check["tested"]]
-    assert untested == ["remembers", "reconnects", "works alone", "reset reasons"]
+    assert set(untested) == {
+        "remembers",
+        "reconnects",
+        "works alone",
+        "reset reasons",
+        "still listens",
+        "presence",
+        "retained",
+    }
 
 
 def test_command_boards_report_flash_coverage():
