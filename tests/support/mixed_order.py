@@ -12,6 +12,7 @@ import pytest
 
 IDLE_HEAVY_FOLDERS = ("tests/firmware/", "tests/released/", "tests/system/")
 SLOWEST_FILES = (  # the longest first
+    "tests/system/test_field_outages.py",
     "tests/system/test_live_browser.py",
     "tests/system/test_bench_backend.py",
     "tests/system/test_killed_host.py",
