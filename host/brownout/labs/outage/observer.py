@@ -44,6 +44,7 @@ class BootState:
     sequence: int = 0
     started_ns: int = 0
     has_startup_line: bool = False  # it has printed a startup line
+    marks_power_on: bool = False  # it printed one when its power last came
     is_starting: bool = False  # the host began this boot, and the board has not worked in it yet
     last_line_ns: int = 0  # when its last console line arrived
     next_boot_cause: str = ""  # the cause of the next boot, which begins with the board's next output
@@ -119,7 +120,7 @@ class BoardObserver(Telemetry):
         state = self._boot_states[board]
         state.next_boot_cause, state.next_boot_from_ns = cause, self._now_ns() + stale_output_ns
         state.start_line_due_ns = (
-            self._now_ns() + STARTUP_WINDOW_NS if state.has_startup_line and self.stale_output_ns else 0
+            self._now_ns() + STARTUP_WINDOW_NS if state.marks_power_on and self.stale_output_ns else 0
         )
 
     def record_detected_power(self, boards: Iterable[str], *, available: bool, reason: str = "power") -> None:
@@ -286,7 +287,7 @@ class BoardObserver(Telemetry):
         if state.next_boot_cause and self._is_new_boot_output(board, text):
             self._console_parsers[board].expect_restart()
             self._start_boot(board, state, state.next_boot_cause, now_ns)
-            state.is_starting = True
+            state.is_starting, state.marks_power_on = True, False
         elif not state.boot:
             self._start_boot(board, state, "before the run", now_ns)
         elif (
@@ -324,7 +325,9 @@ class BoardObserver(Telemetry):
                 self._start_boot(board, state, ANNOUNCED_RESTART, now_ns)
             elif is_restart and "usb" not in kinds:  # usb: a host's reset
                 self._start_boot(board, state, "power" if kinds & {"power", "brown-out"} else "reset", now_ns)
-            state.has_startup_line = text != notices.COMMAND_RESTARTS  # that line does not follow a power cut
+            elif text != notices.COMMAND_RESTARTS and all(reason.text != "soft reboot" for reason in reasons):
+                state.marks_power_on = True  # those two lines never follow a power cut
+            state.has_startup_line = text != notices.COMMAND_RESTARTS
         for reason in reasons:
             self._emit_event(board, "reason", {"reason": reason.text, "power_fits": reason.power_fits}, SERIAL_CHANNEL)
         state.recent_lines.append(text)

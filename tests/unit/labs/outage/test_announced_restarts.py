@@ -79,3 +79,16 @@ def test_announced_boot_loop_is_invalid_and_not_waited_for() -> None:
     verdict, detail = problems_after_cut(script, 1)["comes back"]
     assert verdict == "invalid"
     assert "within 5 s of the restart that it announced" in detail
+
+
+@pytest.mark.parametrize(
+    ("line", "restart_s"),
+    [("MPY: soft reboot", 0.3), ("MPY: soft reboot", 3.0), (COMMAND_RESTARTS, 0.3), (START_LINES["esp32"][0], 3.0)],
+)
+def test_start_line_of_restart_is_not_awaited_after_power_cut(line: str, restart_s: float) -> None:
+    """The board prints that line only when it restarts itself, and reports its value as soon as power returns."""
+    script = OutageScript().print_lines("b1", "found version 1", "promised version 1").print_heartbeats("b1", 0, 4)
+    script.at(4.1).power_off("b1").at(5).power_on("b1").at(5.05).print_lines("b1", "found version 1")
+    script.print_heartbeats("b1", 5.1, 5.1 + restart_s).print_lines("b1", line, "found version 1")
+    script.print_heartbeats("b1", 5.2 + restart_s, 12)
+    assert "remembers" not in problems_after_cut(script, 1, system="none")
