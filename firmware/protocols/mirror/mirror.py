@@ -17,8 +17,9 @@ one that the vector also covers. So an exchange is applied atomically, once it i
 change between pages, they are reread until they bring nothing new; any omitted row's replacement has then arrived.
 
 A board that lost its journal writes on a new line, so that no dot is reused, and refuses writes until it has read a
-complete store. A client's new row is refused once there are `rows` rows. Concurrent writes can exceed that limit, so
-merges go up to twice as many, and a row that does not fit is not marked as seen.
+complete store. It continues no exchange from an earlier boot, since the replacements of omitted rows may be gone.
+A client's new row is refused once there are `rows` rows. Concurrent writes can exceed that limit, so merges go up to
+twice as many, and a row that does not fit is not marked as seen.
 
 It must not answer a client before the write is durable, and must not order the updates of different boards.
 """
@@ -123,6 +124,8 @@ class Mirror:
         self._recent_replies = []  # (client, request, status, value, height), latest last
         self._reported_hash = None
         self._load_journal(stored)
+        # The peers that may still be reading the store that this board has lost.
+        self._stale_readers = [] if self._local_line == node.board else list(self._peers)
         # The state of the current pull. Only one runs at a time.
         self._exchange = self._random.below(1 << 28)  # random, so that answers to an earlier boot do not match
         self._peer = None
@@ -443,6 +446,10 @@ class Mirror:
 
     def _on_sync(self, source, fields):
         exchange, after, number, until, lines, digest = fields
+        if source in self._stale_readers:
+            if digest is None:  # only the first request of an exchange has one
+                return
+            self._stale_readers.remove(source)
         rows = []
         spans = []
         if digest is not None and digest == self._store_and_vector_digest():

@@ -9,6 +9,7 @@ from gossip_cluster import GossipCluster
 from thoroughness import quick_or_long
 
 MEMBER_NAMES = [f"member {number}" for number in range(12)]  # each once for each board in many pages
+WIPED_MID_EXCHANGE_SEEDS = (23, 74, 102)
 
 
 def members_and_hits(cluster: GossipCluster, board: int) -> tuple[set[str], int]:
@@ -22,7 +23,7 @@ def is_safe_to_wipe(cluster: GossipCluster, board: int) -> bool:
     return any(other.ready and all(other.seen(line) >= seen[line][0] for line in seen) for other in others)
 
 
-@pytest.mark.parametrize("seed", range(1, quick_or_long(13, 201)))
+@pytest.mark.parametrize("seed", sorted({*range(1, quick_or_long(13, 201)), *WIPED_MID_EXCHANGE_SEEDS}))
 def test_unremoved_data_never_disappears(seed: int) -> None:
     rng = random.Random(seed)
     cluster = GossipCluster(
