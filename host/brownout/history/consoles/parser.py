@@ -316,9 +316,8 @@ class ConsoleParser:
     def _detect_traceback(self, text: str, line: int) -> tuple[ConsoleCrash] | None:
         if "Traceback (most recent call last)" in text:
             self._traceback_line = line
-        traceback = self._traceback_finder.feed(text)
-        if traceback is None or ('"<stdin>"' in traceback[1] and traceback[1].count("  File ") == 1):
-            return None  # the error came from input at the REPL
+        if (traceback := self._traceback_finder.feed(text)) is None:
+            return None
         return (ConsoleCrash(self._traceback_line or line, traceback[0]),)
 
     def _report_crash_once(self, crash: ConsoleCrash) -> list[ConsoleFinding]:

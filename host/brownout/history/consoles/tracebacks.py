@@ -1,7 +1,8 @@
 """Finds Python tracebacks in a board's console output. Each means that a program ended with an error.
 
-Two kinds are ignored: those caused by Ctrl-C, and those from a flash or heap failure, after which the board runs on
-without its node and reports that in the preceding line. Must not depend on what the program does.
+Three kinds are ignored: those caused by Ctrl-C, those of input at the REPL, and those from a flash or heap failure,
+after which the board runs on without its node and reports that in the preceding line. Must not depend on what the
+program does.
 """
 
 from __future__ import annotations
@@ -43,5 +44,7 @@ class TracebackFinder:
         if is_degraded or line.startswith(("KeyboardInterrupt", " ")):
             return None
         locations = [match.groups() for match in map(FRAME_LOCATION.match, lines) if match]
+        if [file for file, _ in locations] == ["<stdin>"]:
+            return None
         location_text = f" ({locations[-1][0]}:{locations[-1][1]})" if locations else ""
         return line.strip() + location_text, "\n".join(lines)

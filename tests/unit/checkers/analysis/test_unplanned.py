@@ -249,6 +249,8 @@ FRAME_LINES = ['  File "main.py", line 85, in main', '  File "brownout_node/core
             ["KeyError: 1"],
         ),
         ([TRACEBACK_HEADER, *FRAME_LINES, "KeyboardInterrupt: "], []),
+        ([TRACEBACK_HEADER, '  File "<stdin>", line 1', "SyntaxError: invalid syntax"], []),  # our frames, in safe mode
+        ([TRACEBACK_HEADER, '  File "<stdin>", line 1', FRAME_LINES[0], "OSError: 5"], ["OSError: 5 (main.py:85)"]),
         (["MemoryError: allocating 1024 bytes"], ["MemoryError: allocating 1024 bytes"]),
         (["brownout: degraded", "MemoryError: "], []),
         ([TRACEBACK_HEADER, *[FRAME_LINES[0]] * 200, "IndexError: in a text that never ended"], []),
