@@ -11,8 +11,9 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import paramiko
@@ -254,22 +255,44 @@ def test_commented_out_key_is_not_trusted(sshd: Sshd, tmp_path: Path, prefix: by
     )
 
 
-class SlowLoginServer(paramiko.ServerInterface):
-    """Lets everybody in, after longer than a connection may take."""
+@dataclasses.dataclass
+class SlowServer(paramiko.ServerInterface):
+    """Lets everybody in after `login_s`. If `may_answer` is given, it waits for that and refuses the command."""
+
+    login_s: float = 0.0
+    may_answer: threading.Event | None = None
 
     def get_allowed_auths(self, _username: str) -> str:
         return "publickey"
 
     def check_auth_publickey(self, _username: str, _key: paramiko.PKey) -> int:
-        threading.Event().wait(CONNECT_TIMEOUT_S + 0.5)
+        threading.Event().wait(self.login_s)
         return paramiko.common.AUTH_SUCCESSFUL
 
     def check_channel_request(self, _kind: str, _number: int) -> int:
         return paramiko.common.OPEN_SUCCEEDED
 
     def check_channel_exec_request(self, channel: paramiko.Channel, _command: bytes) -> bool:
+        if self.may_answer is not None:
+            return not self.may_answer.wait()
         threading.Timer(0.1, lambda: (channel.sendall(b"in\n"), channel.send_exit_status(0), channel.close())).start()
         return True
+
+
+@contextmanager
+def serve_one_connection(sshd: Sshd, server: SlowServer) -> Iterator[GatewaySpec]:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+        known_hosts = sshd.directory / "slow_hosts"
+        known_hosts.write_bytes(f"[127.0.0.1]:{port} ".encode() + (sshd.directory / "host_key.pub").read_bytes())
+
+        def serve() -> None:
+            transport = paramiko.Transport(listener.accept()[0])
+            transport.add_server_key(paramiko.PKey.from_path(sshd.directory / "host_key"))
+            transport.start_server(server=server)
+
+        threading.Thread(target=serve, daemon=True).start()
+        yield dataclasses.replace(sshd.spec, port=port, known_hosts=str(known_hosts))
 
 
 def test_failed_logins_leave_no_connection_open(sshd: Sshd, tmp_path: Path) -> None:
@@ -290,22 +313,23 @@ def test_failed_logins_leave_no_connection_open(sshd: Sshd, tmp_path: Path) -> N
 
 
 def test_slow_login_is_not_rejection(sshd: Sshd) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        port = listener.getsockname()[1]
-        known_hosts = sshd.directory / "slow_hosts"
-        known_hosts.write_bytes(f"[127.0.0.1]:{port} ".encode() + (sshd.directory / "host_key.pub").read_bytes())
-
-        def serve() -> None:
-            server = paramiko.Transport(listener.accept()[0])
-            server.add_server_key(paramiko.PKey.from_path(sshd.directory / "host_key"))
-            server.start_server(server=SlowLoginServer())
-
-        threading.Thread(target=serve, daemon=True).start()
-        assert can_log_in(dataclasses.replace(sshd.spec, port=port, known_hosts=str(known_hosts)))
+    with serve_one_connection(sshd, SlowServer(login_s=CONNECT_TIMEOUT_S + 0.5)) as spec:
+        assert can_log_in(spec)
     message = SshGateway(sshd.spec)._explain_connection_error(
         paramiko.AuthenticationException("Authentication timeout.")
     )
     assert "no login within" in message
+
+
+@pytest.mark.rest
+@pytest.mark.timeout(60)
+@pytest.mark.parametrize("start_command", [SshGateway.run, SshGateway.open_stream])
+def test_unconfirmed_start_of_command_is_given_up(sshd: Sshd, start_command: Callable[..., object]) -> None:
+    may_answer = threading.Event()
+    with serve_one_connection(sshd, SlowServer(may_answer=may_answer)) as spec, closing(SshGateway(spec)) as gateway:
+        with pytest.raises(RigError, match="is its link up"):
+            start_command(gateway, ["true"])
+        may_answer.set()
 
 
 def test_encrypted_key_is_reported_or_uses_agent(sshd: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -95,8 +95,24 @@ class _FastLocalRunner(Local):
     input_sleep = _POLL_S
 
 
+def _start_command(channel: paramiko.Channel, line: str) -> None:
+    """Raises SSHException if sshd does not confirm the start in time.
+
+    paramiko would wait for ever: if sshd hangs, and also if the connection ends just before the request is sent.
+    """
+    timer = threading.Timer(CHANNEL_TIMEOUT_S, channel.event.set)
+    timer.start()
+    try:
+        channel.exec_command(line)
+    finally:
+        timer.cancel()
+
+
 class _FastRemoteRunner(Remote):
     """Waits on an event for the command to exit, instead of polling as Fabric does."""
+
+    def send_start_message(self, command: str) -> None:
+        _start_command(self.channel, command)
 
     def wait(self) -> None:
         while not self.channel.status_event.wait(_READER_CHECK_INTERVAL_S) and not self.has_dead_threads:
@@ -408,7 +424,7 @@ class SshGateway(_CommandRunner):
         line = interactive_shell_line(argv)
         try:
             channel = self._ensure_connection().transport.open_session(timeout=CHANNEL_TIMEOUT_S)
-            channel.exec_command(line)
+            _start_command(channel, line)
         except (paramiko.SSHException, EOFError, OSError) as error:
             raise RigError(f"gateway {self.name}: {line}: no session ({error}); is its link up?") from error
         return CommandStream(channel)
