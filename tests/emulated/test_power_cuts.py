@@ -547,4 +547,4 @@ class TestMicroPythonPrograms:
 
     def test_journal_without_checksum_is_detected(self, tmp_path: Path) -> None:
         buggy_firmware = copy_firmware_with_bug(tmp_path / "firmware", "no-checksum")
-        assert search_power_cuts(build_test_program(journal_files(buggy_firmware)), 20.0).broken
+        assert search_power_cuts(build_test_program(journal_files(buggy_firmware)), 20.0, time_after_finding_s=0).broken
