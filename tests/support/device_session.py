@@ -12,6 +12,7 @@ SESSION_BUGS = (
 LISTENING_BUGS = ("subscribes once", "stops answering", "obeys retained commands")
 ANSWERS = ("echo", "pong", "line")
 STEADY_ANSWER_COUNT = 6
+MIN_RETRY_S = 0.1
 
 
 class SessionModel:
@@ -103,8 +104,8 @@ class SessionModel:
     def _obey_command(self, is_retained):
         count = self._retained_restart_count
         is_seen = is_retained and self.device.console.is_plugged and self.device.restart()
-        if not is_retained:
-            self.device.restart()
+        if not is_retained and self.device.restart():
+            self.device.disruptions.append([self.rig.now_s, self.rig.now_s, "restart"])
         self._retained_restart_count = count + 1 if is_seen else 0
         self._has_looped |= self._retained_restart_count > 3
 
@@ -135,6 +136,9 @@ class SessionModel:
         if is_network_up:
             self._log_in()
             return
+        if len(self.rig.devices) > 2 and not firmware.bug:  # a fleet's ticks coincide, so it retries by a timer
+            self._retry_at_s += MIN_RETRY_S
+            self.device.call_later(self._retry_at_s - self.rig.now_s + 1e-6, self.tick)
         is_refused = self.rig.broker_model.refuse_login(self.device.name)
         self._has_given_up = (is_refused and firmware.bug == "takes a refusal as final") or (
             firmware.bug == "connects only at boot" and not self._login_count
