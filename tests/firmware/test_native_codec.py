@@ -42,7 +42,7 @@ def test_native_codec_matches_on_emulated_pico() -> None:
     firmware = build_firmware(load_board_model("pico"), unstripped=True)
     chip = Chip()
     chip.write_flash(0, read_image(Path(os.environ[IMAGE_VARIABLE])).data)
-    chip.write_flash(FILE_SYSTEM_OFFSET, build_file_system(firmware, {}))
+    chip.write_flash(FILE_SYSTEM_OFFSET, build_file_system(firmware, {"cluster": 1, "board": 1}))
     chip.power_on(seed=1)
     prompt = Prompt(chip, within_s=200)
     text = VECTORS_SCRIPT.read_text(encoding="utf-8").replace("(500)", "(200)")
