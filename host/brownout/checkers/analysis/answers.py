@@ -42,16 +42,22 @@ class AnswerChannel:
     answers_in_a_row: int = 0
     has_answered_steadily: bool = False
     last_numbers: frozenset[str] = frozenset()  # those in its last output; one that stays the same echoes nothing
+    newest_number_at_answer: int = 0  # of the requests that had been sent at its last answer
+    is_counting_on: bool = False  # it has since shown the next number unasked, as a counter of the board's own does
 
     @property
     def is_answer(self) -> bool:
         tolerated_count = self.answer_count // 4 if self.method == PROMPT else 0
-        return self.has_answered_steadily and self.mismatch_count < max(MAX_MISMATCHES, tolerated_count)
+        is_own_talk = self.is_counting_on or self.mismatch_count >= max(MAX_MISMATCHES, tolerated_count)
+        return self.has_answered_steadily and not is_own_talk
 
-    def record_answer(self, request: SentRequest) -> None:
+    def record_answer(self, request: SentRequest, newest_number: int) -> None:
+        """Answers with no request between them count as one: a counter that catches up looks the same."""
         previous, self.last_request = self.last_request, request
         is_next = previous is not None and request.number - previous.number <= MAX_REQUESTS_PER_ANSWER
-        self.answers_in_a_row = self.answers_in_a_row + 1 if is_next else 1
+        is_after_new_request = newest_number > self.newest_number_at_answer
+        self.answers_in_a_row = self.answers_in_a_row + is_after_new_request if is_next else 1
+        self.newest_number_at_answer, self.is_counting_on = newest_number, False
         self.has_answered_steadily |= self.answers_in_a_row >= MIN_ANSWERS_IN_A_ROW[self.method]
         self.answer_count += 1
         if self.method == ECHO and self.mismatch_count < MAX_MISMATCHES:
@@ -95,7 +101,7 @@ class AnswerFinder:
         """Like `match_output`, for a request that the broker has passed to the board."""
         request = next((request for request in reversed(self._recent_requests) if request.sent_ns <= at_ns), None)
         if request is not None and self._delivery_channel.is_new_request(request):
-            self._delivery_channel.record_answer(request)
+            self._delivery_channel.record_answer(request, request.number)
         yield self._delivery_channel, at_ns
 
     def match_output(self, topic: str, text: str, at_ns: int) -> Iterator[tuple[AnswerChannel, int]]:
@@ -106,14 +112,16 @@ class AnswerFinder:
             new_numbers, channel.last_numbers = numbers - channel.last_numbers, numbers
             echoed = [request for request in self._recent_requests if str(request.number) in new_numbers]
             if echoed and channel.is_new_request(echoed[-1]):
-                channel.record_answer(echoed[-1])
+                channel.record_answer(echoed[-1], self._recent_requests[-1].number)
                 yield channel, echoed[-1].sent_ns
             elif channel.last_request is None or str(channel.last_request.number) not in numbers:
                 channel.mismatch_count += 1
+                if channel.last_request is not None:
+                    channel.is_counting_on |= str(channel.last_request.number + 1) in new_numbers
         if channel := self._find_channel(PROMPT, source, is_on_console=not topic):
             request = self._recent_requests[-1] if self._recent_requests else None
             if request is not None and channel.is_new_request(request) and at_ns - request.sent_ns <= self._prompt_ns:
-                channel.record_answer(request)
+                channel.record_answer(request, request.number)
                 yield channel, request.sent_ns
             else:
                 channel.mismatch_count += 1

@@ -41,6 +41,7 @@ def _find_delivery_outcomes(run: Run, board: str) -> Iterator[tuple[BoardEvent, 
     """Yields each boot's last delivery of a retained command, and whether the board then restarted by itself."""
     deep_sleep_wakes = find_deep_sleep_wakes(run)
     delivery: BoardEvent | None = None
+    awaits_boot = False  # without a banner, the boot after a power cut may be noticed only after the delivery
     for event in sorted(sorted_board_events(run, board, MqttEventKind.DELIVERY, "boot", POWER), key=event_time_ns):
         if event.kind == MqttEventKind.DELIVERY:
             if event.fields["retained"]:
@@ -48,7 +49,9 @@ def _find_delivery_outcomes(run: Run, board: str) -> Iterator[tuple[BoardEvent, 
             elif delivery is not None and event.fields["topic"] == delivery.fields["topic"]:
                 yield delivery, False  # a restart after this obeys the new command
                 delivery = None
-        elif delivery is not None:
+            continue
+        is_boot_after_cut, awaits_boot = awaits_boot and event.kind == "boot", event.kind == POWER
+        if delivery is not None and not is_boot_after_cut:
             is_own_restart = event.kind == "boot" and (board, event.boot) not in deep_sleep_wakes
             yield delivery, is_own_restart and event.received_ns - event_time_ns(delivery) <= RESTART_WINDOW_NS
             delivery = None
