@@ -16,6 +16,7 @@ from brownout.cli.explore import print_exploration_result
 from brownout.config.campaign.file import load_campaign
 from brownout.config.campaign.planner import plan
 from brownout.config.faults.kinds import BYZANTINE_KINDS
+from brownout.config.faults.voltage import total_sag_duration_s
 from brownout.config.rig.file import load_rig
 from brownout.errors import UsageError
 from brownout.history.types import Verdict
@@ -26,7 +27,7 @@ from brownout.search.swarm import MAX_FAULTY_S, MAX_LEARNERS, PROGRESS_TIMEOUT_S
 from brownout.subjects.protocols.registry import single_board_config
 from brownout.util import resources
 from cli_runner import BROWNOUT_ARGV
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from patched_firmware import copy_and_patch_firmware, run_with_firmware
 from sim_runner import SIM_RIG, parse_campaign_text, run_on_sim
@@ -38,6 +39,7 @@ CAMPAIGN_NAMES = list(resources.bundled_campaigns())
 
 @settings(max_examples=quick_or_long(60, 200))
 @given(st.sampled_from(CAMPAIGN_NAMES), st.integers(0, 10**6))
+@example("low-battery", 7)
 def test_sampled_campaign_stays_within_limits(name: str, seed: int) -> None:
     campaign = load_campaign(name)
     sample = draw_swarm_run(campaign, seed)
@@ -52,6 +54,9 @@ def test_sampled_campaign_stays_within_limits(name: str, seed: int) -> None:
     assert set(sampled.kinds) - generated_kinds <= set(campaign.kinds)
     progress_timeout_s = PROGRESS_TIMEOUT_S * (2 if "work" in campaign.protocols else 1)
     max_duration_s = MAX_FAULTY_S + (REROUTE_TIMEOUT_S if campaign.sites else 0.0)
+    for sag in (fault for fault in sampled.faults if fault.kind == "sag"):  # its ramps are not shortened
+        assert sag.at_s <= MAX_FAULTY_S
+        max_duration_s = max(max_duration_s, sag.at_s + total_sag_duration_s(sag.for_s, sag.parameters) + 0.001)
     assert sampled.duration_s <= max_duration_s + len(core_faults) * (progress_timeout_s + 1.001)
     if "work" in campaign.protocols:  # who mines alone for so long is beyond what the protocol promises
         assert {fault.kind for fault in core_faults} <= {"cut"}
