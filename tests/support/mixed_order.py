@@ -11,6 +11,7 @@ from collections.abc import Iterable
 import pytest
 
 IDLE_HEAVY_FOLDERS = ("tests/firmware/", "tests/released/", "tests/system/")
+SHARDED_FILE = "tests/unit/labs/outage/test_verdicts_match_model.py"  # each of its tests may go to any worker
 SLOWEST_FILES = (  # the longest first
     "tests/system/test_field_outages.py",
     "tests/system/test_live_browser.py",
@@ -19,6 +20,7 @@ SLOWEST_FILES = (  # the longest first
     "tests/system/test_cli_manual_control.py",
     "tests/system/test_owner_files.py",
     "tests/system/test_outage.py",
+    SHARDED_FILE,
     "tests/unit/labs/test_sim_runs.py",
     "tests/system/test_raspberry_pi.py",
     "tests/system/test_esp32_memory.py",
@@ -59,7 +61,8 @@ def interleave_tests(items: Iterable[pytest.Item]) -> list[pytest.Item]:
     items_by_file: dict[str, list[pytest.Item]] = {}
     for item in items:
         file = item.nodeid.partition("::")[0]
-        item.add_marker(pytest.mark.xdist_group(SHARED_WORKER_FILES.get(file, file)))
+        if file != SHARDED_FILE:
+            item.add_marker(pytest.mark.xdist_group(SHARED_WORKER_FILES.get(file, file)))
         items_by_file.setdefault(file, []).append(item)
     slowest_first = sorted(
         items_by_file, key=lambda file: SLOWEST_FILES.index(file) if file in SLOWEST_FILES else len(SLOWEST_FILES)
