@@ -61,6 +61,7 @@ class SessionModel:
             self._fire_will()
         if not self.device.has_power:
             self._end_dead_period()
+            self._retained_restart_count = 0
         self.is_connected = self.is_dead = self._has_lost_network = self._has_given_up = False
         self._was_listening = self._is_deaf = False
         self._login_count = self._answers_in_a_row = 0
