@@ -115,7 +115,7 @@ class DeviceModel:
         self._previous_values = {}
         # The truth.
         self.heartbeats_s, self.local_heartbeats_s = [], []
-        self.disruptions = []  # [from_s, until_s, kind]: "power", "network", "bad network", "cable", "dead", "restart"
+        self.disruptions = []  # [from_s, until_s, kind]: "power", "network", "bad network", "cable", "dead", "command"
         self.reboots_s = []
         self.crashes_s = []  # when the host could know
         self.has_unobserved_write = False
@@ -401,7 +401,7 @@ class DeviceModel:
     def _has_stopped_local_work(self):
         if self.firmware.bug != "stops without a network" or not self.firmware.has_local_work:
             return False
-        other_disruptions = [other for other in self.disruptions if other[2] in ("power", "cable", "restart")]
+        other_disruptions = [other for other in self.disruptions if other[2] in ("power", "cable", "command")]
         return any(
             until_s - from_s > 2 * self.firmware.every_s + 1 + MARGIN_S
             and not any(

@@ -241,6 +241,10 @@ class DeviceRig(HealthCheckMixin, VirtualTimeTestbed):
     def publish_retained_command(self, board, topic, text):
         topic = topic.replace("{board}", board)
         self.observer.sessions.add_command_topic(board, topic)
+        if text:  # nobody knows what a command does, so it excuses silence while it stands
+            self.devices[board].start_disruption("command")
+        elif self.devices[board].has_disruption("command"):
+            self.devices[board].end_disruption("command")
         if self.broker_model.is_running:
             self.broker_model.retained_commands[board] = topic if text else ""
             if text:

@@ -12,7 +12,7 @@ SESSION_BUGS = (
 LISTENING_BUGS = ("subscribes once", "stops answering", "obeys retained commands")
 ANSWERS = ("echo", "pong", "line")
 STEADY_ANSWER_COUNT = 6
-MIN_RETRY_S = 0.1
+MIN_RETRY_S = 0.25
 
 
 class SessionModel:
@@ -54,6 +54,7 @@ class SessionModel:
         self.is_connected, self.is_dead, self._has_lost_network = False, False, True
         if self.firmware.bug == "retries in lockstep":
             self.device.call_later(1.0, self._retry_each_second)
+        self._stagger_retry()
 
     def stop(self):
         """The firmware stops, with or without its power."""
@@ -105,8 +106,8 @@ class SessionModel:
     def _obey_command(self, is_retained):
         count = self._retained_restart_count
         is_seen = is_retained and self.device.console.is_plugged and self.device.restart()
-        if not is_retained and self.device.restart():
-            self.device.disruptions.append([self.rig.now_s, self.rig.now_s, "restart"])
+        if not is_retained:
+            self.device.restart()
         self._retained_restart_count = count + 1 if is_seen else 0
         self._has_looped |= self._retained_restart_count > 3
 
@@ -121,6 +122,13 @@ class SessionModel:
         if self._has_lost_network and firmware.restarts_to_reconnect and self.device.restart():
             return
         self._connect()
+
+    def _stagger_retry(self):
+        """The ticks of a fleet coincide, so a sound one retries by a timer with a random delay."""
+        if len(self.rig.devices) > 2 and not self.firmware.bug:
+            delay_s = MIN_RETRY_S + self.firmware.retry_s * self.device.random.random()
+            self._retry_at_s = self.rig.now_s + delay_s
+            self.device.call_later(delay_s + 1e-6, self.tick)
 
     def _retry_each_second(self):
         if not self.is_connected:
@@ -137,9 +145,7 @@ class SessionModel:
         if is_network_up:
             self._log_in()
             return
-        if len(self.rig.devices) > 2 and not firmware.bug:  # a fleet's ticks coincide, so it retries by a timer
-            self._retry_at_s += MIN_RETRY_S
-            self.device.call_later(self._retry_at_s - self.rig.now_s + 1e-6, self.tick)
+        self._stagger_retry()
         is_refused = self.rig.broker_model.refuse_login(self.device.name)
         self._has_given_up = (is_refused and firmware.bug == "takes a refusal as final") or (
             firmware.bug == "connects only at boot" and not self._login_count
