@@ -26,6 +26,7 @@ from .workbench import Workbench, run_script_in_subprocess
 SHORT_SAVE_COUNT, LONG_SAVE_COUNT = 25, 250
 FLASH_BYTES = 64 * 1024
 BARE_START_COUNT = 300
+PAIR_COUNT = 5  # of searches on one core and on two; a shared machine's speed varies by a fifth from one to the next
 MAX_START_FACTOR, MAX_EXTRA_MS = 1.3, 2.0
 MAX_MEMORY_MB = 300.0
 # A counter in a log of checked records. Only its first start saves the full number of times.
@@ -76,7 +77,9 @@ def measure(workbench: Workbench) -> list[Measurement]:
     short_ms, _ = _measure_state_ms(program, SHORT_SAVE_COUNT, job_count=1)
     long_ms, state_count = _measure_state_ms(program, LONG_SAVE_COUNT, job_count=1)
     bare_ms = fmean((bare_ms, _measure_bare_start_ms(program)))
-    two_cores_ms = _measure_state_ms(program, LONG_SAVE_COUNT, job_count=2)[0] if count_usable_cores() > 1 else None
+    pairs_ms = _measure_pairs_ms(program) if count_usable_cores() > 1 else []
+    one_core_ms, two_cores_ms = pairs_ms[len(pairs_ms) // 2] if pairs_ms else (long_ms, None)
+    ratios_text = ", ".join(f"{one_ms / two_ms:.2f}" for one_ms, two_ms in pairs_ms)
     memory = run_script_in_subprocess(MEMORY_SCRIPT, program, 600)
     return [
         Measurement.from_values(
@@ -86,7 +89,8 @@ def measure(workbench: Workbench) -> list[Measurement]:
         ),
         Measurement.from_values(
             "power-cut states a second, on two cores", two_cores_ms and 1000 / two_cores_ms, "/s", 1.7,
-            ("on one", 1000 / long_ms), samples=state_count, at_least=True, note="" if two_cores_ms else "one core",
+            ("on one", 1000 / one_core_ms), samples=state_count, at_least=True,
+            note=f"the median of {ratios_text}" if pairs_ms else "one core",
         ),
         Measurement.from_values(
             f"a power-cut state of a recording of {LONG_SAVE_COUNT} writes", long_ms, "ms", 1.2,
@@ -119,6 +123,15 @@ def _measure_bare_start_ms(program: Path) -> float:
     for _ in range(BARE_START_COUNT):
         subprocess.run([program, flash, "1"], stdout=subprocess.PIPE, check=True)
     return (time.perf_counter() - started_s) / BARE_START_COUNT * 1000
+
+
+def _measure_pairs_ms(program: Path) -> list[tuple[float, float]]:
+    """Searches on one core and on two, in turn. Returns each pair's times for a state, sorted by their ratio."""
+    pairs_ms = [
+        (_measure_state_ms(program, LONG_SAVE_COUNT, 1)[0], _measure_state_ms(program, LONG_SAVE_COUNT, 2)[0])
+        for _ in range(PAIR_COUNT)
+    ]
+    return sorted(pairs_ms, key=lambda pair: pair[0] / pair[1])
 
 
 def _measure_state_ms(program: Path, save_count: int, job_count: int) -> tuple[float, int]:
