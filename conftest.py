@@ -16,6 +16,7 @@ import pickle
 import shutil
 import signal
 import sys
+import threading
 import tty
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -173,6 +174,26 @@ def terminal() -> Iterator[tuple[int, str]]:
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--backwards", action="store_true", help="Run the last test first: none may need an earlier one.")
     parser.addoption("--rewrite", action="store_true", help="Write transcripts anew, as boards say them now.")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Under coverage, keeps the main greenlet of each thread alive.
+
+    greenlet frees it in a pending call, which runs a weak reference's callback in coverage. If another thread ends just
+    then, Python 3.11 spins for ever at the start of that traced function.
+    """
+    if not config.getoption("--cov", default=None):
+        return
+    from greenlet import enable_optional_cleanup, getcurrent
+
+    enable_optional_cleanup(False)  # it would free them all the same, since it cannot see references in frozen lists
+    main_greenlets = []
+
+    def keep_main_greenlet(*_event: object) -> None:
+        sys.setprofile(None)
+        main_greenlets.append(getcurrent())
+
+    threading.setprofile(keep_main_greenlet)
 
 
 @pytest.hookimpl(tryfirst=True, specname="pytest_collection_modifyitems")
