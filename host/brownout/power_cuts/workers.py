@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
 from dataclasses import replace
 from functools import lru_cache
+from multiprocessing.queues import SimpleQueue
 
 from .cut_trial import CutTrial, CutTrialRunner
 from .judge import RecoveryRules
@@ -40,7 +41,11 @@ class ForkedWorkers:
 
     def __init__(self, count: int, trials: CutTrialRunner, origins: Sequence[StartToCut]) -> None:
         self._origins = origins
-        self._pool = ProcessPoolExecutor(count, multiprocessing.get_context("fork"), _set_up_worker, (trials, origins))
+        context = multiprocessing.get_context("fork")
+        cores, cores_by_worker = os.sched_getaffinity(0), context.SimpleQueue()
+        for worker_cores in [{core} for core in cores] if len(cores) == count else [cores] * count:
+            cores_by_worker.put(worker_cores)
+        self._pool = ProcessPoolExecutor(count, context, _set_up_worker, (trials, origins, cores_by_worker))
         previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)  # until each worker has its handlers
         try:
             with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # the other threads are idle
@@ -61,11 +66,15 @@ class ForkedWorkers:
 
 _trials: CutTrialRunner  # in a forked worker
 _origins: Sequence[StartToCut]
+_own_cores: set[int]
+_all_cores: set[int]
 
 
-def _set_up_worker(trials: CutTrialRunner, origins: Sequence[StartToCut]) -> None:
-    global _trials, _origins
-    _trials, _origins = trials, origins
+def _set_up_worker(
+    trials: CutTrialRunner, origins: Sequence[StartToCut], cores_by_worker: SimpleQueue[set[int]]
+) -> None:
+    global _trials, _origins, _own_cores, _all_cores
+    _trials, _origins, _own_cores, _all_cores = trials, origins, cores_by_worker.get(), os.sched_getaffinity(0)
     for number in STOP_SIGNALS:
         signal.signal(number, lambda *_: None)  # the program would inherit SIG_IGN
     signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
@@ -86,6 +95,8 @@ def _plan_cuts(origin_index: int, operation_index: int) -> list[PlannedCut]:
 def _run_batch(
     origin_index: int, operation_index: int, states: Sequence[tuple[int, bool]], rules: RecoveryRules
 ) -> list[CutTrial]:
+    # Only short starts come in batches. They are faster if they stay on one core; a long one may need several.
+    os.sched_setaffinity(0, _own_cores if len(states) > 1 else _all_cores)
     cuts = _plan_cuts(origin_index, operation_index)
     return [
         replace(_trials.run(cuts[state_number - 1], rules, stores_again), recovery_start=None)
