@@ -13,42 +13,42 @@ from collections.abc import Collection, Sequence
 
 TLS_KIB = 25  # a connection's buffers and certificates, at most
 SPARE_KIB = 10  # MicroPython's own modules take about 3 KiB, and campaigns differ from the measured ones
-LOAD_KIB = 6  # the part of that which an ESP32 under load, with events on its cable, was seen to hold: 104 KiB in all
+LOAD_KIB = 6  # the part of that which an ESP32 under load, with events on its cable, was seen to hold
 
 # <heap>
 # Protocols -> KiB, with the firmware as files and frozen into the image.
 NEEDS = {
-    "membership gossip vote": (98, 45),
-    "membership vote breaker": (92, 43),
-    "adversary byzantine": (117, 59),
-    "membership commit": (81, 38),
-    "vote commit": (97, 45),
-    "membership gossip vote recovery": (101, 46),
-    "membership vote hand_over": (94, 44),
-    "lifeguard gossip vote": (102, 46),
-    "membership mirror": (85, 43),
-    "membership sampling": (81, 41),
-    "membership stake": (93, 44),
-    "membership work": (82, 39),
+    "membership gossip vote": (101, 46),
+    "membership vote breaker": (96, 44),
+    "adversary byzantine": (118, 57),
+    "membership commit": (84, 38),
+    "vote commit": (99, 45),
+    "membership gossip vote recovery": (105, 48),
+    "membership vote hand_over": (97, 45),
+    "lifeguard gossip vote": (103, 46),
+    "membership mirror": (90, 45),
+    "membership sampling": (90, 48),
+    "membership stake": (96, 45),
+    "membership work": (87, 42),
 }
 # Protocol -> bytes of compiled files that it brings, and bytes of heap for each, as files and frozen.
 SIZES = {
     "adversary": 2803,
-    "breaker": 2966,
-    "byzantine": 21122,
-    "commit": 9087,
-    "gossip": 7246,
-    "hand_over": 3253,
-    "lifeguard": 5039,
-    "membership": 2959,
-    "mirror": 6464,
-    "recovery": 2347,
-    "sampling": 3397,
-    "stake": 14089,
-    "vote": 11296,
-    "work": 6160,
+    "breaker": 2963,
+    "byzantine": 21145,
+    "commit": 9072,
+    "gossip": 7256,
+    "hand_over": 3230,
+    "lifeguard": 5115,
+    "membership": 2942,
+    "mirror": 6520,
+    "recovery": 2346,
+    "sampling": 3408,
+    "stake": 14177,
+    "vote": 11409,
+    "work": 6176,
 }
-FACTORS = (1.51, 0.55)
+FACTORS = (1.49, 0.54)
 # The roster that was measured with, and KiB for each further board.
 ROSTER = 5
 BOARD_KIB = 0.16
