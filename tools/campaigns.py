@@ -1,6 +1,6 @@
 """The long acceptance test: runs every bundled campaign with several seeds on one rig, and prints a line for each.
 
-    python tools/campaigns.py --seeds 1 2 3 4 5 [--only blackout split-brain] [--rig virtual] [--out runs] [--jobs 2]
+    python tools/campaigns.py --seeds 1 2 3 4 5 [--only blackout split-brain] [--rig virtual] [--out runs]
     python tools/campaigns.py --bench ...      runs the main ones on temporary benches of network namespaces; needs root
     python tools/campaigns.py --replay ...     replays each run of the main ones, and removes those that were faithful
 
@@ -16,7 +16,6 @@ import signal
 import subprocess
 import sys
 import time
-from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 from brownout.cli.benchmarks.workbench import temporary_namespace_bench
@@ -69,20 +68,13 @@ def main() -> int:
     parser.add_argument("--bench", action="store_true", help="instead of a rig")
     parser.add_argument("--replay", action="store_true")
     parser.add_argument("--out", type=Path, default=Path("runs"))
-    parser.add_argument("--jobs", type=int, default=1, help="runs at a time, on a rig that each run makes for itself")
     arguments = parser.parse_args()
-    if arguments.jobs != 1 and (arguments.jobs < 1 or arguments.bench or arguments.rig not in ("virtual", "sim")):
-        parser.error("--jobs: give 1, or more with the rig virtual or sim")
     names = arguments.only or (MAIN_CAMPAIGNS if arguments.bench or arguments.replay else bundled)
     outcomes = []
 
     def run_campaigns(names: list[str], rig: Rig) -> None:
-        runs = [(name, rig, seed, arguments.out, arguments.replay) for name in names for seed in arguments.seeds]
-        if arguments.jobs == 1:
-            outcomes.extend(run_campaign(*run_arguments) for run_arguments in runs)
-        else:
-            with ProcessPoolExecutor(arguments.jobs) as pool:
-                outcomes.extend(pool.map(run_campaign, *zip(*runs, strict=True)))
+        for name in names:
+            outcomes.extend(run_campaign(name, rig, seed, arguments.out, arguments.replay) for seed in arguments.seeds)
 
     if arguments.bench:
         signal.signal(signal.SIGTERM, lambda number, frame: sys.exit(128 + number))  # so that benches are taken down
