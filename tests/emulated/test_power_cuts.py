@@ -271,12 +271,12 @@ KEEPER_BEHAVIOURS = [
     "COUNTS",
     "SAYS_NEXT",
     "REPEATS",
-    "SELDOM",
-    "ANNOUNCES",
-    "ASKED",
-    "PRESSED",
-    "TIDIES",
-    "CORRECTS",
+    pytest.param("SELDOM", marks=pytest.mark.rest),
+    pytest.param("ANNOUNCES", marks=pytest.mark.rest),
+    pytest.param("ASKED", marks=pytest.mark.rest),
+    pytest.param("PRESSED", marks=pytest.mark.rest),
+    pytest.param("TIDIES", marks=pytest.mark.rest),
+    pytest.param("CORRECTS", marks=pytest.mark.rest),
 ]
 
 
@@ -348,6 +348,7 @@ class TestComparisonWithUncutBoots:
             (["--lasts", "100ms"], 3, "try a longer --lasts"),
         ],
     )
+    @pytest.mark.rest
     def test_ineffective_input_gets_advice(
         self, tmp_path: Path, capsys: OutputCapture, args: list[str], exit_code: int, expected_message: str
     ) -> None:

@@ -64,6 +64,7 @@ while True:
 """
 
 
+@pytest.mark.rest
 def test_documented_example_is_valid_and_covers_provisions(tmp_path: Path) -> None:
     """The very command of docs/own-firmware.md."""
     page = (resources.firmware_directory().parent / "docs" / "own-firmware.md").read_text()

@@ -175,6 +175,7 @@ def test_multiple_runs_error_names_newest(tmp_path: Path, capsys: pytest.Capture
         assert "newest" not in capsys.readouterr().err
 
 
+@pytest.mark.rest
 def test_rerun_command_names_pythonpath_firmware(tmp_path: Path) -> None:
     firmware = copy_and_patch_firmware(tmp_path / "my own")
     argv = [sys.executable, "-m", "brownout", "run", "commit", "--rig", "sim", "--seed", "1", "--out", str(tmp_path)]

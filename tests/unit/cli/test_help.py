@@ -114,6 +114,7 @@ def test_every_example_parses(example_dir: Path) -> None:
             COMMANDS[command_name].make_context(command_name, shell_split(example))
 
 
+@pytest.mark.rest
 def test_runnable_examples_succeed(
     example_dir: Path,
     capsys: pytest.CaptureFixture[str],

@@ -28,6 +28,7 @@ def test_simultaneous_events_are_batched_per_board() -> None:
 
 
 @pytest.mark.needs("mosquitto")
+@pytest.mark.rest
 def test_host_ingests_every_event(broker: MosquittoBroker, tmp_path: Path) -> None:
     events = [connected_event(f"b{board}", sequence, sequence) for board in (1, 2) for sequence in range(1, 1001)]
     elapsed_s, recorded_count = _time_ingestion(

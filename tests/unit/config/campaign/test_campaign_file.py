@@ -200,6 +200,7 @@ def assert_plans_or_raises_usage_error(document: dict[str, Any]) -> None:
 
 @settings(max_examples=quick_or_long(15, 150))
 @given(mutated_documents(CAMPAIGN_DOCUMENTS))
+@pytest.mark.rest
 def test_mutated_campaign_raises_only_usage_errors(document: dict[str, Any]) -> None:
     assert_plans_or_raises_usage_error(document)
 

@@ -267,6 +267,7 @@ def test_protocols_round_trip_through_campaign_and_plan() -> None:
     assert read_plan(json.loads(json.dumps(planned.to_document()))).protocols == planned.protocols
 
 
+@pytest.mark.rest
 def test_scaffolded_protocol_runs_and_detects_bug(tmp_path: Path) -> None:
     folder = tmp_path / "last_word"
     created = run_in_process("new", "protocol", "last_word", folder=tmp_path)
