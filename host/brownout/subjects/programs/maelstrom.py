@@ -113,6 +113,11 @@ def _map_result_to_text(_clients: MaelstromClients, value: Any) -> str | None:
     return encode_json({} if value is None else value)
 
 
+def _echo_result_to_text(_clients: MaelstromClients, value: Any) -> str | None:
+    """Clients send strings. Anything else is marked, so that the number 5 is no echo of "5"."""
+    return value if value is None or isinstance(value, str) else f"{encode_json(value)} (not a string)"
+
+
 READ = OperationFormat("read", result_field="value")
 COUNTER = {"add": OperationFormat("add", {"delta": "number"}), "read": READ}
 TRANSACTIONS = {"txn": OperationFormat("txn", {"txn": "json"}, "txn")}
@@ -140,7 +145,7 @@ OPERATION_FORMATS: Mapping[str, Mapping[str, OperationFormat]] = {
         ),
     },
     "unique-ids": {"next": OperationFormat("generate", result_field="id")},
-    "echo": {"echo": OperationFormat("echo", {"echo": "text"}, "echo", lambda _clients, value: value)},
+    "echo": {"echo": OperationFormat("echo", {"echo": "text"}, "echo", _echo_result_to_text)},
 }
 
 

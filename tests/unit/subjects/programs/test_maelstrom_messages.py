@@ -119,6 +119,15 @@ def test_arbitrary_reply_never_crashes_client(
         (result[3] or "").encode()
 
 
+@pytest.mark.parametrize("value", ["5", 5, 5.0, True, None, [], ["5"], {}, {"\ud800": 5}])
+def test_only_the_sent_string_is_an_echo(value: Any) -> None:
+    clients = MaelstromClients("echo")
+    clients.build_request("n1", 1003, 7, "echo", "k", "5", None)
+    reply = MaelstromMessage("n1", "c1003", {"type": "echo_ok", "in_reply_to": 7, "echo": value})
+    _client, _request, status, result = clients.parse_reply(reply)
+    assert (status, result == "5") == ("ok", value == "5")
+
+
 def test_line_and_tree_topologies_match_maelstrom() -> None:
     nodes = [f"n{number}" for number in range(7)]
     assert TOPOLOGIES["line"](nodes)["n3"] == ["n2", "n4"]
