@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 from mixed_order import interleave_tests
 from mqtt_helpers import MosquittoBroker
 from rest import is_deferred
@@ -61,6 +62,10 @@ settings.register_profile(
     suppress_health_check=[HealthCheck.too_slow],
 )
 settings.load_profile("brownout")
+
+# Hypothesis also draws constants from the source of every module imported so far, which makes a test's examples depend
+# on the tests that its worker ran before. No setting turns this off; test_repeatable_examples.py checks that this does.
+providers._get_local_constants = providers.Constants
 
 # Simulated clusters keep most objects that they create, and the garbage collector would scan them repeatedly.
 gc.set_threshold(50_000, 10, 10)
