@@ -106,7 +106,8 @@ def main():
     except Exception as error:  # of any kind: a board that cannot start must reach safe mode
         sys.print_exception(error)
         wait_for_power()
-        note(lines + [("%s: %s" % (type(error).__name__, error)).replace("\n", " ")])
+        # Read the file again: it is gone if this start was healthy.
+        note(failures() + [("%s: %s" % (type(error).__name__, error)).replace("\n", " ")])
         restart()
 
 

@@ -263,6 +263,22 @@ def test_protocol_exception_stops_board_immediately(start_board):
     assert board.replies.empty()
 
 
+def test_crash_after_healthy_start_begins_new_count(micropython, start_board):
+    board = start_board()
+    board.wait_for_event("boot")
+    board.kill()
+    failures = board.folder / "failed_starts.txt"
+    failures.write_text("OSError: 5\nOSError: 5")
+    board = PtyBoard(micropython, board.folder)
+    try:
+        wait_until(lambda: not failures.exists(), "the start counts as healthy", 30.0)
+        board.send(bytes([serial.CLIENT]) + encode_command(1, schema.PUT, "crash", "v"))
+        wait_until(lambda: failures.exists() and bool(failures.read_text()), "the crash is noted", 30.0)
+    finally:
+        board.kill()
+    assert failures.read_text() == "ValueError: a mistake"
+
+
 # Traps.
 
 
