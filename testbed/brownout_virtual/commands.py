@@ -11,14 +11,14 @@ import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Protocol
 
+from brownout.on_gateway.devices.packets import REFUSAL_CODES
+from brownout.on_gateway.devices.port import ACCEPTS, REFUSES, SILENT
+from brownout.on_gateway.devices.proxy import DeviceProxy
 from brownout.on_gateway.links.proxy import LinkProxy
 
 from .broker import Broker
 from .chip import Chip
 from .command.board import CommandBoard
-from .devices.packets import REFUSAL_CODES
-from .devices.port import ACCEPTS, REFUSES, SILENT
-from .devices.proxy import DeviceProxy
 from .flash_image import BLOCK_BYTES, WAYS
 from .process import CommandError, LabError
 from .sites import VirtualSites

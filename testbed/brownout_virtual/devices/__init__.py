@@ -1,1 +1,3 @@
-"""The network of boards that run their users' own firmware: a proxy that makes outages as the field does."""
+"""The former place of brownout.on_gateway.devices, from which its modules still import."""
+
+from brownout.on_gateway.devices import __path__ as __path__

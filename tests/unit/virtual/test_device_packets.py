@@ -5,8 +5,8 @@ from __future__ import annotations
 import contextlib
 
 import pytest
+from brownout.on_gateway.devices import packets
 from brownout.on_gateway.mqtt_packets import PacketError, build_packet
-from brownout_virtual.devices import packets
 from hypothesis import given
 from hypothesis import strategies as st
 

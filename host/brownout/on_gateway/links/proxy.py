@@ -49,6 +49,7 @@ class LinkProxy:
         listen: str | Mapping[str, str] = LOOPBACK,
         passwords: Mapping[str, str] | None = None,
         tls: ssl.SSLContext | None = None,
+        plain_boards: Iterable[str] = (),
         routes: Mapping[str, Mapping[str, tuple[str, int]]] | None = None,
     ) -> None:
         """Sets up the proxy, without listening yet.
@@ -57,10 +58,12 @@ class LinkProxy:
         listen: the address to listen on, or board -> address.
         passwords: board -> password. Boards that are not listed need none.
         tls: for connections from boards. The connection to the broker is unencrypted.
+        plain_boards: those that connect without TLS all the same. Nobody else can log in at their ports.
         routes: with several brokers, board -> site -> address, own site first. Each gets a port in `route_ports`.
         """
         self._passwords = dict(passwords or {})
         self._tls = tls
+        self._plain_boards = frozenset(plain_boards)
         self.topic_prefix = topic_prefix
         self.boards = tuple(boards)
         self._listen_addresses = listen if isinstance(listen, Mapping) else dict.fromkeys(self.boards, listen)
@@ -86,13 +89,16 @@ class LinkProxy:
                 port = (ports or {}).get(board, 0) if site == routes[0][0] else 0
                 create_session = partial(self._create_session, board, site, upstream)
                 server = await loop.create_server(
-                    create_session, self._listen_addresses[board], port, backlog=128, ssl=self._tls
+                    create_session, self._listen_addresses[board], port, backlog=128, ssl=self._tls_for_board(board)
                 )
                 self._servers.append(server)
                 port = server.sockets[0].getsockname()[1]
                 self.ports.setdefault(board, port)
                 self.route_ports[board][site] = port
         return dict(self.ports)
+
+    def _tls_for_board(self, board: str) -> ssl.SSLContext | None:
+        return None if board in self._plain_boards else self._tls
 
     def _create_session(self, board: str, site: str, upstream: tuple[str, int] | None) -> SessionSide:
         return RelaySession(self, board, site, upstream).up_side
@@ -113,6 +119,8 @@ class LinkProxy:
 
     def has_valid_credentials(self, board: str, user: str, password: str) -> bool:
         """True if user and password are those of the board at this port."""
+        if board in self._plain_boards and user != board:
+            return False
         expected = self._passwords.get(board)
         return expected is None or (user == board and hmac.compare_digest(expected.encode(), password.encode()))
 

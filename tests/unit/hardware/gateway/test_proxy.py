@@ -13,11 +13,11 @@ import cbor2
 import paho.mqtt.client as paho
 import pytest
 from brownout.on_gateway import mqtt_packets
+from brownout.on_gateway.devices.proxy import DeviceProxy
 from brownout.on_gateway.links.proxy import LinkProxy
 from brownout.on_gateway.links.session import RelaySession
 from brownout.subjects.protocols.registry import MESSAGES
 from brownout_node.core import schema
-from brownout_virtual.devices.proxy import DeviceProxy
 from hypothesis import given
 from hypothesis import strategies as st
 from mqtt_helpers import EventLoopThread, MosquittoBroker, QueueingMqttClient, wait_until

@@ -10,13 +10,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol, cast
 
-from brownout.history.types import MqttEventKind
 from brownout.on_gateway.links.rules import HOST
 from brownout.on_gateway.links.session import HIGH_WATER_BYTES, RelaySession, SessionOwner, SessionSide
 from brownout.on_gateway.links.stream import ImpairedStream
 from brownout.on_gateway.mqtt_packets import CONNACK, CONNECT, PUBLISH, SUBSCRIBE, PacketError, packet_bounds
 
 from . import packets
+from .events import MqttEventKind
 from .socket_filters import stop_acknowledging
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ MAX_BODY_BYTES = 4096  # how much of each packet is read; the rest is only count
 MQTT_5 = 5  # protocol levels
 MQTT_3_1_1 = 4
 PROTOCOL_NAMES = {3: "MQTT 3.1", MQTT_3_1_1: "MQTT 3.1.1", MQTT_5: "MQTT 5"}
-WILL_FLAG = 0x04
+WILL_FLAG, USER_FLAG = 0x04, 0x80
 # Why a login is refused -> CONNACK's code in MQTT 3 and in MQTT 5.
 REFUSAL_CODES = {"not authorised": (5, 0x87), "unavailable": (3, 0x88)}
 MAX_KEEP_ALIVE_S = 0xFFFF
@@ -104,6 +104,21 @@ class Login:
     def build_refusal(self, reason: str) -> bytes:
         old_code, new_code = REFUSAL_CODES[reason]
         return build_packet(CONNACK << 4, bytes((0, new_code, 0) if self.level == MQTT_5 else (0, old_code)))
+
+    def build_with_user_suffix(self, suffix: str) -> bytes:
+        """Returns the same CONNECT with a longer user name; nothing if there is no suffix, or no user."""
+        if not suffix or not self.flags & USER_FLAG:
+            return b""
+        reader = FieldReader(self.after_client_id)
+        if self.flags & WILL_FLAG:
+            reader.skip_properties(self.level)
+            reader.read_string()
+            reader.read_string()
+        will = self.after_client_id[: reader.offset]
+        user = length_prefixed((reader.read_string() + suffix.encode())[:0xFFFF])
+        header = length_prefixed(b"MQTT" if self.level >= MQTT_3_1_1 else b"MQIsdp") + bytes((self.level, self.flags))
+        header += self.keep_alive_s.to_bytes(2, "big") + self.properties
+        return build_packet(CONNECT << 4, header + length_prefixed(self.client_id) + will + user + reader.read_rest())
 
     def build_for_iotcore(self) -> bytes:
         """Returns an equivalent CONNECT without what iotcore refuses: MQTT 3.1, keep-alive 0, and +$#/ in the id."""

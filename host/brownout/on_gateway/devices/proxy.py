@@ -22,12 +22,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, cast
 
-from brownout.config.campaign.under_test import MAX_AWAITED_KEEP_ALIVE_S
-from brownout.history.types import MqttEventKind
 from brownout.on_gateway.links.proxy import LOOPBACK, LinkProxy
 from brownout.on_gateway.links.rules import HOST
 from brownout.on_gateway.links.session import RelaySession
 
+from .events import MAX_AWAITED_KEEP_ALIVE_S, MqttEventKind
 from .packets import MQTT_5, REFUSAL_CODES, Login
 from .port import ACCEPTS, REFUSES, SILENT, SwitchablePort
 from .session import DeviceSession
@@ -41,6 +40,7 @@ class DeviceProxy(LinkProxy):
     """addresses: address or MQTT client identifier -> board, to identify boards on a shared port.
 
     iotcore_mqtt5_port: if the broker is iotcore, its port for MQTT 5.
+    user_suffix: added to each client's user name, so that the broker applies another access list.
     on_wifi(board, is_there): called whenever a rule may have changed that.
     """
 
@@ -49,12 +49,14 @@ class DeviceProxy(LinkProxy):
         *arguments: Any,
         addresses: Mapping[str, str] | None = None,
         iotcore_mqtt5_port: int | None = None,
+        user_suffix: str = "",
         on_wifi: Callable[[str, bool], None] = lambda _board, _is_there: None,
         **options: Any,
     ) -> None:
         super().__init__(*arguments, **options)
         self._board_by_client_key = dict(addresses or {})
         self._iotcore_mqtt5_port = iotcore_mqtt5_port
+        self._user_suffix = user_suffix
         self._on_wifi = on_wifi
         self._sessions[NO_BOARD] = []
         self._ports: list[tuple[SwitchablePort, str]] = []  # each with its board, or NO_BOARD if it is shared
@@ -104,7 +106,9 @@ class DeviceProxy(LinkProxy):
         session = DeviceSession(self, owner or self._board_by_client_key.get(address, NO_BOARD), address)
         self._count_attempt(session)
         with suppress(OSError):  # the TLS handshake failed
-            await asyncio.get_running_loop().connect_accepted_socket(lambda: session.up_side, connection, ssl=self._tls)
+            await asyncio.get_running_loop().connect_accepted_socket(
+                lambda: session.up_side, connection, ssl=self._tls_for_board(owner)
+            )
 
     def _count_attempt(self, session: DeviceSession) -> None:
         if session.board != NO_BOARD:
@@ -130,7 +134,7 @@ class DeviceProxy(LinkProxy):
             self._refusal_counts[session.board] += 1
             session.refuse_login(login.build_refusal(self._broker_mode))
         elif self._iotcore_mqtt5_port is None:
-            session.connect_to_broker(self.upstream)
+            session.connect_to_broker(self.upstream, login.build_with_user_suffix(self._user_suffix))
         else:
             port = self._iotcore_mqtt5_port if login.level == MQTT_5 else self.upstream[1]
             session.connect_to_broker((self.upstream[0], port), login.build_for_iotcore())

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from brownout.on_gateway.mqtt_packets import PacketError
 from wsproto import ConnectionState, ConnectionType, WSConnection, events
 from wsproto.utilities import ProtocolError
+
+from brownout.on_gateway.mqtt_packets import PacketError
 
 
 class WebSocketFraming:
@@ -22,7 +23,7 @@ class WebSocketFraming:
                     answer += self._connection.send(events.AcceptConnection(subprotocol))
                 elif isinstance(event, events.BytesMessage):
                     payload += event.data
-                elif isinstance(event, events.Ping | events.CloseConnection):
+                elif isinstance(event, (events.Ping, events.CloseConnection)):
                     answer += self._connection.send(event.response())
         except ProtocolError as error:
             raise PacketError("HTTP") from error

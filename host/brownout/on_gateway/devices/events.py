@@ -1,0 +1,24 @@
+"""What the proxy tells the host about users' own firmware. The checkers read the same names."""
+
+from __future__ import annotations
+
+from enum import Enum
+
+MAX_AWAITED_KEEP_ALIVE_S = 300  # with a longer one, a connection that `isolate` silenced is reset when the fault ends
+
+
+class MqttEventKind(str, Enum):  # Python 3.9 has no StrEnum
+    """What a user's own firmware did at its broker, or met there. Those from the link proxy have a field `ago_ms`."""
+
+    ATTEMPT = "attempt"  # it began to connect
+    LOGIN = "mqtt_login"  # the broker answered its CONNECT
+    SUBSCRIBE = "mqtt_subscribe"
+    PUBLISH = "mqtt_publish"
+    DELIVERY = "mqtt_delivery"  # the broker passed it a message
+    ONLINE = "mqtt_online"  # it published something else than its will to the will's topic
+    WILL = "mqtt_will"
+    CUT = "mqtt_cut"  # a fault reset or silenced its connection
+    UNSUPPORTED = "mqtt_unsupported"  # it spoke another protocol
+
+    def __str__(self) -> str:
+        return str(self.value)
