@@ -182,6 +182,28 @@ def test_every_client_protocol_connects(tmp_path, broker):
     assert {login["will_text"] for login in logins} == {"offline"}
 
 
+@pytest.mark.parametrize("broker", [pytest.param("mosquitto", marks=pytest.mark.needs("mosquitto")), "iotcore"])
+def test_bridges_and_clients_that_do_not_wait_get_through(tmp_path, broker):
+    login = mqtt_packets.build_connect("sensor")
+    with start_device_lab(tmp_path, broker=broker) as lab:
+        host = QueueingMqttClient("host", lab.description["mqtt"]["port"], "reading")
+        for number in range(5):
+            with socket.create_connection(("127.0.0.1", lab.port), TIMEOUT_S) as connection:
+                connection.sendall(login + mqtt_packets.build_publish(b"reading", b"%d" % number) + b"\xe0\0")
+            assert host.next_message()[1] == b"%d" % number
+        for name_and_level in (b"\0\4MQTT\x84", b"\0\6MQIsdp\x83"):
+            with socket.create_connection(("127.0.0.1", lab.port), TIMEOUT_S) as connection:
+                connection.sendall(mqtt_packets.build_packet(0x10, name_and_level + b"\2\0\x1e\0\1s"))
+                assert connection.recv(4) == ACCEPTED
+        host.close()
+
+
+def test_state_of_no_boards_is_empty(tmp_path):
+    """`cut_mid_write` asks for it if no board writes."""
+    with start_lab(tmp_path, "b1", real=True, foreign=True) as lab, contextlib.closing(lab.open_switches()) as switches:
+        assert switches.power.state([]) == {}
+
+
 @pytest.mark.parametrize(
     ("first_bytes", "protocol"),
     [

@@ -105,6 +105,8 @@ class LabControlClient:
 
     def request_per_board(self, boards: list[str], *args: str) -> dict[str, dict[str, Any]]:
         """Like `request`, for a command that answers per board. Raises RigError if the answer lacks a board."""
+        if not boards:
+            return {}
         answer = self.request(*args, *boards)
         for board in boards:
             if not isinstance(answer, dict) or not isinstance(answer.get(board), dict):

@@ -13,6 +13,7 @@ MAX_BODY_BYTES = 4096  # how much of each packet is read; the rest is only count
 MQTT_5 = 5  # protocol levels
 MQTT_3_1_1 = 4
 PROTOCOL_NAMES = {3: "MQTT 3.1", MQTT_3_1_1: "MQTT 3.1.1", MQTT_5: "MQTT 5"}
+BRIDGE_BIT = 0x80  # mosquitto sets it in the level when it logs in as a bridge
 WILL_FLAG, USER_FLAG = 0x04, 0x80
 # Why a login is refused -> CONNACK's code in MQTT 3 and in MQTT 5.
 REFUSAL_CODES = {"not authorised": (5, 0x87), "unavailable": (3, 0x88)}
@@ -100,6 +101,7 @@ class Login:
     after_client_id: bytes
     will_topic: bytes = b""
     will_payload: bytes = b""
+    is_bridge: bool = False
 
     def build_refusal(self, reason: str) -> bytes:
         old_code, new_code = REFUSAL_CODES[reason]
@@ -116,7 +118,8 @@ class Login:
             reader.read_string()
         will = self.after_client_id[: reader.offset]
         user = length_prefixed((reader.read_string() + suffix.encode())[:0xFFFF])
-        header = length_prefixed(b"MQTT" if self.level >= MQTT_3_1_1 else b"MQIsdp") + bytes((self.level, self.flags))
+        header = length_prefixed(b"MQTT" if self.level >= MQTT_3_1_1 else b"MQIsdp")
+        header += bytes((self.level | BRIDGE_BIT * self.is_bridge, self.flags))
         header += self.keep_alive_s.to_bytes(2, "big") + self.properties
         return build_packet(CONNECT << 4, header + length_prefixed(self.client_id) + will + user + reader.read_rest())
 
@@ -131,9 +134,10 @@ class Login:
 
 def parse_login(body: bytes) -> Login:
     reader = FieldReader(body)
-    name, level = reader.read_string(), reader.read_integer(1)
+    name, level_byte = reader.read_string(), reader.read_integer(1)
+    level = level_byte & ~BRIDGE_BIT
     if name not in (b"MQTT", b"MQIsdp") or level not in PROTOCOL_NAMES:
-        raise PacketError(f"MQTT at protocol level {level}")
+        raise PacketError(f"MQTT at protocol level {level_byte}")
     flags, keep_alive_s = reader.read_integer(1), reader.read_integer(2)
     properties_offset = reader.offset
     reader.skip_properties(level)
@@ -143,7 +147,7 @@ def parse_login(body: bytes) -> Login:
     if flags & WILL_FLAG:
         reader.skip_properties(level)
         will = reader.read_string(), reader.read_string()
-    return Login(level, flags, keep_alive_s, properties, client_id, after_client_id, *will)
+    return Login(level, flags, keep_alive_s, properties, client_id, after_client_id, *will, level != level_byte)
 
 
 def parse_publish(first_byte: int, body: bytes, level: int) -> tuple[bytes, bytes]:

@@ -62,7 +62,9 @@ class DeviceSide(SessionSide):
     def connection_lost(self, error: Exception | None) -> None:
         if self.is_downlink and self.session.is_muted:
             return  # the board must not learn of it
-        if self.stream is None or not self.stream.mark_sender_closed():
+        if not self.is_downlink and self.session.is_login_under_way:
+            self.session.has_board_left = True  # what it sent behind its CONNECT still has to reach the broker
+        elif self.stream is None or not self.stream.mark_sender_closed():
             self.session.close()
 
 
@@ -80,6 +82,8 @@ class DeviceSession(RelaySession):
         self.login: packets.Login | None = None
         self.is_muted = False  # nothing passes any more, and the board is not told
         self.is_dead = False  # it stays muted for good
+        self.is_login_under_way = False  # the broker has yet to answer
+        self.has_board_left = False
         self._is_held = False
         self._held_data = b""  # as it was received
         self._unsent_data = b""  # MQTT bytes from before the broker was connected
@@ -148,7 +152,7 @@ class DeviceSession(RelaySession):
         """login_packet: sent instead of the board's own CONNECT."""
         if login_packet:
             self._unsent_data = login_packet + self._unsent_data[self._login_size :]
-        self._upstream = address
+        self._upstream, self.is_login_under_way = address, True
         self._connect_task = asyncio.get_running_loop().create_task(self._connect_to_broker())
 
     def refuse_login(self, connack: bytes) -> None:
@@ -184,6 +188,8 @@ class DeviceSession(RelaySession):
         self._inspect_packets(self._downlink_scanner.feed(data), self._inspect_broker_packet)
         assert self.down_side.stream is not None
         self.down_side.stream.forward(data)
+        if self.has_board_left and not self.is_login_under_way:
+            self.up_side.connection_lost(None)
 
     def _inspect_broker_packet(self, login: packets.Login, first_byte: int, body: bytes) -> None:
         if first_byte >> 4 == PUBLISH:
@@ -191,7 +197,7 @@ class DeviceSession(RelaySession):
             is_retained = bool(first_byte & RETAIN_FLAG)
             self.proxy.record_event(self, MqttEventKind.DELIVERY, topic=_decode(topic), retained=is_retained)
         elif first_byte >> 4 == CONNACK and len(body) > 1:
-            self.is_established = body[1] == 0
+            self.is_established, self.is_login_under_way = body[1] == 0, False
             self.proxy.record_event(
                 self,
                 MqttEventKind.LOGIN,
