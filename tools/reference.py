@@ -210,18 +210,127 @@ def raft_bug_table() -> str:
     return markdown_table(("bug", "what is wrong", "found by, and CPU time"), rows)
 
 
+# Rig and campaign files.
+
+
+FILE_INTRODUCTION = """
+Times take a unit as text too: `"90s"`, `"500ms"`, `"2h"`. Paths start at the file's folder. Where no default is shown,
+the key may be left out. A wrong value is refused with the range that is allowed.
+"""
+FIRST_HEADERS = ("[rig]", "[[board]]", "[board.ssh]", "[campaign]", "[workload]", "[[fault]]")  # the rest by name
+
+
+def declared_tables() -> list[Any]:
+    """Every TableKeys in the source, and the tables that are declared in another form, in the order of the pages."""
+    from brownout.config.campaign.file import BOUND_SETTINGS, TIMING_SETTINGS
+    from brownout.subjects.protocols.registry import single_board_config
+    from brownout.util.toml_keys import CAMPAIGN_FILE, INTEGER, Key, TableKeys
+
+    tables = {}
+    for path in sorted((ROOT / "host" / "brownout").rglob("*.py")):
+        if "= TableKeys(" in path.read_text(encoding="utf-8"):
+            name = ".".join(path.relative_to(ROOT / "host").with_suffix("").parts).removesuffix(".__init__")
+            values = vars(importlib.import_module(name)).values()
+            tables |= {value.header: value for value in values if isinstance(value, TableKeys)}
+    defaults = single_board_config({})
+    for header, summary, settings in (
+        ("[timing]", "The firmware's timings. With this table, slow boards do not slow the run down.", TIMING_SETTINGS),
+        ("[bounds]", "Limits on the boards, lowered so that a short run reaches them.", BOUND_SETTINGS),
+    ):
+        keys = {
+            name: Key(INTEGER, meaning, None if name == "seed" else getattr(defaults, name))
+            for name, (_, _, meaning) in settings.items()
+        }
+        tables[header] = TableKeys(CAMPAIGN_FILE, header, summary, keys)
+    summary = "The options of a loaded protocol, all integers: see [the schema](schema.md#options-of-protocols)."
+    tables["[protocol.NAME]"] = TableKeys(CAMPAIGN_FILE, "[protocol.NAME]", summary, {})
+    others = sorted(set(tables) - set(FIRST_HEADERS), key=lambda header: (header == "[faults]", header.strip("[]")))
+    return [tables[header] for header in (*FIRST_HEADERS, *others)]
+
+
+def _format_key_tables(file: str) -> str:
+    return "".join(
+        f"\n## `{table.header}`\n\n{table.summary}\n" + ("\n" + _format_keys(table) if table.keys else "")
+        for table in declared_tables()
+        if table.file == file
+    )
+
+
+def _format_keys(table: Any) -> str:
+    rows = [
+        (
+            inline_code(name),
+            key.type if isinstance(key.type, str) else ", ".join(map(inline_code, key.type)),
+            table.unit_of(name),
+            _format_key_default(key.default),
+            key.meaning,
+        )
+        for name, key in table.keys.items()
+    ]
+    return markdown_table(("key", "type", "unit", "default", "meaning"), rows)
+
+
+def _format_key_default(value: Any) -> str:
+    from brownout.util.toml_reader import REQUIRED
+
+    if value is REQUIRED or value is None:
+        return "required" if value is REQUIRED else ""
+    if isinstance(value, str) and "\\" in value:
+        return inline_code(f"'{value}'")
+    return inline_code(_format_number(value) if isinstance(value, float) else json.dumps(value))
+
+
+def rig_file_page() -> str:
+    from brownout.config.rig.boards import load_board_model
+    from brownout.util import resources
+    from brownout.util.toml_keys import MODEL_FILE, RIG_FILE
+
+    rows = [
+        (inline_code(model.name), model.description, model.image, inline_code(model.chip), f"{model.boots_within_s:g}")
+        for model in map(load_board_model, resources.toml_names_in(resources.board_models_directory()))
+    ]
+    return (
+        f"# Rig files\n\n{GENERATED_NOTE}\nSource: each `TableKeys` in `host/brownout/`.\n\n"
+        "A rig file has one of `[[board]]`, `[sim]`, `[virtual]`, `[chip]` and `[lab]`. `brownout rig new` writes one "
+        f"for real boards.\n{FILE_INTRODUCTION}{_format_key_tables(RIG_FILE)}\n## Board models\n\n"
+        + markdown_table(("`model`", "boards", "MicroPython image", "`--chip`", "boots within, s"), rows)
+        + "\nEach is a file in `host/brownout/subjects/bundled/models/`, with this table:\n"
+        + _format_key_tables(MODEL_FILE).replace("\n## ", "\n### ")
+    )
+
+
 def operations_page() -> str:
     from brownout.config.campaign.workload import OPERATION_KEYS
 
-    rows = [(inline_code(key), meaning) for key, meaning in OPERATION_KEYS.items()]
-    return "".join(
-        (
-            "# Listed operations\n\n" + GENERATED_NOTE + "\nSource: `host/brownout/config/campaign/workload.py`.\n\n",
-            "A campaign with `[[operation]]` tables generates no random load. Its clients run the listed operations, "
-            "and the run ends with a read of each key, as every run does. `[workload]` then accepts only `model`, "
-            "`consistency`, `availability` and `operation_timeout_s`.\n\n",
-            markdown_table(("key", "meaning"), rows),
-        )
+    return f"# Listed operations\n\n{GENERATED_NOTE}\n{OPERATION_KEYS.summary}\n\n{_format_keys(OPERATION_KEYS)}"
+
+
+def fault_key_rows() -> list[tuple[str, ...]]:
+    """A row for each key that only some kinds of fault take. Kinds that use a key in the same way share its row."""
+    from brownout.config.faults import kinds
+    from brownout.util.toml_reader import REQUIRED
+
+    kinds_by_row: dict[tuple[str, ...], list[str]] = {}
+    for kind in kinds.KINDS.values():
+        for parameter in kind.parameters:
+            row = (
+                inline_code(parameter.name),
+                _format_allowed_values(parameter),
+                _format_key_default(REQUIRED if parameter.required else parameter.default),
+                getattr(parameter, "meaning", ""),
+            )
+            kinds_by_row.setdefault(row, []).append(inline_code(kind.name))
+    return [(", ".join(names), *row) for row, names in kinds_by_row.items()]
+
+
+def campaign_file_page() -> str:
+    from brownout.util.toml_keys import CAMPAIGN_FILE
+
+    return (
+        f"# Campaign files\n\n{GENERATED_NOTE}\nSource: each `TableKeys` in `host/brownout/`, and "
+        "`config/faults/kinds.py` there. [Campaigns](../campaigns.md) has an example.\n"
+        f"{FILE_INTRODUCTION}{_format_key_tables(CAMPAIGN_FILE)}\n## Keys of single kinds\n\n"
+        + markdown_table(("kind", "key", "type and unit", "default", "meaning"), fault_key_rows())
     )
 
 
@@ -416,6 +525,8 @@ def generate_pages() -> dict[Path, str]:
     texts = {
         DOCS / "reference" / "schema.md": schema_page(),
         DOCS / "reference" / "operations.md": operations_page(),
+        DOCS / "reference" / "rig-file.md": rig_file_page(),
+        DOCS / "reference" / "campaign-file.md": campaign_file_page(),
         DOCS / "reference" / "power-drivers.md": drivers_page(),
         DOCS / "reference" / "cli.md": cli_page(),
         PACKAGE_JSON: package_json(),

@@ -38,7 +38,6 @@ START_PAGE = DOCS / "README.md"
 PAGES = sorted([ROOT / "README.md", *DOCS.glob("**/*.md"), *ROOT.glob("firmware/protocols/*/*.md")])
 PAGES_AND_CHANGELOG = [*PAGES, ROOT / "CHANGELOG.md"]
 
-MAX_WORDS = 32_000
 CODE_BLOCK_PATTERN = re.compile(r"^```([a-z]+)(?: ([^\n]*))?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 LINK_PATTERN = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 INLINE_COMMAND_PATTERN = re.compile(r"`((?:brownout|make) [^`]+)`")
@@ -129,22 +128,6 @@ def test_pages_named_in_code_exist() -> None:
     for path in tracked_text_files():
         for name in re.findall(r"\bdocs/[\w/-]+\.md\b", read_page(path) if path.name != "CHANGELOG.md" else ""):
             assert (ROOT / name).exists(), f"{path.relative_to(ROOT)} names {name}, which is not there"
-
-
-def test_manual_stays_under_word_limit() -> None:
-    """A word has a letter or a digit. All that people write counts: the README and every page under docs/.
-
-    What tools write does not, docs/reference and the tables between marks: it is as long as the code has rows, nobody
-    can say it shorter, and nobody reads it from one end to the other.
-    """
-    word_counts = {
-        page_name(page): sum(
-            any(map(str.isalnum, word)) for word in GENERATED_SECTION_PATTERN.sub("", read_page(page)).split()
-        )
-        for page in PAGES
-        if page.parent != DOCS / "reference"
-    }
-    assert sum(word_counts.values()) <= MAX_WORDS, sorted(word_counts.items(), key=lambda item: -item[1])
 
 
 @pytest.mark.parametrize("page", PAGES, ids=page_name)

@@ -22,6 +22,7 @@ from ...subjects.protocols import registry
 from ...subjects.protocols.imports import check_imports, check_schema_use
 from ...util import resources
 from ...util.text_decoding import decode_text
+from ...util.toml_keys import CAMPAIGN_FILE, INTEGER, INTERVAL, NUMBER, PATH, TABLE, TEXT, TEXTS, Key, TableKeys
 from ...util.toml_reader import MAX_DOCUMENT_BYTES, MAX_SEED, REQUIRED, TomlTable, short_repr, spelling_hint
 from ..faults import kinds
 from ..faults.voltage import total_sag_duration_s
@@ -62,6 +63,7 @@ BOUND_SETTINGS = {  # limits on what a board stores, in the same format
 }
 MAX_VOTERS = 16
 MAX_MAELSTROM_NODES = 60  # Maelstrom nodes do not run Brownout's firmware, so its limit does not apply
+FALLBACK_KINDS = ("reset", "isolate", "link_flap")  # kinds that need only a selector and a time
 Selector = str | tuple[str, ...]  # a selector word, random:K, or board names
 
 
@@ -155,6 +157,45 @@ class Campaign:
         return tuple(sorted({fault.kind for fault in self.faults} | set(self.nemesis.kinds if self.nemesis else ())))
 
 
+CAMPAIGN_KEYS = TableKeys(CAMPAIGN_FILE, "[campaign]", "The run's length and its boards.", {
+    "name": Key(TEXT, "names the run's folder; lower-case letters, digits, - and _"),
+    "description": Key(TEXT, "what it tests, for lists and reports", ""),
+    "duration_s": Key(NUMBER, "how long load and faults last"),
+    "voters": Key(INTEGER, f"boards that vote, up to {MAX_VOTERS}", 5),
+    "learners": Key(INTEGER, "further boards, which only learn", 0),
+    "serial_only": Key(INTEGER, "how many of the last boards take part over their cables", 0),
+    "protocols": Key(TEXTS, "shipped protocols, or Python files next to the campaign", registry.DEFAULT_PROTOCOLS),
+    "expects": Key(TEXTS, "checks that are meant to find a violation", None),
+    "boards": Key(INTEGER, "with `[under_test]`: how many boards, by default 3, instead of voters and protocols", None),
+})  # fmt: skip
+FAULT_KEYS = TableKeys(CAMPAIGN_FILE, "[[fault]]",
+    "One fault. Its kind may have [keys of its own](#keys-of-single-kinds).", {
+    "kind": Key(TEXT, "one of the [kinds of fault](../faults.md)"),
+    "at_s": Key(NUMBER, "its start, from the start of the load"),
+    "jitter_s": Key(NUMBER, "the seed delays the start by up to this", 0),
+    "when": Key(kinds.TRIGGERS, "from `at_s` on, wait for this moment", None),
+    "instead": Key((*FALLBACK_KINDS, "nothing"), "the substitute on a rig that cannot do this kind", None),
+    "for_s": Key(NUMBER, "how long it lasts; some kinds have a default, or no duration", None),
+    "select": Key("text, or a list", f"its boards: {kinds.SELECTOR_HELP}; the default depends on the kind", None),
+    "shape": Key(kinds.SHAPES, "for `split`: how the boards are divided", None),
+    "groups": Key("list of lists", "for `split`, instead of `shape`: the boards of each side", None),
+})  # fmt: skip
+NEMESIS_KEYS = TableKeys(CAMPAIGN_FILE, "[nemesis]", "Random faults, drawn by the seed.", {
+    "kinds": Key(TEXTS, "the kinds to draw from"),
+    "every_s": Key(INTERVAL, "the time between two faults"),
+    "for_s": Key(INTERVAL, "how long each lasts"),
+})  # fmt: skip
+CHECK_KEYS = TableKeys(CAMPAIGN_FILE, "[checks]", "Limits of the checks. With `[under_test]` it takes only `file`.", {
+    "progress_within_s": Key(NUMBER, "from the last heal to the first success", CheckLimits.progress_within_s),
+    "converge_within_s": Key(NUMBER, "from the last heal until the boards agree", CheckLimits.converge_within_s),
+    "operations_at_least": Key(INTEGER, "with fewer, the verdict is `unknown`", CheckLimits.operations_at_least),
+    "file": Key(PATH, "a Python file with a check of your own", None),
+    "ranges": Key(TABLE, "the allowed values of registers, as `key = [least, most]`", None),
+    "reroute_within_s": Key(NUMBER, "from a broker's failure to a message by another route",
+                            CheckLimits.reroute_within_s),
+})  # fmt: skip
+
+
 def load_campaign(name: str) -> Campaign:
     """Loads a campaign, given the name of a bundled one or the path of a file."""
     bundled = resources.bundled_campaigns() | resources.bundled_outage_campaigns()
@@ -180,9 +221,7 @@ def parse_campaign(document: TomlTable) -> Campaign:
     if "under_test" in document:
         return _parse_outage_campaign(document)
     campaign_table = document.get_table("campaign")
-    campaign_table.reject_unknown_keys(
-        "name", "description", "duration_s", "voters", "learners", "serial_only", "protocols", "expects"
-    )
+    campaign_table.reject_unknown_keys(*(key for key in CAMPAIGN_KEYS if key != "boards"))
     program = read_program(document.get_table("program")) if "program" in document else None
     voter_count = campaign_table.get_integer(
         "voters", 1, MAX_MAELSTROM_NODES if program and program.speaks == MAELSTROM else MAX_VOTERS, 5
@@ -329,7 +368,6 @@ def _read_protocol_options(document: TomlTable, protocols: tuple[str, ...]) -> d
     return options
 
 
-FALLBACK_KINDS = ("reset", "isolate", "link_flap")  # kinds that need only a selector and a time
 _COMMON_FAULT_KEYS = ("kind", "at_s", "jitter_s", "when", "instead")
 
 
@@ -458,7 +496,7 @@ def _parse_message_pattern(table: TomlTable, name: str) -> Any:
 
 
 def _parse_nemesis(table: TomlTable, duration_s: float) -> NemesisSpec:
-    table.reject_unknown_keys("kinds", "every_s", "for_s")
+    table.reject_unknown_keys(*NEMESIS_KEYS)
     names = table.get_text_list("kinds", choices=(*kinds.NEMESIS_KINDS, *kinds.SYNONYMS))
     return NemesisSpec(
         kinds=tuple(dict.fromkeys(map(kinds.canonical_kind_name, names))),
@@ -468,9 +506,7 @@ def _parse_nemesis(table: TomlTable, duration_s: float) -> NemesisSpec:
 
 
 def _parse_check_limits(table: TomlTable) -> CheckLimits:
-    table.reject_unknown_keys(
-        "progress_within_s", "converge_within_s", "operations_at_least", "file", "ranges", "reroute_within_s"
-    )
+    table.reject_unknown_keys(*CHECK_KEYS)
     return CheckLimits(
         progress_within_s=table.get_seconds("progress_within_s", 0.1, 3600, CheckLimits.progress_within_s),
         converge_within_s=table.get_seconds("converge_within_s", 0.1, 3600, CheckLimits.converge_within_s),

@@ -4,29 +4,30 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field
 from typing import Any
 
 from ...consistency import workloads
 from ...errors import UsageError
 from ...subjects.protocols.operations import ClientOperation
 from ...subjects.protocols.registry import DEFAULT_PROTOCOLS, default_mix
+from ...util.toml_keys import BOOLEAN, CAMPAIGN_FILE, INTEGER, NUMBER, TABLE, TEXT, TEXTS, Key, TableKeys
 from ...util.toml_reader import TomlTable, short_repr
 
 MAX_OPERATIONS = 100_000
 MAX_RESEND_DELAY_S = 86_400  # the longest delay before a request is repeated
-# The keys of an [[operation]], with their descriptions.
-OPERATION_KEYS = {
-    "at_s": "start time in seconds; the operation waits if the client's previous one has not finished",
-    "client": "1 to 31, by default 1; each client runs one operation at a time",
-    "operation": "`put`, `get` or `cas` for the log, `write` or `delete` for gossip, or a protocol's own operation",
-    "key": "up to 32 characters",
-    "value": "up to 64 characters, by default a unique value; only for operations that take a value",
-    "null": "if true, sends null instead of a value, so that a `put` deletes the key",
-    "expected": "only for operations such as `cas`; by default the value that the client last saw for the key",
-    "boards": "the boards to try first, in this order; the others follow in random order",
-    "again": "`{ b2 = 0.4 }` sends the same request to b2 0.4 s after the start, even if it was answered",
-}
+OPERATION_KEYS = TableKeys(CAMPAIGN_FILE, "[[operation]]",
+                           "One client operation. A campaign with these generates no random load.", {
+    "at_s": Key(NUMBER, "its start; it waits if the client's previous operation has not finished"),
+    "client": Key(INTEGER, "1 to 31; each client runs one operation at a time", 1),
+    "operation": Key(TEXT, "`put`, `get` or `cas` for the log, `write` or `delete` for gossip, or a protocol's own"),
+    "key": Key(TEXT, "up to 32 characters"),
+    "value": Key(TEXT, "up to 64 characters, by default a unique value; only for operations that take one", None),
+    "null": Key(BOOLEAN, "sends null instead of a value, so that a `put` deletes the key", False),
+    "expected": Key(TEXT, "for operations such as `cas`; by default the value that the client last saw", None),
+    "boards": Key(TEXTS, "the boards to try first, in this order; the others follow in random order", None),
+    "again": Key(TABLE, "`{ b2 = 0.4 }` sends it to b2 0.4 s after the start as well, even if it was answered", None),
+})  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -90,15 +91,31 @@ class WorkloadPlan:
         return cls(**{**document, "operations": tuple(operations)})
 
 
+WORKLOAD_KEYS = TableKeys(CAMPAIGN_FILE, "[workload]",
+    "What the clients do. Beside `[[operation]]` it takes only the last four keys.", {
+    "clients": Key(INTEGER, "how many there are, up to 31; each has one operation open", WorkloadPlan.clients),
+    "operations_per_s": Key(NUMBER, "operations of all clients together", WorkloadPlan.operations_per_s),
+    "keys": Key(INTEGER, "how many keys they use", WorkloadPlan.keys),
+    "mix": Key(TABLE, "the weight of each operation, such as `{ put = 3, get = 1 }`; by default the protocols'", None),
+    "rumours_per_s": Key(NUMBER, "updates that are spread by gossip", WorkloadPlan.rumours_per_s),
+    "deletes": Key(NUMBER, "the share of those that delete a key, 0 to 1", WorkloadPlan.deletes),
+    "odd": Key(NUMBER, "the share of unusual operations: empty or longest values, new clients, old requests", 0),
+    "full_s": Key(NUMBER, "after this time the load drops to a trickle, so that boards can recover; 0: never", 0),
+    "ebb": Key(NUMBER, "the share of the time in which clients mostly delete, so that stores run empty", 0),
+    "operation_timeout_s": Key(NUMBER, "when a client gives an operation up", WorkloadPlan.operation_timeout_s),
+    "model": Key(TEXT, "the [data type](../campaigns.md#models) of the boards; by default the protocols' own", None),
+    "consistency": Key(TEXT, "the level that answers are held to, if the model has several", None),
+    "availability": Key(NUMBER, "the share of operations that must succeed at once, even during faults", 0),
+})  # fmt: skip
+
+
 def read_workload(document: TomlTable, duration_s: float, protocols: tuple[str, ...]) -> WorkloadPlan:
     table = document.get_table("workload", {})
     model = _read_workload_model(table, protocols)
     operations = _read_operations(document, duration_s, model, protocols)
     if operations:  # clients do these and nothing else
         table.reject_unknown_keys("operation_timeout_s", "model", "consistency", "availability")
-    table.reject_unknown_keys(
-        *(workload_field.name for workload_field in fields(WorkloadPlan) if workload_field.name != "operations")
-    )
+    table.reject_unknown_keys(*WORKLOAD_KEYS)
     defaults = WorkloadPlan()
     return WorkloadPlan(
         model=model,

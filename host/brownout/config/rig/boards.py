@@ -13,6 +13,7 @@ from pathlib import Path
 from ...errors import UsageError
 from ...util import resources
 from ...util.serial_path import SerialPath
+from ...util.toml_keys import BOOLEAN, INTEGER, MODEL_FILE, NUMBER, PATH, RIG_FILE, TABLE, TEXT, TEXTS, Key, TableKeys
 from ...util.toml_reader import TomlTable, read_toml
 from .health_checks import OVERRIDE_KEYS, BoardOverrides, read_board_overrides
 
@@ -27,7 +28,6 @@ MAX_BOARDS = 200
 FIRST_LINK_PORT = 9001  # for boards without an mqtt_port
 MESHES = ("mqtt", "serial")
 COMPUTER_MODEL = "raspberry-pi"  # the model of boards that are computers, reached by SSH
-SSH_KEYS = ("host", "port", "user", "key", "known_hosts", "agent", "tools")
 # such a board's serial port, under its tools folder; see on_gateway/board_agent.py
 COMPUTER_CONSOLE_PATH = "board/run/console"
 DEAD_PEER_TIMEOUT_S = 2.5  # a computer that loses power does not close its connections
@@ -37,6 +37,7 @@ SMALL_HEAP_PLATFORM = "esp32"  # the platform with no heap to spare, where the f
 # Its `fetch_bytes` over Wi-Fi: about three decisions. With eight, a step takes half a second and 5 KB of heap.
 SMALL_HEAP_FETCH_BYTES = 96
 CLOCK_RANGE_MHZ = (48, 200)
+TXPOWER_RANGE_DBM = (2, 31)
 
 
 @dataclass(frozen=True)
@@ -104,10 +105,65 @@ class BoardSpec:
     flight: bool = True  # whether it records its inputs for replay
     baud_rate: int = 0  # of the console, if it keeps its own firmware; 0 uses its model's rate
     overrides: BoardOverrides = BoardOverrides()  # noqa: RUF009 - it is frozen
+    tls: bool = True  # whether it uses TLS on a bench
+    txpower_dbm: float | None = None  # None: as in [wifi]
 
     @property
     def console_baud_rate(self) -> int:
         return self.baud_rate or load_board_model(self.model).baud_rate
+
+
+SSH_KEYS = TableKeys(RIG_FILE, "[board.ssh]", "How the `[[board]]` above it is reached, if that is a Raspberry Pi.", {
+    "host": Key(TEXT, "its name or address"),
+    "port": Key(INTEGER, "its SSH port", 22),
+    "user": Key(TEXT, "the user to log in as"),
+    "key": Key(PATH, "the private key; no other key is tried"),
+    "known_hosts": Key(PATH, "a file with its host key; an unknown or changed key is refused"),
+    "agent": Key(BOOLEAN, "ask ssh-agent for the key, as one with a passphrase requires", False),
+    "tools": Key(TEXT, "the folder there for Brownout's programs; may be relative to the user's home", ".brownout/bin"),
+})  # fmt: skip
+GATEWAY_KEYS = TableKeys(RIG_FILE, "[gateway.NAME]", "A Linux machine with boards or switches.", {
+    "transport": Key(("local", "ssh"), "`local` is this machine, and takes no other key"),
+    **SSH_KEYS.keys,
+})  # fmt: skip
+BOARD_KEYS = TableKeys(RIG_FILE, "[[board]]", "One real board. With `[links]` the rig is a bench, without it a desk.", {
+    "name": Key(TEXT, "its name in commands, topics and reports; campaigns expect b1, b2 and so on"),
+    "model": Key(TEXT, "one of the board models; without it the board keeps its firmware, and is never flashed", None),
+    "port": Key(TEXT, "its serial port, under /dev/serial/by-id or by-path, or `rfc2217://HOST:PORT`"),
+    "gateway": Key(TEXT, "the gateway that its cable is plugged into; by default this machine", None),
+    "mesh": Key(MESHES, "how it reaches the other boards: over its network, or over its cable", "mqtt"),
+    "tls": Key(BOOLEAN, "on a bench, false lets it use plain MQTT, as a stock ESP32 has to; see security.md", True),
+    "mqtt_port": Key(INTEGER, "its port on the link proxy; on a bench by default 9001 and up, in file order", None),
+    "outlet": Key(TEXT, "`NAME/NUMBER`: the outlet of `[power.NAME]` that powers this board alone", None),
+    "txpower": Key(NUMBER, "its radio's transmit power, instead of `txpower` in `[wifi]`", None, "dBm"),
+    "device": Key(TEXT, "the gateway's network interface that leads only to this board, for tc", None),
+    "ssh": Key(TABLE, "for a Raspberry Pi: `[board.ssh]`, instead of `port` and `gateway`", None),
+    "access_point": Key(TEXT, "the `[access_point.NAME]` that it joins; goes with `station`", None),
+    "station": Key(TEXT, "the MAC address of its radio", None),
+    "id": Key(TEXT, "its `machine.unique_id()` in hex, by which a desk finds it if its cable was moved", None),
+    "tags": Key(TEXTS, "words of your own, for `--where`", None),
+    "clock_mhz": Key(INTEGER, "the processor clock of a Pico or Pico W, 48 to 200; by default MicroPython's", None),
+    "flight": Key(BOOLEAN, "record its inputs for replays (3 KB of heap); by default on, except on an ESP32", None),
+    "baud_rate": Key(INTEGER, "of its console, if it keeps its own firmware; by default 115200", None, "bit/s"),
+    "dtr": Key(BOOLEAN, "false for an adapter that wires DTR straight to IO0", True),
+    "rts": Key(BOOLEAN, "false for an adapter that wires RTS straight to EN", True),
+    **OVERRIDE_KEYS.keys,
+})  # fmt: skip
+MODEL_KEYS = TableKeys(MODEL_FILE, "[model]", "A board model, one file each.", {
+    "name": Key(TEXT, "what `model` says in a rig file"),
+    "description": Key(TEXT, "the boards that it is for", None),
+    "platform": Key(TEXT, "the firmware's module for this chip, in `brownout_node/ports`"),
+    "ports": Key(TEXTS, "further modules of that folder that it needs", None),
+    "architecture": Key(TEXT, "`-march` of mpy-cross, for native code", None),
+    "baud_rate": Key(INTEGER, "of its console", 115_200, "bit/s"),
+    "block_bytes": Key(INTEGER, "how much of a file is written at a time over native USB", 96),
+    "window_bytes": Key(INTEGER, "how much is sent over native USB before an answer is awaited", 200),
+    "erase_cycles": Key(INTEGER, "erases that each block of its flash survives", 100_000),
+    "boots_within_s": Key(NUMBER, "the longest time from power to its boot event", BoardModel.boots_within_s),
+    "image": Key(TEXT, "its name at micropython.org/download", None),
+    "chip": Key(TEXT, "its name for `brownout chip write`", None),
+    "slower": Key(NUMBER, "the factor by which campaigns are slowed down for it", BoardModel.slower),
+})  # fmt: skip
 
 
 def read_model_name(table: TomlTable, default: str | None = None) -> str:
@@ -117,7 +173,7 @@ def read_model_name(table: TomlTable, default: str | None = None) -> str:
 
 
 def read_gateway(name: str, table: TomlTable) -> GatewaySpec:
-    table.reject_unknown_keys("transport", *SSH_KEYS)
+    table.reject_unknown_keys(*GATEWAY_KEYS)
     transport = table.get_choice("transport", ("local", "ssh"))
     if transport == "local":
         table.reject_unknown_keys("transport")
@@ -176,10 +232,7 @@ def read_boards(
         raise document.make_error("board", f"{len(tables)} boards", f"1 to {MAX_BOARDS} tables [[board]]")
     boards: list[BoardSpec] = []
     for table in tables:
-        table.reject_unknown_keys(
-            "name", "model", "port", "gateway", "mesh", "mqtt_port", "outlet", "device", "ssh",
-            "access_point", "station", "id", "tags", "clock_mhz", "flight", "baud_rate", "dtr", "rts", *OVERRIDE_KEYS,
-        )  # fmt: skip
+        table.reject_unknown_keys(*BOARD_KEYS)
         name, model, overrides = table.get_identifier("name"), read_model_name(table, ""), read_board_overrides(table)
         computer = computers.get(name)
         board = BoardSpec(
@@ -205,6 +258,8 @@ def read_boards(
             flight=table.get_boolean("flight", load_board_model(model).platform != SMALL_HEAP_PLATFORM),
             baud_rate=table.get_integer("baud_rate", 300, 10_000_000, 0),
             overrides=overrides,
+            tls=table.get_boolean("tls", True),
+            txpower_dbm=read_txpower_dbm(table),
         )
         if board.name in RESERVED_NAMES or board.name in [other.name for other in boards]:
             raise table.make_error("name", repr(board.name), f"each name once, and none of {', '.join(RESERVED_NAMES)}")
@@ -276,6 +331,11 @@ def read_network_device_name(table: TomlTable) -> str:
     return text
 
 
+def read_txpower_dbm(table: TomlTable) -> float | None:
+    dbm: float | None = table.get_number("txpower", *TXPOWER_RANGE_DBM, None, description="dBm")
+    return dbm
+
+
 def _read_tags(table: TomlTable) -> tuple[str, ...]:
     tags: tuple[str, ...] = table.get_text_list("tags", (), description='a list of words such as ["shelf-2", "old"]')
     for tag in tags:
@@ -340,10 +400,7 @@ def read_board_model(path: Path) -> BoardModel:
     document = TomlTable(read_toml(path), str(path))
     document.reject_unknown_keys("model")
     table = document.get_table("model")
-    table.reject_unknown_keys(
-        "name", "description", "platform", "ports", "architecture", "baud_rate", "block_bytes", "window_bytes",
-        "erase_cycles", "boots_within_s", "image", "chip", "slower",
-    )  # fmt: skip
+    table.reject_unknown_keys(*MODEL_KEYS)
     return BoardModel(
         name=table.get_identifier("name"),
         description=table.get_text("description", "", max_length=400),

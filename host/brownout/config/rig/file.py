@@ -18,12 +18,24 @@ from typing import Any, ClassVar
 from ...contracts import Support
 from ...errors import UsageError
 from ...util import resources
+from ...util.toml_keys import RIG_FILE, TEXT, Key, TableKeys
 from ...util.toml_reader import TomlTable, spelling_hint
 from ..faults.kinds import KINDS
 from .boards import BoardModel, BoardSpec, GatewaySpec, load_board_model
 from .ledger import SafetySpec, read_set_aside_boards
 from .sites import Sites, read_sites
 from .tags import matching_board_names
+
+RIG_KEYS = TableKeys(RIG_FILE, "[rig]", "The rig's name and kind.", {
+    "name": Key(TEXT, "shown in reports; lower-case letters, digits, - and _"),
+    "description": Key(TEXT, "one line for `brownout rig list`", None),
+    "rung": Key(("sim", "virtual", "chip", "bench"), "the kind of rig; `bench` for all real boards, at a desk too"),
+    "bed": Key(TEXT, "the first level of all MQTT topics of Brownout's firmware", "bed"),
+})  # fmt: skip
+FAULT_SUPPORT_KEYS = TableKeys(RIG_FILE, "[faults]",
+    "How the rig causes each kind of fault. A desk without this table gets what its wiring allows.", {
+    name: Key(tuple(map(str, Support)), kind.summary, str(Support.ABSENT)) for name, kind in KINDS.items()
+})  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -108,7 +120,7 @@ class Rig:
     boards: tuple[BoardSpec, ...] = ()
     broker: BrokerSpec | None = None
     gateways: Mapping[str, GatewaySpec] = field(default_factory=dict)
-    wifi: Mapping[str, str] | None = None
+    wifi: Mapping[str, Any] | None = None
     sites: Sites | None = None  # for campaigns that name none
     chosen: tuple[str, ...] | None = None  # the boards that campaigns may use; None means all
     tags: str | None = None  # the --where that chose them
@@ -255,7 +267,7 @@ def parse_rig(document: TomlTable) -> Rig:
         raise document.make_error(key, f"{len(selected)} kinds of boards", f"one of {', '.join(headers)}")
     config_class = selected[0]
     rig_table = document.get_table("rig", {"name": config_class.rung, "rung": config_class.rung})
-    rig_table.reject_unknown_keys("name", "description", "rung", "bed")
+    rig_table.reject_unknown_keys(*RIG_KEYS)
     if rig_table.get_choice("rung", tuple(headers_by_backend)) != config_class.rung:
         choices = [
             f"{backend} with {' or '.join(headers_by_backend[backend])}" for backend in sorted(headers_by_backend)
@@ -290,7 +302,7 @@ def slowest_model_slowdown(models: Sequence[BoardModel]) -> tuple[str, float] | 
 
 
 def _read_fault_support(table: TomlTable) -> dict[str, Support]:
-    table.reject_unknown_keys(*KINDS)
+    table.reject_unknown_keys(*FAULT_SUPPORT_KEYS)
     choices = [str(support) for support in Support]
     return {kind: Support(table.get_choice(kind, choices, str(Support.ABSENT))) for kind in KINDS}
 

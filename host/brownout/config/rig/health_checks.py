@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from ...util.toml_keys import CAMPAIGN_FILE, TABLE, TEXT, Key, TableKeys
 from ...util.toml_reader import TomlTable, short_repr
 
 LINE, TOPIC, PORT, HTTP = "line", "topic", "port", "http"
@@ -46,7 +47,17 @@ class BoardOverrides:
         return replace(defaults, **overrides)
 
 
-OVERRIDE_KEYS = tuple(BoardOverrides.__dataclass_fields__)
+OVERRIDE_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.boards.NAME]", "What differs for one board.", {
+    "works": Key(TABLE, "this board's own sign that it works, instead of `works` in `[under_test]`", None),
+    "alone": Key(TABLE, "its own sign that it works without a network; only together with `works`", None),
+    "topic_name": Key(TEXT, "what `{board}` stands for in topics; by default the board's name", None),
+    "client_id": Key(TEXT, "its MQTT client identifier, which tells boards on a shared port apart", None),
+    "address": Key(TEXT, "its IPv4 address: for `{address}`, for a shared port, and for nftables", None),
+})  # fmt: skip
+SIGN_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.works]",
+    "A sign of life, for `works` or `alone`: exactly one of these keys.", {
+    kind: Key(TEXT, meaning, None) for kind, meaning in HEALTH_CHECK_KINDS.items()
+})  # fmt: skip
 
 
 def read_board_overrides(table: TomlTable) -> BoardOverrides:
@@ -81,7 +92,7 @@ def read_regex(table: TomlTable, name: str, default: str, groups: Sequence[str] 
 
 def _read_health_check(table: TomlTable, name: str) -> HealthCheckSpec:
     check_table = table.get_table(name)
-    check_table.reject_unknown_keys(*HEALTH_CHECK_KINDS)
+    check_table.reject_unknown_keys(*SIGN_KEYS)
     if len(check_table.values) != 1:
         raise table.make_error(name, f"{len(check_table.values)} signs", "one of " + ", ".join(HEALTH_CHECK_KINDS))
     (kind,) = check_table.values

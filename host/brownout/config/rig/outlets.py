@@ -21,6 +21,7 @@ from ... import drivers
 from ...contracts import Outlets
 from ...errors import RigError, UsageError
 from ...subjects.protocols.registry import error_location, execute_source
+from ...util.toml_keys import RIG_FILE, TEXT, Key, TableKeys
 from ...util.toml_reader import REQUIRED, TomlTable, short_repr, spelling_hint
 
 MIN_VOLTS, DEFAULT_VOLTS, MAX_VOLTS = 0.5, 3.3, 60.0
@@ -52,6 +53,14 @@ _BUNDLED_DRIVERS = {
     for info in sorted(pkgutil.iter_modules(drivers.__path__), key=lambda info: info.name)
 }
 DRIVERS: Mapping[str, tuple[str, ...]] = {name: tuple(module.OPTIONS) for name, module in _BUNDLED_DRIVERS.items()}
+
+
+POWER_KEYS = TableKeys(RIG_FILE, "[power.NAME]",
+    "A switch with numbered outlets. [Its driver](power-drivers.md) may have further keys.", {
+    "driver": Key(TEXT, f"one of {', '.join(DRIVERS)}, or a Python file of your own"),
+    "gateway": Key(TEXT, "the gateway that operates it; a desk may leave it out for this machine"),
+    "device": Key(TEXT, "which switch: a hub's location, a relay board's serial number, an address"),
+})  # fmt: skip
 
 
 def read_driver_name(table: TomlTable) -> str:
@@ -88,7 +97,7 @@ def read_outlets(name: str, table: TomlTable, gateways: Sequence[str], default_g
     """Reads one [power.NAME] table."""
     driver = read_driver_name(table)
     option_names = driver_option_names(driver)
-    table.reject_unknown_keys("driver", "gateway", "device", *option_names)
+    table.reject_unknown_keys(*POWER_KEYS, *option_names)
     if table.get_text("device").startswith("-"):
         raise table.make_error("device", repr(table.get_text("device")), "a name that cannot be mistaken for an option")
     return OutletsSpec(

@@ -20,10 +20,18 @@ from typing import Any
 from brownout_node.transport.routes import CABLE
 
 from ...errors import UsageError
+from ...util.toml_keys import CAMPAIGN_FILE, TABLE, TEXTS, Key, TableKeys
 from ...util.toml_reader import TomlTable
 
 MIN_SITES, MAX_SITES = 2, 8
 MAX_LATENCY_MS = 10_000.0
+SITE_KEYS = TableKeys(CAMPAIGN_FILE, "[sites]",
+    "Groups of boards with a broker each. A rig with `[sim]` or `[virtual]` may have it too.", {
+    "boards": Key(TABLE, "the names of each site's boards; all others are at the first site"),
+    "latency_ms": Key("number, or a list", "one way, for all bridges or for each", 0),
+    "second": Key(TEXTS, "the boards that know a second broker; by default all", None),
+    "serial": Key(TEXTS, "the boards whose last route is their cable", []),
+})  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -119,7 +127,7 @@ def routes_config(names: Sequence[str], addresses: Mapping[str, tuple[str, int]]
 
 def read_sites(table: TomlTable) -> Sites:
     """Reads the [sites] table. Raises UsageError if it is invalid."""
-    table.reject_unknown_keys("boards", "latency_ms", "second", "serial")
+    table.reject_unknown_keys(*SITE_KEYS)
     boards_table = table.get_table("boards")
     boards: dict[str, tuple[str, ...]] = {}
     for site in boards_table.values:

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Self
+from typing import Any, Self
 
 from ...contracts import Support
 from ...drivers.command import find_unknown_placeholder
+from ...util.toml_keys import INTEGER, NUMBER, PATH, RIG_FILE, TEXT, TEXTS, Key, TableKeys
 from ...util.toml_reader import TomlTable
 from ..faults.kinds import CHIP_ONLY_KINDS, CONDITION, DESK_KINDS, KINDS, SITES, SUPPLY, SUPPLY_KINDS
-from .boards import BoardSpec, read_boards, read_computer_gateways, read_gateway
+from .boards import BoardSpec, read_boards, read_computer_gateways, read_gateway, read_txpower_dbm
 from .file import BrokerSpec, LabConfig, Rig
 from .ledger import SafetySpec
 from .outlets import MAX_VOLTS, MIN_VOLTS, OutletsSpec
@@ -35,6 +36,35 @@ JIG_COMMANDS_BY_FAULT = {
 SWITCH_HINT = "[power.NAME], such as a USB hub that uhubctl can switch, relays or a network plug"
 SUPPLY_HINT = "[power.NAME] whose driver sets one, such as ppk2 or sigrok; docs/supply.md has the supplies"
 UNSUPPORTED_HINT = "it is not possible on real boards; use --rig virtual"
+
+WIFI_KEYS = TableKeys(RIG_FILE, "[wifi]", "The network that real boards join. `flash` and `run` write it to them.", {
+    "ssid": Key(TEXT, "the network's name; it must offer 2.4 GHz"),
+    "password": Key(TEXT, "its password; empty for an open network"),
+    "txpower": Key(NUMBER, "transmit power, by default the chip's; many small ESP32-C3 boards need 8.5", None, "dBm"),
+})  # fmt: skip
+BROKER_KEYS = TableKeys(RIG_FILE, "[broker]", "A bench's mosquitto. At a desk only `host` counts.", {
+    "host": Key(TEXT, "the address at which boards and host reach it; at a desk, this machine's"),
+    "port": Key(INTEGER, "its TLS port, for the host; usually 8883", 1883),
+    "gateway": Key(TEXT, "the gateway that runs it"),
+    "unit": Key(TEXT, "its systemd unit", "mosquitto"),
+    "ca": Key(PATH, "the bench's certificate authority; `brownout rig setup` writes it, and all else, to its folder"),
+    "passwords": Key(PATH, "the passwords of host and boards: `passwords.json` in that folder"),
+})  # fmt: skip
+SAFETY_KEYS = TableKeys(RIG_FILE, "[safety]", "Limits on the wear of each board, counted across runs.", {
+    "cycles_per_hour": Key(INTEGER, "power cuts in any hour", SafetySpec.cycles_per_hour),
+    "cycles_per_minute": Key(INTEGER, "power cuts in any minute", SafetySpec.cycles_per_minute),
+    "erases_per_day": Key(INTEGER, "flash erases; 0 is the rate at which the flash lasts a year", 0),
+    "stagger_s": Key(NUMBER, "the delay between powering two boards, for a weak hub", SafetySpec.stagger_s),
+    "most_volts": Key(NUMBER, "the most that a supply may be set to; by default 3.6, or 5.25 for boards on 5 V", None),
+})  # fmt: skip
+JIG_KEYS = TableKeys(RIG_FILE, "[jig]",
+    "Commands for extra wiring, each run on the board's gateway. `{board}` and `{port}` are filled in.", {
+    "reset": Key(TEXTS, 'pulses the reset pin; `["brownout-serial", "reset", "{port}"]` does that by RTS', None),
+    "unplug": Key(TEXTS, "disconnects the serial cable, and leaves the power on", None),
+    "plug": Key(TEXTS, "connects it again", None),
+    "wipe": Key(TEXTS, "erases the journal while the board is off", None),
+    "arm": Key(TEXTS, "makes the power fail in flash operation number `{operation}`, after `{byte}` bytes", None),
+})  # fmt: skip
 
 
 def describe_missing_wiring(
@@ -136,23 +166,22 @@ class WiredLabConfig(LabConfig):
 
 
 def _read_broker(table: TomlTable) -> BrokerSpec:
-    table.reject_unknown_keys("host", "port", "gateway", "unit", "ca", "passwords")
+    table.reject_unknown_keys(*BROKER_KEYS)
     return BrokerSpec(table.get_text("host"), table.get_integer("port", 1, 65535, 1883))
 
 
-def _read_wifi(table: TomlTable) -> dict[str, str]:
-    table.reject_unknown_keys("ssid", "password")
-    return {
+def _read_wifi(table: TomlTable) -> dict[str, Any]:
+    table.reject_unknown_keys(*WIFI_KEYS)
+    wifi = {
         "ssid": table.get_text("ssid", max_length=32),
         "password": table.get_text("password", min_length=0, max_length=64),
     }
+    return wifi | ({"txpower": read_txpower_dbm(table)} if "txpower" in table else {})
 
 
 def read_safety_limits(document: TomlTable) -> SafetySpec:
     safety_table = document.get_table("safety", {})
-    safety_table.reject_unknown_keys(
-        "cycles_per_hour", "cycles_per_minute", "erases_per_day", "most_volts", "stagger_s"
-    )
+    safety_table.reject_unknown_keys(*SAFETY_KEYS)
     return SafetySpec(
         cycles_per_hour=safety_table.get_integer("cycles_per_hour", 1, 100_000, SafetySpec.cycles_per_hour),
         cycles_per_minute=safety_table.get_integer("cycles_per_minute", 1, 10_000, SafetySpec.cycles_per_minute),
@@ -173,7 +202,7 @@ def _validate_supply_voltages(document: TomlTable, safety: SafetySpec, outlets: 
 
 def read_jig_commands(document: TomlTable) -> dict[str, tuple[str, ...]]:
     table = document.get_table("jig", {})
-    table.reject_unknown_keys(*JIG_PLACEHOLDERS)
+    table.reject_unknown_keys(*JIG_KEYS)
     commands: dict[str, tuple[str, ...]] = {}
     for name, placeholders in JIG_PLACEHOLDERS.items():
         if name in table:

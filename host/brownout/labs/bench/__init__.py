@@ -12,11 +12,29 @@ from ...config.rig.boards import read_network_device_name
 from ...config.rig.file import Rig
 from ...config.rig.outlets import read_outlets
 from ...config.rig.wired import WiredLabConfig, read_jig_commands, read_safety_limits
+from ...util.toml_keys import INTEGER, NUMBER, RIG_FILE, TEXT, Key, TableKeys
 from ...util.toml_reader import TomlTable
 
 ISOLATION_METHODS = ("proxy", "nftables", "hostapd")
 TC_FAULT_KINDS = ("bandwidth", "delay", "loss")  # keys of [links] that take "proxy" or "tc"
 _UNIT_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.@-]*", re.ASCII)
+LINK_KEYS = TableKeys(RIG_FILE, "[links]",
+    "The link proxy in front of a bench's broker, and what else may cut links.", {
+    "gateway": Key(TEXT, "the gateway that runs the proxy: the broker's"),
+    "control": Key(TEXT, "`FOLDER/bin/linkctl`, with the absolute folder there into which the proxy is installed"),
+    "isolate": Key(ISOLATION_METHODS, "what cuts a board off; `proxy` works behind any router", "proxy"),
+    **{
+        kind: Key(("proxy", "tc"), f"what causes the fault `{kind}`; tc needs each board's `device`", "proxy")
+        for kind in TC_FAULT_KINDS
+    },
+    "lease_s": Key(NUMBER, "gateways undo a link fault that the host has not renewed for this long", 15),
+    "listen": Key(TEXT, "the address that the proxy listens on; by default the broker's `host`", None),
+    "plain_port": Key(INTEGER, "where mosquitto listens on the gateway's loopback, for the proxy", 1883),
+})  # fmt: skip
+ACCESS_POINT_KEYS = TableKeys(RIG_FILE, "[access_point.NAME]", "An access point that hostapd runs on a gateway.", {
+    "gateway": Key(TEXT, "the gateway that runs it"),
+    "device": Key(TEXT, "hostapd's `interface`; it needs `ctrl_interface=/var/run/hostapd`"),
+})  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -70,7 +88,7 @@ class BenchSpec(WiredLabConfig):
     def read_wiring(cls, document: TomlTable, gateways: Sequence[str]) -> Self:
         folder = Path(document.source).parent
         links = document.get_table("links")
-        links.reject_unknown_keys("gateway", "control", "isolate", *TC_FAULT_KINDS, "lease_s", "listen", "plain_port")
+        links.reject_unknown_keys(*LINK_KEYS)
         broker = document.get_table("broker")
         return cls(
             outlets={
@@ -110,7 +128,7 @@ def gateways_needing_netem(rig: Rig) -> tuple[str, ...]:
 
 
 def _read_access_point(table: TomlTable, gateways: Sequence[str]) -> AccessPointSpec:
-    table.reject_unknown_keys("gateway", "device")
+    table.reject_unknown_keys(*ACCESS_POINT_KEYS)
     device = read_network_device_name(table)
     if not device:
         raise table.make_error("device", "it is missing", "the interface that hostapd runs on, such as wlan0")

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from ...config.rig.boards import read_clock_mhz
 from ...config.rig.file import Rig
+from ...util.toml_keys import INTEGER, PATH, RIG_FILE, Key, TableKeys
 from ...util.toml_reader import TomlTable
 from ..simulated import SimSpec
 
@@ -35,7 +36,7 @@ class ChipSpec(SimSpec):
     @classmethod
     def read(cls, document: TomlTable, rig: Rig) -> Rig:
         table = document.get_table("chip")
-        table.reject_unknown_keys("image", "clock_mhz")
+        table.reject_unknown_keys(*CHIP_KEYS)
         image = table.get_text("image", "")
         path = Path(table.source).parent / Path(image).expanduser() if image else None
         return replace(rig, place=cls(image=path, clock_mhz=read_clock_mhz(table, cls.model)))
@@ -51,4 +52,8 @@ class ChipSpec(SimSpec):
         return () if self.image is None else ("--image", str(self.image.absolute()))
 
 
+CHIP_KEYS = TableKeys(RIG_FILE, "[chip]", "Emulated Raspberry Pi Picos.", {
+    "image": Key(PATH, "the UF2 that they run; without it, `--image` must name one", None),
+    "clock_mhz": Key(INTEGER, "the processor clock, 48 to 200; by default MicroPython's", None),
+})  # fmt: skip
 PLACE = ChipSpec

@@ -11,6 +11,7 @@ from ...config.rig.boards import BoardSpec
 from ...config.rig.file import LabConfig, Rig
 from ...errors import RigError
 from ...util.operating_system import require_linux
+from ...util.toml_keys import PATH, RIG_FILE, Key, TableKeys
 from ...util.toml_reader import TomlTable
 
 
@@ -35,7 +36,7 @@ def default_lab_directory() -> Path:
 
 
 def _read_lab_directory(table: TomlTable) -> Path:
-    table.reject_unknown_keys("directory")
+    table.reject_unknown_keys(*LAB_KEYS)
     text = table.get_text("directory", "")
     if not text:
         return default_lab_directory()
@@ -63,4 +64,7 @@ def _read_lab_boards(directory: Path) -> tuple[BoardSpec, ...]:
         raise RigError(f"{path} cannot be read ({error}); stop the lab and start it again: brownout lab down") from None
 
 
+LAB_KEYS = TableKeys(RIG_FILE, "[lab]", "The virtual boards that `brownout lab up` keeps running.", {
+    "directory": Key(PATH, "the lab's folder; by default that of `brownout lab up`", None),
+})  # fmt: skip
 PLACE = PersistentLabSpec

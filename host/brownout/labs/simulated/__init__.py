@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from ...config.rig.boards import MAX_BOARDS
 from ...config.rig.file import LabConfig, Rig
 from ...errors import UsageError
+from ...util.toml_keys import INTEGER, INTERVAL, NUMBER, RIG_FILE, Key, TableKeys
 from ...util.toml_reader import TomlTable
 
 LATENCY_DISTRIBUTIONS = ("constant", "uniform", "exponential")
@@ -46,7 +47,7 @@ class SimSpec(LabConfig):
     def read(cls, document: TomlTable, rig: Rig) -> Rig:
         table = document.get_table("sim")
         time_keys = ("serial_ms", "boot_ms", "connect_ms", "work_ms", "program_ms", "erase_ms", "switch_ms")
-        table.reject_unknown_keys("most_boards", "latency", "latency_ms", *time_keys)
+        table.reject_unknown_keys(*SIM_KEYS)
         low_ms, high_ms = (
             table.get_interval("latency_ms", 0.001, 60_000) if "latency_ms" in table else SimSpec.latency_ms
         )
@@ -72,4 +73,17 @@ def require_sim_spec(rig: Rig, error_hint: str, *, allow_chips: bool = False) ->
     return rig.place
 
 
+SIM_KEYS = TableKeys(RIG_FILE, "[sim]", "Simulated boards, in virtual time.", {
+    "most_boards": Key(INTEGER, "the most boards that a campaign may ask for", SimSpec.most_boards),
+    "latency": Key(LATENCY_DISTRIBUTIONS, "how the time of a network hop is drawn", SimSpec.latency),
+    "latency_ms": Key(INTERVAL, "its range; `constant` takes the first, `exponential` adds a mean of the second",
+                      SimSpec.latency_ms),
+    "serial_ms": Key(NUMBER, "the time of a hop over a cable", SimSpec.serial_ms),
+    "boot_ms": Key(NUMBER, "from power to the firmware's start", SimSpec.boot_ms),
+    "connect_ms": Key(NUMBER, "the time to connect to the broker", SimSpec.connect_ms),
+    "work_ms": Key(NUMBER, "a board's time for one message", SimSpec.work_ms),
+    "program_ms": Key(NUMBER, "its time for one flash write", SimSpec.program_ms),
+    "erase_ms": Key(NUMBER, "its time for one flash erase", SimSpec.erase_ms),
+    "switch_ms": Key(NUMBER, "the time that a switch takes to act", SimSpec.switch_ms),
+})  # fmt: skip
 PLACE = SimSpec

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Any
 from zlib import crc32
 
+from ...util.toml_keys import BOOLEAN, CAMPAIGN_FILE, INTEGER, NUMBER, PATH, TEXTS, Key, TableKeys
 from ...util.toml_reader import TomlTable, short_repr
 from ..protocols import registry
 from .lines import DEFAULT_STORE_BYTES, MAX_STORE_BYTES, is_valid_name
@@ -104,9 +105,21 @@ class Program:
         return cls(**{**document, "run": tuple(document["run"]), "operations": tuple(document.get("operations", ()))})
 
 
+PROGRAM_KEYS = TableKeys(CAMPAIGN_FILE, "[program]", "A program that each board runs instead of protocols.", {
+    "run": Key(TEXTS, "the command and its arguments; `{board}` is the board's number"),
+    "folder": Key(PATH, "its working directory", "."),
+    "speaks": Key(tuple(BACKENDS_BY_LINE_PROTOCOL), "Brownout's JSON lines, or Maelstrom's messages", LINES),
+    "latency_ms": Key(NUMBER, "for Maelstrom nodes: the delay of each message", Program.latency_ms),
+    "topology": Key(tuple(TOPOLOGIES), "for Maelstrom nodes: the neighbours that they are told", Program.topology),
+    "same": Key(BOOLEAN, "whether all boards must end with one digest; by default only if they report any", None),
+    "operations": Key(TEXTS, "operations of your own, which clients request", None),
+    "store_bytes": Key(INTEGER, "the size of each board's durable store", DEFAULT_STORE_BYTES),
+})  # fmt: skip
+
+
 def read_program(table: TomlTable) -> Program:
     """Reads a campaign's [program] table. Raises UsageError if the program cannot be started."""
-    table.reject_unknown_keys("run", "folder", "speaks", "latency_ms", "topology", "same", "operations", "store_bytes")
+    table.reject_unknown_keys(*PROGRAM_KEYS)
     campaign_folder = Path(table.source).absolute().parent
     folder = campaign_folder / Path(table.get_text("folder", ".", max_length=1024)).expanduser()
     argv = _read_argv(table)
