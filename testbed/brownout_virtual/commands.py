@@ -11,7 +11,7 @@ import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Protocol
 
-from brownout.on_gateway.devices.packets import REFUSAL_CODES
+from brownout.on_gateway.devices.packets import LOGIN_FAULTS
 from brownout.on_gateway.devices.port import ACCEPTS, REFUSES, SILENT
 from brownout.on_gateway.devices.proxy import DeviceProxy
 from brownout.on_gateway.links.proxy import LinkProxy
@@ -39,7 +39,9 @@ link apply JSON | clear [ID...] | counts     rules on the links: a list of {id, 
 link events                                  what users' own firmware has done at the broker since the last asking
 broker kill|stall|start|state [SITE]         one site's, where there are sites; without: all, bridges too
 broker off                                   for such firmware: as `kill`, but its port does not answer at all
-broker refuse REASON                         for such firmware: refuse logins; REASON: not authorised, unavailable
+broker refuse REASON                         for such firmware: refuse logins; REASON: not authorised, unavailable,
+                                             no answer
+broker drop                                  for such firmware: reset its connections, and take new ones
 bridge cut|join|state SITE SITE              what joins the brokers of two sites
 uplink cut|join|state SITE BOARD...          what leads these boards to that site's broker
 cable unplug|plug|state BOARD...
@@ -207,12 +209,14 @@ class Commands:
         return self._lab.proxy
 
     async def _run_broker_command(self, args: Sequence[str]) -> Any:
-        action = _parse_action("broker", args, ("kill", "stall", "start", "state", "off", "refuse"))
-        if action not in ("off", "refuse") and not isinstance(self._lab.proxy, DeviceProxy):
+        action = _parse_action("broker", args, ("kill", "stall", "start", "state", "off", "refuse", "drop"))
+        if action not in ("off", "refuse", "drop") and not isinstance(self._lab.proxy, DeviceProxy):
             return await self._switch_brokers(action, args)
         proxy = self._require_device_proxy(f"broker {action}")
         if action == "refuse":
-            proxy.set_broker_mode(_parse_action("broker refuse", args[1:], tuple(REFUSAL_CODES)))
+            proxy.set_broker_mode(_parse_action("broker refuse", args[1:], LOGIN_FAULTS))
+        elif action == "drop":
+            proxy.drop_connections()
         elif action in ("kill", "off"):  # in one step, so that no board and no last will gets through in between
             self._lab.broker.kill()
             proxy.set_broker_mode(REFUSES if action == "kill" else SILENT)

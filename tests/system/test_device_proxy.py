@@ -83,7 +83,47 @@ def test_isolated_connection_stays_dead_and_new_one_waits(lab):
         with pytest.raises(TimeoutError) as raised:
             old_connection.recv(2)
         assert raised.value.errno == errno.ETIMEDOUT
-    assert [event["fields"] for event in lab.list_events("mqtt_cut")] == [{"for_good": True, "keep_alive_s": 10}]
+    (cut,) = lab.list_events("mqtt_cut")
+    assert cut["fields"].items() >= {"for_good": True, "keep_alive_s": 10, "at_login": False}.items()
+
+
+def test_ignored_login_is_never_answered(lab):
+    lab.broker.refuse_logins("no answer")
+    with lab.send_login() as ignored:
+        (cut,) = wait_until(lambda: lab.list_events("mqtt_cut"), "the login is ignored")
+        assert cut["fields"].items() >= {"for_good": True, "at_login": True}.items()
+        assert lab.broker.state()["refused_logins"] == {"b1": 1}
+        lab.broker.start()
+        lab.log_in().close()
+        ignored.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            ignored.recv(4)
+
+
+def test_dropped_connection_is_told_from_a_closed_one(lab):
+    with lab.log_in() as connection:
+        assert lab.broker.state()["connected"] == ["b1"]
+        lab.broker.drop_connections()
+        with pytest.raises(ConnectionResetError):
+            connection.recv(2)
+    assert (len(lab.list_events("mqtt_cut")), lab.list_events("mqtt_closed")) == (1, [])
+    lab.log_in().close()
+    wait_until(lambda: lab.list_events("mqtt_closed"), "the board's own close is recorded")
+    assert lab.broker.state()["connected"] == []
+
+
+@pytest.mark.parametrize("broker", [pytest.param("mosquitto", marks=pytest.mark.needs("mosquitto")), "iotcore"])
+def test_parts_of_mqtt_5_that_iotcore_lacks_are_named(tmp_path, broker):
+    properties = b"\x0f" + b"\x26\0\1a\0\1b" + b"\x21\0\5" + b"\x11\0\0\0\x3c"  # a pair, a limit, session expiry
+    with start_device_lab(tmp_path, broker=broker) as lab, socket.create_connection(("127.0.0.1", lab.port)) as client:
+        client.sendall(mqtt_packets.build_packet(0x10, b"\0\4MQTT\5\2\0\x1e" + properties + b"\0\1s"))
+        assert client.recv(100)[3] == 0
+        client.sendall(mqtt_packets.build_packet(0x30, b"\0\1t\3\x23\0\1x"))
+        client.sendall(mqtt_packets.build_packet(0x30, b"\0\0\3\x23\0\1x"))
+        client.sendall(mqtt_packets.build_packet(0x82, b"\0\1\0\0\1t\4"))
+        wait_until(lambda: lab.list_events("mqtt_subscribe"), "the proxy has read everything")
+        features = [event["fields"]["feature"] for event in lab.list_events("mqtt_broker_lacks")]
+    assert features == (["session expiry", "topic aliases", "No Local"] if broker == "iotcore" else [])
 
 
 def test_connection_with_very_long_keep_alive_is_reset_afterwards(lab):

@@ -54,4 +54,4 @@ def test_rubbish_raises_nothing_but_packet_errors(data, level):
         with contextlib.suppress(PacketError):
             assert packets.parse_publish(first_byte, body, level)[0] in body
         with contextlib.suppress(PacketError):
-            assert all(topic in body for topic in packets.parse_subscribe(body, level))
+            assert all(topic in body for topic, _options in packets.parse_subscribe(body, level))

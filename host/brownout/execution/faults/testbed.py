@@ -107,12 +107,14 @@ class DeviceBroker(Broker, Protocol):
     """The broker of boards that run their users' own firmware. `start` ends these faults too.
 
     Its state also has `boards_find`, what their ports do when a client connects, and `refused_logins`: board -> count,
-    or None while logins are accepted.
+    or None while logins are accepted; and `connected`, the boards that are logged in.
     """
 
     def switch_off(self) -> None: ...
 
     def refuse_logins(self, reason: str) -> None: ...
+
+    def drop_connections(self) -> None: ...
 
 
 class SiteBrokers(Broker, Protocol):

@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Any
 
 from ...contracts import LinkCount, Power, PowerState, Reading, Supply
+from ...on_gateway.devices.events import MqttEventKind
 from ...on_gateway.links.rule import LinkRule
 from ...on_gateway.links.rules import HOST
 from .observer import BoardObserver
@@ -179,7 +180,7 @@ class ObservedBroker:
 
     def kill(self) -> None:
         self._inner.kill()
-        self._record_availability(available=False)
+        self._record_loss_of_state()
 
     def stall(self) -> None:
         self._inner.stall()
@@ -187,7 +188,20 @@ class ObservedBroker:
 
     def switch_off(self) -> None:
         self._inner.switch_off()
+        self._record_loss_of_state()
+
+    def _record_loss_of_state(self) -> None:
         self._record_availability(available=False)
+        for board in self._boards:
+            self._observer.record_mqtt_event(board, MqttEventKind.WIPED, {})
+
+    def drop_connections(self) -> None:
+        """An outage of no length. It has a reason of its own, so that it does not end another fault of the broker."""
+        self._observer.record_network_change(self._boards, available=False, reason="dropped")
+        try:
+            self._inner.drop_connections()
+        finally:
+            self._observer.record_network_change(self._boards, available=True, reason="dropped")
 
     def refuse_logins(self, reason: str) -> None:
         self._inner.refuse_logins(reason)

@@ -3,7 +3,7 @@
     labctl power off|on|state BOARD...    labctl power cut-mid-write BOARD OPERATION BYTE    labctl reset BOARD...
     labctl supply set MILLIVOLTS WEAKNESS BOARD...                                       labctl supply state BOARD...
     labctl link apply RULES               labctl link clear [ID...]                          labctl link counts
-    labctl broker kill|stall|start|state [SITE]                                          labctl broker off|refuse REASON
+    labctl broker kill|stall|start|state [SITE]                                     labctl broker off|drop|refuse REASON
     labctl bridge cut|join SITE SITE      labctl uplink cut|join SITE BOARD...
     labctl cable unplug|plug|state BOARD...
     labctl flash wipe-journal BOARD...    labctl flash refuse WAY MASK AFTER BOARD...
@@ -224,6 +224,9 @@ class VirtualBrokerSwitch(_VirtualSwitch):
 
     def refuse_logins(self, reason: str) -> None:
         self._control.request("broker", "refuse", reason)
+
+    def drop_connections(self) -> None:
+        self._control.request("broker", "drop")
 
     def cut_bridge(self, between: Sequence[str]) -> None:
         self._set_bridge("cut", between, False)

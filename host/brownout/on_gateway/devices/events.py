@@ -18,6 +18,9 @@ class MqttEventKind(str, Enum):  # Python 3.9 has no StrEnum
     ONLINE = "mqtt_online"  # it published something else than its will to the will's topic
     WILL = "mqtt_will"
     CUT = "mqtt_cut"  # a fault reset or silenced its connection
+    CLOSED = "mqtt_closed"  # its connection ended, and no fault of the network did that
+    WIPED = "mqtt_wiped"  # the broker lost its retained messages
+    BROKER_LACKS = "mqtt_broker_lacks"  # it used a part of MQTT that the broker gets wrong
     UNSUPPORTED = "mqtt_unsupported"  # it spoke another protocol
 
     def __str__(self) -> str:

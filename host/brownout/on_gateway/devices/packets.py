@@ -5,6 +5,7 @@ Must not do any I/O, and must not trust a length before checking it.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 
 from brownout.on_gateway.mqtt_packets import CONNACK, CONNECT, PacketError, build_packet, length_prefixed
@@ -17,7 +18,15 @@ BRIDGE_BIT = 0x80  # mosquitto sets it in the level when it logs in as a bridge
 WILL_FLAG, USER_FLAG = 0x04, 0x80
 # Why a login is refused -> CONNACK's code in MQTT 3 and in MQTT 5.
 REFUSAL_CODES = {"not authorised": (5, 0x87), "unavailable": (3, 0x88)}
+NO_ANSWER = "no answer"  # the broker takes the connection, and never sends a CONNACK
+LOGIN_FAULTS = (*REFUSAL_CODES, NO_ANSWER)
 MAX_KEEP_ALIVE_S = 0xFFFF
+SESSION_EXPIRY, TOPIC_ALIASES, NO_LOCAL = "session expiry", "topic aliases", "No Local"  # parts of MQTT 5
+NO_LOCAL_OPTION = 0x04
+# The numbers among CONNECT's properties: identifier -> size, and the feature that any value but 0 asks for.
+NUMERIC_PROPERTIES = {0x11: (4, SESSION_EXPIRY), 0x22: (2, TOPIC_ALIASES), 0x21: (2, ""), 0x27: (4, "")}
+NUMERIC_PROPERTIES.update({0x17: (1, ""), 0x19: (1, "")})
+USER_PROPERTY = 0x26  # two strings; the remaining ones have one
 
 
 class FieldReader:
@@ -107,6 +116,22 @@ class Login:
         old_code, new_code = REFUSAL_CODES[reason]
         return build_packet(CONNACK << 4, bytes((0, new_code, 0) if self.level == MQTT_5 else (0, old_code)))
 
+    def list_features(self) -> list[str]:
+        """The parts of MQTT 5 that this login asks for."""
+        features, reader = [], FieldReader(self.properties)
+        with suppress(PacketError):  # there are no more
+            reader.read_length()
+            while True:
+                identifier = reader.read_integer(1)
+                if identifier not in NUMERIC_PROPERTIES:
+                    for _ in range(2 if identifier == USER_PROPERTY else 1):
+                        reader.read_string()
+                    continue
+                size, feature = NUMERIC_PROPERTIES[identifier]
+                if reader.read_integer(size) and feature:
+                    features.append(feature)
+        return features
+
     def build_with_user_suffix(self, suffix: str) -> bytes:
         """Returns the same CONNECT with a longer user name; nothing if there is no suffix, or no user."""
         if not suffix or not self.flags & USER_FLAG:
@@ -159,13 +184,12 @@ def parse_publish(first_byte: int, body: bytes, level: int) -> tuple[bytes, byte
     return topic, reader.read_rest()
 
 
-def parse_subscribe(body: bytes, level: int) -> list[bytes]:
-    """Returns the topic filters."""
+def parse_subscribe(body: bytes, level: int) -> list[tuple[bytes, int]]:
+    """Returns the topic filters, each with its options."""
     reader = FieldReader(body)
     reader.read_bytes(2)
     reader.skip_properties(level)
-    topic_filters = []
+    subscriptions = []
     while reader.offset < len(body):
-        topic_filters.append(reader.read_string())
-        reader.read_bytes(1)
-    return topic_filters
+        subscriptions.append((reader.read_string(), reader.read_integer(1)))
+    return subscriptions

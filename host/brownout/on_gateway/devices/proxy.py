@@ -7,6 +7,8 @@
 | the broker is killed | are reset                        | are refused                             |
 | its machine is off   | go silent, and are reset later   | time out                                |
 | it refuses logins    | are reset                        | get a CONNACK that refuses              |
+| it ignores logins    | are reset                        | never get a CONNACK, even afterwards    |
+| it drops its clients | are reset                        | work                                    |
 
 It also records what the boards do at the broker, which the host fetches. Must not know why a rule was set.
 """
@@ -27,13 +29,14 @@ from brownout.on_gateway.links.rules import HOST
 from brownout.on_gateway.links.session import RelaySession
 
 from .events import MAX_AWAITED_KEEP_ALIVE_S, MqttEventKind
-from .packets import MQTT_5, REFUSAL_CODES, Login
+from .packets import LOGIN_FAULTS, MQTT_5, NO_ANSWER, Login
 from .port import ACCEPTS, REFUSES, SILENT, SwitchablePort
 from .session import DeviceSession
 
 NO_BOARD = ""  # the board of a client that has not been identified; faults of single boards leave it alone
 MAX_RECORDED_EVENTS = 100_000  # until they are fetched
 MAX_MUTED_SESSIONS = 8  # for each board; older ones are reset
+MIN_HELD_S = 2.0  # a younger connection may be one that a board opens only for a moment
 
 
 class DeviceProxy(LinkProxy):
@@ -130,9 +133,14 @@ class DeviceProxy(LinkProxy):
             self.add_session(session)
 
     def admit_login(self, session: DeviceSession, login: Login) -> None:
-        if self._broker_mode in REFUSAL_CODES:
+        for feature in login.list_features():
+            self.record_feature(session, feature)
+        if self._broker_mode in LOGIN_FAULTS:
             self._refusal_counts[session.board] += 1
-            session.refuse_login(login.build_refusal(self._broker_mode))
+            if self._broker_mode == NO_ANSWER:
+                self._mute_session(session, is_for_good=True)
+            else:
+                session.refuse_login(login.build_refusal(self._broker_mode))
         elif self._iotcore_mqtt5_port is None:
             session.connect_to_broker(self.upstream, login.build_with_user_suffix(self._user_suffix))
         else:
@@ -147,6 +155,19 @@ class DeviceProxy(LinkProxy):
             (time.monotonic(), {"board": session.board, "kind": kind, "fields": fields, "client": client})
         )
 
+    def record_feature(self, session: DeviceSession, feature: str) -> None:
+        """Called when a client uses a part of MQTT 5 that iotcore gets wrong."""
+        if self._iotcore_mqtt5_port is not None:
+            self.record_event(session, MqttEventKind.BROKER_LACKS, feature=feature)
+
+    def _list_established_sessions(self, board: str) -> list[DeviceSession]:
+        return [session for session in cast("list[DeviceSession]", self._sessions[board]) if session.is_established]
+
+    def count_connections(self, board: str, min_age_s: float = 0.0) -> int:
+        """How many clients this board has at the broker. A login that takes over from another adds none."""
+        until_s, sessions = time.monotonic() - min_age_s, self._list_established_sessions(board)
+        return len({_client_id_of(session) for session in sessions if session.established_s <= until_s})
+
     def pop_events(self) -> list[dict[str, Any]]:
         """Returns what the clients have done since the last call, each event with its age."""
         now_s, events = time.monotonic(), list(self._events)
@@ -159,7 +180,7 @@ class DeviceProxy(LinkProxy):
         """mode: what the broker's port does (ACCEPTS, REFUSES, SILENT), or why the broker refuses logins."""
         self._broker_mode = mode
         self._refusal_counts.clear()
-        if mode in REFUSAL_CODES:
+        if mode in LOGIN_FAULTS:
             self._refusal_counts.update({board: 0 for board, is_up in self.connection_states().items() if is_up})
         self._apply_connection_rules()
 
@@ -167,8 +188,16 @@ class DeviceProxy(LinkProxy):
         """What the boards find at the broker's address, and how many logins of each have been refused."""
         behaviours = await asyncio.gather(*(port.probe() for port, _owner in self._ports))
         refusals = {board: count for board, count in self._refusal_counts.items() if board != NO_BOARD}
-        is_refusing = self._broker_mode in REFUSAL_CODES
-        return {"boards_find": sorted(set(behaviours)), "refused_logins": refusals if is_refusing else None}
+        return {
+            "boards_find": sorted(set(behaviours)),
+            "refused_logins": refusals if self._broker_mode in LOGIN_FAULTS else None,
+            "connected": [board for board in self.boards if self.count_connections(board)],
+        }
+
+    def drop_connections(self) -> None:
+        for board in self.boards:
+            for session in self._list_established_sessions(board):
+                self._cut_session(session)
 
     def _boards_under(self, action: str) -> set[str]:
         uplinks, downlinks = self.rules.boards_affected_by(action)
@@ -207,13 +236,20 @@ class DeviceProxy(LinkProxy):
 
     def _cut_session(self, session: DeviceSession) -> None:
         if session.is_established:
-            self.record_event(session, MqttEventKind.CUT, for_good=False)
+            self._record_cut(session, for_good=False)
+        session.is_established = False
         session.close()
+
+    def _record_cut(self, session: DeviceSession, **fields: Any) -> None:
+        connections = self.count_connections(session.board, MIN_HELD_S)
+        self.record_event(session, MqttEventKind.CUT, connections=connections, **fields)
 
     def _mute_session(self, session: DeviceSession, *, is_for_good: bool) -> None:
         keep_alive_s = cast("Login", session.login).keep_alive_s
         session.is_dead = is_for_good and keep_alive_s <= MAX_AWAITED_KEEP_ALIVE_S
-        self.record_event(session, MqttEventKind.CUT, for_good=session.is_dead, keep_alive_s=keep_alive_s)
+        self._record_cut(
+            session, for_good=session.is_dead, keep_alive_s=keep_alive_s, at_login=not session.is_established
+        )
         session.mute()
         sessions = cast("Iterable[DeviceSession]", self._sessions[session.board])
         for old_session in [other for other in sessions if other.is_dead][:-MAX_MUTED_SESSIONS]:

@@ -6,6 +6,7 @@ The bytes pass unchanged, through stream.py's bad network. Must not decide when 
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol, cast
@@ -35,6 +36,10 @@ class DeviceSessionOwner(SessionOwner, Protocol):
     def admit_login(self, session: DeviceSession, login: packets.Login) -> None: ...
 
     def record_event(self, session: DeviceSession, kind: MqttEventKind, **fields: Any) -> None: ...
+
+    def record_feature(self, session: DeviceSession, feature: str) -> None: ...
+
+    def count_connections(self, board: str, min_age_s: float = 0.0) -> int: ...
 
 
 class DeviceSide(SessionSide):
@@ -84,6 +89,7 @@ class DeviceSession(RelaySession):
         self.is_dead = False  # it stays muted for good
         self.is_login_under_way = False  # the broker has yet to answer
         self.has_board_left = False
+        self.established_s = 0.0  # when the broker accepted its login
         self._is_held = False
         self._held_data = b""  # as it was received
         self._unsent_data = b""  # MQTT bytes from before the broker was connected
@@ -173,12 +179,17 @@ class DeviceSession(RelaySession):
 
     def _inspect_board_packet(self, login: packets.Login, first_byte: int, body: bytes) -> None:
         if first_byte >> 4 == SUBSCRIBE:
-            for topic_filter in packets.parse_subscribe(body, login.level):
+            for topic_filter, options in packets.parse_subscribe(body, login.level):
                 self.proxy.record_event(self, MqttEventKind.SUBSCRIBE, topic=_decode(topic_filter))
+                if options & packets.NO_LOCAL_OPTION:
+                    self.proxy.record_feature(self, packets.NO_LOCAL)
         elif first_byte >> 4 == PUBLISH:
             topic, payload = packets.parse_publish(first_byte, body, login.level)
-            if topic:  # MQTT 5 may give an alias instead
-                self.proxy.record_event(self, MqttEventKind.PUBLISH, topic=_decode(topic))
+            if topic:
+                is_retained = bool(first_byte & RETAIN_FLAG and payload)
+                self.proxy.record_event(self, MqttEventKind.PUBLISH, topic=_decode(topic), retained=is_retained)
+            elif login.level == packets.MQTT_5:
+                self.proxy.record_feature(self, packets.TOPIC_ALIASES)
             if topic and topic == login.will_topic and payload != login.will_payload:
                 self.proxy.record_event(self, MqttEventKind.ONLINE, topic=_decode(topic), text=_decode(payload))
 
@@ -198,6 +209,7 @@ class DeviceSession(RelaySession):
             self.proxy.record_event(self, MqttEventKind.DELIVERY, topic=_decode(topic), retained=is_retained)
         elif first_byte >> 4 == CONNACK and len(body) > 1:
             self.is_established, self.is_login_under_way = body[1] == 0, False
+            self.established_s = time.monotonic()
             self.proxy.record_event(
                 self,
                 MqttEventKind.LOGIN,
@@ -206,6 +218,7 @@ class DeviceSession(RelaySession):
                 keep_alive_s=login.keep_alive_s,
                 will_topic=_decode(login.will_topic),
                 will_text=_decode(login.will_payload),
+                connections=self.proxy.count_connections(self.board),
             )
 
     # What faults do.
@@ -222,9 +235,14 @@ class DeviceSession(RelaySession):
             self.on_board_data(held_data)
 
     def mute(self) -> None:
-        """Stops all traffic, without a reset or a FIN. The broker's connection stays open, too."""
+        """Stops all traffic, without a reset or a FIN. The broker's connection stays open, too.
+
+        If there is no such connection, only MQTT is silent: the login is ignored, and TCP lives.
+        """
         self.is_muted, self.is_established = True, False
         self._cancel_streams()
+        if self.down_side.transport is None:
+            return
         if self.up_side.transport is not None and not self.up_side.transport.is_closing():
             stop_acknowledging(self.up_side.transport.get_extra_info("socket"))
 
@@ -240,6 +258,8 @@ class DeviceSession(RelaySession):
             stream.deliver_due_segments()
 
     def close(self) -> None:
+        if self.is_established:
+            self.proxy.record_event(self, MqttEventKind.CLOSED, age_s=round(time.monotonic() - self.established_s, 3))
         self._cancel_streams()
         super().close()
 
