@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from ...errors import UsageError
+from ...util.toml_keys import BOOLEAN, CAMPAIGN_FILE, INTEGER, NUMBER, PATH, PATTERN, TABLE, TEXT, Key, TableKeys
 from ...util.toml_reader import TomlTable, short_repr
 from ..faults.kinds import KINDS
 from ..rig.boards import BoardSpec
@@ -156,13 +157,44 @@ class UnderTest:
         return merged
 
 
+UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a test of your own firmware.", {
+    "works": Key(TABLE, "the sign that a board works: see `[under_test.works]`"),
+    "alone": Key("table, or false", "the sign that it works without a network; by default `works`, if a line", None),
+    "every_s": Key(NUMBER, "a working board shows its sign at least this often", UnderTest.every_s),
+    "back_within_s": Key(NUMBER, "how long it may take to work again after an outage", UnderTest.back_within_s),
+    "attempts_per_s": Key(INTEGER, "the most connection attempts in any second", UnderTest.attempts_per_s),
+    "promised": Key(PATTERN, "a console line whose value must survive a power cut", DEFAULT_PROMISED_PATTERN),
+    "found": Key(PATTERN, "a line with a value that the board has after a boot", DEFAULT_FOUND_PATTERN),
+    "saving": Key(PATTERN, "a line that announces a write before it happens", DEFAULT_SAVING_PATTERN),
+    "forgot": Key(PATTERN, "the line of a boot that finds nothing stored", None),
+    "starts": Key(PATTERN, "the line that marks a boot, if Brownout does not know the system's banner", None),
+    "reason": Key(PATTERN, "a line with the cause of a reset, in the group `reason`", None),
+    "restarts": Key(PATTERN, "a line that announces an intended restart", DEFAULT_RESTARTS_PATTERN),
+    "program": Key(PATH, "for virtual or emulated boards: a folder of MicroPython files, or an image", None),
+    "files": Key(TABLE, "further files for each such board, by name; its name and broker are filled in", None),
+    "certificate": Key(PATH, "a PEM file with which the run's broker offers TLS; not on a bench", None),
+    "key": Key(PATH, "the PEM file with that certificate's key", None),
+    "ask": Key(TABLE, "a request that the host repeats: see `[under_test.ask]`", None),
+    "writes_within_s": Key(NUMBER, "how long `cut_mid_write` waits for a write", UnderTest.writes_within_s),
+    "search_s": Key(NUMBER, "the time for trying every state that a cut can leave in flash", UnderTest.search_s),
+    "staggered": Key(BOOLEAN, "it is a violation if boards retry at the same instants", UnderTest.staggered),
+    "boards": Key(TABLE, "what differs for single boards: see `[under_test.boards.NAME]`", None),
+})  # fmt: skip
+REQUEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.ask]", "Text that the host sends to each board again and again.", {
+    "every_s": Key(NUMBER, "the interval"),
+    "text": Key(TEXT, "what to send; `{count}` is a new number each time"),
+    "topic": Key(TEXT, "where to publish it, with `{board}`; by default it is a line on the cable", None),
+    "retain": Key(BOOLEAN, "publish it as a retained message", False),
+})  # fmt: skip
+
+
 def time_to_notice_s(keep_alive_s: int) -> int:
     """How long a board may take to notice a dead connection: one keep-alive until it pings, and one for the answer."""
     return 2 * keep_alive_s + 1 if keep_alive_s else UNANNOUNCED_NOTICE_S
 
 
 def read_under_test(table: TomlTable) -> UnderTest:
-    table.reject_unknown_keys(*(key for key in UnderTest.__dataclass_fields__))
+    table.reject_unknown_keys(*UNDER_TEST_KEYS)
     works, alone = read_health_checks(table)
     files = table.get_table("files", {})
     tls_keys = [name for name in ("certificate", "key") if name in table]
@@ -218,7 +250,7 @@ def _read_existing_path(table: TomlTable, name: str, allowed: str) -> str:
 
 
 def _read_periodic_request(table: TomlTable) -> PeriodicRequest:
-    table.reject_unknown_keys("every_s", "text", "topic", "retain")
+    table.reject_unknown_keys(*REQUEST_KEYS)
     request = PeriodicRequest(
         table.get_seconds("every_s", 0.05, 3600),
         table.get_text("text", max_length=MAX_REQUEST_LENGTH),
