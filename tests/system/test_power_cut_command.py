@@ -109,3 +109,19 @@ def is_running(pid: str) -> bool:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
     except OSError:
         return False
+
+
+PORTABLE_PYTHON = """
+import os, runpy, signal
+del os.pidfd_open, signal.pidfd_send_signal
+def spawn(*args, **options):
+    raise NotImplementedError("posix_spawn: setsid unavailable on this platform")
+os.posix_spawnp = spawn
+runpy.run_module("brownout", run_name="__main__")
+"""
+
+
+def test_python_without_pidfd_or_setsid_can_search() -> None:
+    args = [sys.executable, "-c", PORTABLE_PYTHON, "power-cuts", "--run", "sh careless.sh {folder}"]
+    process = subprocess.run(args, capture_output=True, text=True, check=False, timeout=120)
+    assert (process.returncode, process.stderr) == (1, "")

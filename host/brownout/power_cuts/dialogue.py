@@ -20,7 +20,7 @@ RESTART_PATTERN = re.compile(DEFAULT_RESTARTS_PATTERN)
 
 
 def _report_pattern(keyword: str) -> re.Pattern[str]:
-    return re.compile(rf"^{keyword} (\S+) (.+)$")
+    return re.compile(rf"^{keyword} (\S+) (.*)$")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -46,13 +46,20 @@ class Dialogue:
             (SAVING, self.saving_pattern),
         ):
             for pair in _match_key_values(pattern, line):
-                is_announcement = kind == PROMISED and WRITE_ANNOUNCEMENT_PATTERN.search(line)
+                is_announcement = kind == PROMISED and WRITE_ANNOUNCEMENT_PATTERN.search(_strip_pair(line, pair))
                 yield ValueReport(SAVING if is_announcement else kind, *pair, at_ns)
         if self.restart_pattern.search(line):
             yield ValueReport(RESTART, RESTART_KEY, "", at_ns)
 
     def encode_typed_line(self, text: str, count: int) -> bytes:
         return text.replace(COUNT_PLACEHOLDER, str(count)).encode() + self.line_ending
+
+
+def _strip_pair(line: str, pair: tuple[str, str]) -> str:
+    """Returns the line without the key and the value, which may contain any word."""
+    for text in filter(None, reversed(pair)):
+        line = " ".join(line.rsplit(text, 1))
+    return line
 
 
 def _match_key_values(pattern: ReportPattern, line: str) -> list[tuple[str, str]]:

@@ -120,8 +120,10 @@ class _FlashRecorder:
         if call.thread == self._storing_thread or call.name in WRITE_CALLS:
             self._recording.end_erasing_stores()
         if call.name in ("mmap", "mprotect"):
-            if call.args[2] & mmap.PROT_WRITE and self._is_flash_mapping(call):
-                self._stores.withhold_write_access(call)
+            is_writable = call.args[2] & mmap.PROT_WRITE
+            if (is_writable or self._stores.is_watching) and self._is_flash_mapping(call):
+                if is_writable:
+                    self._stores.withhold_write_access(call)
                 self._flash_calls.add(call.thread)
         elif call.name in (*WRITE_CALLS, *COPY_CALLS, "fallocate") and self._is_flash_descriptor(call):
             self._flash_calls.add(call.thread)
@@ -149,6 +151,8 @@ class _FlashRecorder:
         self._flash_calls.remove(call.thread)
         if call.name in ("mmap", "mprotect"):
             self._stores.restore_arguments(call)
+            if result >= 0:
+                self._stores.track_protection(call, result or call.args[0])
         elif result > 0 and call.name in WRITE_CALLS:
             self._add_write(locate_write(call, result)[0], result)
         elif result >= 0 and call.name not in WRITE_CALLS:

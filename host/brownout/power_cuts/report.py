@@ -1,23 +1,27 @@
-"""Writes the run folder of a search: result.json, report.html and junit.xml. Must not judge."""
+"""Writes and reads the run folder of a search: result.json, report.html and junit.xml. Must not judge."""
 
 from __future__ import annotations
 
 import json
-from dataclasses import asdict
+import textwrap
+from dataclasses import asdict, fields
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import quote
 
-from ..history.folder import REPORT
-from ..output.report.formats import format_junit_suite
+from ..errors import UsageError
+from ..history.folder import MANIFEST, REPORT, read_json_object
+from ..output.report.formats import format_junit_suite, report_to_github
 from ..output.report.templates import create_environment
 from ..util.atomic_write import write_text
 from .chart import STYLE_LABELS, draw_operations, operation_style
-from .result import DamagingCut, PowerCutResult, first_cut_per_damage_kind
+from .result import DamagingCut, OperationCoverage, PowerCutResult, first_cut_per_damage_kind
 from .target import ERASE
 
 RESULT_FILE, JUNIT_FILE = "result.json", "junit.xml"
 MAX_TABLE_ROWS = 1000
+
+Record = TypeVar("Record", PowerCutResult, DamagingCut, OperationCoverage)
 
 
 def write_run_folder(result: PowerCutResult, folder: Path, command: str) -> Path:
@@ -30,18 +34,63 @@ def write_run_folder(result: PowerCutResult, folder: Path, command: str) -> Path
     return folder / REPORT
 
 
+def is_search_folder(folder: Path) -> bool:
+    return (folder / RESULT_FILE).is_file() and not (folder / MANIFEST).exists()
+
+
+def read_run_folder(folder: Path) -> tuple[PowerCutResult, str]:
+    """Returns the result, and the command that repeats the search."""
+    document = read_json_object(folder, RESULT_FILE)
+    try:
+        result = _build_from_json(PowerCutResult, document)
+        result.broken = [_build_from_json(DamagingCut, entry) for entry in document["broken"]]
+        result.timeline = [_build_from_json(OperationCoverage, entry) for entry in document["timeline"]]
+        return result, document["command"]
+    except (KeyError, TypeError):
+        raise UsageError(f"{folder / RESULT_FILE} is not the result of `brownout power-cuts`") from None
+
+
+def _build_from_json(kind: type[Record], document: dict[str, Any]) -> Record:
+    return kind(**{field.name: document[field.name] for field in fields(kind) if field.name in document})
+
+
+def render_search_report(folder: Path, format_name: str) -> str:
+    """For `brownout report`: returns the text in that format. For html, writes the page and returns its path."""
+    result, command = read_run_folder(folder)
+    if format_name == "html":
+        write_text(folder / REPORT, _render_page(result, folder, command))
+        return str(folder / REPORT)
+    if format_name == "junit":
+        return _format_junit(result, command)
+    if format_name == "json":
+        return json.dumps(read_json_object(folder, RESULT_FILE), indent=1)
+    check = _describe_check(result, command)
+    if format_name == "github":
+        verdict = {"verdict": result.verdict, "campaign": "power-cuts", "checks": [check]}
+        return report_to_github(folder, verdict, {"report": str((folder / REPORT).absolute()), "again": command})
+    paragraphs = (textwrap.indent(text, "    ") for text in (check["detail"], *check["evidence"], command))
+    return "\n\n".join([f"# {folder.resolve().name}: {result.verdict}", *paragraphs])
+
+
 def write_junit(result: PowerCutResult, path: Path, command: str) -> None:
-    """Writes the search as one test case. It is named after the command, so that CI tells several searches apart."""
+    write_text(path, _format_junit(result, command) + "\n")
+
+
+def _format_junit(result: PowerCutResult, command: str) -> str:
+    properties = {"states": str(result.states), "states_tried": str(result.states_tried)}
+    checks = [_describe_check(result, command)]
+    return format_junit_suite(["power-cuts"], checks, result.seconds, {"again": command}, properties)
+
+
+def _describe_check(result: PowerCutResult, command: str) -> dict[str, Any]:
+    """The search as one check. It is named after the command, so that CI tells several searches apart."""
     evidence = [_format_evidence(cut, count, command) for cut, count in first_cut_per_damage_kind(result.broken)]
-    check = {
+    return {
         "name": command,
         "verdict": result.verdict,
         "detail": describe_result(result),
         "evidence": evidence + result.unsure,
     }
-    properties = {"states": str(result.states), "states_tried": str(result.states_tried)}
-    suite = format_junit_suite(["power-cuts"], [check], result.seconds, {"again": command}, properties)
-    write_text(path, suite + "\n")
 
 
 def describe_result(result: PowerCutResult) -> str:

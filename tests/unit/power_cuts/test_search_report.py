@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from brownout.power_cuts.chart import MAX_LANES, draw_operations, split_into_lanes
-from brownout.power_cuts.report import write_junit, write_run_folder
+from brownout.power_cuts.report import is_search_folder, render_search_report, write_junit, write_run_folder
 from brownout.power_cuts.result import DamagingCut, OperationCoverage, PowerCutResult
 
 COMMAND = "brownout power-cuts --run './app {flash}'"
@@ -94,3 +94,16 @@ def test_junit_tells_the_three_verdicts_apart(tmp_path: Path) -> None:
     assert case.get("name") == COMMAND
     assert "Before: saving count 42" in case[0].text
     assert f"{COMMAND} --cut 2.3" in case[0].text
+
+
+def test_run_folder_is_reported_again_in_each_format(tmp_path: Path) -> None:
+    page = write_run_folder(make_failing_result(tmp_path), tmp_path, COMMAND).read_text()
+    junit = (tmp_path / "junit.xml").read_text()
+    for name in ("junit.xml", "report.html"):
+        (tmp_path / name).write_text("")  # as a redirection does
+    assert is_search_folder(tmp_path)
+    assert render_search_report(tmp_path, "junit") + "\n" == junit
+    assert Path(render_search_report(tmp_path, "html")).read_text() == page
+    assert json.loads(render_search_report(tmp_path, "json"))["verdict"] == "invalid"
+    assert render_search_report(tmp_path, "github").startswith("::error")
+    assert "--cut 2.3" in render_search_report(tmp_path, "md")

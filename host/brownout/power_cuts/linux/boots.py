@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import re
 import select
 import signal
 import threading
@@ -14,13 +15,16 @@ from contextlib import suppress
 from typing import Protocol
 
 from ...errors import UsageError
+from ...history.consoles.lines import LINE_ENDINGS, apply_escape_sequences, clean_raw_line
 from ..target import CRASHED, FAILED, Damage, Operation, Recording
 from ..tracing.qemu_filter import QemuCallFilter
-from ..tracing.qemu_scheduler import POLL_S, read_proc_file
+from ..tracing.qemu_scheduler import POLL_S
 from ..tracing.syscalls import ARCHITECTURES, Syscall, read_syscall_stop
 from ..tracing.tracer import EVENT_EXEC, EVENT_SECCOMP, PTRACE_ADVICE, SYSCALL_STOP, Tracer
+from .processes import kill_by_pidfd, list_threads, open_pidfd, read_stat, spawn_on_terminal
 
 MAX_LINE_BYTES = 1 << 16
+PLAIN_REPORT = re.compile(rb"(?:found|saving|promised) [ -~]*")
 MAX_READS = 64  # in one go, which is more than a terminal holds
 EXIT_TIMEOUT_MS = 2000
 GATE_NAME = "brownout-start"
@@ -68,24 +72,10 @@ class CommandBoot:
 
     def launch(self) -> None:
         self._spawn(self._argv)
-        self._wakeup_fd = os.pidfd_open(self._pid)
+        self._wakeup_fd = open_pidfd(self._pid)
 
     def _spawn(self, argv: Sequence[str]) -> None:
-        terminal_path = os.ttyname(self._slave_fd)
-        # output is opened separately, so that it stays blocking if the command unblocks its input
-        actions = [(os.POSIX_SPAWN_OPEN, number, terminal_path, os.O_RDWR, 0) for number in (0, 1)]
-        try:
-            self._pid = os.posix_spawnp(
-                argv[0],
-                list(argv),
-                self._environment,
-                file_actions=[*actions, (os.POSIX_SPAWN_DUP2, 1, 2)],
-                setsid=True,
-                setsigmask=(),
-                setsigdef=(signal.SIGPIPE, signal.SIGXFSZ, signal.SIGHUP, signal.SIGINT),
-            )
-        except OSError as error:
-            raise UsageError(f"--run: cannot start {argv[0]}: {error.strerror}") from None
+        self._pid = spawn_on_terminal(argv, self._environment, os.ttyname(self._slave_fd))
 
     @property
     def operations(self) -> Sequence[Operation]:
@@ -99,9 +89,9 @@ class CommandBoot:
         with self._console_lock:
             with suppress(BlockingIOError):
                 for _ in range(MAX_READS):
-                    *lines, rest = (self._partial_line + os.read(self._master_fd, 1 << 16)).split(b"\n")
+                    *lines, rest = LINE_ENDINGS.split(self._partial_line + os.read(self._master_fd, 1 << 16))
                     self._partial_line = rest[-MAX_LINE_BYTES:]
-                    self.lines += [line.decode(errors="replace").rstrip("\r") for line in lines]
+                    self.lines += [line for raw_line in lines for line in _clean_line(raw_line)]
             return self.now_s, len(self.lines)
 
     def send_input(self, data: bytes) -> None:
@@ -121,7 +111,7 @@ class CommandBoot:
             if self._wakeup_fd in ready:
                 self._end_processes()
                 self.read_console()
-                self.lines += [self._partial_line.decode(errors="replace")] if self._partial_line.strip() else []
+                self.lines += _clean_line(self._partial_line)
                 self._has_ended = True
             elif ready:
                 self.read_console()
@@ -142,10 +132,10 @@ class CommandBoot:
             return
         os.killpg(self._pid, signal.SIGSTOP)  # so that none of them can start another
         descendant_fds = []
-        for pid in _list_descendants(self._pid):
+        for pid in list_threads(self._pid).keys() - {self._pid}:
             with suppress(ProcessLookupError):
-                descendant_fds.append(os.pidfd_open(pid))
-                signal.pidfd_send_signal(descendant_fds[-1], signal.SIGKILL)
+                descendant_fds.append(open_pidfd(pid))
+                kill_by_pidfd(descendant_fds[-1])
         os.killpg(self._pid, signal.SIGKILL)
         pid, self._pid = self._pid, 0
         self._exit_code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
@@ -217,7 +207,7 @@ class TracedCommandBoot(CommandBoot):
     def _trace_command(self) -> None:
         try:
             self._spawn([*GATE_ARGV, *self._argv])
-            self._process_fd = os.pidfd_open(self._pid)
+            self._process_fd = open_pidfd(self._pid)
             try:
                 self._tracer.seize_thread(self._pid)
             except OSError as error:
@@ -246,7 +236,7 @@ class TracedCommandBoot(CommandBoot):
                         continue
             else:
                 self._handle_exit(thread, status)
-            if len(self._changing_threads) > 1 and _read_stat(self._changing_threads[0])[:1] == [b"S"]:
+            if len(self._changing_threads) > 1 and read_stat(self._changing_threads[0])[:1] == [b"S"]:
                 self._changing_threads.pop(0)  # it may be waiting for one of the others, as at a FIFO
             with self._stop_lock:
                 if not self._is_ending and self._exit_code is None:
@@ -316,7 +306,7 @@ class TracedCommandBoot(CommandBoot):
     def _has_forked_away(self) -> bool:
         """A script may leave its server behind, once it has done its work."""
         for thread in self._tracer.threads:
-            fields = _read_stat(thread)
+            fields = read_stat(thread)
             if fields and (int(fields[3]) != self._pid or not (self.lines and self.operations)):
                 return True
         return False
@@ -342,8 +332,8 @@ class TracedCommandBoot(CommandBoot):
         if is_change_running:  # let it return, so that the storage can be compared with the recording
             self._thread.join(EXIT_TIMEOUT_MS / 1000)
         if self._process_fd >= 0:
-            with self._stop_lock, suppress(ProcessLookupError):
-                signal.pidfd_send_signal(self._process_fd, signal.SIGKILL)
+            with self._stop_lock:
+                kill_by_pidfd(self._process_fd)
         self._thread.join()
 
     def stop(self) -> Recording | None:
@@ -361,21 +351,17 @@ class TracedCommandBoot(CommandBoot):
         return self._recording
 
 
-def _read_stat(thread: int) -> list[bytes]:
-    """Returns the thread's state, parent, group, session and so on; nothing if it has ended."""
-    return read_proc_file(thread, "stat").rpartition(b") ")[2].split()
+def _clean_line(raw_line: bytes) -> list[str]:
+    """Cleans it like a board's line, but keeps a blank at the end, which comes before an empty value."""
+    if PLAIN_REPORT.fullmatch(raw_line):  # much quicker
+        return [raw_line.decode()]
+    lines = clean_raw_line(raw_line)
+    if lines and apply_escape_sequences(raw_line.decode(errors="replace")).endswith(" "):
+        lines[-1] += " "
+    return lines
 
 
 def _wait_for_event(descriptor: int, event: int) -> None:
     poller = select.poll()
     poller.register(descriptor, event)
     poller.poll(EXIT_TIMEOUT_MS)
-
-
-def _list_descendants(root_pid: int) -> list[int]:
-    pids = [root_pid]
-    for pid in pids:
-        with suppress(OSError):  # it has already ended
-            for thread in os.listdir(f"/proc/{pid}/task"):  # noqa: PTH208 - at each start
-                pids += map(int, read_proc_file(int(thread), "children").split())
-    return pids[1:]

@@ -34,6 +34,8 @@ class StorageCommand:
         self._prefix = () if cwd is None else (*CHANGE_FOLDER_ARGV, str(cwd.absolute()))
         self._placeholder, self._file_name = placeholder, file_name
         self._environment = dict(os.environ)  # read once, since that costs a tenth of a short start
+        for name in ("ASAN_OPTIONS", "LSAN_OPTIONS"):  # LeakSanitizer cannot run under ptrace
+            self._environment[name] = f"{os.environ.get(name, '')}:detect_leaks=0".lstrip(":")
         self._root: Path | None = None
         self._root_lock = threading.Lock()
         self._paths: dict[int, Path] = {}  # by the id of a thread, which differs in a forked process

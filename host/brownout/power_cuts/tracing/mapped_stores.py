@@ -67,6 +67,7 @@ class MappedStoreWatcher:
     def __init__(self, tracer: Tracer, path: str, descriptor: int) -> None:
         self._tracer, self._path, self._descriptor = tracer, path, descriptor
         self._call_sites: set[CallSite] = set()
+        self._writable_pages: set[int] = set()  # the addresses of those that the program has asked to write
         self._mappings_by_thread: dict[int, list[Mapping]] = {}
 
     @property
@@ -91,6 +92,14 @@ class MappedStoreWatcher:
         self._set_protection_argument(call, call.args[2])
         self.forget_mappings()
 
+    def track_protection(self, call: Syscall, address: int) -> None:
+        """Call it after each mmap or mprotect of the file that has succeeded."""
+        pages = range(address, address + call.args[1], mmap.PAGESIZE)
+        if call.args[2] & mmap.PROT_WRITE:
+            self._writable_pages.update(pages)
+        else:
+            self._writable_pages.difference_update(pages)
+
     def _set_protection_argument(self, call: Syscall, protection: int) -> None:
         registers = read_registers(call.thread)
         registers[CONVENTIONS[call.architecture].argument_registers[2]] = protection
@@ -101,7 +110,8 @@ class MappedStoreWatcher:
         info = ctypes.create_string_buffer(128)
         ptrace(GET_SIGNAL_INFO, thread, ctypes.addressof(info))
         code, address = struct.unpack_from("8xi4xQ", info)
-        if code != SEGV_ACCERR or not self.is_watching or (mapping := self.find_mapping(thread, address)) is None:
+        is_allowed = address - address % mmap.PAGESIZE in self._writable_pages
+        if code != SEGV_ACCERR or not is_allowed or (mapping := self.find_mapping(thread, address)) is None:
             return None
         store = self._emulate_store(thread, mapping, address) if IS_X86_64 else None
         for site in self._call_sites if store is None else ():
