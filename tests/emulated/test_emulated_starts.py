@@ -7,9 +7,9 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from brownout.power_cuts.baseline import run_boot
-from brownout.power_cuts.cuts import search_power_cuts
-from brownout.power_cuts.program import program_from_image
+from brownout.power_cuts.pico.baseline import run_boot
+from brownout.power_cuts.pico.cuts import search_power_cuts
+from brownout.power_cuts.pico.program import program_from_image
 from small_images import COMPILER, compile_image
 
 START_LINE_PATTERN = re.compile(r"^start (\d+)")

@@ -25,13 +25,13 @@ from brownout.hardware.flashing.board_image import JOURNAL_BLOCKS, build_journal
 from brownout.hardware.flashing.build import build_firmware
 from brownout.hardware.flashing.uf2 import encode_uf2
 from brownout.labs.emulated.image import read_image
-from brownout.power_cuts.cuts import search_power_cuts
 from brownout.power_cuts.expected_values import ExpectedValues, ValueReport, expected_values_after_reports
 from brownout.power_cuts.flash_states import RecordedFlashOperation
-from brownout.power_cuts.program import ProgramUnderTest, build_micropython_program, program_from_image
+from brownout.power_cuts.pico.cuts import search_power_cuts
+from brownout.power_cuts.pico.program import ProgramUnderTest, build_micropython_program, program_from_image
+from brownout.power_cuts.pico.user_input import SimulatedUser
 from brownout.power_cuts.result import DamagingCut, PowerCutResult
 from brownout.power_cuts.target import CRASHED, FAILED, FILES_LOST, FORGOTTEN, GARBAGE
-from brownout.power_cuts.user_input import SimulatedUser
 from other_system import run_commands_as_on
 from patched_firmware import copy_firmware_with_bug
 from small_images import COMPILER, EXAMPLE_SOURCE, compile_image

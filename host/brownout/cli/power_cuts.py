@@ -189,7 +189,7 @@ def _prepare_search(
     from ..labs.emulated.image import read_image
     from ..power_cuts.engine import search_states
     from ..power_cuts.pico import PicoRunner
-    from ..power_cuts.program import build_micropython_program, program_from_image
+    from ..power_cuts.pico.program import build_micropython_program, program_from_image
 
     if image is not None:
         program = build_micropython_program(read_image(image), read_program_sources(files))
@@ -296,7 +296,7 @@ def _format_rerun_command() -> str:
 
 def read_program_sources(paths: Sequence[Path]) -> dict[str, bytes]:
     """Reads the program and the files to copy next to it. Folders are included recursively."""
-    from ..power_cuts.program import APP_FILE
+    from ..power_cuts.pico.program import APP_FILE
 
     files = {path.name: path for path in paths[1:] if not path.is_dir()}
     for folder in (path for path in paths[1:] if path.is_dir()):

@@ -112,6 +112,8 @@ MODULES = expand_rows(
         "power_cuts": "search.power_cuts.cells=flash_states search.power_cuts.hand=user_input"
         " search.power_cuts.life=boot search.power_cuts.memory=expected_values"
         " search.power_cuts.uncut=baseline",
+        "power_cuts.pico": "power_cuts.baseline power_cuts.boot power_cuts.cuts power_cuts.program power_cuts.trials"
+        " power_cuts.user_input",
         "search": "export.test=pytest_export search.authored=custom_protocols search.patterns=fault_patterns"
         " search.rarities=rare_conditions search.smaller=reductions sim.calibrate sim.ddmin sim.explicit"
         " sim.explore sim.regression sim.shrink sim.smaller=reductions sim.swarm",

@@ -7,7 +7,7 @@ The program first runs without cuts, and every change of its storage is recorded
 cut in or after a change can leave. A program prints `promised KEY VALUE` once a value is durable, and `found KEY VALUE`
 after each start. It may also find the value that was being written.
 
-engine.py chooses the cuts, cut_trial.py makes one, and judge.py checks the promises. They drive a `Runner`: pico.py for
+engine.py chooses the cuts, cut_trial.py makes one, and judge.py checks the promises. They drive a `Runner`: pico/ for
 the emulated chip, or command_runner.py for a command on a `Target`, which is a flash file or a folder. Must not know
 Brownout's own firmware.
 """

@@ -1,6 +1,6 @@
 """What the engine drives: starts of a program whose lines are read as reports, and their recordings.
 
-pico.py implements this for the emulated chip, and command_runner.py for every `Target` whose program is a command.
+pico/ implements this for the emulated chip, and command_runner.py for every `Target` whose program is a command.
 """
 
 from __future__ import annotations

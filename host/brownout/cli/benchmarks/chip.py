@@ -25,8 +25,8 @@ from ...labs.emulated.board import ChipBoard
 from ...labs.emulated.image import DOWNLOAD_URL, ChipImage, read_image
 from ...labs.emulated.testbed import ChipTestbed
 from ...labs.simulated.runs import InMemoryRunRecorder
-from ...power_cuts.cuts import search_power_cuts
-from ...power_cuts.program import build_micropython_program
+from ...power_cuts.pico.cuts import search_power_cuts
+from ...power_cuts.pico.program import build_micropython_program
 from .measurements import Measurement
 from .workbench import Workbench
 

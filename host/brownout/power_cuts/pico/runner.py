@@ -7,7 +7,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from ..labs.emulated.image import FLASH_BYTES
+from ...labs.emulated.image import FLASH_BYTES
+from ..expected_values import ValueReport
+from ..flash_states import RecordedFlashOperation
+from ..runner import RecordedStart, StartProgress
+from ..target import ERASE, FLASH, WRITE, CutState, Damage, Operation
 from .baseline import (
     count_complete_operations,
     explain_first_boot,
@@ -18,11 +22,7 @@ from .baseline import (
     suggest_input,
 )
 from .boot import ChipBoot
-from .expected_values import ValueReport
-from .flash_states import RecordedFlashOperation
 from .program import ProgramUnderTest
-from .runner import RecordedStart, StartProgress
-from .target import ERASE, FLASH, WRITE, CutState, Damage, Operation
 from .trials import SECTOR_BYTES, ChangedSectors, ChipStarter
 
 

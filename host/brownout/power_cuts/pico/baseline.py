@@ -10,11 +10,11 @@ from collections.abc import Sequence
 from dataclasses import replace
 from itertools import pairwise
 
-from ..labs.emulated.image import new_chip
+from ...labs.emulated.image import new_chip
+from ..expected_values import FOUND
+from ..runner import StartProgress
 from .boot import PIO, STEP_NS, ChipBoot
-from .expected_values import FOUND
 from .program import ProgramUnderTest
-from .runner import StartProgress
 
 ERASE_NS, PROGRAM_NS = 45_000_000, 400_000  # see docs/chips.md
 

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from ..errors import UsageError
-from ..hardware.flashing.board_image import BLOCK_BYTES, build_littlefs_image
-from ..labs.emulated.image import FILE_SYSTEM_BYTES, FLASH_BYTES, ChipImage, load_program_flash
-from .dialogue import Dialogue
+from ...errors import UsageError
+from ...hardware.flashing.board_image import BLOCK_BYTES, build_littlefs_image
+from ...labs.emulated.image import FILE_SYSTEM_BYTES, FLASH_BYTES, ChipImage, load_program_flash
+from ..dialogue import Dialogue
 
 APP_FILE = "app.py"
 START_MARKER = "power is back"

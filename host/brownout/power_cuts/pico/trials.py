@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from threading import local
 
-from ..labs.emulated.image import FLASH_BYTES, new_chip
+from ...labs.emulated.image import FLASH_BYTES, new_chip
 from .boot import STEP_NS, ChipBoot
 from .program import ProgramUnderTest
 

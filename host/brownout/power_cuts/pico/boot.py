@@ -9,13 +9,13 @@ from collections import Counter
 from dataclasses import replace
 from typing import Any
 
-from ..history.consoles.lines import ConsoleLineReader, PartialLine
-from ..labs.emulated.image import FLASH_ADDRESS, FLASH_BYTES
-from .dialogue import crash_output
-from .expected_values import FOUND, PROMISED, RESTART, SAVING, ValueReport
-from .flash_states import RecordedFlashOperation
+from ...history.consoles.lines import ConsoleLineReader, PartialLine
+from ...labs.emulated.image import FLASH_ADDRESS, FLASH_BYTES
+from ..dialogue import crash_output
+from ..expected_values import FOUND, PROMISED, RESTART, SAVING, ValueReport
+from ..flash_states import RecordedFlashOperation
+from ..target import CRASHED, DEAD, FAILED, FILES_LOST, Damage
 from .program import START_MARKER, ProgramUnderTest
-from .target import CRASHED, DEAD, FAILED, FILES_LOST, Damage
 from .user_input import SimulatedUser
 
 PROMPT = ">>> "

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from .engine import SearchOptions, search_states
-from .pico import PicoRunner
+from ..engine import SearchOptions, search_states
+from ..result import PowerCutResult
 from .program import ProgramUnderTest
-from .result import PowerCutResult
+from .runner import PicoRunner
 
 
 def search_power_cuts(program: ProgramUnderTest, duration_s: float, **options: Any) -> PowerCutResult:
