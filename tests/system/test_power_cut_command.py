@@ -124,4 +124,5 @@ runpy.run_module("brownout", run_name="__main__")
 def test_python_without_pidfd_or_setsid_can_search() -> None:
     args = [sys.executable, "-c", PORTABLE_PYTHON, "power-cuts", "--run", "sh careless.sh {folder}"]
     process = subprocess.run(args, capture_output=True, text=True, check=False, timeout=120)
-    assert (process.returncode, process.stderr) == (1, "")
+    assert process.returncode == 1, process.stderr
+    assert "INVALID" in process.stdout
