@@ -10,7 +10,9 @@ from .core.errors import JournalError, MessageError
 
 RETRY_MS = 1000
 _MIN_FREE_KIB = 20  # a running board has about 45 KiB free, less this module and fragments that others left
-_FAST_RETRY_COUNT = 8  # then the interval doubles, up to 8 minutes: each failed write uses up a page of the journal
+# A write that fails halfway uses up a page of the journal. After this many, the interval doubles with each, up to 8
+# minutes. A write that leaves no trace, as on a full flash, costs nothing.
+_MAX_TORN_TESTS = 8
 
 
 def has_room():
@@ -48,7 +50,8 @@ class Degraded:
         self._messages = []
         self._events = []
         self._due_ms = self.now_ms + RETRY_MS
-        self._retry_count = 0
+        self._torn_test_count = 0
+        self._journal_head = None  # where the last test wrote
         reason = "memory" if self._is_out_of_memory else str(error)
         self.emit(schema.DEGRADED, (reason[:64],))
 
@@ -90,14 +93,16 @@ class Degraded:
     def tick(self, now_ms):
         self.now_ms = now_ms
         if now_ms >= self._due_ms:
-            self._retry_count += 1
-            self._due_ms = now_ms + (RETRY_MS << min(max(self._retry_count - _FAST_RETRY_COUNT, 0), 9))
             self.over = self._has_free_memory() if self._is_out_of_memory else self._is_journal_writable()
+            self._due_ms = now_ms + (RETRY_MS << min(max(self._torn_test_count - _MAX_TORN_TESTS, 0), 9))
 
     def _is_journal_writable(self):
         # Rewriting the boot number is a harmless test. An invalid journal is left for the next boot to handle.
         try:
             self._journal.open()
+            head = (self._journal._sequence, self._journal._offset)
+            self._torn_test_count += head != self._journal_head
+            self._journal_head = head
             if self._journal.condition == schema.JOURNAL_VALID:
                 packed = self._journal.get(schema.JOURNAL_BOOT)
                 if packed is not None:

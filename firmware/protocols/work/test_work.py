@@ -236,7 +236,8 @@ def test_fully_wiped_cluster_starts_new_chain() -> None:
         ({"height": 1000}, "another target"),
         ({"miner": 77}, "not a miner's"),
         ({"elapsed_ms": 0}, "not a miner's"),
-        ({"posts": [(1001, 1, "x"), (1001, 1, "x")]}, ""),
+        ({"posts": [(1001, 1, "x"), (1001, 1, "x")]}, "a post twice"),
+        ({"posts": [(1001, 1, "x"), (1002, 1, "y"), (1001, 1, "z")]}, "a post twice"),
     ],
 )
 def test_invalid_blocks_are_rejected(overrides: dict[str, Any], reason: str) -> None:
@@ -246,9 +247,8 @@ def test_invalid_blocks_are_rejected(overrides: dict[str, Any], reason: str) -> 
     raw = mine_block(cluster, 1, **overrides)
     tip_before = cluster.top_protocol(1).best
     cluster.inject(2, 1, work.BLOCK, (raw,))
-    if reason:
-        assert cluster.top_protocol(1).best == tip_before
-        assert reason in cluster.events[-1].fields["reason"]
+    assert cluster.top_protocol(1).best == tip_before
+    assert reason in cluster.events[-1].fields["reason"]
 
 
 def test_block_without_proof_is_rejected() -> None:

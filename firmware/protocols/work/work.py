@@ -394,8 +394,9 @@ class Work:
             return "work: another target"
         if fields[3] != parent[_TOTAL] + ONE // fields[2]:
             return "work: another total"
+        requests = [post[:2] for post in fields[6]]
         for post in fields[6]:
-            if self._branch_contains_post(parent, post):
+            if requests.count(post[:2]) > 1 or self._branch_contains_post(parent, post):
                 return "work: a post twice"
         return None
 

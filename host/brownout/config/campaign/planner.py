@@ -461,11 +461,13 @@ class FaultPlanner:
         if spec.shape == "majority-minority":
             groups = partitions.split_majority_minority(self.voters, self.learners, self.random)
             return self._partition_from_groups(spec.shape, groups)
-        if spec.shape == "ring":
-            return tuple(self.voters), {
-                "shape": "ring",
-                "cuts": _cuts_to_json(partitions.ring_cuts(self.voters, self.random)),
-            }
+        if spec.shape in ("ring", "chain"):
+            cuts = (partitions.ring_cuts if spec.shape == "ring" else partitions.chain_cuts)(self.voters, self.random)
+            return tuple(self.voters), {"shape": spec.shape, "cuts": _cuts_to_json(cuts)}
+        if spec.shape == "star":
+            cuts, hub = partitions.star_cuts(self.voters, self.random)
+            leaves = tuple(name for name in self.voters if name != hub)
+            return leaves, {"shape": "star", "hub": hub, "cuts": _cuts_to_json(cuts)}
         cuts, bridge_board = partitions.bridge_cuts(self.voters, self.learners, self.random)
         affected = tuple(name for name in self.board_names if name != bridge_board)
         return affected, {"shape": "bridge", "bridge": bridge_board, "cuts": _cuts_to_json(cuts)}
@@ -503,7 +505,7 @@ class FaultPlanner:
                 select = (self.board_names[0],)
         elif kind == "split":
             shape = random.choice(
-                [shape for shape in kinds.SHAPES if len(self.voters) >= kinds.MIN_VOTERS_BY_SHAPE[shape]]
+                [shape for shape in kinds.NEMESIS_SHAPES if len(self.voters) >= kinds.MIN_VOTERS_BY_SHAPE[shape]]
             )
         parameters |= {
             parameter.name: random.choice(parameter.random_values)

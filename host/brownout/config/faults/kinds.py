@@ -22,8 +22,10 @@ SELECTOR_HELP = (
     ", ".join(SELECTOR_WORDS)
     + ', random:K (K boards drawn by the seed), site:NAME, or a list of board names such as ["b1"]'
 )
-MIN_VOTERS_BY_SHAPE = {"halves": 1, "majority-minority": 3, "ring": 4, "bridge": 3}  # minimum for each shape of split
+# the shapes of a split
+MIN_VOTERS_BY_SHAPE = {"halves": 1, "majority-minority": 3, "ring": 4, "bridge": 3, "star": 3, "chain": 3}
 SHAPES = tuple(MIN_VOTERS_BY_SHAPE)
+NEMESIS_SHAPES = SHAPES[:4]  # with more to draw from, the same seed would give another plan
 # Each name maps to its number in the trap command that is sent to a board.
 TRAP_POINTS = {"after persist": schema.AFTER_PERSIST, "after send": schema.AFTER_SEND}
 TRAP_ACTIONS = {"halt": schema.HALT, "power off": schema.POWER_OFF}

@@ -42,15 +42,30 @@ def split_majority_minority(voters: Sequence[str], non_voters: Sequence[str], ra
 
 def ring_cuts(voters: Sequence[str], random: Random) -> list[LinkCut]:
     """Connects each voter only to its neighbours in a ring, so each sees a different majority. Needs four voters."""
+    return _neighbour_cuts(voters, random, is_closed=True)
+
+
+def chain_cuts(voters: Sequence[str], random: Random) -> list[LinkCut]:
+    """Like a ring that is open: only the voters away from its ends see a majority. Needs three voters."""
+    return _neighbour_cuts(voters, random, is_closed=False)
+
+
+def star_cuts(voters: Sequence[str], random: Random) -> tuple[list[LinkCut], str]:
+    """Returns the cuts that leave each voter connected only to one hub, and that hub. Needs three voters."""
+    hub = random.choice(voters)
+    leaves = [name for name in voters if name != hub]
+    return [((leaf,), tuple(other for other in leaves if other != leaf)) for leaf in leaves], hub
+
+
+def _neighbour_cuts(voters: Sequence[str], random: Random, *, is_closed: bool) -> list[LinkCut]:
     shuffled = random.sample(voters, len(voters))
     voter_count = len(shuffled)
     # neighbours on each side; with the voter itself they form a majority
     neighbours_per_side = (voter_count // 2 + 1) // 2
     cuts = []
     for index, source in enumerate(shuffled):
-        neighbours = {
-            shuffled[(index + step) % voter_count] for step in range(-neighbours_per_side, neighbours_per_side + 1)
-        }
+        places = range(index - neighbours_per_side, index + neighbours_per_side + 1)
+        neighbours = {shuffled[place % voter_count] for place in places if is_closed or 0 <= place < voter_count}
         unreachable = tuple(name for name in voters if name not in neighbours)
         if unreachable:
             cuts.append(((source,), unreachable))

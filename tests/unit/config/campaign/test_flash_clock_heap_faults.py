@@ -13,6 +13,7 @@ from brownout.errors import UsageError
 from brownout.execution.faults.flash_clock_heap import BLOCK_BYTES, choose_bit_flips
 from brownout.labs.simulated.flash import SimFlash
 from brownout.labs.simulated.runs import simulate
+from brownout.labs.weak_supply import FlashErrorRates
 from brownout_node.core import codec, schema
 from brownout_node.core.config import Config
 from brownout_node.core.errors import JournalError
@@ -200,6 +201,30 @@ def test_degraded_board_restarts_once_flash_is_writable() -> None:
     assert board.over
     journal.open()
     assert codec.unpack("u", journal.get(schema.JOURNAL_BOOT)) == (1,)  # no boot was counted for trying
+
+
+@pytest.mark.parametrize("failure_mode", ["full", "fails", "sticks"])
+def test_board_rejoins_within_a_second_after_long_flash_failure(failure_mode: str) -> None:
+    board, _journal, flash = make_degraded_board(JournalError("flash: 28"))
+    flash.fail_operations(failure_mode, frozenset(range(32)), 0)
+    for now_ms in range(0, 100_000, 500):
+        board.tick(now_ms)
+    assert not board.over
+    flash.fail_operations("", frozenset(), 0)
+    board.tick(100_500)
+    assert board.over
+
+
+def test_flash_tests_that_use_up_pages_become_rare() -> None:
+    board, journal, flash = make_degraded_board(JournalError("flash damaged"))
+    flash.error_rates = FlashErrorRates(0, 8, 0)
+    for now_ms in range(0, 600_000, 1000):
+        board.tick(now_ms)
+    assert not board.over
+    assert flash.program_count < 60  # a test and a mark for each torn page
+    flash.error_rates = None
+    journal.open()
+    assert journal.condition == schema.JOURNAL_VALID
 
 
 def test_degraded_timestamps_stay_below_durable_ceiling() -> None:
