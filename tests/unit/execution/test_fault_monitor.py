@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from brownout.checkers import check_history
 from brownout.config.campaign.planner import plan
-from brownout.config.faults.kinds import KINDS
+from brownout.config.faults.kinds import KINDS, POWERS_OFF
 from brownout.config.rig.file import load_rig
 from brownout.contracts import PowerState
 from brownout.errors import PortClosedError, RigError
@@ -99,7 +99,7 @@ EARLY_END_CASES = [
 
 
 class ProofHookRecorder(InMemoryRunRecorder):
-    """Calls `on_proven` when a fault is proven, which is before its duration starts."""
+    """Calls `on_proven` when a fault is proven."""
 
     def __init__(self, run_plan: Any, on_proven: Callable[[], None]) -> None:
         super().__init__(run_plan)
@@ -161,11 +161,22 @@ def test_fault_that_ends_early_is_unproven(case: EarlyEndCase) -> None:
     recovered_part, _, times = message.partition(" came back after ")
     assert recovered_part == case.recovered_part
     after_s, _, planned_s = times.removesuffix(" s").partition(" s of ")
-    assert UNDO_DELAY_S - 0.2 <= float(after_s) <= UNDO_DELAY_S + POLL_INTERVAL_S
+    at_s = {record.stage: record.at_ns / 1e9 for record in faults}
+    is_cut = KINDS[case.kind].power_effect == POWERS_OFF  # its time counts from before its proof
+    undone_s = UNDO_DELAY_S + (at_s[FaultStage.PROVEN] - at_s[FaultStage.APPLIED] if is_cut else 0.0)
+    assert undone_s - 0.2 <= float(after_s) <= undone_s + POLL_INTERVAL_S
     assert float(planned_s) == FAULT_DURATION_S
     assert faults[-1].stage is FaultStage.HEALED
     assert verdict["verdict"] == "unknown"
     assert message in faults_check_summary(verdict)
+
+
+def test_proof_does_not_lengthen_a_power_cut() -> None:
+    faults, verdict = simulate_faults(fault_toml("cut", "select = ['b2']", for_s=1.0))
+    at_s = {record.stage: record.at_ns / 1e9 for record in faults}
+    boot_s = SIM_RIG.place.boot_ms / 1e3
+    assert at_s[FaultStage.HEALED] - at_s[FaultStage.APPLIED] - boot_s == pytest.approx(1.0, abs=0.1)
+    assert verdict["verdict"] == "valid"
 
 
 @pytest.mark.parametrize("case", EARLY_END_CASES, ids=lambda case: case.kind)

@@ -74,8 +74,7 @@ STAR_CUTS = tuple(f"b{one} -> b{other}" for one, other in permutations(range(2, 
 def test_following_a_precommit_is_safe(scope: SearchScope) -> None:
     """In these shapes no decision is possible unless boards take a precommit as proof of a quorum."""
     searcher = StateSpaceSearch(scope)
-    result = searcher.run()
-    assert (result.ended, result.broken) == ("exhausted", None)
+    assert searcher.run(lambda: False, 1_000_000, lambda *_: None) == "exhausted"
     hub = searcher.cluster.boards[0]
     assert any(hub.decided_log(state_number) for state_number in range(len(hub.states)))
 

@@ -7,7 +7,7 @@ the same rows. This module is data only: nothing here plans or applies a fault.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from brownout_node.core import schema
@@ -32,7 +32,7 @@ TRAP_ACTIONS = {"halt": schema.HALT, "power off": schema.POWER_OFF}
 BITROT_BOARD_STATES = ("off", "running")
 HAND_OVER = "hand over"  # value of `first`: what a board does before it loses power
 WEAR_MODES = ("fails", "sticks")
-LOGIN_REFUSALS = ("not authorised", "unavailable")
+LOGIN_REFUSALS = ("not authorised", "unavailable", "no answer")
 SAG_LEVELS_V = (2.2, 2.45, 2.5, 2.55, 2.6, 2.65)  # for an ESP32: the first resets it, the others make its flash fail
 BITROT_BIT_COUNTS = (1, 1, 4, 16, 64)  # any log detects many flips, but a single one only if it checks every record
 HOST = "host"  # in `from` and `to`: the controller with its clients
@@ -58,6 +58,7 @@ class FaultParameter:
     unit: str = ""
     random_values: Sequence[Any] = ()
     is_varied_by_search: bool = False
+    meaning: str = field(default="", kw_only=True)  # for the reference; a test requires it
 
 
 # Which part of the host injects a kind: the keys of FAULT_HANDLERS in injector.py.
@@ -109,16 +110,22 @@ class FaultKind:
 
 
 _MESSAGE_FILTER_PARAMETERS = (
-    FaultParameter("kinds", "kinds"),
-    FaultParameter("height", "integer", 0, 2**31),
-    FaultParameter("body", "pattern"),
-    FaultParameter("nth", "integer", 1, 1_000_000),
-    FaultParameter("from", "ends"),
-    FaultParameter("to", "ends"),
+    FaultParameter("kinds", "kinds", meaning="only these kinds of message"),
+    FaultParameter("height", "integer", 0, 2**31, meaning="only messages about this height of the log"),
+    FaultParameter("body", "pattern", meaning="only a program's messages with these fields"),
+    FaultParameter("nth", "integer", 1, 1_000_000, meaning="only the n-th message that matches"),
+    FaultParameter("from", "ends", meaning="only messages from these"),
+    FaultParameter("to", "ends", meaning="only messages to these"),
 )
 
-_VICTIM_PARAMETERS = (FaultParameter("to", "ends"),)
-_HAND_OVER_PARAMETERS = (FaultParameter("first", "choice", choices=(HAND_OVER,)),)  # a planned restart, not a crash
+_VICTIM_PARAMETERS = (
+    FaultParameter("to", "ends", meaning="the boards that it deceives; by default half of the others"),
+)
+_HAND_OVER_PARAMETERS = (
+    FaultParameter(
+        "first", "choice", choices=(HAND_OVER,), meaning="the boards get the chance to hand their work over first"
+    ),
+)  # a planned restart, not a crash
 
 
 # fmt: off
@@ -132,32 +139,42 @@ _ALL_KINDS = (
     FaultKind("power_flap", "power", "several rapid power cycles: a brownout",
               POWER, "one", 0.0, power_effect=RESTARTS, random_selectors=MINORITY_SELECTORS,
               allowed_in_nemesis=True, parameters=(
-                  FaultParameter("times", "integer", 1, 50, default=3),
-                  FaultParameter("period_s", "number", 0.02, 60, default=0.3, unit="seconds"),
+                  FaultParameter("times", "integer", 1, 50, default=3, meaning="the number of power cycles"),
+                  FaultParameter("period_s", "number", 0.02, 60, default=0.3, unit="seconds",
+                                 meaning="the time from one cycle to the next"),
               )),
     FaultKind("blackout", "power", "all boards lose power, together or `stagger_s` apart",
               POWER, "all", power_effect=POWERS_OFF, allowed_in_nemesis=True, parameters=(
-                  FaultParameter("stagger_s", "number", 0, 60, default=0, unit="seconds"),
+                  FaultParameter("stagger_s", "number", 0, 60, default=0, unit="seconds",
+                                 meaning="the time between two boards"),
               )),
     FaultKind("reset", "power", "the reset pin is asserted while the power stays on",
               POWER, "one", 0.0, power_effect=RESTARTS, random_selectors=MINORITY_SELECTORS, allowed_in_nemesis=True),
     FaultKind("cut_mid_write", "power", "power fails during flash operation number `operation`, after `byte` bytes",
               POWER, "one", 0.5, power_effect=OFF_WHEN_TRIGGERED, allowed_in_nemesis=True, needs_chip=True, parameters=(
                   FaultParameter("operation", "integer", 1, 100_000, default=1,
-                                 random_values=range(1, 21), is_varied_by_search=True),
+                                 random_values=range(1, 21), is_varied_by_search=True,
+                                 meaning="which flash operation from now on is cut"),
                   FaultParameter("byte", "integer", 0, 4096, default=7,
-                                 random_values=range(256), is_varied_by_search=True),
+                                 random_values=range(256), is_varied_by_search=True,
+                                 meaning="how many of its bytes are written"),
               )),
     FaultKind("sag", "power",
               "the supply voltage drops to `to_v` and recovers; the boards may keep running or restart",
               SUPPLY, "one", 0.5, power_effect=RESTARTS, allowed_in_nemesis=True, parameters=(
-                  FaultParameter("to_v", "number", 0, 5.25, required=True, unit="volts", random_values=SAG_LEVELS_V),
-                  FaultParameter("down_s", "number", 0, 3600, default=0.1, unit="seconds"),
-                  FaultParameter("up_s", "number", 0, 3600, default=0.1, unit="seconds"),
-                  FaultParameter("dip_v", "number", 0, 5.25, unit="volts"),
-                  FaultParameter("dip_s", "number", 0.001, 60, default=0.02, unit="seconds"),
-                  FaultParameter("times", "integer", 1, 100_000, default=1),
-                  FaultParameter("period_s", "number", 0, 3600, default=1, unit="seconds"),
+                  FaultParameter("to_v", "number", 0, 5.25, required=True, unit="volts", random_values=SAG_LEVELS_V,
+                                 meaning="the voltage during `for_s`"),
+                  FaultParameter("down_s", "number", 0, 3600, default=0.1, unit="seconds",
+                                 meaning="the time in which the voltage falls"),
+                  FaultParameter("up_s", "number", 0, 3600, default=0.1, unit="seconds",
+                                 meaning="the time in which it recovers"),
+                  FaultParameter("dip_v", "number", 0, 5.25, unit="volts",
+                                 meaning="the voltage of a short dip in the middle of the sag"),
+                  FaultParameter("dip_s", "number", 0.001, 60, default=0.02, unit="seconds",
+                                 meaning="the length of that dip"),
+                  FaultParameter("times", "integer", 1, 100_000, default=1, meaning="the number of sags"),
+                  FaultParameter("period_s", "number", 0, 3600, default=1, unit="seconds",
+                                 meaning="the time from one sag to the next"),
               )),
     FaultKind("isolate", "link", "all messages to and from the boards are dropped, including the host's",
               LINKS, "one", separation=ISOLATES_BOARDS, random_selectors=MINORITY_SELECTORS, cuts_pairs=True,
@@ -166,27 +183,27 @@ _ALL_KINDS = (
               LINKS, separation=SPLITS_GROUPS, cuts_pairs=True, allowed_in_nemesis=True),
     FaultKind("one_way", "link", "messages in one direction are lost",
               LINKS, cuts_pairs=True, parameters=(
-                  FaultParameter("from", "ends", required=True),
-                  FaultParameter("to", "ends", required=True),
+                  FaultParameter("from", "ends", required=True, meaning="the senders"),
+                  FaultParameter("to", "ends", required=True, meaning="those that no longer hear them"),
               )),
     FaultKind("loss", "link", "a percentage of the messages to and from the boards is lost",
               LINKS, "all", allowed_in_nemesis=True, parameters=(
                   FaultParameter("percent", "number", 0.1, 100, required=True, unit="percent", random_values=(5.0,
-                                 10.0, 20.0)),
+                                 10.0, 20.0), meaning="the share that is lost"),
               )),
     FaultKind("delay", "link", "messages to and from the boards are delayed",
               LINKS, "all", allowed_in_nemesis=True, parameters=(
                   FaultParameter("ms", "number", 1, 60_000, required=True, unit="milliseconds", random_values=(20.0,
-                                 50.0, 100.0)),
+                                 50.0, 100.0), meaning="the delay"),
               )),
     FaultKind("bandwidth", "link", "messages to and from the boards share a rate-limited link",
               LINKS, "all", allowed_in_nemesis=True, parameters=(
                   FaultParameter("bytes_per_s", "number", 100, 1e9, required=True, unit="bytes per second",
-                                 random_values=(4000.0, 16000.0)),
+                                 random_values=(4000.0, 16000.0), meaning="the rate of the link"),
               )),
     FaultKind("link_flap", "link", "the boards are isolated and reconnected several times",
               LINKS, "one", random_selectors=MINORITY_SELECTORS, allowed_in_nemesis=True, parameters=(
-                  FaultParameter("times", "integer", 1, 50, default=3),
+                  FaultParameter("times", "integer", 1, 50, default=3, meaning="how often within `for_s`"),
               )),
     FaultKind("roaming", "link", "an access point goes down, and all its boards lose Wi-Fi until it returns",
               LINKS, "all", separation=ISOLATES_BOARDS, random_selectors=("minority", "all"), allowed_in_nemesis=True),
@@ -198,20 +215,27 @@ _ALL_KINDS = (
               DEVICE, stops_broker=True),
     FaultKind("broker_refuse", "broker", "the broker drops its clients and refuses their logins",
               DEVICE, parameters=(
-                  FaultParameter("reason", "choice", default=LOGIN_REFUSALS[0], choices=LOGIN_REFUSALS),
+                  FaultParameter("reason", "choice", default=LOGIN_REFUSALS[0], choices=LOGIN_REFUSALS,
+                                 meaning="what the broker answers"),
+                  FaultParameter("tries", "integer", 1, 1000, default=1,
+                                 meaning="it lasts until each board was refused this often, for at most 180 s"),
+              )),
+    FaultKind("broker_drop", "broker", "the broker resets its clients' connections, each time once all are back",
+              DEVICE, None, 25.0, parameters=(
+                  FaultParameter("times", "integer", 1, 10_000, default=25, meaning="how often"),
               )),
     FaultKind("broker", "broker", "one site's broker is killed, and restarts without its state; the others stay up",
               SITES, stops_broker=True, parameters=(
-                  FaultParameter("site", "site", required=True),
+                  FaultParameter("site", "site", required=True, meaning="the site whose broker is killed"),
               )),
     FaultKind("bridge", "broker", "the bridge between the brokers of two sites is cut; each site runs on its own",
               SITES, stops_broker=True, parameters=(
-                  FaultParameter("between", "sites", required=True),
+                  FaultParameter("between", "sites", required=True, meaning="the bridge's two sites"),
               )),
     FaultKind("uplink", "link",
               "the boards lose their direct links to one site's broker; the broker and other routes to it stay up",
               SITES, "one", parameters=(
-                  FaultParameter("site", "site", required=True),
+                  FaultParameter("site", "site", required=True, meaning="the site whose broker they lose"),
               )),
     FaultKind("drop", "message", "matching messages are dropped",
               LINKS, withholds_messages=True, parameters=_MESSAGE_FILTER_PARAMETERS),
@@ -220,20 +244,22 @@ _ALL_KINDS = (
     FaultKind("duplicate", "message", "matching messages are delivered several times",
               LINKS, parameters=(
                   *_MESSAGE_FILTER_PARAMETERS,
-                  FaultParameter("copies", "integer", 1, 10, default=1),
+                  FaultParameter("copies", "integer", 1, 10, default=1, meaning="the number of extra copies"),
               )),
     FaultKind("retained_command", "message", "a message stays retained on `topic`, so each new subscription gets it",
               DEVICE, "all", parameters=(
-                  FaultParameter("topic", "topic", required=True),
-                  FaultParameter("text", "text", required=True),
+                  FaultParameter("topic", "topic", required=True, meaning="where the command is left"),
+                  FaultParameter("text", "text", required=True, meaning="the command"),
               )),
     FaultKind("trap", "board", "the firmware halts or cuts its own power when it has reached `point` `count` times",
               TRAP, "one", 0.5, power_effect=OFF_WHEN_TRIGGERED, allowed_in_nemesis=True, parameters=(
                   FaultParameter("point", "choice", default="after persist", choices=tuple(TRAP_POINTS),
-                                 random_values=tuple(TRAP_POINTS)),
+                                 random_values=tuple(TRAP_POINTS), meaning="where in a step the trap is"),
                   FaultParameter("count", "integer", 1, 1_000_000, default=1,
-                                 random_values=range(1, 31), is_varied_by_search=True),
-                  FaultParameter("action", "choice", default="power off", choices=tuple(TRAP_ACTIONS)),
+                                 random_values=range(1, 31), is_varied_by_search=True,
+                                 meaning="how many times the board reaches it first"),
+                  FaultParameter("action", "choice", default="power off", choices=tuple(TRAP_ACTIONS),
+                                 meaning="what the board then does"),
               )),
     *(
         FaultKind(name, "board", f"a malicious board {summary}", MALICIOUS, "malicious", 2.0, _VICTIM_PARAMETERS)
@@ -254,40 +280,48 @@ _ALL_KINDS = (
     FaultKind("restore", "storage",
               "like `wipe`, but the board then gets a backup of its state that the host took `age_s` earlier",
               RESTORE, "one", 0.5, power_effect=POWERS_OFF, journal_effect=JOURNAL_LOST, needs_chip=True, parameters=(
-                  FaultParameter("age_s", "number", 0, 3600, default=1.0, unit="seconds"),
+                  FaultParameter("age_s", "number", 0, 3600, default=1.0, unit="seconds",
+                                 meaning="the age of the backup"),
               )),
     FaultKind("bitrot", "storage", "bits flip in the journal's older blocks, and the board restarts",
               CONDITION, "one", 0.5, power_effect=RESTARTS, journal_effect=JOURNAL_LOST, parameters=(
                   FaultParameter("bits", "integer", 1, 4096, default=16, random_values=BITROT_BIT_COUNTS,
-                                 is_varied_by_search=True),
-                  FaultParameter("board", "choice", default="off", choices=BITROT_BOARD_STATES),
+                                 is_varied_by_search=True, meaning="how many bits flip"),
+                  FaultParameter("board", "choice", default="off", choices=BITROT_BOARD_STATES,
+                                 meaning="whether the board has power meanwhile"),
               )),
     FaultKind("full", "storage", "every flash erase and write fails because there is no space left",
               CONDITION, "one"),
     FaultKind("worn", "storage",
               "sectors of the journal wear out: erases and writes fail, or silently do nothing",
               CONDITION, "one", journal_effect=JOURNAL_AT_RISK, parameters=(
-                  FaultParameter("sectors", "integer", 1, 32, default=24),
-                  FaultParameter("after", "integer", 0, 1_000_000, default=0),
-                  FaultParameter("way", "choice", default="fails", choices=WEAR_MODES),
+                  FaultParameter("sectors", "integer", 1, 32, default=24, meaning="how many sectors wear out"),
+                  FaultParameter("after", "integer", 0, 1_000_000, default=0,
+                                 meaning="the flash operation, from now on, at which they begin to fail"),
+                  FaultParameter("way", "choice", default="fails", choices=WEAR_MODES,
+                                 meaning="whether a worn sector reports an error, or silently keeps its content"),
               )),
     FaultKind("skew", "clock",
               "the board's clock jumps ahead; after the fault it stands still until real time catches up",
               CONDITION, "one", parameters=(
-                  FaultParameter("ms", "integer", 20, 3_600_000, required=True, unit="milliseconds"),
+                  FaultParameter("ms", "integer", 20, 3_600_000, required=True, unit="milliseconds",
+                                 meaning="how far ahead"),
               )),
     FaultKind("drift", "clock", "the board's clock runs fast, or slow if `ppm` is negative",
               CONDITION, "one", parameters=(
-                  FaultParameter("ppm", "integer", -900_000, 9_000_000, required=True, unit="parts per million"),
+                  FaultParameter("ppm", "integer", -900_000, 9_000_000, required=True, unit="parts per million",
+                                 meaning="by how much"),
               )),
     FaultKind("jump", "clock", "the board's clock jumps forward and stays ahead",
               CONDITION, "one", 0.0, parameters=(
-                  FaultParameter("ms", "integer", 20, 3_600_000, required=True, unit="milliseconds"),
+                  FaultParameter("ms", "integer", 20, 3_600_000, required=True, unit="milliseconds",
+                                 meaning="how far forward"),
               )),
     FaultKind("pressure", "memory",
               "all but `kib` of the boards' heap is taken, until the fault is healed or they restart",
               CONDITION, "one", parameters=(
-                  FaultParameter("kib", "integer", 0, 128, default=8, unit="kibibytes"),
+                  FaultParameter("kib", "integer", 0, 128, default=8, unit="kibibytes",
+                                 meaning="the heap that is left"),
               )),
 )
 # fmt: on

@@ -92,7 +92,11 @@ def _dispatch_link_fault(active: ActiveFault) -> None:
 
 
 def _dispatch_device_fault(active: ActiveFault) -> None:
-    handlers = {"broker_refuse": devices.refuse_logins, "retained_command": devices.leave_retained_command}
+    handlers = {
+        "broker_refuse": devices.refuse_logins,
+        "broker_drop": devices.drop_connections,
+        "retained_command": devices.leave_retained_command,
+    }
     handlers.get(active.fault.kind, brokers.run_broker_fault)(active)
 
 

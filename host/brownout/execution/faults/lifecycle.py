@@ -19,6 +19,7 @@ from typing import Any, TypeVar
 
 from brownout_node.core import schema
 
+from ...config.faults.kinds import KINDS, POWERS_OFF
 from ...config.faults.planned import PlannedFault
 from ...contracts import Conditions, PowerState, Supply, Support
 from ...errors import RigError
@@ -103,6 +104,7 @@ class ActiveFault:
         self.fault = fault
         self.boards: tuple[str, ...] = ()
         self._is_proven = False
+        self._in_effect_ns: int | None = None  # a cut's `for_s` counts from here, so its proof does not lengthen it
         self.switch_states: Mapping[str, PowerState] = {}  # the state of each power switch when the fault was proven
 
     @property
@@ -120,6 +122,8 @@ class ActiveFault:
 
     def record_stage(self, stage: FaultStage, evidence: Mapping[str, Any]) -> None:
         self.shared.record_stage(self.fault, stage, self.boards, evidence)
+        if stage is FaultStage.APPLIED and KINDS[self.fault.kind].power_effect == POWERS_OFF:
+            self._in_effect_ns = self.testbed.now_ns()
 
     def record_proof(self, is_proven: bool, evidence: Mapping[str, Any]) -> None:
         self._is_proven = is_proven
@@ -155,9 +159,8 @@ class ActiveFault:
         restoration_log.record(removed)
 
     def _hold_and_poll(self, poll: RecoveryPoll | None) -> None:
-        hold_fault(
-            self.testbed, self.shared.stop, self.fault.for_s, poll, partial(self.record_stage, FaultStage.UNPROVEN)
-        )
+        on_unproven = partial(self.record_stage, FaultStage.UNPROVEN)
+        hold_fault(self.testbed, self.shared.stop, self.fault.for_s, poll, on_unproven, self._in_effect_ns)
         self.shared.wait_before_healing(self.fault)
 
     def wait_and_select_boards(self) -> None:

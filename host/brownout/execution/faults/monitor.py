@@ -39,14 +39,16 @@ def hold_fault(
     for_s: float,
     poll: RecoveryPoll | None,
     on_unproven: Callable[[Mapping[str, Any]], None],
+    started_ns: int | None = None,
 ) -> None:
     """Waits for `for_s`, or until `stop` is set. If the fault ends early, calls `on_unproven` once with the evidence.
 
     A poll that fails is ignored, unless it is the last one: then it is unknown whether the fault lasted.
+    started_ns: when `for_s` began; by default now.
     """
-    started_ns = testbed.now_ns()
+    started_ns = testbed.now_ns() if started_ns is None else started_ns
     deadline_ns = started_ns + int(for_s * 1e9)
-    remaining_s = for_s
+    remaining_s = max(0.0, (deadline_ns - testbed.now_ns()) / 1e9)
     while not stop.wait(
         remaining_s if poll is None else min(remaining_s, max(testbed.poll_interval_s, for_s / MAX_POLLS))
     ):

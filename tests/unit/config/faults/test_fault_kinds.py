@@ -36,7 +36,7 @@ KIND_SETS = (
     (run_index.POWER_OFF_KINDS, POWER_OFF_KINDS),
     (run_index.TRIGGERED_POWER_OFF_KINDS, "cut_mid_write trap"),
     (run_index.BROKER_KINDS, "broker_kill broker_stall broker_off broker bridge"),
-    (kinds.DEVICE_KINDS, "broker_off broker_refuse retained_command"),
+    (kinds.DEVICE_KINDS, "broker_off broker_refuse broker_drop retained_command"),
     (run.JOURNAL_FAULT_KINDS, "wipe restore bitrot worn"),
     (promises.CLEAN_POWER_OFF_KINDS, "cut cycle blackout cut_mid_write trap"),
     (voting.PROVEN_OFF_KINDS, "cut cycle blackout cut_mid_write wipe restore upgrade"),
