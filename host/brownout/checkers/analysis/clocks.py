@@ -6,7 +6,8 @@ which the count began. The estimate is the midpoint of the bounds, and its error
 
 Each time window has its own estimate, to follow a drift of up to MAX_DRIFT_PPM. If the bounds still cross, the clock
 jumped or drifts more than a crystal can. Shorter windows are then used, and the error covers the whole range that a
-window and its neighbours allow. This module must not assume that messages take equally long in both directions.
+window and its neighbours allow. What a fault did to a clock is known, and is undone (clock_faults.py); the events of
+such a boot have no bound. This module must not assume that messages take equally long in both directions.
 """
 
 from __future__ import annotations
@@ -22,11 +23,13 @@ from typing import Any
 from ...history.table_files import Connection
 from ...history.types import BoardEvent, Operation
 from ...subjects.protocols.registry import client_request_event_names
+from .clock_faults import ClockChange, DisturbedClock
 
 WINDOW_MS = 5_000
 NARROW_WINDOW_MS = 100
 MAX_DRIFT_PPM = 100  # the crystals on boards are accurate to 50 ppm
 NS_PER_MS = 1_000_000  # boards count whole milliseconds
+CHANGE_SLACK_NS = 250_000_000  # how long before its record a clock fault may have taken effect
 
 # The lower bound: an event that names a client's request happened after the client sent that request.
 BOUNDS_SQL = """
@@ -45,7 +48,7 @@ FROM (SELECT board, boot, now_ms, received_ns,
     ON e.client = o.client AND e.request = o.request
 """
 TIMED_VIEW_SQL = """
-CREATE TEMP VIEW timed AS SELECT e.*, CAST(coalesce(c.base_ns + e.now_ms * 1000000, e.received_ns) AS BIGINT) AS at_ns,
+CREATE TEMP VIEW timed AS SELECT e.*, CAST(least(c.base_ns + e.now_ms * 1000000, e.received_ns) AS BIGINT) AS at_ns,
     c.bound_ns AS bound_ns
 FROM events AS e ASOF LEFT JOIN clocks AS c ON e.board = c.board AND e.boot = c.boot AND e.now_ms >= c.from_ms
 """
@@ -53,7 +56,10 @@ FROM events AS e ASOF LEFT JOIN clocks AS c ON e.board = c.board AND e.boot = c.
 
 @dataclass(frozen=True)
 class ClockWindow:
-    """Converts a board's count to host time: base_ns + now_ms * NS_PER_MS, to within bound_ns (None: unknown)."""
+    """Converts a board's count to host time: base_ns + now_ms * NS_PER_MS, to within bound_ns (None: unknown).
+
+    An event is never later than its arrival, which is all that dates it while its clock stands still.
+    """
 
     board: str
     boot: int
@@ -63,8 +69,13 @@ class ClockWindow:
     bound_ns: int | None
 
 
-def estimate_clocks(connection: Connection) -> list[ClockWindow]:
-    """Creates the table `clocks` and the view `timed`; returns the windows of every boot."""
+def estimate_clocks(
+    connection: Connection, clock_changes: Mapping[str, Sequence[ClockChange]] | None = None
+) -> list[ClockWindow]:
+    """Creates the table `clocks` and the view `timed`; returns the windows of every boot.
+
+    clock_changes: board -> what faults did to its clock.
+    """
     kinds = ", ".join(f"'{kind}'" for kind in client_request_event_names())
     connection.execute(REQUEST_TIMES_SQL.format(kinds=kinds))
     windows: list[ClockWindow] = []
@@ -72,6 +83,12 @@ def estimate_clocks(connection: Connection) -> list[ClockWindow]:
     inconsistent_boots = {boot_key for boot_key, rows in wide_bounds.items() if _do_bounds_cross(rows, WINDOW_MS)}
     narrow_bounds = _query_window_bounds(connection, NARROW_WINDOW_MS) if inconsistent_boots else {}
     for boot_key, rows in wide_bounds.items():
+        if changes := (clock_changes or {}).get(boot_key[0]):
+            query = "SELECT now_ms, received_ns FROM asked WHERE board = ? AND boot = ?"
+            readings = connection.execute(query, list(boot_key)).fetchall()
+            if disturbed_windows := _build_disturbed_clock_windows(boot_key, readings, changes):
+                windows += disturbed_windows
+                continue
         windows += (
             _build_fallback_clock_windows(boot_key, narrow_bounds[boot_key])
             if boot_key in inconsistent_boots
@@ -99,9 +116,14 @@ def _query_window_bounds(connection: Connection, window_ms: int) -> dict[tuple[s
     return rows_by_boot
 
 
-def estimate_boot_clock(events: Sequence[BoardEvent], send_times: Mapping[tuple[Any, Any], int]) -> list[ClockWindow]:
+def estimate_boot_clock(
+    events: Sequence[BoardEvent], send_times: Mapping[tuple[Any, Any], int], changes: Sequence[ClockChange] = ()
+) -> list[ClockWindow]:
     """Like `estimate_clocks`, for the events of one boot. send_times: (client, request) -> when it was first sent."""
     boot_key = (events[0].board, events[0].boot)
+    readings = [(event.now_ms, event.received_ns) for event in events] if changes else []
+    if readings and (disturbed_windows := _build_disturbed_clock_windows(boot_key, readings, changes)):
+        return disturbed_windows
     rows = _compute_window_bounds(events, send_times, WINDOW_MS)
     if _do_bounds_cross(rows, WINDOW_MS):
         return list(
@@ -218,6 +240,41 @@ def _build_fallback_clock_windows(boot_key: tuple[str, int], rows: BoundRows) ->
         yield ClockWindow(
             board, boot, window_number * NARROW_WINDOW_MS, (window_number + 1) * NARROW_WINDOW_MS, base_ns, error_ns
         )
+
+
+def _build_disturbed_clock_windows(
+    boot_key: tuple[str, int], readings: Sequence[tuple[int, int]], changes: Sequence[ClockChange]
+) -> list[ClockWindow]:
+    """One window for each time that the boot reported; none if no fault disturbed its clock.
+
+    readings: (now_ms, received_ns) of its events.
+    """
+    first_ns, last_ns = min(at_ns for _, at_ns in readings), max(at_ns for _, at_ns in readings)
+    earlier_changes = [change for change in changes if change.at_ns <= first_ns]
+    # A jump outlasts a restart: the boot event, at 0 ms, is the only one that does not show it.
+    carried_jump_ns = sum(change.jump_ns for change in earlier_changes)
+    is_changed_later = any(first_ns < change.at_ns <= last_ns + CHANGE_SLACK_NS for change in changes)
+    if not (is_changed_later or carried_jump_ns or sum(change.ppm for change in earlier_changes)):
+        return []
+    clock = DisturbedClock(changes, first_ns)
+    safe_readings = [
+        (now_ms, received_ns)
+        for now_ms, received_ns in readings
+        if not any(0 <= change.at_ns - received_ns <= CHANGE_SLACK_NS for change in changes)
+    ]
+    offset_ns = min(
+        clock.shown_ns(received_ns) - now_ms * NS_PER_MS for now_ms, received_ns in safe_readings or readings
+    )
+    return [
+        ClockWindow(
+            *boot_key,
+            now_ms,
+            now_ms + 1,
+            clock.latest_host_time_ns(offset_ns + (now_ms * NS_PER_MS or carried_jump_ns)) - now_ms * NS_PER_MS,
+            None,
+        )
+        for now_ms in sorted({now_ms for now_ms, _ in readings})
+    ]
 
 
 def _midpoint_and_error(lower: float, upper: float, latest_start_ns: int) -> tuple[int, int | None]:

@@ -20,6 +20,7 @@ from ...history.types import BoardEvent, History, Operation, Outcome
 from ...subjects.protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS, filter_protocols
 from . import unplanned
 from .boots import Boot, Outage
+from .connectivity import Connectivity
 from .interval_index import IntervalIndex, RunningMaximum, duration_excluding_ns
 from .run_index import BROKER_KINDS, RunIndex
 
@@ -65,6 +66,11 @@ class Run(RunIndex):
         check_limits = manifest.get("checks", {})
         self.progress_ns = int(float(check_limits.get("progress_within_s", 10.0)) * 1e9)
         self.converge_ns = int(float(check_limits.get("converge_within_s", 10.0)) * 1e9)
+
+    @cached_property
+    def connectivity(self) -> Connectivity:
+        """Who was up, and could reach whom, at each time."""
+        return Connectivity(self)
 
     @cached_property
     def unplanned(self) -> list[unplanned.UnplannedIncident]:

@@ -19,6 +19,7 @@ from ...history.types import History
 from ...subjects.protocols.registry import single_board_config, vote_steps_by_event
 from ...subjects.protocols.votes import step_sql_expressions
 from . import clocks
+from .clock_faults import find_clock_changes
 from .run import Run
 
 LOADED_KINDS = ("boot", "file", "described", "safe_mode", "lost_events")
@@ -82,7 +83,7 @@ class RunDatabase:
         self.run = Run(self.history)
         # loads the run's protocols; `estimate_clocks` needs their events
         self.steps = vote_steps_by_event(self.history.plan)
-        self.clocks = clocks.estimate_clocks(self.connection)
+        self.clocks = clocks.estimate_clocks(self.connection, find_clock_changes(self.history.faults))
         kinds_sql, step_sql = step_sql_expressions(self.steps)
         for statement in (VOTES_SQL.format(kinds=kinds_sql, step=step_sql), ITEM_WRITES_SQL, DIGESTS_SQL, MEMBERS_SQL):
             self.connection.execute(statement)

@@ -24,7 +24,7 @@ from ...history.types import (
 )
 from ...subjects.protocols.registry import single_board_config
 from .boots import Boot, Outage
-from .timebase import campaign_start_ns
+from .timebase import TimeConverter, campaign_start_ns
 
 POWER_OFF_KINDS = frozenset(kinds_where(lambda kind: kind.power_effect))
 TRIGGERED_POWER_OFF_KINDS = frozenset(kinds_where(lambda kind: kind.power_effect == OFF_WHEN_TRIGGERED))
@@ -41,6 +41,7 @@ BROKER_SLACK_NS = 3_000_000_000
 
 class RunIndex:
     """boots: board -> its boots, in order.
+    healed_ns: when the campaign was over, with no fault left. last_heal_ns: when its last fault ended.
     late_ns: periods (from, until) in which the host read events late.
     starved_ns: periods in which virtual boards lacked processor time.
     troubles: failures of the broker, proxy, host, recorder or machine that no fault explains.
@@ -59,6 +60,7 @@ class RunIndex:
         self.effective = self.proven - {record.id for record in history.faults if record.stage is FaultStage.UNPROVEN}
         self.zero_ns = campaign_start_ns(history)
         self.healed_ns, self.ended_ns = _heal_and_end_times(history)
+        self.last_heal_ns = min(self.healed_ns, max(map(self.undone_ns, self.outages), default=self.zero_ns))
         self.finished = bool(history.manifest.get("finished"))  # if not, it was interrupted and may not have settled
         self.starved_ns = _find_cpu_starved_periods(history)
         self.troubles = _find_infrastructure_failures(history, self.outages)
@@ -68,6 +70,34 @@ class RunIndex:
         self.hindered_ns = (
             self.late_ns + self.starved_ns + [(failure.from_ns, failure.until_ns) for failure in self.failures]
         )
+
+    @cached_property
+    def times(self) -> TimeConverter:
+        """Says when each event happened."""
+        boots = (boot for board_boots in self.boots.values() for boot in board_boots)
+        return TimeConverter(self.history, {(boot.board, boot.number): boot.events for boot in boots})
+
+    @cached_property
+    def fault_records(self) -> dict[str, list[FaultRecord]]:
+        return self.history.fault_records()
+
+    @cached_property
+    def planned_faults(self) -> dict[str, Mapping[str, Any]]:
+        return self.history.planned_faults()
+
+    def undone_ns(self, outage: Outage) -> int:
+        """When a fault ended; the end of the run if it never did.
+
+        A fault that takes down a radio link is recorded as healed only when the boards are heard again. That wait is
+        part of their recovery.
+        """
+        if outage.until_ns is None:
+            return self.ended_ns
+        records = self.fault_records[outage.fault]
+        if "heard_again" not in records[-1].evidence or "for_s" not in self.planned_faults.get(outage.fault, ()):
+            return outage.until_ns
+        planned_end_ns = outage.from_ns + int(self.planned_faults[outage.fault]["for_s"] * 1e9)
+        return min(outage.until_ns, max(planned_end_ns, records[-2].at_ns))
 
     def setting(self, name: str) -> int:
         """One of the boards' timing settings, such as `suspicion_ms`."""

@@ -13,7 +13,8 @@ from functools import cached_property
 from typing import Any
 
 from ...history.types import BoardEvent, History
-from .clocks import NS_PER_MS, ClockWindow, estimate_boot_clock, first_send_times, group_events_by_boot
+from .clock_faults import find_clock_changes
+from .clocks import NS_PER_MS, estimate_boot_clock, first_send_times, group_events_by_boot
 
 CLOCK_KEY = "clock"  # the key of verdict.json that names its clock; if it is missing, times are as recorded
 CAMPAIGN_CLOCK = "campaign"
@@ -26,12 +27,21 @@ def campaign_start_ns(history: History) -> int:
 
 
 class TimeConverter:
-    """Converts the times of one run. history: must include all events."""
+    """Converts the times of one run. history: must include all events.
 
-    def __init__(self, history: History) -> None:
+    events_by_boot: (board, boot) -> its events, if the caller has grouped them already.
+    """
+
+    def __init__(
+        self, history: History, events_by_boot: Mapping[tuple[str, int], list[BoardEvent]] | None = None
+    ) -> None:
         self._history = history
+        if events_by_boot is not None:
+            self._events_by_boot = events_by_boot
         self.zero_ns = campaign_start_ns(history)
-        self._clock_windows_by_boot: dict[tuple[str, int], list[ClockWindow]] = {}
+        self.clock_changes = find_clock_changes(history.faults)
+        # (board, boot) -> (the board's time at which each window begins, each window's base_ns)
+        self._clocks: dict[tuple[str, int], tuple[list[int], list[int]]] = {}
 
     def host_time_to_s(self, at_ns: float) -> float:
         """Converts a recorded time."""
@@ -39,16 +49,26 @@ class TimeConverter:
 
     def at_s(self, board: str, boot: int, now_ms: int) -> float | None:
         """Converts a board's own time, `now_ms` since its boot; None if no event of that boot arrived."""
-        boot_key = (board, boot)
-        if not self._events_by_boot.get(boot_key):
+        if not self._events_by_boot.get((board, boot)):
             return None
-        if boot_key not in self._clock_windows_by_boot:
-            self._clock_windows_by_boot[boot_key] = estimate_boot_clock(
-                self._events_by_boot[boot_key], self._send_times
+        return self.host_time_to_s(self._board_time_to_ns(board, boot, now_ms))
+
+    def happened_ns(self, event: BoardEvent) -> int:
+        """The recorded time at which an event happened."""
+        return min(self._board_time_to_ns(event.board, event.boot, event.now_ms), event.received_ns)
+
+    def _board_time_to_ns(self, board: str, boot: int, now_ms: int) -> int:
+        clock = self._clocks.get((board, boot))
+        if clock is None:
+            windows = estimate_boot_clock(
+                self._events_by_boot[board, boot], self._send_times, self.clock_changes.get(board, ())
             )
-        windows = self._clock_windows_by_boot[boot_key]
-        index = bisect_right(windows, now_ms, key=lambda window: window.from_ms)
-        return self.host_time_to_s(windows[max(0, index - 1)].base_ns + now_ms * NS_PER_MS)
+            clock = self._clocks[board, boot] = (
+                [window.from_ms for window in windows],
+                [window.base_ns for window in windows],
+            )
+        starts_ms, bases_ns = clock
+        return bases_ns[(bisect_right(starts_ms, now_ms) or 1) - 1] + now_ms * NS_PER_MS
 
     @cached_property
     def _events_by_boot(self) -> Mapping[tuple[str, int], list[BoardEvent]]:
@@ -78,5 +98,5 @@ class TimeConverter:
         if isinstance(evidence, list):
             return evidence[-1].get("at_s") if evidence else None
         boot_events = self._events_by_boot.get((entry.get("board", ""), entry.get("boot", 0)), ())
-        now_ms = next((event.now_ms for event in boot_events if event.sequence == entry.get("sequence")), None)
-        return None if now_ms is None else self.at_s(entry["board"], entry["boot"], now_ms)
+        event = next((event for event in boot_events if event.sequence == entry.get("sequence")), None)
+        return None if event is None else self.host_time_to_s(self.happened_ns(event))
