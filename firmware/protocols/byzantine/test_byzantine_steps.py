@@ -21,6 +21,7 @@ view_step_ms = 30
 clients = 2
 operations_per_s = 12.0
 mix = { bput = 1 }
+spare_clients = 0
 [[fault]]
 kind = "loss"
 percent = 50

@@ -3,7 +3,8 @@
 The semantics are Jepsen's: a process has one operation at a time and ends with its first `info`; its slot continues as
 a new process with a new client id. Client ids increase and are never reused. The seed alone decides what a slot does
 next (operation, key, order of boards); the timing depends on how the boards answer, and boards that have stopped
-answering are asked last (silent_boards.py). Must not judge anything.
+answering are asked last (silent_boards.py). While a slot is stuck, spare clients send the operations that were planned
+for it (spare_clients.py). Must not judge anything.
 
 Commands are sent at QoS 0. If a broker duplicated one, a board could execute a request that it had just refused, and
 the recorded `fail` would be wrong. Retrying through another board covers losses; boards apply each request only once.
@@ -36,11 +37,13 @@ from ..util.clock import Clock, Inbox, Task, WallClock
 from . import edge_cases
 from .load_pattern import LoadPattern
 from .silent_boards import SilentBoards
+from .spare_clients import Patience
 
 ATTEMPT_TIMEOUT_S = 1.5  # how long to wait for one board before asking another
 FINAL_READ_TIMEOUT_S = 10.0
 FINAL_READ_RETRY_S = 0.05
 IDLE_POLL_INTERVAL_S = 0.5  # the polling interval when nothing is due
+MIN_RECORDED_DELAY_S = 1e-4  # an operation that starts later than planned by less than this is on time
 GOSSIP_KEY_COUNT = 8
 STATUS_NAMES = dict(schema.STATUSES)
 # These replies prove that nothing happened, but only if the request was sent once: an earlier try may have worked.
@@ -59,7 +62,7 @@ class ClientReply(NamedTuple):
     board: str | None = None
 
 
-@dataclass
+@dataclass(eq=False)
 class ClientSlot:
     """One concurrent client: a series of processes that run one after another."""
 
@@ -71,6 +74,9 @@ class ClientSlot:
     last_values: dict[str, str | None] = field(default_factory=dict)  # key -> last value that this client saw
     due_s: float = 0.0
     script: deque[PlannedOperation] | None = None  # the remaining operations, if the campaign lists them
+    is_busy: bool = False
+    latest: PendingOperation | None = None  # the last operation of its schedule, whichever client sent it
+    stands_in_for: ClientSlot | None = None  # set for a spare client
 
 
 @dataclass
@@ -85,6 +91,8 @@ class PendingOperation:
     send_count: int = 0
     on_done: Callable[[], None] | None = None
     fanout: int = 1  # how many boards each try asks
+    sent_s: float = 0.0
+    was_stuck: bool = False  # a spare client stepped in while it was pending
 
 
 class Workload:
@@ -134,6 +142,10 @@ class Workload:
         self._inbox = self._clock.inbox()  # holds (topic, payload) pairs and functions to call
         self._pending_operations: dict[tuple[int, int], PendingOperation] = {}
         self._idle_gossip_slots: list[ClientSlot] = []
+        self._idle_spare_slots: list[ClientSlot] = []
+        self._spare_slot_count = 0
+        self._overdue_slots: list[ClientSlot] = []  # their next operation is due, and waits for a free client
+        self._patience = Patience(attempt_timeout_s)
         # finished requests that may be replayed
         self._replayable_operations: deque[PendingOperation] = deque(maxlen=edge_cases.MAX_REPLAYABLE_REQUESTS)
         self._slots = [self._create_slot(f"client {number}") for number in self._client_numbers()]
@@ -265,7 +277,10 @@ class Workload:
         slot.last_values = {}
 
     def _schedule_next_operation(self, slot: ClientSlot, has_expired: bool = False) -> None:
-        """Schedules the slot's next operation, at the planned rate as long as the boards keep up.
+        """Schedules the slot's next operation.
+
+        With spare clients the schedule stands, and late operations are made up for, unless they are a whole timeout
+        late. Without them it starts anew after each operation.
 
         has_expired: the slot's session has expired. During the trickle its new client then asks at once, because many
             expired sessions would otherwise look like a stall.
@@ -275,12 +290,57 @@ class Workload:
         )
         if has_expired and not self._load_pattern.is_full_load(self._elapsed_s()):
             pause_s = 0.0
-        slot.due_s = self._load_pattern.align_to_beat(max(slot.due_s + pause_s, self._now_s()))
-        self._schedule_at(slot.due_s, lambda: self._start_next_operation(slot))
+        earliest_s = self._now_s() - (self.plan.operation_timeout_s if self.plan.spare_clients else 0.0)
+        slot.due_s = self._load_pattern.align_to_beat(max(slot.due_s + pause_s, earliest_s))
+        self._schedule_at(slot.due_s, lambda: self._on_operation_due(slot))
 
-    def _start_next_operation(self, slot: ClientSlot) -> None:
-        if self._is_draining:
+    def _on_operation_due(self, slot: ClientSlot) -> None:
+        if self.plan.spare_clients:
+            self._overdue_slots.append(slot)
+            self._try_overdue_operation(slot)
+        elif not self._is_draining:
+            self._start_next_operation(slot, None)
+
+    def _try_overdue_operation(self, slot: ClientSlot) -> None:
+        """Starts the slot's next operation if its last one has ended or is stuck, and a client is free."""
+        if self._is_draining or slot not in self._overdue_slots:
             return
+        if slot.latest is not None and self._is_pending(slot.latest):
+            stuck_from_s = self._patience.stuck_from_s(slot.latest.sent_s)
+            if self._now_s() < stuck_from_s:
+                self._schedule_at(stuck_from_s, lambda: self._try_overdue_operation(slot), slot.latest)
+                return
+            slot.latest.was_stuck = True
+        client = self._take_spare_slot(slot) if slot.is_busy else slot
+        if client is not None:
+            self._overdue_slots.remove(slot)
+            slot.latest = self._start_next_operation(client, slot.due_s)
+            self._patience.record_request(self._now_s())
+            self._schedule_next_operation(slot)
+
+    def _take_spare_slot(self, slot: ClientSlot) -> ClientSlot | None:
+        """A spare client that goes on with the slot's random stream; None if all are in use."""
+        if not self._idle_spare_slots and self._spare_slot_count < self.plan.spare_clients:
+            self._spare_slot_count += 1
+            self._idle_spare_slots.append(self._create_slot("spare"))
+        if not self._idle_spare_slots:
+            return None
+        spare = self._idle_spare_slots.pop()
+        spare.random, spare.stands_in_for = slot.random, slot
+        return spare
+
+    def _release_client(self, pending: PendingOperation) -> None:
+        """Lets overdue operations start, now that this one has ended."""
+        operation = pending.operation
+        if operation.outcome is Outcome.OK or operation.status == "mismatch":
+            self._patience.record_answer(None if pending.was_stuck else self._now_s() - pending.sent_s)
+        if pending.slot.stands_in_for is not None:
+            self._idle_spare_slots.append(pending.slot)
+        for slot in list(self._overdue_slots):
+            if slot.latest is None or slot.latest.was_stuck or not self._is_pending(slot.latest):
+                self._try_overdue_operation(slot)
+
+    def _start_next_operation(self, slot: ClientSlot, planned_s: float | None) -> PendingOperation:
         load_pattern, elapsed_s = self._load_pattern, self._elapsed_s()
         name = load_pattern.choose_operation(slot.random, elapsed_s)
         if self._operation_spec(name).after not in ("", *slot.last_values):
@@ -317,11 +377,12 @@ class Workload:
             boards, self._now_s(), self._can_retry(spec) and spec.elsewhere
         )
         pending = self._start_operation(
-            slot, (name, key, value, expected), boards, self.plan.operation_timeout_s, fanout
+            slot, (name, key, value, expected), boards, self.plan.operation_timeout_s, fanout, planned_s
         )
         if probed_board is not None and probed_board not in boards[:fanout]:
             self._silent_boards.mark_awaiting_reply(probed_board, (slot.client, slot.request_count), self._now_s())
             self._resend_request(pending, probed_board)
+        return pending
 
     def _operation_context(self, slot: ClientSlot, name: str, key_count: int) -> OperationContext:
         return OperationContext(
@@ -413,7 +474,7 @@ class Workload:
         value = f"r{slot.client}-{slot.request_count + 1}" if name == "write" else None
         if value is not None and self.plan.odd and self._rumour_random.random() < self.plan.odd:
             value = value.ljust(edge_cases.MAX_VALUE_BYTES, ".")
-        self._start_operation(slot, (name, key, value, None), [board], self.plan.operation_timeout_s)
+        self._start_operation(slot, (name, key, value, None), [board], self.plan.operation_timeout_s, planned_s=due_s)
 
     def _start_final_reads(
         self, reads: Sequence[tuple[str, str, str | None, list[str]]], timeout_s: float, results: Inbox
@@ -445,16 +506,26 @@ class Workload:
     # One operation.
 
     def _start_operation(
-        self, slot: ClientSlot, request_fields: RequestFields, boards: list[str], timeout_s: float, fanout: int = 1
+        self,
+        slot: ClientSlot,
+        request_fields: RequestFields,
+        boards: list[str],
+        timeout_s: float,
+        fanout: int = 1,
+        planned_s: float | None = None,
     ) -> PendingOperation:
+        slot.is_busy = True
         slot.request_count += 1
         self._start_counts[request_fields[0]] += 1
         message = self._encode_request(slot.client, slot.request_count, *request_fields)
         operation = Operation(slot.process, slot.client, slot.request_count, *request_fields, boards[0], self._now_ns())
+        now_s = self._now_s()
+        if planned_s is not None and now_s - planned_s >= MIN_RECORDED_DELAY_S:
+            operation.planned_ns = operation.invoked_ns - round((now_s - planned_s) * 1e9)
         self.operations.append(operation)
         if self._on_invoke is not None:
             self._on_invoke(operation)
-        pending = PendingOperation(slot, operation, message, self._now_s() + timeout_s, boards, fanout=fanout)
+        pending = PendingOperation(slot, operation, message, now_s + timeout_s, boards, fanout=fanout, sent_s=now_s)
         self._pending_operations[slot.client, slot.request_count] = pending
         self._schedule_at(pending.deadline_s, lambda: self._on_operation_timeout(pending), pending)
         self._send_request(pending)
@@ -573,12 +644,14 @@ class Workload:
             # not after a failure: a refused request could succeed when replayed
             self._replayable_operations.append(pending)
         del self._pending_operations[operation.client, operation.request]
+        slot.is_busy = False
         operation.outcome = outcome
         operation.status = reply.status
         operation.result = reply.value
         operation.height = reply.height
         operation.answered = reply.board
         operation.finished_ns = None if outcome is Outcome.INFO else self._now_ns()
+        operation.gave_up_ns = self._now_ns() if outcome is Outcome.INFO else None
         if outcome is Outcome.OK and spec.learns is not None:
             slot.last_values.update(spec.learns(operation))
         if self._on_complete is not None:
@@ -593,5 +666,7 @@ class Workload:
             self._schedule_scripted_operation(slot)
         elif slot.is_gossip:
             self._idle_gossip_slots.append(slot)
+        elif self.plan.spare_clients:
+            self._release_client(pending)
         elif not self._is_draining:
             self._schedule_next_operation(slot, reply.status == "expired")

@@ -162,6 +162,8 @@ class RunFolder:
             index = len(self._operation_indexes)
             self._operation_indexes[(operation.client, operation.request)] = index
         request_fields = {name: getattr(operation, name) for name in INVOKE_FIELDS}
+        if operation.planned_ns is not None:
+            request_fields["planned_ns"] = operation.planned_ns
         self._operations_file.append(
             [{"type": "invoke", "index": index, "time_ns": operation.invoked_ns, **request_fields}]
         )
@@ -172,6 +174,8 @@ class RunFolder:
         with self._index_lock:
             index = self._operation_indexes[(operation.client, operation.request)]
         completion = {"type": str(operation.outcome), "index": index, "time_ns": operation.finished_ns}
+        if operation.gave_up_ns is not None:
+            completion["gave_up_ns"] = operation.gave_up_ns
         self._operations_file.append([completion | {name: getattr(operation, name) for name in COMPLETION_FIELDS}])
 
     def append_fault(self, record: FaultRecord) -> None:
@@ -290,14 +294,16 @@ def _parse_operations(lines: Iterable[dict[str, Any]], damage: list[str]) -> lis
     for line in lines:
         if line["type"] == "invoke":
             request_fields = {name: line[name] for name in INVOKE_FIELDS}
-            operations[line["index"]] = Operation(**request_fields, invoked_ns=line["time_ns"])
+            operations[line["index"]] = Operation(
+                **request_fields, invoked_ns=line["time_ns"], planned_ns=line.get("planned_ns")
+            )
             continue
         operation = operations.get(line["index"])
         if operation is None:
             damage.append(f"{OPERATIONS}: operation {line['index']} completes without an invoke")
             continue
         operation.outcome = Outcome(line["type"])
-        operation.finished_ns = line["time_ns"]
+        operation.finished_ns, operation.gave_up_ns = line["time_ns"], line.get("gave_up_ns")
         for name in COMPLETION_FIELDS:
             setattr(operation, name, line.get(name))  # older runs do not record `answered`
     return list(operations.values())

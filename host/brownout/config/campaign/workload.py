@@ -62,6 +62,7 @@ class WorkloadPlan:
     model: the data type that clients use, from consistency/workloads/; None for whatever the protocols serve.
     consistency: the model's consistency level that answers are checked against; None for its default.
     availability: the minimum fraction of all operations that must succeed, including those during faults.
+    spare_clients: see execution/spare_clients.py.
     """
 
     clients: int = 3
@@ -78,22 +79,25 @@ class WorkloadPlan:
     model: str | None = None
     consistency: str | None = None
     availability: float = 0.0
+    spare_clients: int = 128
 
     def operation_spec(self, operation: str) -> ClientOperation:
         return workloads.operation_definition(self.model, operation)
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> WorkloadPlan:
-        """Reads the workload of a run's plan.json."""
+        """Reads the workload of a run's plan.json. Earlier releases had no spare clients."""
         operations = (
             PlannedOperation(**{**entry, "boards": tuple(entry["boards"])}) for entry in document.get("operations", ())
         )
-        return cls(**{**document, "operations": tuple(operations)})
+        return cls(**{"spare_clients": 0, **document, "operations": tuple(operations)})
 
 
 WORKLOAD_KEYS = TableKeys(CAMPAIGN_FILE, "[workload]",
     "What the clients do. Beside `[[operation]]` it takes only the last four keys.", {
     "clients": Key(INTEGER, "how many there are, up to 31; each has one operation open", WorkloadPlan.clients),
+    "spare_clients": Key(INTEGER, "how many more may step in to keep up the rate while clients wait for an answer",
+                         WorkloadPlan.spare_clients),
     "operations_per_s": Key(NUMBER, "operations of all clients together", WorkloadPlan.operations_per_s),
     "keys": Key(INTEGER, "how many keys they use", WorkloadPlan.keys),
     "mix": Key(TABLE, "the weight of each operation, such as `{ put = 3, get = 1 }`; by default the protocols'", None),
@@ -122,6 +126,7 @@ def read_workload(document: TomlTable, duration_s: float, protocols: tuple[str, 
         consistency=_read_consistency_level(table, model),
         availability=table.get_number("availability", 0, 1, defaults.availability, description="a share"),
         clients=table.get_integer("clients", 0, 31, defaults.clients),
+        spare_clients=table.get_integer("spare_clients", 0, 1000, defaults.spare_clients),
         operations_per_s=table.get_number("operations_per_s", 0, 1000, defaults.operations_per_s),
         keys=table.get_integer("keys", 1, 60, defaults.keys),
         mix=_read_operation_mix(table.get_table("mix"), model, protocols)

@@ -6,6 +6,7 @@ The proof is the switch's state plus silence on every console. The fault is heal
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from ...config.faults import kinds
@@ -32,14 +33,17 @@ def _run_power_cut(active: ActiveFault, *, record_healed: bool = True) -> None:
     stagger_s = float(active.fault.parameters.get("stagger_s", 0.0))
     hand_over_evidence = _request_hand_overs(active) if active.fault.parameters.get("first") == kinds.HAND_OVER else {}
     boot_numbers = active.testbed.cluster_state.boot_numbers(active.boards)
+    off_times_ns = {}
     if stagger_s:
         for index, board in enumerate(active.boards):
             if index:
                 active.shared.stop.wait(stagger_s)
             active.power_off([board])
+            off_times_ns[board] = [active.testbed.now_ns()]
     else:
         active.power_off(active.boards)
-    active.record_stage(FaultStage.APPLIED, {"last_boots": boot_numbers, **hand_over_evidence})
+    stagger_evidence = {"off_ns": off_times_ns} if stagger_s else {}
+    active.record_stage(FaultStage.APPLIED, {"last_boots": boot_numbers, **hand_over_evidence, **stagger_evidence})
     active.record_proof(*_collect_cut_evidence(active))
     if should_wipe:
         active.testbed.storage.wipe(active.boards)
@@ -70,16 +74,29 @@ def _request_hand_overs(active: ActiveFault) -> dict[str, Any]:
 def _collect_cut_evidence(active: ActiveFault) -> tuple[bool, dict[str, Any]]:
     """A cut is proven if the switch reports off and, as a second witness, every board's console falls silent."""
     states = active.switch_states = active.testbed.power.state(active.boards)
+    silent_boards = _find_silent_boards(active, list(states))
     evidence: dict[str, Any] = {
-        board: {
-            "on": state.on,
-            **dict(state.evidence),
-            "silent": active.testbed.wait_for_silence(board, SILENCE_S, PROOF_TIMEOUT_S),
-        }
+        board: {"on": state.on, **dict(state.evidence), "silent": board in silent_boards}
         for board, state in states.items()
     }
     proven = all(not entry["on"] and entry["silent"] for entry in evidence.values())
     return proven and len(evidence) == len(active.boards), evidence
+
+
+def _find_silent_boards(active: ActiveFault, boards: list[str]) -> set[str]:
+    """Listens to all consoles at once, so that the proof takes no longer with more boards."""
+    silent_boards: set[str] = set()
+
+    def listen(board: str) -> None:
+        if active.testbed.wait_for_silence(board, SILENCE_S, PROOF_TIMEOUT_S):
+            silent_boards.add(board)
+
+    tasks = [active.testbed.clock.start(partial(listen, board), f"silence of {board}") for board in boards[1:]]
+    for board in boards[:1]:
+        listen(board)
+    for task in tasks:
+        task.join()
+    return silent_boards
 
 
 def _run_power_flap(active: ActiveFault) -> None:
@@ -89,8 +106,10 @@ def _run_power_flap(active: ActiveFault) -> None:
     start_counts_before = {
         board: state.evidence.get("starts") for board, state in active.testbed.power.state(active.boards).items()
     }
+    off_times_ns = []
     for flap_index in range(flap_count):
         active.power_off(active.boards)
+        off_times_ns.append(active.testbed.now_ns())
         if flap_index == 0:
             active.record_stage(FaultStage.APPLIED, {"times": flap_count, "period_s": period_s})
         active.shared.stop.wait(period_s / 2)
@@ -102,7 +121,8 @@ def _run_power_flap(active: ActiveFault) -> None:
     }
     boot_evidence = active.wait_for_boot_evidence(active.boards, boot_numbers)
     proven = all("boot" in entry for entry in boot_evidence.values())
-    active.record_proof(proven, {"starts_before": start_counts_before, "starts_after": start_counts_after})
+    start_counts = {"starts_before": start_counts_before, "starts_after": start_counts_after}
+    active.record_proof(proven, {**start_counts, "off_ns": dict.fromkeys(active.boards, off_times_ns)})
     active.record_stage(FaultStage.HEALED, boot_evidence)
 
 
