@@ -359,6 +359,7 @@ class _RunGenerator:
             if self.probabilistic_protocols
             else min(ANSWER_TIMEOUT_S, max_workload.operation_timeout_s),
             full_s=0.0 if max_workload.operations else self.faulty_s,
+            spare_clients=0,  # they would cost time and find nothing more
         )
 
     def _draw_noise(self) -> NetworkNoise:
