@@ -293,14 +293,16 @@ def report(run: Path, form: str) -> None:
 
     The report has the verdict, its evidence and all metrics (docs/report.md).
     """
-    if form == "html":
-        from ..output.report import write_report
-
-        print_path(write_report(run))
-        return
+    from ..output.report import write_report
     from ..output.report.formats import render_report
+    from ..power_cuts.report import is_search_folder, render_search_report
 
-    for line in render_report(run, form).split("\n"):  # keep the :: of our annotations, but escape their contents
+    is_search = is_search_folder(run)
+    if form == "html":
+        print_path(Path(render_search_report(run, form)) if is_search else write_report(run))
+        return
+    text = render_search_report(run, form) if is_search else render_report(run, form)
+    for line in text.split("\n"):  # keep the :: of our annotations, but escape their contents
         annotation_prefix = "::" if form == "github" and line.startswith("::") else ""
         echo_line(line.removeprefix(annotation_prefix), raw_prefix=annotation_prefix)
 

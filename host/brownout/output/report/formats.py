@@ -222,7 +222,8 @@ def _job_summary_lines(
     run_folder: Path, verdict: Mapping[str, Any], failed_checks: Sequence[Mapping[str, Any]], footer: Mapping[str, str]
 ) -> list[str]:
     name = _markdown_code_span(verdict.get("campaign") or run_folder.resolve().name, MAX_FINDING_LENGTH)
-    lines = [f"### {name}, seed {verdict.get('seed')}: {verdict['verdict']}", ""]
+    seed_text = f", seed {verdict['seed']}" if "seed" in verdict else ""
+    lines = [f"### {name}{seed_text}: {verdict['verdict']}", ""]
     footer_lines = [f"{name}: {_markdown_code_span(value)}  " for name, value in footer.items()]
     if not failed_checks:
         return lines + footer_lines
