@@ -44,7 +44,6 @@ CONTROL_LAYOUT = {
     "work": "<II",  # the flash operation in progress: address, length
     "programmed": f"{PAGE_BYTES}s",  # the data that it programs
     "weak": "<III",  # weak supply: one bit in N goes wrong in reads, programs and erases
-    "wifi": "<I",  # 1 while the access point is gone
 }
 
 
@@ -258,9 +257,6 @@ class ControlPage:
     def set_error_rates(self, reads: int, programs: int, erases: int) -> None:
         """Makes one bit in `reads`, `programs` or `erases` go wrong in such an operation; 0: none."""
         self._write_section("weak", reads, programs, erases)
-
-    def set_wifi(self, is_there: bool) -> None:
-        self._write_section("wifi", not is_there)
 
     def refuse(self, way: str, sectors: int, after: int) -> None:
         """Makes erases and programs of these journal sectors fail, after `after` more operations."""

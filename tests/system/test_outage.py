@@ -106,7 +106,7 @@ def test_soft_reboot_banner_follows_partial_line(tmp_path: Path) -> None:
     ):
         port.timeout = 10
         output = port.read_until(b"reboot\nfirst line\n")
-    assert output == b"first line\ntorn\nMPY: soft reboot\nfirst line\n"
+    assert output == b"\nbrownout: the board starts\nfirst line\ntorn\nMPY: soft reboot\nfirst line\n"
 
 
 def test_black_box_run_leaves_flash_unchanged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

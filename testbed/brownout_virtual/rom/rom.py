@@ -17,7 +17,6 @@ control page consists of little-endian u32 values; flash_image.py has the same l
     56  clock sample: monotonic microseconds (u64; 0: requested), the milliseconds returned then, and the first ones
     72  the flash operation in progress: address and length (0: none, 4096: an erase); then its data, 256 bytes
     336 a weak supply: one bit in N goes wrong in reads, programs and erases (0: none)
-    348 1 while the access point is gone; lib/network.py reads it
 """
 
 import builtins

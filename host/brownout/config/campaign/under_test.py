@@ -18,6 +18,8 @@ from pathlib import Path
 from typing import Any
 
 from ...errors import UsageError
+from ...subjects.projects.library import is_index_url
+from ...subjects.projects.project import BOARDS
 from ...util.toml_keys import BOOLEAN, CAMPAIGN_FILE, INTEGER, NUMBER, PATH, PATTERN, TABLE, TEXT, Key, TableKeys
 from ...util.toml_reader import TomlTable, short_repr
 from ..faults.kinds import KINDS
@@ -45,7 +47,7 @@ DEFAULT_RESTARTS_PATTERN = r"(?i)^restarting\b|\brestarting\W*$"
 BLACK_BOX_FAULTS = (
     *("cut", "cycle", "power_flap", "blackout", "reset", "cut_mid_write", "sag"),
     *("isolate", "loss", "delay", "bandwidth", "link_flap", "roaming"),
-    *("broker_kill", "broker_stall", "broker_off", "broker_refuse", "retained_command", "unplug"),
+    *("broker_kill", "broker_stall", "broker_off", "broker_refuse", "broker_drop", "retained_command", "unplug"),
 )
 MAX_AWAITED_KEEP_ALIVE_S = 300  # with a longer one, a connection that `isolate` silenced is reset when the fault ends
 UNANNOUNCED_NOTICE_S = 60  # the time to notice a dead connection without a keep-alive
@@ -78,6 +80,9 @@ class UnderTest:
     writes_within_s: how long `cut_mid_write` waits for a write. boards: name -> that board's own settings.
     search_s: the time limit for a search of every state that a cut can leave of the flash; 0: no search.
     staggered: whether it is a violation if several boards retry at the same instants.
+    library: a folder or an index with micropython-lib. board: what `program` runs on; empty: guessed from its code.
+    backoff_s: after a network outage a board gets as much more time as the outage lasted, up to this.
+    stop_after_misses: no further fault begins once boards have missed this many deadlines; 0: no limit.
     """
 
     works: HealthCheckSpec
@@ -101,6 +106,10 @@ class UnderTest:
     restarts: str = DEFAULT_RESTARTS_PATTERN
     search_s: float = 0.0
     staggered: bool = False
+    library: str = ""
+    board: str = ""
+    backoff_s: float = 0.0
+    stop_after_misses: int = 0
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> UnderTest:
@@ -170,7 +179,7 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
     "starts": Key(PATTERN, "the line that marks a boot, if Brownout does not know the system's banner", None),
     "reason": Key(PATTERN, "a line with the cause of a reset, in the group `reason`", None),
     "restarts": Key(PATTERN, "a line that announces an intended restart", DEFAULT_RESTARTS_PATTERN),
-    "program": Key(PATH, "for virtual or emulated boards: a folder of MicroPython files, or an image", None),
+    "program": Key(PATH, "for virtual or emulated boards: a MicroPython folder or file, or an image", None),
     "files": Key(TABLE, "further files for each such board, by name; its name and broker are filled in", None),
     "certificate": Key(PATH, "a PEM file with which the run's broker offers TLS; not on a bench", None),
     "key": Key(PATH, "the PEM file with that certificate's key", None),
@@ -178,6 +187,10 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
     "writes_within_s": Key(NUMBER, "how long `cut_mid_write` waits for a write", UnderTest.writes_within_s),
     "search_s": Key(NUMBER, "the time for trying every state that a cut can leave in flash", UnderTest.search_s),
     "staggered": Key(BOOLEAN, "it is a violation if boards retry at the same instants", UnderTest.staggered),
+    "library": Key(TEXT, "a folder with micropython-lib, or an index for `mip`; by default `mip`'s own", None),
+    "board": Key(TEXT, "`esp32` or `pico-w`: what `program` runs on; by default guessed from its code", None),
+    "backoff_s": Key(NUMBER, "after a network outage, its length is added to `back_within_s`, up to this", 0),
+    "stop_after_misses": Key(INTEGER, "begin no further fault once boards have missed this many deadlines", None),
     "boards": Key(TABLE, "what differs for single boards: see `[under_test.boards.NAME]`", None),
 })  # fmt: skip
 REQUEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.ask]", "Text that the host sends to each board again and again.", {
@@ -221,6 +234,10 @@ def read_under_test(table: TomlTable) -> UnderTest:
         writes_within_s=table.get_seconds("writes_within_s", 0.1, 3600, UnderTest.writes_within_s),
         search_s=table.get_seconds("search_s", 0, MAX_SEARCH_S, UnderTest.search_s),
         staggered=table.get_boolean("staggered", UnderTest.staggered),
+        library=_read_library(table),
+        board=table.get_choice("board", BOARDS, ""),
+        backoff_s=table.get_seconds("backoff_s", 0, 3600, UnderTest.backoff_s),
+        stop_after_misses=table.get_integer("stop_after_misses", 0, 1_000_000, UnderTest.stop_after_misses),
         boards={
             name: _read_board_overrides(board_table) for name, board_table in table.get_named_tables("boards").items()
         },
@@ -238,6 +255,11 @@ def require_black_box_faults(table: TomlTable, kinds: Sequence[str]) -> None:
 def _read_board_overrides(table: TomlTable) -> BoardOverrides:
     table.reject_unknown_keys(*OVERRIDE_KEYS)
     return read_board_overrides(table)
+
+
+def _read_library(table: TomlTable) -> str:
+    text: str = table.get_text("library", "", max_length=1024)
+    return text if is_index_url(text) else _read_existing_path(table, "library", "a folder, or the URL of an index")
 
 
 def _read_existing_path(table: TomlTable, name: str, allowed: str) -> str:

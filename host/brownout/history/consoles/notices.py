@@ -6,6 +6,8 @@ import re
 
 COMMAND_ENDED = "brownout: the command ended with "  # systems.py treats a signal or a non-zero exit code as a crash
 COMMAND_RESTARTS = "brownout: the command starts again"
+BOARD_STARTS = "brownout: the board starts"  # one that runs a MicroPython project, when its power comes
+BOARD_WAKES = f"{BOARD_STARTS} after deep sleep"
 OVERFLOW, UNPLUGGED = "overflow", "unplugged"  # why output was lost
 _LOSS_NOTICE_PATTERN = re.compile(r"brownout: the console lost (\d{1,18}) bytes( while it was unplugged)?")
 
@@ -21,4 +23,4 @@ def parse_loss_notice(line: str) -> tuple[int, str] | None:
 
 
 def is_lab_notice(line: str) -> bool:
-    return line.startswith((COMMAND_ENDED, COMMAND_RESTARTS)) or parse_loss_notice(line) is not None
+    return line.startswith((COMMAND_ENDED, COMMAND_RESTARTS, BOARD_STARTS)) or parse_loss_notice(line) is not None

@@ -282,6 +282,10 @@ SYSTEM_PATTERNS = (
         ),
     ),
     SystemPatterns(
+        "A virtual board with a MicroPython project",  # brownout_virtual/program_board.py
+        start_patterns=((ROM, r"brownout: the board starts(?: after (?P<reason>deep sleep))?$"),),
+    ),
+    SystemPatterns(
         "A board that is a command",  # brownout_virtual/command/board.py
         start_patterns=((LAB_RESTART, r"brownout: the command starts again$"),),
         crash_patterns=(r"brownout: the command ended with (?:signal|exit) [1-9]",),

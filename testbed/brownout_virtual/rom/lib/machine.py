@@ -1,121 +1,217 @@
-"""The parts of a chip's `machine` module that MicroPython's unix port lacks. Pins and buses are not connected."""
+"""`machine` of an ESP32 or a Pico W. Nothing is connected to the pins, and analogue inputs are steady."""
 
-import _thread
-import time
+import binascii
 
 import brownout_rom
+from stock import Inert, clock, keep, rest, settings, use
+from stock.buses import I2C, SPI, UART  # noqa: F401
+from stock.timers import WDT, Timer  # noqa: F401
 
 PWRON_RESET, HARD_RESET, WDT_RESET, DEEPSLEEP_RESET, SOFT_RESET = 1, 2, 3, 4, 5
+SLEEP, DEEPSLEEP = 2, 4
+PIN_WAKE, EXT0_WAKE, EXT1_WAKE, TIMER_WAKE, TOUCHPAD_WAKE, ULP_WAKE = 2, 2, 3, 4, 5, 6
+_RESET_CAUSES = {"power on": PWRON_RESET, "watchdog": WDT_RESET, "deep sleep": DEEPSLEEP_RESET, "soft": SOFT_RESET}
+SoftI2C, SoftSPI = I2C, SPI
+_levels = {}  # pin -> what it was set to
 
 
 def reset():
     brownout_rom.reset("reset")
 
 
-soft_reset = reset
+bootloader = reset
+
+
+def soft_reset():
+    brownout_rom.reset("soft")
 
 
 def reset_cause():
-    return PWRON_RESET if brownout_rom.reset_cause == "power on" else HARD_RESET
+    return _RESET_CAUSES.get(brownout_rom.reset_cause, HARD_RESET)
 
 
-def unique_id():
-    return b"\x00" * 7 + b"\x01"
-
-
-def freq(hz=None):
-    return 125000000
+def wake_reason():
+    return TIMER_WAKE if reset_cause() == DEEPSLEEP_RESET else 0
 
 
 def deepsleep(time_ms=0):
-    lightsleep(time_ms)
-    reset()
+    """Without a time, nothing wakes the board but its power."""
+    brownout_rom.request_and_halt("sleep %d\n" % time_ms)
 
 
 def lightsleep(time_ms=0):
-    time.sleep_ms(time_ms)
+    clock.sleep_ms(time_ms)
+
+
+def unique_id():
+    return binascii.unhexlify(settings["unique_id"])
+
+
+def freq(hz=None):
+    return 125000000 if settings["platform"] == "rp2" else 160000000
 
 
 def idle():
-    """Does nothing: there is no power to save."""
+    clock.sleep_ms(1)
+
+
+def disable_irq():
+    return 0
+
+
+def enable_irq(state=0):
+    """Does nothing, like `disable_irq`."""
+
+
+def time_pulse_us(pin, level, timeout_us=1000000):
+    use("time_pulse_us")
+    return 1000
+
+
+def bitstream(pin, encoding, timing, data):
+    use("bitstream")
+
+
+def dht_readinto(pin, buffer):
+    """For a project's own copy of the driver: 51.2 % and 25.6 degrees from a DHT22."""
+    use("DHT")
+    buffer[:] = b"\x02\x00\x01\x00\x03"
 
 
 class Pin:
-    IN, OUT, OPEN_DRAIN, PULL_UP, PULL_DOWN, IRQ_RISING, IRQ_FALLING = 0, 1, 2, 1, 2, 8, 4
+    """An input reads as its pull resistor has it. Without one it is low, except for the boot button at pin 0."""
 
-    def __init__(self, number, mode=IN, pull=None, value=0):
-        self._value = value
+    IN, OUT, OPEN_DRAIN, ALT, PULL_UP, PULL_DOWN, PULL_HOLD = 0, 1, 2, 3, 1, 2, 4
+    IRQ_LOW_LEVEL, IRQ_HIGH_LEVEL, IRQ_FALLING, IRQ_RISING, WAKE_LOW, WAKE_HIGH = 1, 2, 4, 8, 4, 5
+    DRIVE_0, DRIVE_1, DRIVE_2, DRIVE_3 = range(4)
 
-    def value(self, new=None):
-        if new is not None:
-            self._value = new
-        return self._value
+    def __init__(self, id, *arguments, **options):
+        use("Pin")
+        self._id = id._id if isinstance(id, Pin) else id
+        self.init(*arguments, **options)
+
+    def init(self, mode=-1, pull=-1, value=None, **options):
+        if value is not None:
+            self.value(value)
+        elif mode != self.OUT and pull in (self.PULL_UP, self.PULL_DOWN):
+            self.value(pull == self.PULL_UP)
+
+    def value(self, level=None):
+        if level is None:
+            rest()
+            return _levels.get(self._id, int(self._id == 0))
+        _levels[self._id] = int(bool(level))
+        return None
 
     __call__ = value
 
     def on(self):
-        self._value = 1
+        self.value(1)
 
     def off(self):
-        self._value = 0
+        self.value(0)
 
     high, low = on, off
 
     def toggle(self):
-        self._value = 1 - self._value
+        self.value(not self.value())
 
-    def irq(self, handler=None, trigger=0):
+    def irq(self, *arguments, **options):
         """Does nothing: the interrupt never fires."""
 
+    def __repr__(self):
+        return "Pin(%s)" % self._id
 
-class ADC:
+
+class Signal:
+    def __init__(self, pin, *arguments, invert=False, **options):
+        self._pin, self._invert = Pin(pin, *arguments, **options), bool(invert)
+
+    def value(self, level=None):
+        return self._pin() ^ self._invert if level is None else self._pin(bool(level) ^ self._invert)
+
+    __call__, on, off = value, Pin.on, Pin.off
+
+
+class ADC(Inert):
+    """A fifth of the range, which a Pico's temperature sensor takes for 27 degrees."""
+
     CORE_TEMP = 4
-
-    def __init__(self, pin):
-        self._pin = pin
+    ATTN_0DB, ATTN_2_5DB, ATTN_6DB, ATTN_11DB = range(4)
+    WIDTH_9BIT, WIDTH_10BIT, WIDTH_11BIT, WIDTH_12BIT = range(9, 13)
 
     def read_u16(self):
+        rest()
         return 14000
 
+    def read(self):
+        return self.read_u16() >> 4
 
-class WDT:
-    """A watchdog, as on a real chip: a program that does not feed it in time is restarted."""
-
-    def __init__(self, id=0, timeout=5000):
-        self._timeout_ms = timeout
-        self.feed()
-        _thread.start_new_thread(self._reset_when_unfed, ())
-
-    def feed(self):
-        self._fed_ms = time.ticks_ms()
-
-    def _reset_when_unfed(self):
-        while time.ticks_diff(time.ticks_ms(), self._fed_ms) < self._timeout_ms:
-            time.sleep_ms(20)
-        brownout_rom.reset("watchdog")
+    def read_uv(self):
+        return 705000
 
 
-class Timer:
-    ONE_SHOT, PERIODIC = 0, 1
+class PWM(Inert):
+    def __init__(self, pin, **options):
+        super().__init__()
+        self._values = options
 
-    def __init__(self, id=-1, **options):
-        self._generation = 0
-        if options:
-            self.init(**options)
+    def _access(self, name, value):
+        if value is None:
+            return self._values.get(name, 0)
+        self._values[name] = value
+        return None
 
-    def init(self, mode=PERIODIC, freq=-1, period=-1, callback=None):
-        self._generation += 1
-        wait_ms = int(1000 / freq) if freq > 0 else period
-        _thread.start_new_thread(self._run_callbacks, (self._generation, wait_ms, mode, callback))
+    def freq(self, value=None):
+        return self._access("freq", value)
 
-    def deinit(self):
-        self._generation += 1
+    def duty(self, value=None):
+        return self._access("duty", value)
 
-    def _run_callbacks(self, generation, wait_ms, mode, callback):
-        while True:
-            time.sleep_ms(wait_ms)
-            if generation != self._generation:
-                return
-            callback(self)
-            if mode == self.ONE_SHOT:
-                return
+    def duty_u16(self, value=None):
+        return self._access("duty_u16", value)
+
+
+class RTC(Inert):
+    """Its time and its memory last through resets and deep sleep, but not through a power cut."""
+
+    def datetime(self, date=None):
+        if date is None:
+            now = clock.gmtime()
+            return now[:3] + now[6:7] + now[3:6] + (0,)
+        clock.set_time(clock.mktime(tuple(date[:3]) + tuple(date[4:7])))
+        return None
+
+    init = datetime
+
+    def memory(self, data=None):
+        if data is None:
+            return binascii.unhexlify(settings.get("rtc_memory", ""))
+        keep("rtc_memory", binascii.hexlify(data).decode())
+        return None
+
+
+class TouchPad(Inert):
+    def read(self):
+        rest()
+        return 600  # untouched
+
+
+class _Memory:
+    """Registers that read as 0. The interpreter's own `mem32` would touch its process."""
+
+    def __getitem__(self, address):
+        use("mem32")
+        return 0
+
+    def __setitem__(self, address, value):
+        use("mem32")
+
+
+mem8 = mem16 = mem32 = _Memory()
+
+
+def __getattr__(name):
+    if name not in ("ADCBlock", "Counter", "DAC", "Encoder", "I2CTarget", "I2S", "SDCard", "USBDevice"):
+        raise AttributeError("'module' object has no attribute '%s'" % name)
+    return type(name, (Inert,), {"RX": 0, "TX": 1, "MONO": 0, "STEREO": 1})

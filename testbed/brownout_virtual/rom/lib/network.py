@@ -1,75 +1,100 @@
-"""Wi-Fi for programs written for boards that have it. The fault `roaming` takes the access point away.
+"""`network` of an ESP32 or a Pico W, with that board's status codes. stock/wifi.py has the station's behaviour."""
 
-As on an ESP32, the station keeps trying to join, unless `config(reconnects=0)` forbids that. The status codes are
-those of a Pico W. A station that is active counts as joining until `disconnect`, and joining takes no time.
-"""
+import binascii
+import errno
 
-import brownout_rom
+from stock import IS_PICO, host_time, settings, wifi
+from stock.wifi import station
 
 STA_IF, AP_IF = 0, 1
-STAT_IDLE, STAT_CONNECTING, STAT_GOT_IP = 0, 1, 3
-STAT_CONNECT_FAIL, STAT_NO_AP_FOUND, STAT_WRONG_PASSWORD = -1, -2, -3
-_WIFI_OFFSET = 348  # in the control page
-_ADDRESSES = ("127.0.0.1", "255.0.0.0", "127.0.0.1", "127.0.0.1")
-_NO_ADDRESSES = ("0.0.0.0",) * 4
-_MAC = b"\x02\x00\x00\x00\x00\x01"
+STAT_IDLE, STAT_CONNECTING, STAT_GOT_IP = (0, 1, 3) if IS_PICO else (1000, 1001, 1010)
+STAT_CONNECT_FAIL, STAT_NO_AP_FOUND, STAT_WRONG_PASSWORD = (-1, -2, -3) if IS_PICO else (203, 201, 202)
+STAT_BEACON_TIMEOUT, STAT_ASSOC_FAIL, STAT_HANDSHAKE_TIMEOUT = 200, 203, 204
+AUTH_OPEN, AUTH_WEP, AUTH_WPA_PSK, AUTH_WPA2_PSK, AUTH_WPA_WPA2_PSK = range(5)
+MODE_11B, MODE_11G, MODE_11N = 1, 2, 4
 _RSSI = -50
-_names = {"hostname": "board", "country": "XX"}
-_states = {}  # interface -> what all its WLAN objects share
-
-
-def _has_access_point():
-    control = brownout_rom.flash.control
-    control.seek(_WIFI_OFFSET)
-    return control.read(1) != b"\x01"
+_MAC = binascii.unhexlify(settings["unique_id"])[-6:]
+_names = {"hostname": "PicoW" if IS_PICO else "mpy-esp32", "country": "XX"}
+_options = [{"mac": _MAC, "channel": 1, "ssid": ""}, {"mac": b"\x06" + _MAC[1:], "channel": 1, "ssid": ""}]
+_addresses = [
+    ("192.0.2.%d" % (100 + _MAC[-1]), "255.255.255.0", "192.0.2.1", "192.0.2.1"),
+    ("192.168.4.1", "255.255.255.0", "192.168.4.1", "0.0.0.0"),
+]
+_ALIASES = {"essid": "ssid", "dhcp_hostname": "hostname"}
 
 
 class WLAN:
     IF_STA, IF_AP = STA_IF, AP_IF
     PM_NONE, PM_PERFORMANCE, PM_POWERSAVE = 0, 1, 2
+    SEC_OPEN, SEC_WPA2, SEC_WPA_WPA2 = 0, 3, 4
+    _is_access_point_active = False
 
     def __init__(self, interface=STA_IF):
-        self._is_station = interface == STA_IF
-        defaults = {"active": False, "status": STAT_IDLE, "ssid": "", "mac": _MAC, "reconnects": -1}
-        self._state = _states.setdefault(interface, defaults)
+        self._interface, self._is_station = interface, interface == STA_IF
 
     def active(self, on=None):
-        if on is not None and bool(on) != self._state["active"]:
-            self._state.update(active=bool(on), status=STAT_CONNECTING if on else STAT_IDLE)
-        return self._state["active"]
+        if on is not None and self._is_station:
+            station.is_active = bool(on)
+            if not on:
+                station.disconnect()
+        elif on is not None:
+            WLAN._is_access_point_active = bool(on)
+        return station.is_active if self._is_station else WLAN._is_access_point_active
 
-    def connect(self, ssid="", *key, **options):
-        self._state.update(active=True, status=STAT_CONNECTING, ssid=ssid)
-        self.status()
+    def deinit(self):
+        self.active(False)
+
+    def connect(self, ssid=None, key=None, **options):
+        if not station.is_active:
+            raise OSError(errno.EPERM if IS_PICO else "Wifi Not Started")
+        if not IS_PICO and station.update() == wifi.JOINING:
+            raise OSError("Wifi Internal State Error")
+        _options[STA_IF]["ssid"] = ssid or _options[STA_IF]["ssid"]
+        if IS_PICO:
+            station.has_failed = False
+        if station.update() != wifi.JOINED:
+            station.connect()
 
     def disconnect(self):
-        self._state["status"] = STAT_IDLE
+        if self._is_station:
+            station.disconnect()
 
     def isconnected(self):
-        return self.status() == STAT_GOT_IP
+        return self._is_station and station.update() == wifi.JOINED
 
     def status(self, what=None):
-        if what == "rssi":
-            return _RSSI
-        state = self._state
-        has_given_up = state["status"] == STAT_NO_AP_FOUND and state["reconnects"] == 0
-        if state["status"] != STAT_IDLE and not has_given_up:
-            state["status"] = STAT_NO_AP_FOUND if self._is_station and not _has_access_point() else STAT_GOT_IP
-        return state["status"]
+        if what is not None:
+            return [] if what == "stations" else _RSSI
+        if not self._is_station:
+            return STAT_GOT_IP if self.active() else STAT_IDLE
+        state = station.update()
+        if state == wifi.JOINED:
+            return STAT_GOT_IP
+        if state == wifi.GAVE_UP or (station.has_failed and not IS_PICO):
+            return STAT_NO_AP_FOUND
+        return STAT_CONNECTING if state == wifi.JOINING else STAT_IDLE
 
     def ifconfig(self, addresses=None):
-        return _ADDRESSES if self.isconnected() else _NO_ADDRESSES
+        if isinstance(addresses, (tuple, list)):
+            _addresses[self._interface] = tuple(addresses)
+        return _addresses[self._interface] if self.isconnected() or not self._is_station else ("0.0.0.0",) * 4
 
-    def ipconfig(self, *names, **options):
-        return self.ifconfig()[:2]
+    def ipconfig(self, name=None, **options):
+        addresses = self.ifconfig()
+        return {"addr4": addresses[:2], "gw4": addresses[2], "has_dhcp4": self.isconnected()}.get(name)
 
-    def config(self, *names, **options):
-        self._state.update({name: options[name] for name in ("ssid", "reconnects") if name in options})
-        return self._state.get(names[0], "") if names else None
+    def config(self, name=None, **options):
+        for key, value in options.items():
+            _options[self._interface][_ALIASES.get(key, key)] = value
+        station.reconnects = _options[STA_IF].get("reconnects", -1)
+        name = _ALIASES.get(name, name)
+        return name and _options[self._interface].get(name, _names.get(name, 0))
 
     def scan(self):
-        ssid = self._state["ssid"] or "brownout"
-        return [(ssid.encode() if isinstance(ssid, str) else ssid, _MAC, 1, _RSSI, 3, False)] * _has_access_point()
+        """Finds each name that the project's files have for a network."""
+        host_time.sleep_ms(wifi.JOIN_MS)
+        names = settings["wifi_names"] if wifi.has_access_point() else ()
+        return [(name.encode(), b"\x02\0\0\0\0\0", 1, _RSSI, AUTH_WPA2_PSK, False) for name in names]
 
 
 def hostname(name=None):
@@ -82,3 +107,11 @@ def country(name=None):
     if name is not None:
         _names["country"] = name
     return _names["country"]
+
+
+def ipconfig(*names, **options):
+    """Does nothing: no name is looked up."""
+
+
+def phy_mode(mode=None):
+    return MODE_11N

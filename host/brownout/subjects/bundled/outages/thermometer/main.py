@@ -16,6 +16,7 @@ with open("settings.json") as file:
 
 wlan = network.WLAN(network.STA_IF)
 wlan.active(True)
+wlan.connect("greenhouse", "secret")
 store = Store("count")
 count = store.value
 print("found count %d" % count)

@@ -1,0 +1,106 @@
+"""Supervises a virtual board that runs a user's MicroPython project, with the stand-ins of rom/lib.
+
+Beyond what every Chip does, it holds what outlasts the process: the clock and RTC memory until power fails, and NVS for
+good. It also wakes the board from deep sleep. Must not judge the program.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import struct
+import time
+from pathlib import Path
+from typing import Any
+
+from brownout.history.consoles import notices
+from brownout.subjects.projects.project import PICO_W, Project
+
+from .chip import BOOT, ESP32_HEAP_BYTES, Chip, ChipModel
+from .flash_image import ROM
+
+STAND_IN_HEAP_BYTES = 192 * 1024  # for the stand-ins and libraries, which a real board has in its flash
+VOLATILE_SETTINGS = ("clock_ahead_ns", "rtc_memory")
+DEEP_SLEEP = "deep sleep"
+PROGRAM_BOOT = BOOT.replace(
+    "rom.run(globals())",
+    """\
+rom.vfs.mount(rom.vfs.VfsPosix(rom.os.getenv("STAND_INS")), "/rom", readonly=True)
+rom.sys.path.append("/rom")
+__import__("stock").run(globals())""",
+)
+BOSCH_CHIP_IDS = {"bme68": 0x61, "bme280": 0x60, "bmp280": 0x58, "bmp180": 0x55}  # they share two addresses
+USUAL_I2C_ADDRESSES = (0x23, 0x27, 0x38, 0x3C, 0x40, 0x44, 0x48, 0x53, 0x62, 0x68, 0x76, 0x77)
+WIFI_NAME = re.compile(r"""(?:ssid\w*["'\]]*\s*[:=]|\.connect\()\s*b?["']([^"'\n]{1,32})["']""", re.IGNORECASE)
+
+
+def describe_board(project: Project, board: str, number: int, port: int, *, has_tls: bool) -> dict[str, Any]:
+    """The `settings` of rom/lib/stock. board: which kind. port: the one at which it finds the lab's broker."""
+    source = project.source.lower()
+    texts = [data.decode(errors="replace") for name, data in project.files.items() if name.endswith((".py", ".json"))]
+    is_pico = board == PICO_W
+    return {
+        "platform": "rp2" if is_pico else "esp32",
+        "build": "RPI_PICO_W" if is_pico else "ESP32_GENERIC",
+        "unique_id": f"{'e660' if is_pico else ''}02b0b0b0{number:04x}",  # its last six bytes are the MAC
+        "port": port,
+        "has_tls": has_tls,
+        "wifi_names": list(dict.fromkeys(WIFI_NAME.findall("\n".join(texts))))[:8] or ["brownout"],
+        "i2c_addresses": [address for address in USUAL_I2C_ADDRESSES if f"0x{address:02x}" in source] or [0x3C],
+        "bosch_chip_id": next((chip_id for name, chip_id in BOSCH_CHIP_IDS.items() if name in source), 0x60),
+    }
+
+
+class ProgramBoard(Chip):
+    boot_code = PROGRAM_BOOT
+
+    def __init__(self, name: str, model: ChipModel, image: Path, port: Path, settings: dict[str, Any]) -> None:
+        super().__init__(name, model, image, port)
+        self._wifi_file = image.with_suffix(".wifi")  # see rom/lib/stock/wifi.py
+        self._wifi_file.write_bytes(bytes(16))
+        self._wifi_gone_ms = 0
+        self._settings = {**settings, "wifi_file": str(self._wifi_file)}
+        self._stand_ins: set[str] = set()
+
+    def set_wifi(self, is_there: bool) -> None:
+        if is_there == bool(self._wifi_gone_ms):
+            now_ms = time.monotonic_ns() // 1_000_000  # the interpreter's ticks
+            with self._wifi_file.open("r+b") as file:
+                file.write(struct.pack("<QQ", *((self._wifi_gone_ms, now_ms) if is_there else (now_ms, 0))))
+            self._wifi_gone_ms = 0 if is_there else now_ms
+
+    def _heap_bytes(self) -> tuple[int, int]:
+        heap_bytes = (self.model.heap_bytes or ESP32_HEAP_BYTES) + STAND_IN_HEAP_BYTES
+        return heap_bytes, heap_bytes
+
+    def _environment(self) -> dict[str, str]:
+        own_variables = {"BOARD": json.dumps(self._settings), "STAND_INS": str(ROM / "lib"), "TZ": "UTC"}
+        return super()._environment() | own_variables
+
+    def _start_process(self, cause: str) -> None:
+        for name in VOLATILE_SETTINGS if cause == "power on" else ():
+            self._settings.pop(name, None)
+        super()._start_process(cause)
+
+    def _banner(self, cause: str) -> bytes:
+        """A program may print nothing for a long time, so the lab marks each start."""
+        notice = {"power on": notices.BOARD_STARTS, DEEP_SLEEP: notices.BOARD_WAKES}.get(cause)
+        return super()._banner(cause) if notice is None else f"\n{notice}\n".encode()
+
+    def _handle_rom_request(self, request: str, argument: str) -> None:
+        if request == "uses":
+            self._stand_ins.add(argument)
+        elif request == "keep":
+            name, value = json.loads(argument)
+            self._settings[name] = value
+        elif request == "sleep":
+            self.pull()
+            self.on = True
+            self._reap_process(powered=True)
+            if sleep_ms := int(argument):
+                self._restart_timer = self._loop.call_later(sleep_ms / 1000, self._start_process, DEEP_SLEEP)
+        else:
+            super()._handle_rom_request(request, argument)
+
+    def state(self) -> dict[str, Any]:
+        return {**super().state(), "stand_ins": sorted(self._stand_ins)}

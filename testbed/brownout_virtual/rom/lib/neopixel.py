@@ -1,0 +1,25 @@
+"""A strip of LEDs that remembers its colours."""
+
+from stock import Inert
+
+
+class NeoPixel(Inert):
+    ORDER = (1, 0, 2, 3)
+
+    def __init__(self, pin, n, bpp=3, timing=1):
+        super().__init__()
+        self.pin, self.n, self.bpp, self.buf = pin, n, bpp, bytearray(n * bpp)
+
+    def __len__(self):
+        return self.n
+
+    def __setitem__(self, index, colour):
+        for part in range(self.bpp):
+            self.buf[index * self.bpp + part] = colour[part]
+
+    def __getitem__(self, index):
+        return tuple(self.buf[index * self.bpp + part] for part in range(self.bpp))
+
+    def fill(self, colour):
+        for index in range(self.n):
+            self[index] = colour

@@ -1,0 +1,86 @@
+"""Makes MicroPython's unix port look like a stock ESP32 or Pico W, for a user's program. Mounted read-only at /rom.
+
+The supervisor (program_board.py) passes `settings` in the environment, and takes requests through the ROM's pipe. The
+modules of this package replace built-in ones that would reach the host or differ from a board's; the folder above has
+those that the unix port lacks. Must not imitate a library that a project could have a bug with, such as umqtt.
+"""
+
+import json
+import sys
+
+import brownout_rom
+import uos as host_os
+import utime as host_time
+
+settings = json.loads(host_os.getenv("BOARD"))
+IS_PICO = settings["platform"] == "rp2"
+MACHINE = "Raspberry Pi Pico W with RP2040" if IS_PICO else "Generic ESP32 module with ESP32"
+host_files = host_os.VfsPosix()
+_BUSY_CALLS = 20  # in one millisecond
+_used = set()
+_busy = [0, 0]  # a millisecond, and the calls of `rest` in it
+
+
+def use(name):
+    """Tells the lab that the program has used this stand-in."""
+    if name not in _used:
+        _used.add(name)
+        brownout_rom.power.write("uses %s\n" % name)
+
+
+def keep(name, value):
+    """Has the supervisor put this into the settings of later boots."""
+    settings[name] = value
+    brownout_rom.power.write("keep %s\n" % json.dumps([name, value]))
+
+
+def rest():
+    """For what programs call in a loop without a pause, which would otherwise take a whole processor."""
+    now_ms = host_time.ticks_ms()
+    _busy[1] = _busy[1] + 1 if now_ms == _busy[0] else 0
+    _busy[0] = now_ms
+    if _busy[1] >= _BUSY_CALLS:
+        host_time.sleep_ms(5)
+
+
+class Inert:
+    """A peripheral with nothing connected: it takes any arguments, and each of its methods returns 0."""
+
+    def __init__(self, *arguments, **options):
+        use(type(self).__name__)
+
+    def __getattr__(self, name):
+        return 0 if name.isupper() else lambda *arguments, **options: 0
+
+
+def _replace_modules():
+    import asyncio  # noqa: F401 - first, since its C part needs the interpreter's own clock
+
+    from . import clock, sockets, system, system_os
+
+    for name, module in (("time", clock), ("socket", sockets), ("os", system_os), ("sys", system)):
+        sys.modules[name] = sys.modules["u" + name] = module
+    if not settings["has_tls"]:
+        from . import plain_tls
+
+        sys.modules["tls"] = plain_tls
+    import machine
+
+    sys.modules["umachine"] = machine
+
+
+def run(names):
+    """Runs boot.py and main.py. Timers go on afterwards, as they do at a board's prompt."""
+    _replace_modules()
+    from . import timers
+
+    try:
+        brownout_rom.run(names)
+    except Exception as error:
+        if not timers.are_running():
+            raise
+        sys.print_exception(error)
+    if timers.are_running():
+        print("MicroPython %s; %s" % (sys.modules["os"].uname().version, MACHINE))
+    while timers.are_running():
+        host_time.sleep_ms(20)

@@ -1,0 +1,53 @@
+"""`time` as on a board: whole seconds, dates of eight fields, and ticks that begin at the boot.
+
+After a power cut the date is 2000-01-01 on an ESP32 and 2021-01-01 on a Pico, until the program sets it.
+"""
+
+from utime import sleep_ms, sleep_us, ticks_add, ticks_cpu, ticks_diff  # noqa: F401
+
+from . import IS_PICO, host_time, keep, rest, settings
+
+EPOCH_S = 0 if IS_PICO else 946684800  # the board's second 0, as Unix time
+_FIRST_DATE_S = 1609459200 if IS_PICO else EPOCH_S
+_boot_ms, _boot_us = host_time.ticks_ms(), host_time.ticks_us()
+
+
+def set_time(seconds):
+    keep("clock_ahead_ns", seconds * 1000000000 - host_time.time_ns())
+
+
+def time_ns():
+    rest()
+    return host_time.time_ns() + settings["clock_ahead_ns"]
+
+
+def time():
+    return time_ns() // 1000000000
+
+
+def gmtime(seconds=None):
+    return host_time.gmtime((time() if seconds is None else int(seconds)) + EPOCH_S)[:8]
+
+
+localtime = gmtime
+
+
+def mktime(date):
+    return host_time.mktime(tuple(date[:6]) + (0, 0, 0)) - EPOCH_S  # the process's zone is UTC
+
+
+def ticks_ms():
+    rest()
+    return host_time.ticks_ms() - _boot_ms
+
+
+def ticks_us():
+    return host_time.ticks_us() - _boot_us
+
+
+def sleep(seconds):
+    sleep_ms(max(0, int(seconds * 1000)))
+
+
+if "clock_ahead_ns" not in settings:
+    set_time(_FIRST_DATE_S - EPOCH_S)

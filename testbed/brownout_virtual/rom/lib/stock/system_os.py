@@ -1,0 +1,27 @@
+"""`os` as on a board: with `uname`, and without the host's commands, environment and files."""
+
+import sys
+from collections import namedtuple
+
+from . import MACHINE, host_os, settings
+
+_RELEASE = "%d.%d.%d" % sys.implementation.version[:3]
+_Name = namedtuple("uname_result", "sysname nodename release version machine")
+
+
+def uname():
+    return _Name(settings["platform"], settings["platform"], _RELEASE, "v%s on 2026-01-01" % _RELEASE, MACHINE)
+
+
+def dupterm(stream=None, index=0):
+    """Does nothing: there is no second console."""
+
+
+def sync():
+    """Does nothing: LittleFS has no cache beside that of each open file."""
+
+
+def __getattr__(name):
+    if name in ("system", "getenv", "putenv", "unsetenv", "VfsPosix"):
+        raise AttributeError("'module' object has no attribute '%s'" % name)
+    return getattr(host_os, name)

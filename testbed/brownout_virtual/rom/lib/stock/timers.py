@@ -1,0 +1,91 @@
+"""Timers and the watchdog. One thread stands for their hardware; callbacks run in the main thread, as on a board."""
+
+import _thread
+import gc
+
+import brownout_rom
+import micropython
+
+from . import host_time, use
+
+_TICK_MS = 5
+_timers = ()  # those that are running; replaced whole, since the thread reads it
+_watchdog = [0, 0]  # its timeout (0: off), and when it was last fed
+_has_thread = False
+
+
+def are_running():
+    return bool(_timers)
+
+
+def _start_thread():
+    global _has_thread
+    if not _has_thread:
+        _has_thread = True
+        _thread.start_new_thread(_tick_forever, ())
+
+
+def _tick_forever():
+    while True:
+        host_time.sleep_ms(_TICK_MS)
+        now_ms = host_time.ticks_ms()
+        if _watchdog[0] and now_ms - _watchdog[1] > _watchdog[0]:
+            brownout_rom.reset("watchdog")
+        for timer in _timers:
+            if timer._is_scheduled:
+                gc.collect()  # the only way to signal the main thread, which may be waiting in the kernel
+            elif now_ms >= timer._due_ms:
+                timer._is_scheduled = True
+                try:
+                    micropython.schedule(Timer._fire, timer)
+                except RuntimeError:  # the queue is full
+                    timer._is_scheduled = False
+
+
+class WDT:
+    def __init__(self, id=0, timeout=5000):
+        use("WDT")
+        self.feed()
+        _watchdog[0] = timeout
+        _start_thread()
+
+    def feed(self):
+        _watchdog[1] = host_time.ticks_ms()
+
+
+class Timer:
+    ONE_SHOT, PERIODIC = 0, 1
+
+    def __init__(self, id=-1, **options):
+        use("Timer")
+        self._id, self._is_scheduled, self._due_ms = id, False, 0
+        if options:
+            self.init(**options)
+
+    def init(self, mode=PERIODIC, freq=-1, period=-1, callback=None, tick_hz=1000, hard=False):
+        global _timers
+        self.deinit()
+        self._period_ms = int(1000 / freq if freq > 0 else period * 1000 / tick_hz)
+        self._mode, self._callback = mode, callback
+        self._due_ms = host_time.ticks_ms() + self._period_ms
+        if callback is not None:
+            _timers += (self,)
+            _start_thread()
+
+    def deinit(self):
+        global _timers  # objects with the same number are the same hardware
+        _timers = tuple(timer for timer in _timers if timer is not self and (self._id < 0 or timer._id != self._id))
+
+    def value(self):
+        return max(0, self._due_ms - host_time.ticks_ms())
+
+    def _fire(self):
+        now_ms = host_time.ticks_ms()
+        is_due = self in _timers and now_ms >= self._due_ms
+        if is_due:
+            self._due_ms = max(now_ms, self._due_ms + self._period_ms)
+            if self._mode == self.ONE_SHOT:
+                self.deinit()
+        self._is_scheduled = False
+        if is_due:
+            self._callback(self)

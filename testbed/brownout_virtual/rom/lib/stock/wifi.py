@@ -1,0 +1,77 @@
+"""The Wi-Fi station. Any name and password are right; the fault `roaming` takes the access point away.
+
+It joins only after `connect`. An ESP32 then tries until `config(reconnects=N)` further tries have failed, by default
+for ever (ports/esp32/network_wlan.c). A Pico W gives up if `connect` finds no access point (cyw43_ctrl.c), and joins
+again by itself after losing one. The state is worked out when somebody asks, from the times at which the access point
+last went and came.
+"""
+
+import struct
+
+from . import IS_PICO, host_files, host_time, keep, rest, settings
+
+IDLE, JOINING, JOINED, GAVE_UP = range(4)
+JOIN_MS = 800  # with DHCP
+SEARCH_MS = 2500  # for a try that finds no access point
+_access_point = host_files.open(settings["wifi_file"], "rb")
+
+
+def read_last_outage():
+    """When the access point last went, and when it came back (0: it has not), in the interpreter's ticks."""
+    _access_point.seek(0)
+    return struct.unpack("<QQ", _access_point.read(16))
+
+
+def has_access_point():
+    gone_ms, back_ms = read_last_outage()
+    return not gone_ms or bool(back_ms)
+
+
+class Station:
+    """link: a number for each time that it has joined. has_failed: the last try found no access point."""
+
+    def __init__(self):
+        self.is_active = self.has_failed = self._is_rejoining = self._was_switched_off = False
+        self.state, self.link, self.reconnects = IDLE, 0, -1
+        self._since_ms = self._failure_count = 0  # when it joined, or began its try
+
+    def connect(self):
+        if not settings.get("calls_connect"):
+            keep("calls_connect", True)
+        self.state, self._since_ms, self._failure_count, self._is_rejoining = JOINING, host_time.ticks_ms(), 0, False
+
+    def disconnect(self):
+        self._was_switched_off |= self.state != IDLE
+        self.state, self.has_failed = IDLE, False
+
+    def update(self):
+        rest()
+        gone_ms, back_ms = read_last_outage()
+        now_ms = host_time.ticks_ms()
+        if self.state == JOINED and gone_ms > self._since_ms:
+            self._is_rejoining = True
+            self._fail(gone_ms)
+        while self.state == JOINING and self._since_ms + JOIN_MS <= now_ms:
+            at_ms = self._since_ms + JOIN_MS
+            if not gone_ms or at_ms < gone_ms or 0 < back_ms <= at_ms:
+                self.state, self._since_ms, self.has_failed, self.link = JOINED, at_ms, False, self.link + 1
+                return self.update()
+            if self._since_ms + SEARCH_MS > now_ms:
+                break
+            self._fail(self._since_ms + SEARCH_MS)
+        return self.state
+
+    def _fail(self, at_ms):
+        self._failure_count += 1  # as in the driver, only `connect` resets it
+        tries_again = self._is_rejoining if IS_PICO else not 0 <= self.reconnects < self._failure_count
+        self.state, self._since_ms, self.has_failed = JOINING if tries_again else GAVE_UP, at_ms, True
+
+    def current_link(self):
+        """For sockets; 0 if there is none. A program that never calls `connect` is taken to be joined at its boot."""
+        if self.state == IDLE and not (settings.get("calls_connect") or self._was_switched_off):
+            self.is_active, self.state, self._since_ms = True, JOINING, host_time.ticks_ms() - JOIN_MS
+            self._is_rejoining = True
+        return self.link if self.update() == JOINED else 0
+
+
+station = Station()

@@ -1,0 +1,252 @@
+"""Virtual boards as a published MicroPython project meets them: its modules, its Wi-Fi, and what it can reach."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import select
+import shutil
+import subprocess
+import sys
+import textwrap
+from pathlib import Path
+
+import pytest
+from virtual_lab_helpers import TIMEOUT_S, start_lab
+
+pytestmark = pytest.mark.system
+
+PRELUDE = """\
+import errno, gc, json, machine, network, os, socket, sys, time
+wlan = network.WLAN(network.STA_IF)
+def say(*values):
+    print("said", json.dumps(values))
+def wait_for(condition):
+    while not condition():
+        time.sleep_ms(5)
+def join():
+    wlan.active(True)
+    wlan.connect("home", "example")
+    wait_for(wlan.isconnected)
+def log_in(host="broker.example", port=1883, module=socket):
+    link = module.socket()
+    link.connect(module.getaddrinfo(host, port)[0][-1])
+    link.write(b"\\x10\\x0d\\0\\4MQTT\\4\\2\\0\\0\\0\\1a")
+    assert link.read(4) == b"\\x20\\2\\0\\0"
+    return link
+def error_of(function, *arguments):
+    try:
+        function(*arguments)
+    except (OSError, AttributeError) as error:
+        return error.args[0]
+"""
+# Every module of the stock images that is not micropython-lib's: ports/*/boards/manifest.py, and docs/library.
+STOCK_MODULES = """apa106 array asyncio binascii bluetooth cmath collections cryptolib deflate dht ds18x20 errno esp
+esp32 espnow framebuf gc hashlib heapq io json machine math micropython mip neopixel network onewire os platform
+random re requests rp2 select socket ssl struct sys time tls uasyncio ubinascii uctypes ujson umachine uos urequests
+usocket ussl utime vfs webrepl"""
+
+
+class Board:
+    def __init__(self, lab, name, stack):
+        self.lab, self.name, self.lines = lab, name, []
+        self._stack = stack
+        self.switch("on")
+
+    def switch(self, state):
+        self.lab.labctl_json("power", state, self.name)
+        if state == "on":  # not by pyserial, which drops what is there already
+            self._console = os.open(self.lab.serial_port(self.name), os.O_RDONLY | os.O_NOCTTY)
+            self._stack.callback(os.close, self._console)
+
+    def _read_line(self):
+        line = b""
+        while not line.endswith(b"\n"):
+            assert select.select([self._console], [], [], TIMEOUT_S)[0], "\n".join(self.lines)
+            line += os.read(self._console, 1)
+        return line.decode().strip()
+
+    def next_said(self):
+        while not (line := self._read_line()).startswith("said "):
+            self.lines.append(line)
+            assert "Ctrl-D" not in line and "help()" not in line, "\n".join(self.lines)
+        return json.loads(line[5:])
+
+
+@contextlib.contextmanager
+def run_program(folder, source, *names, **options):
+    (folder / "app").mkdir()
+    (folder / "app" / "main.py").write_text(PRELUDE + textwrap.dedent(source))
+    options |= {"program": str(folder / "app"), "foreign": True, "lossless_consoles": True}
+    with start_lab(folder / "lab", *(names or ["b1"]), **options) as lab, contextlib.ExitStack() as stack:
+        yield [Board(lab, name, stack) for name in names or ["b1"]]
+
+
+def test_stock_modules_import_and_boards_differ(tmp_path):
+    source = f"""
+        import {", ".join(STOCK_MODULES.split())}
+        say(machine.unique_id().hex(), wlan.config("mac").hex())
+        say(sys.platform, os.uname().sysname, time.localtime()[:3], len(time.localtime()), time.time() < 100)
+        bus, sensor = machine.I2C(0, scl=machine.Pin(1), sda=machine.Pin(2)), dht.DHT22(machine.Pin(4))
+        sensor.measure()
+        bus.writeto(0x44, b"\\x24\\0")
+        say(sensor.temperature(), bus.readfrom_mem(0x76, 0xD0, 1)[0], bus.readfrom(0x44, 3).hex(), bus.scan())
+    """
+    with run_program(tmp_path, source, "b1", "b2") as boards:
+        assert len({text for board in boards for text in board.next_said()}) == 2  # an ESP32's id is its MAC
+        assert boards[0].next_said() == ["esp32", "esp32", [2000, 1, 1], 8, True]
+        assert boards[0].next_said() == [21.5, 0x60, "666693", [0x44, 0x76]]
+        assert boards[0].lab.power_state("b1")["stand_ins"] == ["DHT22", "I2C", "Pin"]
+
+
+def test_timers_interrupt_sleeps_and_reads_and_outlive_main(tmp_path):
+    source = """
+        link = log_in()
+        ticks = []
+        machine.Timer(0).init(period=10, callback=lambda timer: ticks.append(1))
+        time.sleep(0.3)
+        say(len(ticks) > 1)
+        machine.Timer(0).init(period=50, mode=machine.Timer.ONE_SHOT, callback=lambda timer: link.write(b"\\xc0\\0"))
+        say(link.read(2).hex())
+        machine.Timer(1, period=50, callback=lambda timer: say("after main"))
+    """
+    with run_program(tmp_path, source) as (board,):
+        assert [board.next_said() for _ in range(3)] == [[True], ["d000"], ["after main"]]
+
+
+def test_sockets_need_the_radio_and_are_few(tmp_path):
+    source = """
+        wlan.active(True)
+        time.sleep(1)
+        say(wlan.isconnected())
+        join()
+        link = log_in()
+        wlan.active(False)
+        say(error_of(link.write, b"\\xc0\\0"), error_of(log_in), error_of(log_in, "192.0.2.9"))
+        wlan.active(True)
+        say(wlan.status() == network.STAT_IDLE, error_of(log_in))
+        join()
+        link.close()
+        for _ in range(30):
+            socket.socket()  # the garbage collector closes these
+        kept = []
+        while not error_of(lambda: kept.append(socket.socket())):
+            pass
+        say(8 <= len(kept) <= 10)
+    """
+    with run_program(tmp_path, source) as (board,):
+        assert [board.next_said() for _ in range(4)] == [[False], [103, -202, 113], [True, -202], [True]]
+
+
+@pytest.mark.parametrize(
+    ("kind", "setup", "is_at_boot", "joins_again"),
+    [
+        ("esp32", "", True, True),
+        ("esp32", "wlan.config(reconnects=0)", False, False),
+        ("esp32", "wlan.config(reconnects=1)", False, False),
+        ("esp32", "wlan.config(reconnects=3)", False, True),
+        ("pico-w", "", True, False),
+        ("pico-w", "", False, True),
+    ],
+)
+def test_station_retries_as_its_driver_does(kind, setup, is_at_boot, joins_again, tmp_path):
+    """The access point is gone for 4 s, in which the program does not look. The station's clock is the test's."""
+    source = f"""
+        import io, struct, stock.wifi
+        class Clock:
+            now_ms = 1000
+            ticks_ms = staticmethod(lambda: Clock.now_ms)
+        def set_outage(gone_ms, back_ms):
+            stock.wifi._access_point = io.BytesIO(struct.pack("<QQ", gone_ms, back_ms))
+        stock.wifi.host_time = Clock
+        wlan.active(True)
+        {setup}
+        wlan.connect("home", "example")
+        say(wlan.status() == network.STAT_CONNECTING, error_of(wlan.connect))
+        gone_ms = {500 if is_at_boot else 5000}
+        set_outage(gone_ms, gone_ms + 4000)
+        Clock.now_ms = 60000
+        say(wlan.status())
+    """
+    with run_program(tmp_path, source, board=kind) as (board,):
+        assert board.next_said() == [True, "Wifi Internal State Error" if kind == "esp32" else None]
+        assert board.next_said() == [{"esp32": (201, 1010), "pico-w": (-2, 3)}[kind][joins_again]]
+
+
+def test_deep_sleep_keeps_rtc_memory_and_power_cut_keeps_nvs(tmp_path):
+    source = """
+        import esp32
+        rtc, store = machine.RTC(), esp32.NVS("app")
+        boots = 0 if error_of(store.get_i32, "boots") else store.get_i32("boots")
+        store.set_i32("boots", boots + 1)
+        say(machine.reset_cause(), rtc.memory().decode(), time.localtime()[0], boots)
+        rtc.memory("kept")
+        rtc.datetime((2030, 5, 6, 0, 7, 8, 9, 0))
+        machine.deepsleep(0 if boots else 100)
+    """
+    with run_program(tmp_path, source) as (board,):
+        assert [board.next_said(), board.next_said()] == [[1, "", 2000, 0], [4, "kept", 2030, 1]]
+        assert "brownout: the board starts after deep sleep" in board.lines
+        board.switch("off")
+        board.switch("on")
+        assert board.next_said() == [1, "", 2000, 2]
+
+
+ESCAPES = """
+    import asyncio, requests, ssl, usocket
+    join()
+    for host, port in (("203.0.113.5", 1883), ("broker.example", 1883), ("localhost", 1884), ("127.0.0.9", 443)):
+        log_in(host, port).close()
+        log_in(host, port, usocket).close()
+    secure = ssl.wrap_socket(log_in("broker.example", 8883), server_hostname="broker.example")
+    asyncio.run(asyncio.open_connection("203.0.113.5", 1885))
+    udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+    udp.sendto(b"x", ("127.0.0.9", 53))
+    udp.sendto(bytes(48), socket.getaddrinfo("time.example", 123)[0][-1])
+    server = socket.socket()
+    server.bind(("0.0.0.0", 8080))
+    server.listen(1)
+    say(len(udp.recv(48)), error_of(requests.get, "http://api.example/"), bool(error_of(lambda: os.system)))
+    time.sleep(1000)
+"""
+
+
+def record_destinations(folder):
+    """Runs inside the namespace, and prints where its TCP connections and other packets went."""
+    import socket
+
+    subprocess.run([shutil.which("ip", path="/usr/sbin:/sbin:/usr/bin:/bin"), "link", "set", "lo", "up"], check=True)
+    assert [name for _index, name in socket.if_nameindex()] == ["lo"]
+    sniffer = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(0x0800))
+    sniffer.setblocking(False)
+
+    def read_destinations():
+        destinations = set()
+        with contextlib.suppress(BlockingIOError):
+            while packet := sniffer.recv(100):
+                if packet[9] != socket.IPPROTO_TCP or packet[33] == 0x02:  # or a SYN
+                    destinations.add(f"{socket.inet_ntoa(packet[16:20])}:{int.from_bytes(packet[22:24])}")
+        rows = [line.split() for line in Path("/proc/net/snmp").read_text().splitlines() if line.startswith("Ip:")]
+        return {"sent_to": sorted(destinations), "unroutable": int(dict(zip(*rows, strict=True))["OutNoRoutes"])}
+
+    with run_program(Path(folder), ESCAPES) as (board,):
+        said, description = board.next_said(), board.lab.description
+        ports = (description["mqtt"]["port"], description["boards"]["b1"]["mqtt_port"])
+        of_board = read_destinations() | {"has_server": ":1F90 " in Path("/proc/net/tcp").read_text()}
+    for address in (("127.0.0.9", 1883), ("203.0.113.5", 1883)):  # this is how an escape would look
+        with socket.socket() as probe:
+            probe.connect_ex(address)
+    print(json.dumps([said, sorted(f"127.0.0.1:{port}" for port in ports), of_board, read_destinations()]))
+
+
+@pytest.mark.needs("unshare", "ip", "mosquitto")
+def test_program_reaches_nothing_but_the_lab(tmp_path):
+    code = f"import sys; sys.path[:] = {sys.path!r}; from {__name__} import *; record_destinations(sys.argv[1])"
+    command = ["unshare", "--map-root-user", "--net", sys.executable, "-c", code, str(tmp_path)]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    assert result.returncode == 0, result.stderr
+    said, lab_addresses, of_board, of_probes = json.loads(result.stdout)
+    assert said == [48, 104, True]
+    assert of_board == {"sent_to": lab_addresses, "unroutable": 0, "has_server": False}
+    assert of_probes == {"sent_to": ["127.0.0.9:1883"], "unroutable": 1}
