@@ -43,6 +43,10 @@ PHRASE_BY_EVIDENCE_KEY: Mapping[str, Callable[[Any], str]] = {
     "refused": lambda count: f"{count} flash operations failed" if count else "no flash operation failed",
     "pressed": lambda was_full: "the heap was full" if was_full else "the heap did not fill",
     "the_board_said": lambda output: f"the board said: {output}",
+    "stopped": lambda is_stopped: "processor stopped" if is_stopped else "processor still running",
+    "counted_past_wrap_s": lambda past_s: (
+        f"its counter ran until {abs(past_s):g} s {'after it wrapped' if past_s >= 0 else 'before it would wrap'}"
+    ),
     "given_back": lambda was_restored: "its state was restored" if was_restored else "its state was not restored",
 }
 # Keys to leave out, because they prove nothing or repeat another key.
