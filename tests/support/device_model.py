@@ -28,6 +28,7 @@ class FirmwareModel:
     """health_check: "line" (needs no network), "sent line" (does), "topic" or "http". bug_at_s: from a boot.
 
     notice_s: how long it takes to notice a dead connection. answer: how it answers a request by MQTT, if it does.
+    session: it has "two" connections, "configures" by a retained message, or "renews" its connection all the time.
     """
 
     health_check: str
@@ -47,6 +48,9 @@ class FirmwareModel:
     notice_s: float
     has_will: bool
     answer: str
+    session: str = ""
+    logs_tracebacks: bool = False
+    backs_off: bool = False
     bug: str = ""
     bug_at_s: float = 0.0
     bug_boot: int = 0
@@ -109,7 +113,7 @@ class DeviceModel:
         self.boot_number = -1
         self.flash, self.values = {}, {}
         self._epoch = 0  # calls that were scheduled in an earlier epoch are void
-        self._booted_s = self._resume_at_s = self._powered_s = 0.0
+        self._booted_s = self._resume_at_s = self.powered_s = 0.0
         self._quick_cycle_count = 0
         self._is_writing = self._is_reloading = False
         self._previous_values = {}
@@ -149,8 +153,8 @@ class DeviceModel:
     def power_on(self):
         if not self.has_power:
             self.has_power = True
-            self._quick_cycle_count = self._quick_cycle_count + 1 if self.rig.now_s - self._powered_s < 5 else 0
-            self._powered_s = self.rig.now_s
+            self._quick_cycle_count = self._quick_cycle_count + 1 if self.rig.now_s - self.powered_s < 5 else 0
+            self.powered_s = self.rig.now_s
             # Without a startup line, a write that arrives after this looks like a default that the new boot has stored.
             is_ambiguous = self.firmware.writes_defaults and not self.firmware.has_banner
             self.has_unobserved_write |= is_ambiguous and self.console.is_delivering
@@ -382,7 +386,8 @@ class DeviceModel:
                 ]
                 undisturbed_since_s, kind = max([(start_s, ""), *disruption_ends])
                 is_overdue = at_s - heartbeat_s > max_pause_s or (kind == "power" and heartbeat_s < undisturbed_since_s)
-                if is_overdue and at_s - undisturbed_since_s > max_recovery_s + self.rig.lag_s:
+                backoff_s = self.rig.under_test.backoff_s * any(kind == "network" for *_, kind in self.disruptions)
+                if is_overdue and at_s - undisturbed_since_s > max_recovery_s + backoff_s + self.rig.lag_s:
                     return True
                 if at_s - heartbeat_s > max_pause_s and self._had_worked_steadily(
                     undisturbed_since_s + self.rig.lag_s, heartbeat_s, max_pause_s

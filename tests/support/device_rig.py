@@ -26,7 +26,7 @@ from brownout.labs.simulated.engine import SimEngine
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.labs.simulated.testbed import VirtualTimeTestbed
 from device_model import BUGS, DEFAULT_VALUES, STORAGE_BUGS, ConsoleModel, DeviceModel, FirmwareModel
-from device_session import ANSWERS, LISTENING_BUGS
+from device_session import ANSWERS, LISTENING_BUGS, SESSION_BUGS
 
 HEALTH_CHECKS = {
     "line": ("line", "^measured "),
@@ -37,7 +37,7 @@ HEALTH_CHECKS = {
 POWER_KINDS = ("cut", "cycle", "blackout", "reset", "power_flap", "cut_mid_write")
 OTHER_KINDS = (
     *("isolate", "isolate", "roaming", "link_flap", "loss", "unplug"),
-    *("broker_kill", "broker_stall", "broker_off", "broker_refuse", "retained_command"),
+    *("broker_kill", "broker_stall", "broker_off", "broker_refuse", "broker_drop", "retained_command"),
 )
 COMMAND = ("plant/{board}/restart", "1")
 # The faults that show a bug. Without help from these, few cases would.
@@ -53,7 +53,15 @@ KINDS_BY_BUG = {
     "obeys retained commands": "retained_command",
     "retries in lockstep": "broker_kill",
     "resets on flicker": "power_flap",
+    "waits for CONNACK": "broker_refuse",
+    "leaks with each reconnect": "broker_drop",
+    "counts its tries": "broker_refuse",
+    "keeps reconnecting": "isolate",
+    "configures once": "broker_kill",
+    "opens one connection again": "broker_refuse",
+    "floods the broker": "broker_kill",
 }
+SESSIONS_BY_BUG = {"configures once": "configures", "opens one connection again": "two", "keeps reconnecting": ""}
 
 
 class ModelPowerSwitch:
@@ -121,6 +129,7 @@ class ModelBroker:
     def __init__(self, rig):
         self.rig, self.is_running = rig, True
         self.refused_logins = None  # while it refuses them: board -> count
+        self.reason = ""
         self.retained_commands = {}  # board -> topic
 
     def _take_away(self, *, fires_wills):
@@ -129,22 +138,34 @@ class ModelBroker:
                 device.start_disruption("network")
             device.session.cut(fires_will=fires_wills and self.is_running)
 
-    def kill(self):
+    def stall(self):
         self._take_away(fires_wills=False)
         self.is_running, self.refused_logins, self.retained_commands = False, None, {}
 
-    stall = switch_off = kill
+    def kill(self):
+        self.stall()
+        for device in self.rig.devices.values():
+            device.session.lose_retained_messages()
 
-    def refuse_logins(self, _reason):
+    switch_off = kill
+
+    def drop_connections(self):
+        for device in self.rig.devices.values():
+            device.disruptions.append([self.rig.now_s, self.rig.now_s, "network"])
+            if not device.session.is_dead:
+                device.session.cut()
+
+    def refuse_logins(self, reason):
+        self.reason = reason
         counts = {name: 0 for name, device in self.rig.devices.items() if device.session.is_connected}
         self._take_away(fires_wills=True)
         self.refused_logins = counts
 
     def refuse_login(self, board):
-        """Returns whether this attempt got a refusal."""
+        """Returns why this attempt was refused, if it was."""
         if self.refused_logins is not None:
             self.refused_logins[board] = self.refused_logins.get(board, 0) + 1
-        return self.refused_logins is not None
+        return self.reason if self.refused_logins is not None else ""
 
     def start(self):
         for device in self.rig.devices.values() if not self.is_running or self.refused_logins is not None else ():
@@ -152,7 +173,12 @@ class ModelBroker:
         self.is_running, self.refused_logins = True, None
 
     def state(self):
-        return {"running": self.is_running, "refused_logins": self.refused_logins and dict(self.refused_logins)}
+        sessions = {name: device.session for name, device in self.rig.devices.items()}
+        return {
+            "running": self.is_running,
+            "refused_logins": self.refused_logins and dict(self.refused_logins),
+            "connected": [name for name, session in sessions.items() if session.is_connected and not session.is_dead],
+        }
 
 
 class ModelCables:
@@ -331,19 +357,24 @@ def generate_firmware(random):
         notice_s=random.uniform(0.3, 1) * (2 * keep_alive_s or 20),
         has_will=random.random() < 0.5,
         answer=random.choice(("", "", *ANSWERS)),
+        session=random.choice(("", "", "two", "configures", "renews")),
+        backs_off=random.random() < 0.15,
     )
 
 
 def plant_bug(firmware, random):
-    bug = random.choice(BUGS)
+    bug = random.choice([bug for bug in BUGS if firmware.has_local_work or bug != "stops without a network"])
     if bug in STORAGE_BUGS:
         firmware = replace(firmware, keys=tuple(random.sample(sorted(DEFAULT_VALUES), 2)), write_probability=1.0)
     if bug in LISTENING_BUGS:
         keys = tuple(key for key in firmware.keys if key != "target")  # a campaign has only one `ask`
         firmware = replace(firmware, answer=random.choice(ANSWERS), keys=keys, restarts_to_reconnect=False)
+    if bug in SESSION_BUGS or bug in KINDS_BY_BUG:  # a restart would cure it
+        firmware = replace(firmware, restarts_to_reconnect=False, backs_off=False)
     return replace(
         firmware,
         bug=bug,
+        session=SESSIONS_BY_BUG.get(bug, firmware.session),
         has_will=firmware.has_will or bug == "says online once",
         bug_at_s=random.choice((0.3, 1.0, random.uniform(0, 6), random.uniform(3, 12))),
         bug_boot=random.choice((0, 0, 1, 1, 2)),
@@ -365,13 +396,16 @@ def generate_faults(random, boards, bug):
             for_s = random.choice((5.0, 12.0))
             if bug == "connects only at boot":
                 faults.append(FaultSpec("fault", "cycle", round(at_s, 2), 0.3, select="all"))
+        reason = {"waits for CONNACK": "no answer", "takes a refusal as final": "unavailable"}.get(bug)
+        reason = reason or random.choice(("unavailable", "unavailable", "no answer"))
         parameters = {
             "blackout": {"stagger_s": random.choice((0, 0, 0.5))},
             "power_flap": {"times": random.choice((3, 3, 7)), "period_s": random.choice((0.3, 1.0, 4.0))},
             "cut_mid_write": {"operation": 1, "byte": 0},
             "link_flap": {"times": 2},
             "loss": {"percent": 50},
-            "broker_refuse": {"reason": "unavailable"},
+            "broker_refuse": {"reason": reason, "tries": 8 if bug == "counts its tries" else random.choice((1, 1, 8))},
+            "broker_drop": {"times": 12 if bug == "leaks with each reconnect" else random.choice((2, 12))},
             "retained_command": dict(zip(("topic", "text"), COMMAND, strict=True)),
         }.get(kind, {})
         select = None if kind.startswith("broker") else "all"
@@ -390,6 +424,7 @@ def generate_campaign(random, under_test, boards, bug):
         return add_mid_write_cuts(campaign) if random.random() < 0.3 else campaign
     faults = generate_faults(random, boards, bug)
     duration_s = max(fault.at_s + fault.for_s for fault in faults) + random.choice((0.1, 0.1, 3.0))
+    duration_s += 45 if bug == "keeps reconnecting" else 0
     return replace(
         load_bundled_campaign(), voters=len(boards), under_test=under_test, faults=tuple(faults), duration_s=duration_s
     )
@@ -428,7 +463,8 @@ def run_outage_case(seed):
     faulty_firmware = plant_bug(firmware, random) if random.random() < 0.6 else firmware
     firmwares = random.sample([faulty_firmware, firmware][: len(boards)], len(boards))
     if faulty_firmware.bug == "retries in lockstep" or (not faulty_firmware.bug and random.random() < 0.03):
-        boards, firmwares = ["b1", "b2", "b3", "b4"], [faulty_firmware] * 4
+        boards = ["b1", "b2", "b3", "b4"]
+        firmwares = [replace(faulty_firmware, session="", backs_off=False)] * 4  # which would be in step, too
     if faulty_firmware.answer and "target" not in faulty_firmware.keys:
         request = PeriodicRequest(1.0, "{count}", "plant/{board}/set")
     else:
@@ -443,6 +479,8 @@ def run_outage_case(seed):
         writes_within_s=6.0,
         ask=request,
         staggered=True,
+        backoff_s=20.0 if firmware.backs_off else 0.0,
+        stop_after_misses=random.choice((0, 0, 0, 1, 3)),
     )
     defect = random.choice(("lossy console", "lossy console", "leaky link", "stuck switch", *[""] * 16))
     run_plan = plan(generate_campaign(random, under_test, boards, faulty_firmware.bug), load_virtual_rig(), seed)

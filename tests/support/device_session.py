@@ -8,11 +8,15 @@ from __future__ import annotations
 SESSION_BUGS = (
     *("never pings", "connects only at boot", "takes a refusal as final", "subscribes once", "stops answering"),
     *("says online once", "obeys retained commands", "retries in lockstep"),
+    *("waits for CONNACK", "leaks with each reconnect", "counts its tries", "keeps reconnecting"),
+    *("configures once", "opens one connection again"),
 )
 LISTENING_BUGS = ("subscribes once", "stops answering", "obeys retained commands")
 ANSWERS = ("echo", "pong", "line")
 STEADY_ANSWER_COUNT = 6
 MIN_RETRY_S = 0.25
+MAX_LOGINS, MAX_TRIES = 8, 6  # of firmware that leaks, or counts
+RENEWAL_S = 2.0  # how long a connection lives that the firmware keeps giving up
 
 
 class SessionModel:
@@ -24,7 +28,12 @@ class SessionModel:
         self._is_subscribed = self._is_known_to_broker = self._has_lost_network = self._has_given_up = False
         self._login_count = 0  # in this boot
         self._retry_at_s = self._notice_at_s = 0.0
+        self._failure_count = self._connection_count = 0
+        self._renewed_s = 0.0
+        self._is_restless = False
         # The truth.
+        self._has_configured = self._lacks_configuration = self._lacks_connection = self._has_held_connection = False
+        self._renewal_count = 0  # since the last disruption
         self.attempts_s = []
         self._has_logged_in = self._is_offline = self._was_listening = self._is_deaf = False
         self._answers_in_a_row = self._retained_restart_count = 0
@@ -40,14 +49,19 @@ class SessionModel:
             return
         keep_alive_s, now_s = self.firmware.keep_alive_s, self.rig.now_s
         if not self.is_dead:
-            self._report("mqtt_cut", for_good=is_silent, keep_alive_s=keep_alive_s)
+            held_count = self._connection_count * (now_s - self._renewed_s >= 2)
+            self._report("mqtt_cut", for_good=is_silent, keep_alive_s=keep_alive_s, connections=held_count)
+            self._lacks_connection |= held_count > 1
+            is_first_outage = not any(
+                kind == "network" and end_s <= now_s for _, end_s, kind in self.device.disruptions
+            )
+            self._has_held_connection |= is_first_outage and now_s - self._renewed_s > 2 * RENEWAL_S
+            self._renewal_count = 0
             self._was_listening = self._answers_in_a_row >= STEADY_ANSWER_COUNT and now_s - self._last_answer_s < 2
             self._answers_in_a_row = 0
         if is_silent:
             self.is_dead, self._notice_at_s = True, now_s + self.firmware.notice_s
-            self._dead_period = [now_s, now_s + (2 * keep_alive_s + 1 if keep_alive_s else 60), "dead"]
-            self.device.disruptions.append(self._dead_period)
-            self.rig.call_at(self._dead_period[1] + 0.1, self.rig.observer.on_link_events, [])
+            self._begin_dead_period(2 * keep_alive_s + 1 if keep_alive_s else 60)
             return
         self._is_known_to_broker &= fires_will
         self._fire_will()
@@ -55,6 +69,9 @@ class SessionModel:
         if self.firmware.bug == "retries in lockstep":
             self.device.call_later(1.0, self._retry_each_second)
         self._stagger_retry()
+
+    def lose_retained_messages(self):
+        self._lacks_configuration = self._has_configured
 
     def stop(self):
         """The firmware stops, with or without its power."""
@@ -65,7 +82,8 @@ class SessionModel:
             self._retained_restart_count = 0
         self.is_connected = self.is_dead = self._has_lost_network = self._has_given_up = False
         self._was_listening = self._is_deaf = False
-        self._login_count = self._answers_in_a_row = 0
+        self._login_count = self._answers_in_a_row = self._failure_count = self._renewal_count = 0
+        self._is_restless = False
         self._retry_at_s = 0.0
 
     def receive_request(self, topic, text):
@@ -115,6 +133,7 @@ class SessionModel:
         firmware, now_s = self.firmware, self.rig.now_s
         if self.is_dead and now_s >= self._notice_at_s and firmware.bug != "never pings":
             self.is_connected, self.is_dead, self._has_lost_network = False, False, True
+            self._is_restless = firmware.bug == "keeps reconnecting"
         if self.is_connected or now_s < self._retry_at_s or self._has_given_up:
             return
         if self._has_lost_network and firmware.bug == "never reconnects":
@@ -138,6 +157,9 @@ class SessionModel:
 
     def _connect(self):
         firmware, is_network_up = self.firmware, not self.device.has_disruption("network")
+        if firmware.bug == "leaks with each reconnect" and self._login_count >= MAX_LOGINS:
+            self._has_given_up = True
+            return
         self._record_attempt()
         for attempt_index in range(1, 12 if firmware.bug == "floods the broker" and not is_network_up else 1):
             self.device.call_later(attempt_index / 20, self._record_attempt)
@@ -146,10 +168,53 @@ class SessionModel:
             self._log_in()
             return
         self._stagger_retry()
-        is_refused = self.rig.broker_model.refuse_login(self.device.name)
-        self._has_given_up = (is_refused and firmware.bug == "takes a refusal as final") or (
-            firmware.bug == "connects only at boot" and not self._login_count
-        )
+        refusal = self.rig.broker_model.refuse_login(self.device.name)
+        self._failure_count += 1
+        self._has_given_up = {
+            "takes a refusal as final": refusal == "unavailable",
+            "waits for CONNACK": refusal == "no answer",
+            "connects only at boot": not self._login_count,
+            "counts its tries": self._failure_count >= MAX_TRIES,
+        }.get(firmware.bug, False)
+        if refusal == "no answer":
+            self._wait_for_connack()
+        elif firmware.logs_tracebacks:
+            for line in ("Traceback (most recent call last):", '  File "main.py", line 9, in run', "OSError: 104"):
+                self.device.console.print(line)
+        if firmware.backs_off:  # its delay is as long as the outage so far
+            self._retry_at_s += min(self.rig.under_test.backoff_s, self.rig.now_s - self._find_outage_start_s())
+
+    def _find_outage_start_s(self):
+        starts_s = [from_s for from_s, until_s, kind in self.device.disruptions if kind == "network" and until_s > 1e9]
+        return max(min(starts_s), self.device.powered_s) + self.rig.lag_s
+
+    def _wait_for_connack(self):
+        keep_alive_s, now_s = self.firmware.keep_alive_s, self.rig.now_s
+        self._report("mqtt_cut", for_good=True, keep_alive_s=keep_alive_s, at_login=True)
+        self._begin_dead_period(keep_alive_s + 1 if keep_alive_s else 60)
+        self._retry_at_s = max(self._retry_at_s, now_s + self.firmware.notice_s / 2)
+
+    def _begin_dead_period(self, for_s):
+        self._dead_period = [self.rig.now_s, self.rig.now_s + for_s, "dead"]
+        self.device.disruptions.append(self._dead_period)
+        self.rig.call_at(self._dead_period[1] + 0.1, self.rig.observer.on_link_events, [])
+
+    def _renew_connection(self, login_count):
+        """Closes its connection and opens another at once."""
+        if login_count != self._login_count or not self.is_connected or self.is_dead:
+            return
+        self._report("mqtt_closed", age_s=self.rig.now_s - self._renewed_s)
+        self._record_attempt()
+        self._report_login()
+        is_disrupted = any(until_s + self.rig.lag_s > self.rig.now_s for _, until_s, _ in self.device.disruptions)
+        self._renewal_count = 0 if is_disrupted else self._renewal_count + 1
+        self.device.call_later(RENEWAL_S, self._renew_connection, login_count)
+
+    def _report_login(self, connection_count=1):
+        firmware, self._connection_count, self._renewed_s = self.firmware, connection_count, self.rig.now_s
+        will_topic = f"plant/{self.device.name}/status" if firmware.has_will else ""
+        fields = {"keep_alive_s": firmware.keep_alive_s, "will_topic": will_topic, "will_text": "offline"}
+        self._report("mqtt_login", accepted=True, connections=connection_count, **fields)
 
     def _record_attempt(self):
         self.attempts_s.append(self.rig.now_s)
@@ -161,10 +226,16 @@ class SessionModel:
         self._fire_will()  # of a dead connection, which this one takes over
         self.is_connected = self._is_known_to_broker = self._has_logged_in = True
         self._login_count += 1
-        will_topic = f"plant/{self.device.name}/status" if firmware.has_will else ""
-        self._report(
-            "mqtt_login", accepted=True, keep_alive_s=firmware.keep_alive_s, will_topic=will_topic, will_text="offline"
-        )
+        self._failure_count = 0
+        self._report_login()
+        if firmware.session == "two" and (firmware.bug != "opens one connection again" or self._login_count == 1):
+            self._lacks_connection = False
+            self._report_login(2)
+        if firmware.session == "configures" and (firmware.bug != "configures once" or self._login_count == 1):
+            self._has_configured, self._lacks_configuration = True, False
+            self._report("mqtt_publish", topic=f"home/sensor/{self.device.name}/config", retained=True)
+        if firmware.session == "renews" or self._is_restless:
+            self.device.call_later(RENEWAL_S, self._renew_connection, self._login_count)
         if firmware.has_will and (firmware.bug != "says online once" or self._login_count == 1):
             self._is_offline = False
             self._publish("status", "online")
@@ -200,4 +271,8 @@ class SessionModel:
             self._has_given_up and self._has_logged_in
         )
         stays_offline = self._is_offline and self.firmware.bug == "says online once" and self._login_count > 1
-        return is_flooding or is_cut_off or stays_offline or self._is_deaf or self._has_looped
+        is_incomplete = self._login_count > 1 and (self._lacks_configuration or self._lacks_connection)
+        is_restless = self._is_restless and self._has_held_connection and self._renewal_count > 3
+        return any(
+            (is_flooding, is_cut_off, stays_offline, is_incomplete, is_restless, self._is_deaf, self._has_looped)
+        )

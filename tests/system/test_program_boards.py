@@ -207,7 +207,7 @@ ESCAPES = """
     server = socket.socket()
     server.bind(("0.0.0.0", 8080))
     server.listen(1)
-    say(len(udp.recv(48)), error_of(requests.get, "http://api.example/"), bool(error_of(lambda: os.system)))
+    say(len(udp.recv(48)), requests.get("https://api.example/").json(), bool(error_of(lambda: os.system)))
     time.sleep(1000)
 """
 
@@ -247,6 +247,6 @@ def test_program_reaches_nothing_but_the_lab(tmp_path):
     result = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     assert result.returncode == 0, result.stderr
     said, lab_addresses, of_board, of_probes = json.loads(result.stdout)
-    assert said == [48, 104, True]
+    assert said == [48, {}, True]
     assert of_board == {"sent_to": lab_addresses, "unroutable": 0, "has_server": False}
     assert of_probes == {"sent_to": ["127.0.0.9:1883"], "unroutable": 1}

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -20,13 +21,17 @@ from .printing import echo_line, format_shell_command
 from .rig_new import NO_PORTS_MESSAGE
 
 if TYPE_CHECKING:
+    from ..config.campaign.file import Campaign
     from ..config.campaign.under_test import UnderTest
     from ..config.rig.file import Rig
     from ..labs.outage.field_outages import FaultTargets
     from ..labs.outage.listening import OutputCapture
+    from ..labs.outage.trial_run import TrialOptions
     from ..labs.outage.wizard import Interview, PatternOptions
 
 DEFAULT_LISTEN_S = 15.0
+DEFAULT_VALUE = click.core.ParameterSource.DEFAULT
+PEM_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 RIG_FILE = Path("rig.toml")
 NO_POWER_SWITCH_NOTE = "the boards have no power switch, so no power is cut; docs/boards.md explains how to add one"
 
@@ -41,8 +46,16 @@ NO_POWER_SWITCH_NOTE = "the boards have no power switch, so no power is cut; doc
     "--run", "command", metavar="COMMAND", help="For a new rig file: run this emulator or program as the board."
 )
 @click.option("--flash", metavar="FILE|SIZE", help="With --run: an image to copy to {flash}, or a size such as 64k.")
-@click.option("--program", type=click.Path(exists=True, file_okay=False, path_type=Path), metavar="FOLDER",
-              help="Run this MicroPython program on virtual boards, which have Wi-Fi.")  # fmt: skip
+@click.option("--program", type=click.Path(exists=True, path_type=Path), metavar="FOLDER|FILE",
+              help="Run this MicroPython project, as it was published, on virtual boards.")  # fmt: skip
+@click.option("--library", metavar="FOLDER|URL", default="",
+              help="With --program: take micropython-lib's packages from there, not from mip's index.")  # fmt: skip
+@click.option("--board", "board_kind", type=click.Choice(["esp32", "pico-w"]),
+              help="With --program: the board that it is written for, if the guess is wrong.")  # fmt: skip
+@click.option("--certificate", type=PEM_FILE, help="With --run or --program: the broker speaks TLS with this PEM file.")
+@click.option("--key", type=PEM_FILE, help="The key of that certificate.")
+@click.option("--long-outage", "long_outage_min", type=click.FloatRange(0.5, 50), metavar="MINUTES",
+              help="Make the longest network outage last this long; a night has one of 5 minutes.")  # fmt: skip
 @click.option("--boards", "board_count", type=click.IntRange(1, 60), metavar="N",
               help="With --run or --program: how many boards; three show retries in lockstep.")  # fmt: skip
 @click.option("--night", is_flag=True, help="Plan eight hours of random faults, about one a minute.")
@@ -53,7 +66,7 @@ NO_POWER_SWITCH_NOTE = "the boards have no power switch, so no power is cut; doc
 )
 @click.option("--found", help="A regular expression for the line that reports the value loaded after a restart.")
 @click.option("--listen", "for_s", type=click.FloatRange(0.1, 3600), default=DEFAULT_LISTEN_S, show_default=True,
-              help="How many seconds to listen.")  # fmt: skip
+              help="How many seconds to listen. By default, slow virtual boards get longer.")  # fmt: skip
 @click.option("--out", "path", type=NEW_FILE, default=Path("outage.toml"),
               show_default=True, help="The campaign to write.")  # fmt: skip
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
@@ -72,6 +85,11 @@ def outage(
     flash: str | None = None,
     program: Path | None = None,
     board_count: int | None = None,
+    library: str = "",
+    board_kind: str | None = None,
+    certificate: Path | None = None,
+    key: Path | None = None,
+    long_outage_min: float | None = None,
 ) -> None:
     """Create a campaign for your own firmware.
 
@@ -81,9 +99,11 @@ def outage(
     With --run or --program you need no board. COMMAND may use {flash}, {host}, {port}, {name}, {number} and {free}; see
     docs/emulators.md.
     """
+    from ..config.campaign.under_test import UnderTest
     from ..config.rig.file import load_rig
     from ..config.rig.ledger import read_set_aside_boards
     from ..labs.outage import listening, wizard
+    from ..labs.outage.trial_run import TrialOptions
     from ..labs.virtual import VirtualSpec
     from ..util.atomic_write import write_text
 
@@ -91,10 +111,21 @@ def outage(
         raise UsageError(f"--out: {path} already exists; allowed: another name, or --force")
     require_writable_file(path)
     given_patterns = wizard.PatternOptions(works, promised, found)
+    if program is None and (library or board_kind):
+        raise UsageError("--library and --board need --program")
+    if (certificate is None) != (key is None):
+        raise UsageError("--certificate and --key must be given together")
+    long_outage_s = 60 * (long_outage_min or 0.0)
+    lab_settings = UnderTest(("line", ""))
+    if certificate and key:
+        lab_settings = replace(lab_settings, certificate=str(certificate.absolute()), key=str(key.absolute()))
+    is_patient = works is None and click.get_current_context().get_parameter_source("for_s") is DEFAULT_VALUE
+    trial = TrialOptions(for_s, is_patient, under_test=lab_settings)
     write_for_virtual_boards = partial(
         _write_campaign_for_virtual_boards,
         given_patterns=given_patterns,
-        listen_s=for_s,
+        trial=trial,
+        long_outage_s=long_outage_s,
         path=path,
         night=night,
         board_count=board_count or 1,
@@ -102,7 +133,7 @@ def outage(
     if program is not None:
         if command is not None or flash is not None or _has_rig_options():
             raise UsageError("--program uses virtual boards: leave out --run, --flash, --rig, --port and --broker")
-        write_for_virtual_boards(load_rig("virtual"), program=_describe_program(program))
+        write_for_virtual_boards(load_rig("virtual"), trial=_add_project(trial, program, library, board_kind))
         return
     if command is not None or flash is not None:
         rig_text = _format_command_rig_file(command, flash, force=force)
@@ -116,6 +147,8 @@ def outage(
     if isinstance(rig.place, VirtualSpec) and rig.place.command is not None:
         write_for_virtual_boards(rig)
         return
+    if certificate is not None:
+        raise UsageError("--certificate needs --run or --program; for real boards, set it in [under_test]")
     if board_count is not None:
         raise UsageError("--boards needs --run or --program; real boards are listed in the rig file")
     if not rig.boards:
@@ -138,8 +171,8 @@ def outage(
         observations,
         [name for name, identity in under_test.boards.items() if identity.client_id or identity.address],
     )
-    fault_targets = _adapt_fault_targets(fault_targets, observations, interview)
-    campaign = wizard.build_campaign(under_test, fault_targets, night=night)
+    fault_targets = _adapt_fault_targets(fault_targets, observations, interview, long_outage_s)
+    campaign = _build_campaign(under_test, fault_targets, night=night)
     if rig_name is None:
         write_text(RIG_FILE, _format_rig_file(rig, fault_targets))
     write_text(path, wizard.format_campaign_file(campaign, str(path), rig_name or str(RIG_FILE)))
@@ -181,6 +214,12 @@ def _interview_user(observations: OutputCapture, given_patterns: PatternOptions)
         if keep_alive_s > MAX_AWAITED_KEEP_ALIVE_S:
             consequence = "dead connections are not tested"
         notes.append(f"with a keep-alive of {keep_alive_s} s, {consequence}")
+    if observations.stand_ins:
+        notes.append(f"the program used stand-ins, with steady values: {', '.join(observations.stand_ins)}")
+    if observations.is_harmed_by_requests:
+        notes.append("each test message made the program raise an exception; write one that it takes into `ask`")
+    if any(map(interview.under_test.works_by_delivery, observations.lines)):
+        notes.append("a board shows no work, so the run checks only that the broker can pass it a message")
     if request := interview.under_test.ask:
         notes.append(f"the run sends {request.text!r} to {request.topic} every {request.every_s:g} s")
     if command := interview.retained_command:
@@ -190,9 +229,28 @@ def _interview_user(observations: OutputCapture, given_patterns: PatternOptions)
     return interview
 
 
-def _adapt_fault_targets(targets: FaultTargets, observations: OutputCapture, interview: Interview) -> FaultTargets:
-    connect_s = max(observations.connect_times_s.values(), default=targets.connect_s)
-    return replace(targets, connect_s=connect_s, retained_command=interview.retained_command)
+def _adapt_fault_targets(
+    targets: FaultTargets, observations: OutputCapture, interview: Interview, long_outage_s: float
+) -> FaultTargets:
+    clients = observations.clients.values()
+    return replace(
+        targets,
+        connect_s=max(observations.connect_times_s.values(), default=targets.connect_s),
+        retained_command=interview.retained_command,
+        keep_alive_s=max((client.keep_alive_s for client in clients), default=0),
+        holds_connection=all(client.holds_connection for client in clients),
+        period_s=interview.period_s,
+        long_outage_s=long_outage_s,
+    )
+
+
+def _build_campaign(under_test: UnderTest, targets: FaultTargets, *, night: bool) -> Campaign:
+    from ..labs.outage import field_outages, wizard
+
+    campaign = wizard.build_campaign(under_test, targets, night=night)
+    if omissions := field_outages.describe_omissions(campaign, targets):
+        echo_line(f"note      {omissions}", err=True)
+    return campaign
 
 
 def _print_next_steps(fault_targets: FaultTargets, path: Path, rig_name: str | None) -> None:
@@ -208,19 +266,28 @@ def _has_rig_options() -> bool:
     return click.core.ParameterSource.COMMANDLINE in map(context.get_parameter_source, ("rig_name", "places", "broker"))
 
 
-def _describe_program(folder: Path) -> UnderTest:
-    """The settings with which virtual boards run this folder. Its settings.json tells them where their broker is."""
+def _add_project(trial: TrialOptions, path: Path, library: str, board_kind: str | None) -> TrialOptions:
+    """Returns the options with which virtual boards run this project, and says what they get beside its files."""
     from ..config.campaign.file import load_campaign
+    from ..subjects.projects.library import is_index_url
+    from ..subjects.projects.project import load_project
 
-    if not (folder / "main.py").is_file():
-        raise UsageError(f"--program: {folder} has no main.py, which a board needs to start")
-    bundled = load_campaign("outage").under_test
+    if library and not is_index_url(library):
+        if not Path(library).is_dir():
+            raise UsageError(f"--library: {library} is no folder; allowed: a folder, or the URL of an index for mip")
+        library = str(Path(library).absolute())
+    project, bundled = load_project(path, library), load_campaign("outage").under_test
     assert bundled is not None
-    files = {
-        name: (folder / name).read_text(encoding="utf-8", errors="replace") if (folder / name).is_file() else template
-        for name, template in bundled.files.items()
+    board = board_kind or project.guess_board()
+    for note in [*project.notes, *([] if board_kind else [f"it is taken for a program for --board {board}"])]:
+        echo_line(f"note      {note}", err=True)
+    # A settings.json is written for a program that reads one and has none, or has one with {host} or {port} in it.
+    texts = {
+        name: project.files.get(name, text.encode()).decode(errors="replace") for name, text in bundled.files.items()
     }
-    return replace(bundled, program=str(folder.absolute()), files=files)
+    files = {name: text for name, text in texts.items() if name in project.source and re.search("{host}|{port}", text)}
+    settings = replace(trial.under_test, program=str(path.absolute()), library=library, board=board, files=files)
+    return replace(trial, under_test=settings, needs_broker=project.has_mqtt_client)
 
 
 def _format_command_rig_file(command: str | None, flash: str | None, *, force: bool) -> str:
@@ -238,36 +305,42 @@ def _format_command_rig_file(command: str | None, flash: str | None, *, force: b
 def _write_campaign_for_virtual_boards(
     rig: Rig,
     rig_text: str | None = None,
-    program: UnderTest | None = None,
     *,
     given_patterns: PatternOptions,
-    listen_s: float,
+    trial: TrialOptions,
+    long_outage_s: float,
     path: Path,
     night: bool,
     board_count: int,
 ) -> None:
-    """For boards that are a command, or run `program`. rig_text: the contents of the rig file, if it is new."""
+    """For boards that are a command, or run a project. rig_text: the contents of the rig file, if it is new."""
     from ..contracts import Support
-    from ..labs.outage import command_for_search, listening, wizard
+    from ..labs.outage import command_for_search, wizard
     from ..labs.outage.field_outages import FaultTargets
+    from ..labs.outage.trial_run import try_virtual_boards
+    from ..subjects.projects.library import is_index_url
     from ..util.atomic_write import write_text
 
-    observations = listening.listen_to_virtual_boards(rig, board_count, listen_s, partial(echo_line, err=True), program)
+    observations = try_virtual_boards(rig, board_count, trial, partial(echo_line, err=True))
     interview = _interview_user(observations, given_patterns)
     named_boards = {  # each board has a port of its own
         name: replace(identity, client_id="")
         for name, identity in interview.under_test.boards.items()
         if identity.topic_name or identity.works
     }
-    under_test = replace(interview.under_test, boards=named_boards)
-    if program is not None:
-        under_test = replace(under_test, program=os.path.relpath(program.program, path.parent), files=program.files)
+    settings = trial.under_test
+    paths: dict[str, Any] = {
+        name: text if is_index_url(text) else os.path.relpath(text, path.parent)
+        for name in ("program", "library", "certificate", "key")
+        if (text := getattr(settings, name))
+    }
+    under_test = replace(interview.under_test, boards=named_boards, files=settings.files, board=settings.board, **paths)
     boards = [*observations.lines]
     fault_targets = FaultTargets(
-        boards, [*observations.clients], boards, rig.support, has_wifi_switch=program is not None
+        boards, [*observations.clients], boards, rig.support, has_wifi_switch=bool(settings.program)
     )
-    fault_targets = _adapt_fault_targets(fault_targets, observations, interview)
-    campaign = wizard.build_campaign(under_test, fault_targets, night=night)
+    fault_targets = _adapt_fault_targets(fault_targets, observations, interview, long_outage_s)
+    campaign = _build_campaign(under_test, fault_targets, night=night)
     if rig.support["cut_mid_write"] is Support.ABSENT:
         requirement = rig.place.describe_missing_support("cut_mid_write", ())
         echo_line(
@@ -285,7 +358,7 @@ def _write_campaign_for_virtual_boards(
         campaign = wizard.add_power_cut_search(campaign)
     if rig_text is not None:
         write_text(RIG_FILE, rig_text)
-    rig_name = rig.source if program is None else rig.name
+    rig_name = rig.name if settings.program else rig.source
     write_text(path, wizard.format_campaign_file(campaign, str(path), rig_name))
     _print_next_steps(fault_targets, path, rig_name if rig_text is None else None)
 

@@ -1,11 +1,14 @@
 """What a board did before an outage, and is therefore expected to do again after it: connect, answer, say "online".
 
+Also to open as many connections as it had, and to publish its configuration to a broker that has lost it.
+
 The run follows these expectations as they arise, and lets the next fault wait for them. The checks build them again
 from the record. Gives no verdicts.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 
@@ -16,7 +19,11 @@ from .run import Run
 from .uptime import NETWORK, POWER, event_time_ns, max_work_pause_ns, sorted_board_events, under_test_config
 from .work_timeline import OutagePeriod, WorkTimeline, merge_periods
 
-CONNECT, ANSWER, ONLINE = "connect", "answer", "online"
+CONNECT, ANSWER, ONLINE, ALL_CONNECTIONS, CONFIGURATION = "connect", "answer", "online", "connections", "configuration"
+# Retained topics that describe a device, as Home Assistant's discovery and Homie have them. Its state is not meant.
+CONFIGURATION_TOPIC = re.compile(r"(?:^|/)(?:config|discovery)$|/discovery/|/\$(?:homie|description|nodes)$")
+# A device that listens here publishes its configuration when Home Assistant asks for it, which the host does not.
+BIRTH_TOPIC = re.compile(r"(?:homeassistant|hass|ha)/status")
 # `back_within_s` is about the sign of work. If that needs no broker, reconnecting may take as long as a usual back-off.
 MIN_RECONNECT_TIMEOUT_S = 120
 OUTPUT_KINDS = ("asked", "boot", "line", "message")
@@ -32,6 +39,7 @@ class Expectation:
     timeout_ns: int
     channel: AnswerChannel | None = None
     met_ns: int | None = None
+    topic: str = ""  # of a CONFIGURATION
 
     @property
     def since_ns(self) -> int:
@@ -52,14 +60,15 @@ class ExpectationTracker:
         self._timeouts_ns = {
             CONNECT: timeout_ns if works_by_broker else max(timeout_ns, MIN_RECONNECT_TIMEOUT_S * 10**9),
             ANSWER: timeout_ns + int(3e9 * under_test.ask.every_s if under_test.ask else 0),
-            ONLINE: timeout_ns,
+            **dict.fromkeys((ONLINE, ALL_CONNECTIONS, CONFIGURATION), timeout_ns),
         }
         self._answer_finder = under_test.ask and AnswerFinder(under_test.ask)
         self._all: list[Expectation] = []
-        self._unmet: dict[tuple[str, AnswerChannel | None], Expectation] = {}
+        self._unmet: dict[tuple[str, AnswerChannel | str | None], Expectation] = {}
         self._missing: set[str] = set()  # POWER, and the reasons why it has no network
         self._restored_ns = 0
-        self._connects_at_boot = self._has_said_online = False
+        self._connects_at_boot = self._has_said_online = self._awaits_birth = False
+        self._configuration_topics: dict[str, None] = {}
         self.reconnected_ns = 0  # when it last met an expectation to connect
 
     @property
@@ -79,11 +88,24 @@ class ExpectationTracker:
         elif event.kind == MqttEventKind.CUT:
             self._expect(CONNECT, event)
             self._expect_answers(event)
+            if event.fields.get("connections", 0) > 1:
+                self._expect(ALL_CONNECTIONS, event)
+        elif event.kind == MqttEventKind.PUBLISH:  # only those of retained configuration are recorded
+            self._configuration_topics[event.fields["topic"]] = None
+            self._meet(CONFIGURATION, event_time_ns(event), event.fields["topic"])
+        elif event.kind == MqttEventKind.SUBSCRIBE:
+            self._awaits_birth |= BIRTH_TOPIC.fullmatch(event.fields["topic"]) is not None
+        elif event.kind == MqttEventKind.WIPED:
+            for topic in () if self._awaits_birth else self._configuration_topics:
+                self._expect(CONFIGURATION, event, topic=topic)
         elif event.kind == MqttEventKind.LOGIN and event.fields["accepted"]:
             if (CONNECT, None) in self._unmet:
                 self.reconnected_ns = event_time_ns(event)
             self._connects_at_boot |= event.now_ms < 1000 * MIN_RECONNECT_TIMEOUT_S
             self._meet(CONNECT, event_time_ns(event))
+            missing = self._unmet.get((ALL_CONNECTIONS, None))
+            if missing is not None and event.fields["connections"] >= missing.cause.fields["connections"]:
+                self._meet(ALL_CONNECTIONS, event_time_ns(event))
         elif event.kind == MqttEventKind.ONLINE:
             self._has_said_online = True
             self._meet(ONLINE, event_time_ns(event))
@@ -124,15 +146,15 @@ class ExpectationTracker:
             if not self._missing and asked_ns >= self._restored_ns:
                 self._meet(ANSWER, asked_ns, channel)
 
-    def _expect(self, kind: str, cause: BoardEvent, channel: AnswerChannel | None = None) -> None:
-        if (kind, channel) not in self._unmet:
-            self._unmet[kind, channel] = Expectation(kind, cause, self._timeouts_ns[kind], channel)
-            self._all.append(self._unmet[kind, channel])
+    def _expect(self, kind: str, cause: BoardEvent, channel: AnswerChannel | None = None, topic: str = "") -> None:
+        if (key := (kind, topic or channel)) not in self._unmet:
+            self._unmet[key] = Expectation(kind, cause, self._timeouts_ns[kind], channel, topic=topic)
+            self._all.append(self._unmet[key])
 
-    def _meet(self, kind: str, at_ns: int, channel: AnswerChannel | None = None) -> None:
-        expectation = self._unmet.get((kind, channel))
+    def _meet(self, kind: str, at_ns: int, channel_or_topic: AnswerChannel | str | None = None) -> None:
+        expectation = self._unmet.get((kind, channel_or_topic))
         if expectation is not None and at_ns >= expectation.since_ns:
-            self._unmet.pop((kind, channel)).met_ns = at_ns
+            self._unmet.pop((kind, channel_or_topic)).met_ns = at_ns
 
 
 class BoardExpectations:

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from ...config.campaign.under_test import UnderTest
 from ...config.faults.kinds import POWER_FAULTS
 from ...history.consoles.parser import classify_reset_reason
-from ...history.types import BoardEvent
+from ...history.types import DEAD_CONNECTION, BoardEvent
 from .run import Run
 
 POWER, NETWORK = "power", "network"
@@ -27,6 +27,32 @@ class PowerNetworkInterval:
     until_ns: int
     has_power: bool
     has_network: bool
+
+
+class RecoveryTimeout:
+    """How long a board may take to work again: `back_within_s`, plus what its back-off may have grown to.
+
+    A delay that doubles is never longer than the outage so far. Feed it the board's POWER and NETWORK events.
+    """
+
+    def __init__(self, under_test: UnderTest) -> None:
+        self.timeout_ns = self._usual_ns = int(under_test.back_within_s * 1e9)
+        self._max_backoff_ns = int(under_test.backoff_s * 1e9)
+        self._failures: set[str] = set()
+        self._offline_since_ns = 0
+
+    def feed(self, event: BoardEvent) -> None:
+        reason = event.fields["why"]
+        if event.kind == POWER:
+            self.timeout_ns, self._offline_since_ns = self._usual_ns, event.received_ns
+        elif reason == DEAD_CONNECTION:
+            return
+        elif not event.fields["there"]:
+            self._offline_since_ns = self._offline_since_ns if self._failures else event.received_ns
+            self._failures.add(reason)
+        elif reason in self._failures:
+            self._failures.remove(reason)
+            self.timeout_ns = self._usual_ns + min(self._max_backoff_ns, event.received_ns - self._offline_since_ns)
 
 
 def under_test_config(run: Run) -> UnderTest:

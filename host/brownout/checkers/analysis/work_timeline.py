@@ -27,6 +27,7 @@ from .run_index import TRIGGERED_POWER_OFF_KINDS
 from .uptime import (
     NETWORK,
     POWER,
+    RecoveryTimeout,
     find_power_network_intervals,
     max_work_pause_ns,
     required_steady_work_ns,
@@ -38,7 +39,7 @@ BAD_NETWORK = "bad network"  # connected, but slow or lossy
 # Faults that may silence a board, or hide its signs of work, although it keeps its power and network.
 DISTURBING_KINDS = frozenset((*AMOUNT_PARAMETERS, "sag", "unplug", "retained_command"))
 # Faults that may take power or network away at any time while they last.
-DELAYED_KINDS = frozenset(("power_flap", "link_flap", "sag", "cut_mid_write"))
+DELAYED_KINDS = frozenset(("power_flap", "link_flap", "sag", "cut_mid_write", "broker_drop"))
 RACE_WINDOW_NS = 100_000_000  # a fault that begins this soon after an outage was started during it
 
 
@@ -124,10 +125,18 @@ class WorkTimeline:
         self._needs_network = under_test.needs_network(board)
         self._max_pause_ns = max_work_pause_ns(under_test.every_s)
         self._required_steady_ns = required_steady_work_ns(under_test.every_s)
-        self._recovery_timeout_ns = int(under_test.back_within_s * 1e9)
+        timeout = RecoveryTimeout(under_test)
+        self._timeouts_ns = [(0, timeout.timeout_ns)]  # from when on each applies
+        for event in sorted_board_events(run, board, POWER, NETWORK) if under_test.backoff_s else ():
+            timeout.feed(event)
+            self._timeouts_ns.append((event.received_ns, timeout.timeout_ns))
         self._work_times_ns = [event.received_ns for event in sorted_board_events(run, board, "works")]
         self.faults = [fault for fault in run.outages if self._is_affected_by(fault)]
         self._power_network_intervals = find_power_network_intervals(run, board)
+
+    def recovery_timeout_ns(self, restored_ns: int) -> int:
+        """How long the board had to work again after the outage that ended then."""
+        return self._timeouts_ns[bisect_right(self._timeouts_ns, restored_ns, key=lambda entry: entry[0]) - 1][1]
 
     def find_faults(self, from_ns: int, until_ns: int) -> list[Outage]:
         """The faults that affected the board in that period, in the order in which they began."""
@@ -262,14 +271,13 @@ class WorkTimeline:
         first_index, end_index = bisect_right(self._work_times_ns, from_ns), bisect_right(self._work_times_ns, until_ns)
         if first_index and from_ns == self._run.zero_ns:
             first_index -= 1  # no outage lies between the last sign before the campaign and its start
-        work_times_ns, deadline_ns = self._work_times_ns[first_index:end_index], from_ns + self._recovery_timeout_ns
+        timeout_ns = self.recovery_timeout_ns(from_ns)
+        work_times_ns, deadline_ns = self._work_times_ns[first_index:end_index], from_ns + timeout_ns
         resumed_ns = work_times_ns[0] if work_times_ns else until_ns
         if resumed_ns > deadline_ns and self._is_work_overdue(
             self._work_times_ns[first_index - 1] if first_index else None, resumed_ns
         ):
-            yield WorkSilence(
-                from_ns, resumed_ns, self._recovery_timeout_ns, follows_outage=True, ends_with_work=bool(work_times_ns)
-            )
+            yield WorkSilence(from_ns, resumed_ns, timeout_ns, follows_outage=True, ends_with_work=bool(work_times_ns))
         for work_ns, next_ns in pairwise([*work_times_ns, until_ns]):
             if next_ns - work_ns > self._max_pause_ns:
                 is_in_grace_period = work_ns - resumed_ns < self._max_pause_ns and next_ns <= deadline_ns
@@ -317,7 +325,7 @@ class WorkTimeline:
         steady_from_ns, has_failed = self._find_steady_work(outage.until_ns, until_ns)
         restored_ns = outage.until_ns
         # perhaps another fault held the board up
-        if (steady_from_ns or until_ns) - restored_ns > self._recovery_timeout_ns:
+        if (steady_from_ns or until_ns) - restored_ns > self.recovery_timeout_ns(restored_ns):
             excused_period = self.find_excused_period((steady_from_ns or until_ns) - 1)
             if excused_period is not None and not has_failed:
                 restored_ns = max(restored_ns, min(excused_period.until_ns, steady_from_ns or until_ns))

@@ -17,7 +17,12 @@ EXPLANATIONS = {
         "it booted before its access point; usual cause: it tries Wi-Fi only once, or stays in a setup portal",
         "its Wi-Fi was gone; usual cause: it does not wait for Wi-Fi to return, or gives up connecting",
     ),
-    "broker_refuse": ("the broker refused its login for a while; usual cause: it takes a refusal as final",) * 2,
+    "broker_refuse": (
+        "the broker refused its login for a while; usual cause: it takes a refusal as final, or counts its tries",
+    )
+    * 2,
+    "broker_drop": ("its connection was reset over and over; usual cause: each reconnect leaks a socket or memory",)
+    * 2,
     "broker_off": (
         "it booted before its broker, whose port did not answer; usual cause: it gives up after a timeout at startup",
         "the broker's machine was off; usual cause: it gives up after a timeout",
@@ -55,6 +60,11 @@ def describe_unnoticed_dead_connection(run: Run, board: str, from_ns: int, deadl
     if cut is None or not cut.fields.get("for_good") or event_time_ns(cut) > from_ns:
         return ""
     keep_alive_s, cut_ns = cut.fields["keep_alive_s"], event_time_ns(cut)
+    if cut.fields.get("at_login"):
+        return (
+            f"{board} waited {(deadline_ns - cut_ns) / 1e9:.0f} s for a CONNACK that never came, from"
+            f" {run.moment(cut_ns)}; usual cause: it connects without a timeout"
+        )
     cause = f"{keep_alive_s} s; usual cause: it does not ping, or ignores a missing answer" if keep_alive_s else "0"
     return (
         f"{board} did not notice a dead connection in {(deadline_ns - cut_ns) / 1e9:.0f} s, from {run.moment(cut_ns)};"

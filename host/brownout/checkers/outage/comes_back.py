@@ -21,6 +21,7 @@ from ..analysis.unplanned import SILENCE
 from ..analysis.uptime import (
     NETWORK,
     POWER,
+    event_time_ns,
     find_console_gaps,
     find_deep_sleep_wakes,
     sorted_board_events,
@@ -35,6 +36,7 @@ from .starved_boots import describe_starved_boots
 WRONG = "a board did not work again in time after an outage, or stopped working without one"
 CAUSE_LABELS = {POWER: "power cut", NETWORK: "network outage", BAD_NETWORK: "bad network"}
 MAX_EVIDENCE_LINES = 3
+STEADY_NETWORK_KINDS = ("isolate", "roaming", "broker_kill", "broker_stall", "broker_off", "broker_refuse")
 
 
 def check(run: Run) -> Check:
@@ -56,7 +58,38 @@ def check(run: Run) -> Check:
             for detail in describe_starved_boots(run, board, timeline):
                 findings.open(detail, {"board": board})
     _report_unplanned_restarts(run, timelines, findings)
-    return findings.check(_report_recovery_coverage(run, recoveries, findings))
+    summary = _report_recovery_coverage(run, recoveries, findings)
+    return findings.check(summary + _report_limits(run, timelines, findings))
+
+
+def _report_limits(run: Run, timelines: dict[str, WorkTimeline], findings: Findings) -> str:
+    """Says how far the network faults went, since firmware may give up or run out of memory just beyond that."""
+    longest_ns = most_reconnects = 0
+    for board, timeline in timelines.items():
+        for fault in timeline.faults:
+            if fault.kind in STEADY_NETWORK_KINDS and fault.fault in run.effective and fault.until_ns is not None:
+                longest_ns = max(longest_ns, _longest_powered_ns(timeline, fault.from_ns, fault.until_ns))
+        count, is_cut = 0, False
+        events = sorted_board_events(run, board, MqttEventKind.CUT, MqttEventKind.LOGIN, POWER)
+        for event in sorted(events, key=event_time_ns):
+            if event.kind == POWER:
+                count, is_cut = 0, False
+            elif event.kind == MqttEventKind.CUT:
+                is_cut = True
+            elif is_cut and event.fields["accepted"]:
+                count, is_cut = count + 1, False
+                most_reconnects = max(most_reconnects, count)
+    findings.metrics |= {"longest_outage_s": round(longest_ns / 1e9, 1), "most_reconnects": most_reconnects}
+    limits = [f"{longest_ns / 1e9:.0f} s without a network"] if longest_ns else []
+    if most_reconnects:
+        limits.append(f"{most_reconnects} reconnect{'' if most_reconnects == 1 else 's'} without a power cut")
+    return f"; tried up to {' and '.join(limits)}" if limits else ""
+
+
+def _longest_powered_ns(timeline: WorkTimeline, from_ns: int, until_ns: int) -> int:
+    cuts = [cut for cut in timeline.power_cuts if cut.from_ns < until_ns and cut.until_ns > from_ns]
+    edges_ns = [from_ns, *(at_ns for cut in cuts for at_ns in (cut.from_ns, cut.until_ns)), until_ns]
+    return max(end_ns - start_ns for start_ns, end_ns in zip(edges_ns[::2], edges_ns[1::2], strict=True))
 
 
 def _report_recovery_coverage(run: Run, recoveries: Sequence[OutageRecovery], findings: Findings) -> str:
@@ -141,7 +174,7 @@ class SilenceReporter:
         reference = f"the end of {kinds_text}" if kinds_text else "a start without a fault"
         if not kinds_text and outage in self._timeline.announced_restarts:
             reference = "the restart that it announced"
-        detail = f"{board} did not work again within {self._under_test.back_within_s:g} s of {reference}"
+        detail = f"{board} did not work again within {round(silence.allowed_ns / 1e9, 1):g} s of {reference}"
         late_text = f", only after {(silence.until_ns - silence.from_ns) / 1e9:.1f} s"
         ending = late_text if silence.ends_with_work else explain_outage(fault_kinds)
         if not silence.ends_with_work and "power_flap" not in fault_kinds and self._has_logged_in_during(silence):
@@ -201,7 +234,6 @@ class SilenceReporter:
 
 def _report_unplanned_restarts(run: Run, timelines: dict[str, WorkTimeline], findings: Findings) -> None:
     """Reports restarts that no fault explains. A restart during a network outage may be how a board reconnects."""
-    timeout_ns = int(under_test_config(run).back_within_s * 1e9)
     restarted_boards = {restart.board for restart in run.unplanned}
     expected_boots = find_deep_sleep_wakes(run).union(
         *(_find_requested_boots(run, board) for board in restarted_boards)
@@ -212,7 +244,8 @@ def _report_unplanned_restarts(run: Run, timelines: dict[str, WorkTimeline], fin
         timeline = timelines[restart.board]
         network_faults = [*timeline.network_outages, *(period for period in timeline.disturbances if period.causes)]
         if not any(
-            period.from_ns <= restart.until_ns and period.until_ns + timeout_ns >= restart.from_ns
+            period.from_ns <= restart.until_ns
+            and period.until_ns + timeline.recovery_timeout_ns(period.until_ns) >= restart.from_ns
             for period in network_faults
         ):
             findings.open(f"{restart.description}, and no fault explains that", *restart.evidence)

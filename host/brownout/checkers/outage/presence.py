@@ -1,6 +1,7 @@
 """Checks that a board whose last will said "offline" says "online" again, so that others do not take it for dead.
 
-This is expected only of a board that has published something else to the topic of its will before.
+This is expected only of a board that has published something else to the topic of its will before. Likewise a
+board that has published retained configuration has to do that again when the broker has lost it.
 """
 
 from __future__ import annotations
@@ -8,27 +9,44 @@ from __future__ import annotations
 from functools import partial
 
 from ...history.types import Check
-from ..analysis.expectations import ONLINE, BoardExpectations, Expectation
+from ..analysis.expectations import CONFIGURATION, ONLINE, BoardExpectations, Expectation
 from ..analysis.run import Run
 from ..evidence import Findings
 from .overdue import report_if_overdue
 
-WRONG = "a board was back, but its last will remained the last word on its status topic"
+WRONG = "a board was back, but its last will remained its status, or the broker stayed without its configuration"
 
 
 def check(run: Run) -> Check:
     findings = Findings("presence")
     met_count = 0
+    republished_causes = set()
     for board in run.boards:
         expectations = BoardExpectations(run, board)
         for expectation in expectations.of(ONLINE):
             report_if_overdue(run, expectations, expectation, partial(_describe_absence, run, expectation), findings)
             met_count += expectation.met_ns is not None
+        reported_causes = set()  # one finding for all topics
+        for expectation in expectations.of(CONFIGURATION):
+            cause, describe = (board, expectation.since_ns), partial(_describe_lost_configuration, run, expectation)
+            if cause not in reported_causes and report_if_overdue(run, expectations, expectation, describe, findings):
+                reported_causes.add(cause)
+            elif expectation.met_ns is not None:
+                republished_causes.add(cause)
     findings.metrics["wills"] = met_count
-    if not met_count:
+    if not (met_count or republished_causes):
         return findings.not_tested("no last will replaced a status that a board had published")
-    return findings.check(
-        f"{met_count} last will{'' if met_count == 1 else 's'}, each replaced by the board's own status"
+    wills_text = f"{met_count} last will{'' if met_count == 1 else 's'}, each replaced by the board's own status"
+    count_text = "once" if len(republished_causes) == 1 else f"{len(republished_causes)} times"
+    configuration_text = f"retained configuration was lost {count_text}, and published again"
+    return findings.check("; ".join([wills_text] * bool(met_count) + [configuration_text] * bool(republished_causes)))
+
+
+def _describe_lost_configuration(run: Run, expectation: Expectation, from_ns: int) -> str:
+    return (
+        f"{expectation.cause.board} did not publish its retained {expectation.topic} again for"
+        f" {expectation.timeout_ns / 1e9:g} s after the broker had lost it, from {run.moment(from_ns)}; usual cause: it"
+        " publishes its configuration once at startup, not after every connect"
     )
 
 

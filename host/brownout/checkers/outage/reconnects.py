@@ -11,15 +11,16 @@ from functools import partial
 
 from ...config.campaign.under_test import MAX_AWAITED_KEEP_ALIVE_S, TOPIC
 from ...history.types import Check, MqttEventKind
-from ..analysis.expectations import CONNECT, BoardExpectations, Expectation
+from ..analysis.expectations import ALL_CONNECTIONS, CONNECT, BoardExpectations, Expectation
 from ..analysis.run import Run
 from ..analysis.uptime import event_time_ns, sorted_board_events, under_test_config
 from ..evidence import Findings
 from . import lockstep
 from .causes import describe_unnoticed_dead_connection, explain_outage, find_fault_kinds
 from .overdue import report_if_overdue
+from .restless import report_restless_connections
 
-WRONG = "a board did not connect to its broker again, tried too often in a second, or retried in step with the others"
+WRONG = "a board did not connect to its broker again, never stopped reconnecting, or retried too fast or in lockstep"
 SECOND_NS = 1_000_000_000
 PORT_CLOSING_KINDS = frozenset(("broker_kill", "broker_off", "roaming"))
 
@@ -42,6 +43,7 @@ def check(run: Run) -> Check:
                 {"board": board, "at_s": round(from_ns / 1e9, 6), "attempts": attempt_count},
             )
         _report_missing_connections(run, board, findings)
+        report_restless_connections(run, board, findings)
     all_times_ns = sorted(at_ns for times_ns in attempts_by_board.values() for at_ns in times_ns)
     peak_count, from_ns = busiest_second(all_times_ns)
     findings.metrics |= {"attempts": len(all_times_ns), "most_in_a_second": peak_count}
@@ -56,11 +58,22 @@ def check(run: Run) -> Check:
 
 def _report_missing_connections(run: Run, board: str, findings: Findings) -> None:
     """If the sign of work is a topic, `comes back` already shows whether the board connected again."""
+    expectations = BoardExpectations(run, board)
+    for expectation in expectations.of(ALL_CONNECTIONS):
+        describe = partial(_describe_missing_second_connection, run, expectation)
+        report_if_overdue(run, expectations, expectation, describe, findings)
     if under_test_config(run).health_checks(board)["works"][0] != TOPIC:
-        expectations = BoardExpectations(run, board)
         for expectation in expectations.of(CONNECT):
             describe = partial(_describe_missing_connection, run, expectations, expectation)
             report_if_overdue(run, expectations, expectation, describe, findings)
+
+
+def _describe_missing_second_connection(run: Run, expectation: Expectation, from_ns: int) -> str:
+    return (
+        f"{expectation.cause.board} had {expectation.cause.fields['connections']} connections to its broker, and not"
+        f" all were back within {expectation.timeout_ns / 1e9:g} s of the first, from {run.moment(from_ns)}; usual"
+        " cause: only one of its clients reconnects"
+    )
 
 
 def _describe_missing_connection(

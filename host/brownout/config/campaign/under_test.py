@@ -136,6 +136,11 @@ class UnderTest:
             for name, (kind, text) in checks.items()
         }
 
+    def works_by_delivery(self, board: str) -> bool:
+        """Whether all that shows the board at work is that the broker passes it the requests of `ask`."""
+        request_topic = self.topic_for_board(board, self.ask.topic) if self.ask else ""
+        return self.health_checks(board)["works"] == (TOPIC, request_topic)
+
     def needs_network(self, board: str) -> bool:
         """Whether the board's `works` sign needs a network."""
         return self.health_checks(board)["works"][0] in NETWORK_KINDS
@@ -201,8 +206,13 @@ REQUEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.ask]", "Text that the host 
 })  # fmt: skip
 
 
-def time_to_notice_s(keep_alive_s: int) -> int:
-    """How long a board may take to notice a dead connection: one keep-alive until it pings, and one for the answer."""
+def time_to_notice_s(keep_alive_s: int, *, at_login: bool = False) -> int:
+    """How long a board may take to notice a dead connection: one keep-alive until it pings, and one for the answer.
+
+    at_login: its CONNECT got no answer, so it needs no ping.
+    """
+    if at_login:
+        return keep_alive_s + 1 if keep_alive_s else UNANNOUNCED_NOTICE_S
     return 2 * keep_alive_s + 1 if keep_alive_s else UNANNOUNCED_NOTICE_S
 
 

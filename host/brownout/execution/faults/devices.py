@@ -4,20 +4,27 @@ from __future__ import annotations
 
 from typing import Protocol, cast
 
+from ...config.campaign.under_test import UnderTest
 from ...history.types import FaultStage
 from .lifecycle import ActiveFault
 from .monitor import BROKER_KEY_PREFIX
 from .testbed import DeviceBroker
 
-REFUSAL_TIMEOUT_S = 60.0  # how long boards may take to try their first login
+REFUSAL_TIMEOUT_S = 60.0  # how long boards may take to try a login, or `back_within_s` if that is longer
 MAX_EXTENDED_S = 180.0  # how long a fault may go on because the boards are slow to try again
 POLL_INTERVAL_S = 0.5
 DROP_POLL_INTERVAL_S = 0.2
 
 
 class CommandingTestbed(Protocol):
+    under_test: UnderTest
+
     def publish_retained_command(self, board: str, topic: str, text: str) -> bool:
         """Returns whether the broker passed the message on. An empty text removes the command."""
+
+
+def _attempt_timeout_ns(active: ActiveFault) -> int:
+    return int(max(REFUSAL_TIMEOUT_S, cast("CommandingTestbed", active.testbed).under_test.back_within_s) * 1e9)
 
 
 def refuse_logins(active: ActiveFault) -> None:
@@ -29,7 +36,7 @@ def refuse_logins(active: ActiveFault) -> None:
     broker.refuse_logins(str(active.fault.parameters["reason"]))
     active.record_stage(FaultStage.APPLIED, dict(active.fault.parameters))
     started_ns = testbed.now_ns()
-    deadline_ns = started_ns + int(REFUSAL_TIMEOUT_S * 1e9)
+    deadline_ns = started_ns + _attempt_timeout_ns(active)
     while True:
         state = broker.state()
         counts = state["refused_logins"] or {}
@@ -45,7 +52,7 @@ def refuse_logins(active: ActiveFault) -> None:
         removed, lambda: removed if (now := broker.state())["running"] and now["refused_logins"] is None else ()
     )
     tries = int(active.fault.parameters.get("tries", 1))
-    while tries > 1 and testbed.now_ns() < started_ns + MAX_EXTENDED_S * 1e9:
+    while is_proven and tries > 1 and testbed.now_ns() < started_ns + MAX_EXTENDED_S * 1e9:
         counts = broker.state()["refused_logins"] or {}
         if min(counts.values(), default=tries) >= tries or active.shared.no_new_faults.wait(POLL_INTERVAL_S):
             break
@@ -77,7 +84,7 @@ def drop_connections(active: ActiveFault) -> None:
 
 def _wait_for_connections(active: ActiveFault, boards: set[str]) -> set[str]:
     """Returns the connected boards once there are any, and these are among them; none if that takes too long."""
-    deadline_ns = active.testbed.now_ns() + int(REFUSAL_TIMEOUT_S * 1e9)
+    deadline_ns = active.testbed.now_ns() + _attempt_timeout_ns(active)
     while True:
         connected = set(active.testbed.broker.state()["connected"])
         if connected and connected >= boards:

@@ -17,6 +17,7 @@ from .parser import BootStart, ConsoleCrash, ConsoleFinding, ResetReason, is_sta
 
 BOOT_LOOP, BROWN_OUT_LOOP, BOOT_FAILURE = "boot loop", "brown-out loop", "boot failure"
 WATCHDOG, FILE_SYSTEM, STORAGE = "watchdog", "file system", "storage"
+UNKNOWN_PREFIX = "prefix"
 SUMMARY_BY_FAILURE_KIND = {
     BOOT_LOOP: "boot loop",
     BROWN_OUT_LOOP: "brown-out loop",
@@ -24,11 +25,17 @@ SUMMARY_BY_FAILURE_KIND = {
     WATCHDOG: "watchdog reset",
     FILE_SYSTEM: "damaged file system",
     STORAGE: "storage error",
+    symptoms.OUT_OF_MEMORY: "process killed for lack of memory",
+    symptoms.SERVICE_WATCHDOG: "service killed by its watchdog",
+    symptoms.RESTART_LOOP: "service in a restart loop",
+    symptoms.EMERGENCY_MODE: "emergency mode",
+    UNKNOWN_PREFIX: "findings behind a prefix that is not understood",
 }
 
 EXTERNAL_RESET_KINDS = ("power", "usb")  # kinds of reset that may come in quick succession from outside
 MIN_LOOP_BOOTS = 3
 MIN_POWER_CYCLES = 5  # identical boots after which a loop is suspected, although each began with power-on or a button
+MIN_SERVICE_RESTARTS = 5
 MAX_LOOP_LINES = 200  # a boot that prints more, or lasts longer, is not part of a loop
 MAX_LOOP_S = 120.0
 RESTART_NOTICE_LINES = 5  # how many lines before a restart may announce it
@@ -64,6 +71,8 @@ class LoggedBoot:
     failures: dict[str, LogFailure] = field(default_factory=dict)  # the first of each kind
     mount_failure: LogFailure | None = None
     crash_report: ConsoleCrash | None = None
+    failed_services: set[str] = field(default_factory=set)  # those that have not been restarted yet
+    service_restarts_s: dict[str, list[float]] = field(default_factory=dict)  # after failures, by `duration_s`
 
     @property
     def is_short(self) -> bool:
@@ -101,6 +110,7 @@ class LogFailureFinder:
             self._add_finding(finding)
         boot = self._boots[-1]
         self._record_symptoms(boot, text, line_number)
+        self._record_service_restarts(boot, text, line_number)
         self._banner_line = line_number if symptoms.ROM_BANNER.match(text) else 0
         if (
             self._banner_line
@@ -174,8 +184,22 @@ class LogFailureFinder:
             )
         elif symptoms.CRASH_REPORT.match(text):
             boot.crash_report = boot.crash_report or ConsoleCrash(line_number, text.strip())
+        elif kind := next((kind for kind, table in symptoms.SERVICE_FAILURES.items() if table.match(text)), ""):
+            add_failure(kind)
         if boot.mount_failure is not None and symptoms.FORMATTING.search(text):
             boot.has_formatted = True
+
+    def _record_service_restarts(self, boot: LoggedBoot, text: str, line_number: int) -> None:
+        if failed := symptoms.SERVICE_FAILED.match(text):
+            boot.failed_services.add(failed["unit"])
+        elif (restart := symptoms.SERVICE_RESTARTS.match(text)) and restart["unit"] in boot.failed_services:
+            boot.failed_services.remove(unit := restart["unit"])
+            times_s = [*boot.service_restarts_s.get(unit, ()), boot.duration_s][-MIN_SERVICE_RESTARTS:]
+            boot.service_restarts_s[unit] = times_s
+            if len(times_s) == MIN_SERVICE_RESTARTS and all(b - a <= MAX_LOOP_S for a, b in pairwise(times_s)):
+                description = f"{unit} failed and was restarted {MIN_SERVICE_RESTARTS} times in a row"
+                failure = LogFailure(line_number, symptoms.RESTART_LOOP, description, self._last_time_s is not None)
+                boot.failures.setdefault(symptoms.RESTART_LOOP, failure)
 
     def reported_crashes(self) -> Iterator[ConsoleCrash]:
         """Yields the crashes that the log shows only by what the board said after its restart."""

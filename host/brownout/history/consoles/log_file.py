@@ -15,10 +15,11 @@ import zlib
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, BinaryIO, NamedTuple
 
 from ...errors import UsageError
 from ...util.text_decoding import ARCHIVE_SIGNATURES, BYTE_ORDER_MARKS
+from .linux_prefixes import KERNEL_UPTIME, split_linux_prefix
 
 SAMPLE_BYTES = 256 * 1024  # how much is read to detect the file's encoding and timestamps
 MAX_LINE_LENGTH = 64 * 1024  # a longer line is read in pieces
@@ -44,7 +45,6 @@ TIMESTAMP_PREFIX = re.compile(
 # What journalctl and syslog put after the time: the host, and who wrote the line.
 JOURNAL_PREFIX = re.compile(r"(?:\[ *\d+\.\d+\] )?\w[\w.-]{0,63} (?:kernel|[\w.@()/-]{1,64}\[\d+\]): ")
 
-KERNEL_TIMESTAMP = re.compile(r"\[ *\d+\.\d{6}\] ")
 _HOURS_MINUTES_SECONDS = re.compile(r"(\d\d?):(\d\d):(\d\d)")
 _NOT_TEXT = re.compile(r"\0+|[\x01-\x06\x0e-\x1a\x1c-\x1f]")
 _UNDECODED = re.compile(r"[\udc80-\udcff\ufffd]")
@@ -94,20 +94,35 @@ def _parse_timestamp_s(stamp: str) -> float | None:
 
 def read_log_lines(path: Path) -> Iterator[LogFileLine]:
     """Yields the file's lines. Raises OSError if it cannot be read, and UsageError if it is not a log."""
-    with path.open("rb") as file:
+    with path.open("rb") as file:  # only once, since it may be a pipe
         head = file.read(8)
-    opener = next((opener for magic, opener in OPENER_BY_MAGIC.items() if head.startswith(magic)), None)
-    try:
-        yield from _decode_log_lines(path, opener or open)
-    except (EOFError, OSError, zlib.error, lzma.LZMAError) as error:
-        if opener is None:
-            raise
-        raise UsageError(f"{path}: the compressed file is damaged or incomplete: {error}") from None
+        opener = next((opener for magic, opener in OPENER_BY_MAGIC.items() if head.startswith(magic)), None)
+        whole_file = io.BufferedReader(_RewoundFile(head, file))
+        try:
+            yield from _decode_log_lines(path, whole_file if opener is None else opener(whole_file, "rb"))
+        except (EOFError, OSError, zlib.error, lzma.LZMAError) as error:
+            if opener is None:
+                raise
+            raise UsageError(f"{path}: the compressed file is damaged or incomplete: {error}") from None
 
 
-def _decode_log_lines(path: Path, opener: Callable[..., Any]) -> Iterator[LogFileLine]:
-    with opener(path, "rb") as file:
-        sample = file.read(SAMPLE_BYTES)
+class _RewoundFile(io.RawIOBase):
+    """The bytes that have been read from a file, and then its rest."""
+
+    def __init__(self, head: bytes, file: BinaryIO) -> None:
+        self._head, self._file = io.BytesIO(head), file
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        data = self._head.read(len(buffer)) or self._file.read(len(buffer))
+        buffer[: len(data)] = data
+        return len(data)
+
+
+def _decode_log_lines(path: Path, file: BinaryIO) -> Iterator[LogFileLine]:
+    sample = file.read(SAMPLE_BYTES)
     if compression := next((name for magic, name in ARCHIVE_SIGNATURES.items() if sample.startswith(magic)), None):
         raise UsageError(f"{path}: compressed with {compression}; unpack it first")
     encoding = _detect_encoding(sample)
@@ -122,17 +137,24 @@ def _decode_log_lines(path: Path, opener: Callable[..., Any]) -> Iterator[LogFil
         [content[: len(content) - len(content.lstrip())] for content in sample_lines if content.strip()]
     )  # if pasted
     line_number = 1
-    with io.TextIOWrapper(opener(path, "rb"), encoding, error_handler, newline=newline) as lines:
+    with io.TextIOWrapper(
+        io.BufferedReader(_RewoundFile(sample, file)), encoding, error_handler, newline=newline
+    ) as lines:
         while line := lines.readline(MAX_LINE_LENGTH):
-            content, time_s = timestamp_remover.split_timestamp(
-                line.strip("\r\n").lstrip("\ufeff\0").removeprefix(common_indent)
-            )
-            journal_prefix = JOURNAL_PREFIX.match(content)
-            is_journal = bool(journal_prefix or KERNEL_TIMESTAMP.match(line))
-            yield LogFileLine(
-                line_number, content[journal_prefix.end() :] if journal_prefix else content, time_s, is_journal
-            )
+            content = line.strip("\r\n").lstrip("\ufeff\0").removeprefix(common_indent)
+            yield LogFileLine(line_number, *_split_prefix(content, timestamp_remover))
             line_number += line.endswith(newline)
+
+
+def _split_prefix(line: str, timestamp_remover: TimestampRemover) -> tuple[str, float | None, bool]:
+    if (message_and_stamp := split_linux_prefix(line)) is not None:
+        return message_and_stamp[0], _parse_timestamp_s(message_and_stamp[1]), True
+    content, time_s = timestamp_remover.split_timestamp(line)
+    if content != line and (message_and_stamp := split_linux_prefix(content)):  # a terminal's stamp came first
+        return message_and_stamp[0], time_s, True
+    journal_prefix = JOURNAL_PREFIX.match(content)
+    is_journal = bool(journal_prefix or KERNEL_UPTIME.match(line))
+    return content[journal_prefix.end() :] if journal_prefix else content, time_s, is_journal
 
 
 def _detect_encoding(sample: bytes) -> str:

@@ -10,6 +10,12 @@ BOARD_STARTS = "brownout: the board starts"  # one that runs a MicroPython proje
 BOARD_WAKES = f"{BOARD_STARTS} after deep sleep"
 OVERFLOW, UNPLUGGED = "overflow", "unplugged"  # why output was lost
 _LOSS_NOTICE_PATTERN = re.compile(r"brownout: the console lost (\d{1,18}) bytes( while it was unplugged)?")
+_PROMPT_PATTERN = re.compile(r">>>|MicroPython \S+ on \d{4}-|Code done running\.")  # the last is CircuitPython's
+
+
+def is_end_of_program(line: str) -> bool:
+    """Whether the line is the lab's notice of that, or comes from an interpreter that has nothing left to run."""
+    return line.startswith(COMMAND_ENDED) or _PROMPT_PATTERN.match(line) is not None
 
 
 def format_loss_notice(byte_count: int, reason: str) -> str:

@@ -19,7 +19,7 @@ from dataclasses import dataclass, replace
 from . import systems
 from .lines import FIRST_BOOT_OUTPUT
 from .systems import APPLICATION, LOADER, ROM, SOFT_RESTART, SYSTEM, SYSTEM_PATTERNS
-from .tracebacks import TracebackFinder
+from .tracebacks import TRACEBACK_HEADER, TracebackFinder
 
 NEW_CRASH_GAP_LINES = 10  # after this many lines without a crash message, the next such message is a new crash
 REPEAT_GAP_LINES = 3  # the same limit, for a repeat of the same message
@@ -114,6 +114,11 @@ def could_be_power_loss(reason_text: str) -> bool:
 def is_start_line(text: str) -> bool:
     """Whether this line is only printed at startup."""
     return _parse_start_line(text) is not None
+
+
+def is_crash_line(text: str) -> bool:
+    """Whether this line alone shows a crash, or begins a traceback."""
+    return text.startswith(TRACEBACK_HEADER) or any(p.match(text, 0, MAX_MATCH_LENGTH) for p in _CRASH_PATTERNS)
 
 
 def _parse_start_line(text: str) -> tuple[int, str] | None:

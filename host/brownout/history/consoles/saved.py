@@ -13,7 +13,8 @@ from .failures import LogFailure, LogFailureFinder
 from .lines import ConsoleLineReader
 from .log_file import read_log_lines
 from .parser import BootStart, ConsoleCrash, ConsoleParser, ResetReason
-from .symptoms import LOG_LINE
+from .symptoms import LOG_LINE, REASON_WITHOUT_PREFIX
+from .unknown_prefixes import UnknownPrefixFinder
 
 
 @dataclass
@@ -68,6 +69,7 @@ class ConsoleLogAnalysis:
 def analyse_console_log(path: Path) -> ConsoleLogAnalysis:
     """Raises OSError if the file cannot be read, and UsageError if it is not a log."""
     analysis, parser, reader, finder = ConsoleLogAnalysis(), ConsoleParser(), ConsoleLineReader(), LogFailureFinder()
+    prefix_finder = UnknownPrefixFinder()
     for log_line in read_log_lines(path):
         analysis.line_count = log_line.number
         for text in reader.feed(log_line.text.encode(errors="surrogateescape") + b"\n"):
@@ -75,14 +77,19 @@ def analyse_console_log(path: Path) -> ConsoleLogAnalysis:
             for finding in findings:
                 _add_finding(analysis, finding)
             finder.feed(text, log_line.number, log_line.time_s, findings)
-            analysis.is_recognised = analysis.is_recognised or bool(
-                findings or log_line.is_journal or LOG_LINE.match(text)
-            )
+            # Reset reasons and low voltage are found anywhere in a line, so its prefix may still be unknown.
+            is_known = any((log_line.is_journal, LOG_LINE.match(text), findings and REASON_WITHOUT_PREFIX.match(text)))
+            is_known = is_known or not all(isinstance(finding, ResetReason) for finding in findings)
+            analysis.is_recognised = analysis.is_recognised or is_known
+            if not is_known:
+                prefix_finder.feed(text, log_line.number)
     for finding in parser.finish():
         _add_finding(analysis, finding)
     analysis.crashes += finder.reported_crashes()
     analysis.crashes.sort(key=lambda crash: crash.line)
     analysis.failures = finder.find_failures()
+    if analysis.verdict != "invalid":
+        analysis.failures += prefix_finder.find_failures()
     return analysis
 
 

@@ -21,6 +21,9 @@ LOG_LINE = re.compile(
     r"|MicroPython v\d"
 )
 
+# A reset reason or a report of low voltage, with nothing before it.
+REASON_WITHOUT_PREFIX = re.compile(r"(?i)re(?:set|start|boot)|boot|brownout detector|hwmon |under-?voltage")
+
 # The output of ROMs and boot loaders, beyond systems.ROM_LINES. It does not show that the application runs.
 LOADER_LINE = re.compile(
     r"load 0x|ho \d+ tail |room \d|chksum |csum 0x|v[\da-f]{8}$|~ld$|wdt reset$"  # ESP8266
@@ -91,3 +94,26 @@ STORAGE_ERROR = re.compile(
     r"|[Cc]ard (?:stuck|never left busy state))|mmcblk\d\w*: (?:error -\d+|timed out|recovery failed)"
     r"|(?:\w+: )?I/O error, dev (?:mmcblk|sd|nvme)|Buffer I/O error on dev(?:ice)? (?:mmcblk|sd|nvme))"
 )
+
+# systemd's words are English in every locale. In the kernel's log and on the console they keep a prefix.
+_SYSTEMD_PREFIX = rf"{_KERNEL_PREFIX}(?:systemd(?:-oomd)?\[\d+\]: |\[ +OK +\] )?"
+_UNIT = rf"{_SYSTEMD_PREFIX}(?P<unit>\S+\.\w+): "
+OUT_OF_MEMORY, SERVICE_WATCHDOG, RESTART_LOOP, EMERGENCY_MODE = "OOM kill", "service hang", "restart loop", "emergency"
+SERVICE_FAILURES = {
+    OUT_OF_MEMORY: re.compile(
+        rf"{_SYSTEMD_PREFIX}(?:(?:Memory cgroup o|O)ut of memory(?: \(\w+\))?: Kill|Killed /\S+ due to (?:memory|swap)"
+        r"|\S+: (?:A process of this unit has been killed by the OOM killer|Failed with result 'oom-kill'))"
+    ),
+    SERVICE_WATCHDOG: re.compile(rf"{_UNIT}(?:Watchdog timeout|Failed with result 'watchdog')"),
+    RESTART_LOOP: re.compile(
+        rf"{_UNIT}(?:Start request repeated too quickly|Failed with result 'start-limit-hit')"
+        r'|(?:INIT: )?Id "\w+" respawning too fast|(?:procd: )?Instance \S+ s in a crash loop'  # SysV init, OpenWrt
+    ),
+    EMERGENCY_MODE: re.compile(
+        rf"{_SYSTEMD_PREFIX}(?:You are in emergency mode|Entering emergency mode"
+        r"|(?:Reached target|Started) (?:emergency\.\w+|Emergency (?:Mode|Shell)))"
+    ),
+}
+# With a delay between its restarts, a failing service never reaches systemd's limit.
+SERVICE_FAILED = re.compile(rf"{_UNIT}Failed with result ")
+SERVICE_RESTARTS = re.compile(rf"{_UNIT}Scheduled restart job")

@@ -17,6 +17,16 @@ FRAME_LOCATION = re.compile(r'  File "(?:.*/)?([^"]+)", line (\d+)')
 # Modules that were stripped to save heap (NAME.mpy) have meaningless function names; see
 # hardware/flashing/short_names.py. Their line numbers still match the sources.
 STRIPPED_FRAME = re.compile(r'(  File "(?:.*/)?brownout_node/[^"]+\.mpy", line \d+), in \S+')
+LAB_FRAME = re.compile(r'  File "(?:/rom/|rom\.mpy")')  # of a virtual board's boot ROM and stand-ins
+
+
+def without_lab_frames(lines: list[str]) -> list[str]:
+    """Leaves the frames of a user's own code, and of its libraries."""
+    return [
+        line
+        for line, next_line in zip(lines, [*lines[1:], ""], strict=False)
+        if not (LAB_FRAME.match(line) or (line.startswith('  File "<stdin>"') and LAB_FRAME.match(next_line)))
+    ]
 
 
 class TracebackFinder:
@@ -44,7 +54,8 @@ class TracebackFinder:
         if is_degraded or line.startswith(("KeyboardInterrupt", " ")):
             return None
         locations = [match.groups() for match in map(FRAME_LOCATION.match, lines) if match]
+        own_locations = [match.groups() for match in map(FRAME_LOCATION.match, without_lab_frames(lines)) if match]
         if [file for file, _ in locations] == ["<stdin>"]:
             return None
-        location_text = f" ({locations[-1][0]}:{locations[-1][1]})" if locations else ""
+        location_text = f" ({own_locations[-1][0]}:{own_locations[-1][1]})" if own_locations else ""
         return line.strip() + location_text, "\n".join(lines)

@@ -13,10 +13,12 @@ from typing import Any, Protocol
 
 from paho.mqtt.client import topic_matches_sub
 
+from ...checkers.analysis.expectations import CONFIGURATION_TOPIC
 from ...config.campaign.under_test import UnderTest, time_to_notice_s
 from ...history.types import DEAD_CONNECTION, MqttEventKind
 
 MAX_WILL_TEXTS = 16  # a will may differ from one connection to the next
+MAX_TOPICS = 1000  # for each board
 
 
 class EventRecorder(Protocol):
@@ -26,11 +28,14 @@ class EventRecorder(Protocol):
 
     def record_network_change(self, boards: Iterable[str], *, available: bool, reason: str) -> None: ...
 
+    def record_delivered_request(self, board: str) -> None: ...
+
 
 @dataclass
 class BoardSession:
     request_filter: str  # matches the topics of the campaign's `ask`
     command_topics: set[str] = field(default_factory=set)  # where faults have left retained commands
+    topics: set[str] = field(default_factory=set)  # where it has published
     will_topic: str = ""
     will_texts: deque[str] = field(default_factory=lambda: deque(maxlen=MAX_WILL_TEXTS))
     notice_by_ns: int | None = None  # while it holds a dead connection
@@ -45,6 +50,7 @@ class BrokerSessions:
         request_filter = "/".join("+" if "{count}" in level else level for level in levels)
         self._sessions = {board: BoardSession(under_test.topic_for_board(board, request_filter)) for board in boards}
         self.unsupported_protocols: dict[str, None] = {}  # what clients spoke instead of MQTT, in order
+        self.lacking_features: dict[str, None] = {}  # parts of MQTT that boards used, and that the broker gets wrong
 
     def add_command_topic(self, board: str, topic: str) -> None:
         self._sessions[board].command_topics.add(topic)
@@ -52,6 +58,11 @@ class BrokerSessions:
     def is_host_topic(self, board: str, topic: str) -> bool:
         """Whether the host sends to this board there."""
         return self._is_request_topic(board, topic) or topic in self._sessions[board].command_topics
+
+    def find_publisher(self, topic: str) -> str:
+        """The only board that has been seen to publish there, or an empty string."""
+        boards = [board for board, session in self._sessions.items() if topic in session.topics]
+        return boards[0] if len(boards) == 1 and not self.is_host_topic(boards[0], topic) else ""
 
     def _is_request_topic(self, board: str, topic: str) -> bool:
         request_filter = self._sessions[board].request_filter
@@ -62,7 +73,7 @@ class BrokerSessions:
         for event in events:
             if event["kind"] == MqttEventKind.UNSUPPORTED:
                 self.unsupported_protocols[event["fields"]["protocol"]] = None
-            if event["board"] in self._sessions and event["kind"] != MqttEventKind.PUBLISH:
+            if event["board"] in self._sessions:
                 self._on_link_event(
                     event["board"], event["kind"], {**event["fields"], "ago_ms": event["ago_ms"]}, now_ns
                 )
@@ -72,18 +83,29 @@ class BrokerSessions:
 
     def _on_link_event(self, board: str, kind: str, fields: dict[str, Any], now_ns: int) -> None:
         session = self._sessions[board]
-        if kind == MqttEventKind.DELIVERY:
+        if kind == MqttEventKind.PUBLISH:
+            if len(session.topics) < MAX_TOPICS:
+                session.topics.add(fields["topic"])
+            if not (fields.get("retained") and CONFIGURATION_TOPIC.search(fields["topic"])):
+                return
+        elif kind == MqttEventKind.BROKER_LACKS:
+            self.lacking_features[fields["feature"]] = None
+            return
+        elif kind == MqttEventKind.DELIVERY:
             if not self.is_host_topic(board, fields["topic"]):
                 return
             fields["asked"] = self._is_request_topic(board, fields["topic"])
         self._recorder.record_mqtt_event(board, kind, fields)
         if kind == MqttEventKind.ATTEMPT:
             self.end_dead_connection(board)
+        elif kind == MqttEventKind.DELIVERY and fields["asked"]:
+            self._recorder.record_delivered_request(board)
         elif kind == MqttEventKind.LOGIN and fields["will_topic"]:
             session.will_topic = fields["will_topic"]
             session.will_texts.append(fields["will_text"])
         elif kind == MqttEventKind.CUT and fields["for_good"]:
-            session.notice_by_ns = now_ns + int(time_to_notice_s(fields["keep_alive_s"]) * 1e9)
+            notice_s = time_to_notice_s(fields["keep_alive_s"], at_login=fields.get("at_login", False))
+            session.notice_by_ns = now_ns + notice_s * 10**9
             self._recorder.record_network_change([board], available=False, reason=DEAD_CONNECTION)
 
     def end_dead_connection(self, board: str) -> None:

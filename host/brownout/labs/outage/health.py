@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
@@ -20,11 +20,20 @@ USAGE_EXIT_WINDOW_NS = 5_000_000_000  # a command that exits this soon, and neve
 
 def describe_unsupported_protocol(protocol: str) -> str:
     advice = (
-        "set `certificate` and `key` in [under_test]"
+        "set `certificate` and `key` in [under_test], or give `new outage` --certificate and --key"
         if protocol == "TLS"
         else "it takes MQTT 3.1, 3.1.1 and 5, also over WebSocket"
     )
     return f"a client spoke {protocol} to the broker: {advice}"
+
+
+def require_capable_broker(lacking_features: Collection[str]) -> None:
+    """Raises RigError if boards use parts of MQTT that the lab's broker gets wrong, since they would be blamed."""
+    if lacking_features:
+        raise RigError(
+            f"the firmware uses {' and '.join(lacking_features)} of MQTT 5, which the broker iotcore gets wrong;"
+            " install mosquitto (apt install mosquitto), and it is used instead"
+        )
 
 
 class HealthCheckMixin:
@@ -32,6 +41,7 @@ class HealthCheckMixin:
 
     may_store_nothing = True
     may_send_nothing = False
+    has_missed_too_often = False  # see `stop_after_misses`
     crashes_are_usage_errors = False  # the command never worked and exited at once, which is no crash of the firmware
     clock: Clock
     names: tuple[str, ...]
@@ -81,6 +91,7 @@ class HealthCheckMixin:
             if not working_boards:
                 self.requester.stop()
         self.progress("waiting until the boards work", 1, 1)
+        require_capable_broker(self.observer.sessions.lacking_features)
         if not working_boards:
             health_checks = [
                 self.under_test.board_overrides(board).works or self.under_test.works for board in self.names

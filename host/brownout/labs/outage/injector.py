@@ -74,6 +74,10 @@ class RecoveryAwareInjector(FaultInjector):
                 self._is_blocked_by_overdue_fault(fault)
                 or self.recovery.is_any_board_undecided(boards, healthy_since_ns)
             ):
+                is_calm = not self._active_faults  # an active fault may explain a miss
+                if is_calm and 0 < self.testbed.under_test.stop_after_misses <= self.recovery.miss_count:
+                    self.testbed.has_missed_too_often = True
+                    self.skip_pending_faults()
                 return
             self._set_clock_paused(paused=True)
             self.no_new_faults.wait(POLL_INTERVAL_S)
@@ -115,9 +119,15 @@ class RecoveryAwareInjector(FaultInjector):
         """Whether an overdue fault is still active on the same boards. A fault that names no boards affects all."""
         with self._lock:
             overdue_faults = [
-                other for other in self._active_faults if other.at_s < fault.at_s >= other.at_s + other.for_s
+                other
+                for other in self._active_faults
+                if other.at_s < fault.at_s and (fault.at_s >= other.at_s + other.for_s or self._is_long_outage(other))
             ]
         return any(not (other.boards and fault.boards) or {*other.boards} & {*fault.boards} for other in overdue_faults)
+
+    def _is_long_outage(self, fault: PlannedFault) -> bool:
+        """One with `tries` is there to use up a board's patience, which a power cut in between would renew."""
+        return int(fault.parameters.get("tries", 1)) > 1
 
     def _elapsed_s(self) -> float:
         """Returns the elapsed campaign time, which excludes pauses."""

@@ -5,21 +5,19 @@ Must not send a single byte to a console.
 
 from __future__ import annotations
 
-import hashlib
 import re
 import socket
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import ExitStack, closing, suppress
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from ...config.campaign.under_test import UnderTest
-from ...config.rig.file import Rig, choose_boards
-from ...contracts import Power, quiet
+from ...config.campaign.under_test import PeriodicRequest
+from ...config.rig.file import Rig
 from ...errors import RigError
 from ...hardware.transport.telemetry import Telemetry
 from ...history.consoles import notices
@@ -27,20 +25,18 @@ from ...history.types import MqttEventKind
 from ..desk import DeskSpec
 from ..desk.lab import broker_host
 from ..kinds import lab_kind_for
-from ..lab import Lab, LabSetup
-from ..virtual.kind import VirtualKind
 from ..virtual.lab import LabOptions, VirtualLab
 from ..virtual.switches import fetch_link_events
+from .health import require_capable_broker
 from .testbed import create_console_hub, without_unique_ids
 
 LOOPBACK = "127.0.0.1"
-POLL_INTERVAL_S = 0.1
 LINK_POLL_INTERVAL_S = 1.0
 POWER_OFF_S = 1.0  # how long boards with a switch are kept off
-QUOTED_LINE_COUNT = 5  # how many lines of a failed command's output are quoted
 MAX_ENTRIES = 20_000  # the limit on lines per board, and on messages per client
 MAX_SIMILAR_ENTRIES = 2000  # up to twice that limit, a line is still kept unless this many like it were, as in a flood
 MAX_SUBSCRIPTIONS = 30  # per client
+REPL_BANNER = re.compile(r"MicroPython \S+ on \S+ linux ")  # of a virtual board
 DIGITS = re.compile(r"\d+")
 
 TimedTexts = list[tuple[float, str]]  # seconds since the listening began, and a line or a topic
@@ -55,6 +51,12 @@ class ObservedMqttClient:
     topics: TimedTexts = field(default_factory=list)
     subscriptions: list[str] = field(default_factory=list)
     keep_alive_s: int = 0
+    close_count: int = 0  # of connections that ended while it had power
+
+    @property
+    def holds_connection(self) -> bool:
+        """Otherwise it connects for each report."""
+        return self.close_count < max(2, 2 * len(self.client_ids) / 3)
 
 
 @dataclass
@@ -70,6 +72,13 @@ class OutputCapture:
     powered_s: float | None = None  # when the boards were last switched on; None if they have no switch
     connect_times_s: dict[str, float] = field(default_factory=dict)  # client -> from then until its first login
     unsupported_protocols: set[str] = field(default_factory=set)  # what clients spoke instead of MQTT
+    lacking_features: set[str] = field(default_factory=set)  # parts of MQTT that they use, and the broker gets wrong
+    prompt_line_counts: dict[str, int] = field(default_factory=dict)  # board -> its lines before its REPL's banner
+    ready_s: float | None = None  # when a client last logged in or subscribed
+    request: PeriodicRequest | None = None  # the test messages that were sent meanwhile
+    request_times_s: list[float] = field(default_factory=list)
+    is_harmed_by_requests: bool = False  # each text that was tried made the program raise an exception
+    stand_ins: list[str] = field(default_factory=list)  # those that a MicroPython program used
     _shape_counts: Counter[str] = field(default_factory=Counter)
 
     @property
@@ -89,6 +98,8 @@ class OutputCapture:
             entries.append((self.elapsed_s if at_s is None else at_s, str(text)))
 
     def on_console_line(self, board: str, text: str) -> None:
+        if REPL_BANNER.match(text):
+            self.prompt_line_counts.setdefault(board, len(self.lines[board]))
         if not notices.is_lab_notice(text):
             self.append_timed_text(self.lines[board], text)
         elif text == notices.COMMAND_RESTARTS:
@@ -102,7 +113,9 @@ class OutputCapture:
             kind, fields = event["kind"], event["fields"]
             if kind == MqttEventKind.UNSUPPORTED:
                 self.unsupported_protocols.add(fields["protocol"])
-            if kind not in (MqttEventKind.LOGIN, MqttEventKind.SUBSCRIBE, MqttEventKind.PUBLISH):
+            elif kind == MqttEventKind.BROKER_LACKS:
+                self.lacking_features.add(fields["feature"])
+            if kind not in (MqttEventKind.LOGIN, MqttEventKind.SUBSCRIBE, MqttEventKind.PUBLISH, MqttEventKind.CLOSED):
                 continue
             address, client_id = (
                 (event["client"]["address"], event["client"]["id"]) if own_address else ("", event["board"])
@@ -112,13 +125,18 @@ class OutputCapture:
             at_s = self.elapsed_s - event["ago_ms"] / 1000
             if kind == MqttEventKind.LOGIN:
                 client.client_ids.append(client_id)
+                self.ready_s = at_s  # its session may have kept its subscriptions
                 client.keep_alive_s = fields["keep_alive_s"]
                 if self.powered_s is not None and at_s > self.powered_s:
                     self.connect_times_s.setdefault(address or client_id, at_s - self.powered_s)
             elif kind == MqttEventKind.PUBLISH:
                 self.append_timed_text(client.topics, fields["topic"], at_s)
-            elif fields["topic"] not in client.subscriptions and len(client.subscriptions) < MAX_SUBSCRIPTIONS:
-                client.subscriptions.append(fields["topic"])
+            elif kind == MqttEventKind.CLOSED:
+                client.close_count += self.powered_s is None or at_s - fields["age_s"] > self.powered_s
+            else:
+                self.ready_s = at_s
+                if fields["topic"] not in client.subscriptions and len(client.subscriptions) < MAX_SUBSCRIPTIONS:
+                    client.subscriptions.append(fields["topic"])
 
     def record_end_time(self) -> None:
         self.clients = {key: client for key, client in self.clients.items() if client.client_ids}
@@ -152,6 +170,7 @@ def listen_to_boards(rig: Rig, for_s: float, notify: Callable[[str], None]) -> O
             notify(f"Restart the boards once to capture their startup output; listening for {for_s:g} s ...")
         _poll_for(for_s, collect_events or (lambda: None))
         capture.record_end_time()
+    require_capable_broker(capture.lacking_features)
     return capture
 
 
@@ -186,60 +205,3 @@ def _start_broker(
     for port in ports.values():
         notify(f"An MQTT broker is listening at {host}:{port}.")
     return lambda: capture.on_link_events(fetch_link_events(lab.description), host)
-
-
-def listen_to_virtual_boards(
-    rig: Rig, board_count: int, for_s: float, notify: Callable[[str], None], program: UnderTest | None = None
-) -> OutputCapture:
-    """Runs boards that are a command, or this MicroPython program. Cuts their power halfway, to see what they load."""
-    lab_kind = VirtualKind(rig)
-    name = lab_kind.check_board_command() if program is None else Path(program.program).name
-    notify(f"Running {name} for {for_s:g} s, with one power cut ...")
-    boards = choose_boards(rig, "outage", board_count, 0, 0)
-    names = [board.name for board in boards]
-    capture = OutputCapture({name: [] for name in names})
-    with ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="brownout-")))
-        setup = LabSetup(folder, boards, 1, {}, None, quiet, program)
-        lab = stack.enter_context(lab_kind.open_lab("brownout new outage", setup))
-        power = stack.enter_context(closing(lab.open_switches())).power
-        hub = create_console_hub(rig, lab, names, Telemetry(""), on_line=capture.on_console_line, starting=names)
-        stack.enter_context(closing(hub)).start()
-        flash_path, flash_digests = Path(lab.description["boards"][names[0]]["flash"]), set()
-        for _ in range(2):
-            _run_boards_for(lab, power, for_s / 2, capture, watched_boards=names if program is None else ())
-            for name in names:
-                hub.finish_output(name)
-            flash_digests.add(_file_digest(flash_path))
-        capture.has_written_flash = len(flash_digests) > 1
-    return capture
-
-
-def _file_digest(path: Path) -> bytes:
-    with suppress(FileNotFoundError), path.open("rb") as file:
-        return hashlib.file_digest(file, "sha256").digest()
-    return b""
-
-
-def _run_boards_for(
-    lab: Lab, power: Power, for_s: float, capture: OutputCapture, watched_boards: Sequence[str]
-) -> None:
-    """Powers the boards for `for_s`. If the command of a watched one fails, raises RigError with its last lines."""
-    boards = [*capture.lines]
-    previous_states = power.state(boards)
-
-    def poll() -> None:
-        capture.on_link_events(fetch_link_events(lab.description))
-        for board, state in power.state(watched_boards).items() if watched_boards else ():
-            if (exit_status := state.evidence["exit"]) not in (previous_states[board].evidence["exit"], "exit 0"):
-                time.sleep(POLL_INTERVAL_S)  # let its last output arrive
-                lines = capture.lines[board][: capture.line_count_at_exit]
-                last_output = "".join(f"\n  {text}" for _, text in lines[-QUOTED_LINE_COUNT:])
-                raise RigError(f"the command ended with {exit_status}{last_output or ' and printed nothing'}")
-
-    capture.powered_s = capture.elapsed_s
-    capture.start_times_s.append(capture.powered_s)
-    power.on(boards)
-    _poll_for(for_s, poll)
-    capture.record_end_time()
-    power.off(boards)

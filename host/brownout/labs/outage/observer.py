@@ -30,6 +30,7 @@ from .broker_sessions import BrokerSessions
 SERIAL_CHANNEL, MQTT_CHANNEL, HOST_CHANNEL = "serial", "mqtt", "host"
 STARTUP_WINDOW_NS = 1_000_000_000  # a board prints its startup lines within this time
 STALE_OUTPUT_NS = 20_000_000  # for this long after a reset, output of the previous boot may still arrive
+SILENT_BOOT_NS = 5_000_000_000
 CRASH_CONTEXT_LINES = 12  # how many console lines are kept before and after a crash
 MAX_TEXT_LENGTH = 500  # characters of a line or message that are kept
 MAX_EARLY_EVENTS = 100  # MQTT events that are kept until a board's first output
@@ -43,6 +44,7 @@ class BootState:
     boot: int = 0
     sequence: int = 0
     started_ns: int = 0
+    has_power: bool = True
     has_startup_line: bool = False  # it has printed a startup line
     marks_power_on: bool = False  # it printed one when its power last came
     is_starting: bool = False  # the host began this boot, and the board has not worked in it yet
@@ -115,6 +117,19 @@ class BoardObserver(Telemetry):
             for board in boards:
                 self._expect_next_boot(board, reason, 0)
 
+    def begin_silent_boots(self) -> None:
+        """For boards that the lab itself starts: one that has power has booted, however long it stays silent."""
+        with self._state_lock:
+            for board, state in self._boot_states.items():
+                is_silent = state.next_boot_cause and self._now_ns() > state.next_boot_from_ns + SILENT_BOOT_NS
+                if is_silent and state.has_power:
+                    self._start_expected_boot(board, state)
+
+    def _start_expected_boot(self, board: str, state: BootState) -> None:
+        self._console_parsers[board].expect_restart()
+        self._start_boot(board, state, state.next_boot_cause, self._now_ns())
+        state.is_starting, state.marks_power_on = True, False
+
     def _expect_next_boot(self, board: str, cause: str, stale_output_ns: int) -> None:
         """A board that prints a startup line marks the end of its previous boot itself, however late its console is."""
         state = self._boot_states[board]
@@ -128,6 +143,7 @@ class BoardObserver(Telemetry):
         with self._state_lock:
             for board in boards:
                 self.power_cut_count += not available
+                self._boot_states[board].has_power = available
                 self._emit_event(board, "power", {"there": available, "why": reason}, HOST_CHANNEL)
                 self.sessions.end_dead_connection(board)
 
@@ -265,7 +281,7 @@ class BoardObserver(Telemetry):
                 listener(board)
 
     def _board_for_topic(self, topic: str) -> str:
-        """Returns the board that has this topic as a sign, or else one whose name is a level of the topic."""
+        """Returns the board that has this topic as a sign, or else one that publishes there or is named in it."""
         boards = [board for board in self._boot_states if not self.sessions.is_host_topic(board, topic)]
         by_health_check = (
             board
@@ -273,7 +289,14 @@ class BoardObserver(Telemetry):
             if any(topic_matches_sub(topic_filter, topic) for topic_filter in self._topic_checks[board].values())
         )
         by_name = (board for board in boards if self._under_test.topic_for_board(board, "{board}") in topic.split("/"))
-        return next(by_health_check, "") or next(by_name, "")
+        return next(by_health_check, "") or self.sessions.find_publisher(topic) or next(by_name, "")
+
+    def record_delivered_request(self, board: str) -> None:
+        """For a board that shows nothing of its own, `works` may name the topic of `ask`."""
+        with self._state_lock:
+            if self._under_test.works_by_delivery(board):
+                self._assign_output_to_boot(board)
+                self._emit_event(board, "works", {}, MQTT_CHANNEL)
 
     def record_probe_answer(self, board: str, check_name: str) -> None:
         """Records that a board answered at its port or URL, which passes that health check."""
@@ -285,9 +308,7 @@ class BoardObserver(Telemetry):
         """Returns the boot that this output belongs to, and begins a new one if necessary."""
         state, now_ns = self._boot_states[board], self._now_ns()
         if state.next_boot_cause and self._is_new_boot_output(board, text):
-            self._console_parsers[board].expect_restart()
-            self._start_boot(board, state, state.next_boot_cause, now_ns)
-            state.is_starting, state.marks_power_on = True, False
+            self._start_expected_boot(board, state)
         elif not state.boot:
             self._start_boot(board, state, "before the run", now_ns)
         elif (

@@ -11,8 +11,8 @@ import threading
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
-from ...checkers.analysis.expectations import EVENT_KINDS, Expectation, ExpectationTracker
-from ...checkers.analysis.uptime import max_work_pause_ns, required_steady_work_ns
+from ...checkers.analysis.expectations import CONNECT, EVENT_KINDS, Expectation, ExpectationTracker
+from ...checkers.analysis.uptime import RecoveryTimeout, max_work_pause_ns, required_steady_work_ns
 from ...config.campaign.under_test import UnderTest
 from ...history.types import DEAD_CONNECTION, BoardEvent
 from .observer import BoardObserver
@@ -27,6 +27,7 @@ class BoardRecoveryState:
     needs_network: bool
     restored_ns: int
     tracker: ExpectationTracker
+    recovery: RecoveryTimeout
     overdue: set[Expectation] = field(default_factory=set)  # those that the run no longer waits for
     has_power: bool = True
     powered_ns: int = 0  # when its power last returned
@@ -43,10 +44,13 @@ class RecoveryMonitor:
         self._now_ns = observer.now_ns
         self._max_pause_ns = max_work_pause_ns(under_test.every_s)
         self._steady_ns = required_steady_work_ns(under_test.every_s)
-        self._recovery_timeout_ns = int(under_test.back_within_s * 1e9)
+        self._misses: set[tuple[int, int]] = set()  # a board's identity, and the outage after which it was too late
         self._board_states = {
             board: BoardRecoveryState(
-                under_test.needs_network(board), self._now_ns(), ExpectationTracker(under_test, board)
+                under_test.needs_network(board),
+                self._now_ns(),
+                ExpectationTracker(under_test, board),
+                RecoveryTimeout(under_test),
             )
             for board in boards
         }
@@ -59,8 +63,15 @@ class RecoveryMonitor:
         """Records the end of a fault that took away neither power nor network, such as packet loss."""
         with self._lock:
             for board in boards:
+                state = self._board_states[board]
+                self._misses.discard((id(state), state.restored_ns))  # that fault may have hidden its work
                 self._board_states[board].restored_ns, self._board_states[board].first_healthy_ns = self._now_ns(), None
                 self._board_states[board].overdue.clear()
+
+    @property
+    def miss_count(self) -> int:
+        """After how many outages the run has waited in vain for something."""
+        return len(self._misses)
 
     def power_on_times_ns(self, boards: Iterable[str]) -> list[int]:
         with self._lock:
@@ -78,22 +89,26 @@ class RecoveryMonitor:
             return state.has_power and state.network_failures == {DEAD_CONNECTION}
         ready_ns = max(state.restored_ns, state.announced_restart_ns, state.tracker.reconnected_ns)
         pending = state.tracker.pending
-        state.overdue.update(
-            expectation
-            for expectation in pending
-            if self._now_ns() > max(ready_ns, expectation.since_ns) + expectation.timeout_ns + DEADLINE_MARGIN_NS
-        )
+        for expectation in {*pending} - state.overdue:
+            if self._now_ns() > max(ready_ns, expectation.since_ns) + expectation.timeout_ns + DEADLINE_MARGIN_NS:
+                state.overdue.add(expectation)
+                if expectation.kind != CONNECT or not state.needs_network:  # otherwise its sign of work tells
+                    self._misses.add((id(state), state.restored_ns))
         return not state.overdue.issuperset(pending)
 
     def _is_board_undecided(self, state: BoardRecoveryState, healthy_since_ns: int) -> bool:
         deadline_ns = (
             max(
                 state.last_healthy_ns + self._max_pause_ns,
-                max(state.restored_ns, state.announced_restart_ns) + self._recovery_timeout_ns,
+                max(state.restored_ns, state.announced_restart_ns) + state.recovery.timeout_ns,
             )
             + DEADLINE_MARGIN_NS
         )
-        if not state.has_power or (state.network_failures and state.needs_network) or self._now_ns() > deadline_ns:
+        if not state.has_power or (state.network_failures and state.needs_network):
+            return False
+        if self._now_ns() > deadline_ns:
+            if not state.network_failures:
+                self._misses.add((id(state), state.restored_ns))
             return False
         if state.first_healthy_ns is None or state.last_healthy_ns - state.first_healthy_ns < self._steady_ns:
             return True
@@ -111,7 +126,7 @@ class RecoveryMonitor:
     def _update_board_state(self, state: BoardRecoveryState, event: BoardEvent) -> None:
         at_ns = event.received_ns
         if event.kind == "works":
-            is_starting = at_ns <= state.restored_ns + self._recovery_timeout_ns
+            is_starting = at_ns <= state.restored_ns + state.recovery.timeout_ns
             if state.first_healthy_ns is None or (is_starting and at_ns - state.last_healthy_ns > self._max_pause_ns):
                 state.first_healthy_ns = at_ns
             state.last_healthy_ns = at_ns
@@ -120,6 +135,7 @@ class RecoveryMonitor:
             if state.last_healthy_ns > state.announced_restart_ns:  # a boot loop gets no more time
                 state.announced_restart_ns = at_ns
             return
+        state.recovery.feed(event)
         is_restored = event.fields["there"]
         if event.kind == "power":
             state.has_power = state.has_power if event.fields["why"] == "reset" else is_restored

@@ -14,6 +14,11 @@ MAX_LATENESS = 0.5  # of the period; see checkers/analysis/answers.py for why th
 Publish = Callable[[str, str, bool], None]  # topic, text, retain
 
 
+def request_lateness(number: int) -> float:
+    """By how much of the period this request comes after its time."""
+    return MAX_LATENESS * ((number - 1) * GOLDEN_RATIO % 1)
+
+
 class PeriodicRequester:
     """Stands in for the workload of a run. testbed: one with HealthCheckMixin."""
 
@@ -38,7 +43,7 @@ class PeriodicRequester:
         assert self._request is not None
         number, previous_lateness = 1, 0.0
         while True:
-            lateness = MAX_LATENESS * ((number - 1) * GOLDEN_RATIO % 1)
+            lateness = request_lateness(number)
             if self._stop_signal.wait(self._request.every_s * (1 + lateness - previous_lateness)):
                 return
             for board in self._testbed.names:

@@ -16,6 +16,7 @@ from ...errors import TerminationInterrupt
 from ...execution.faults.injector import FaultInjector
 from ...execution.session import RunSession
 from ...util.clock import Signal
+from .health import require_capable_broker
 from .injector import POLL_INTERVAL_S, RecoveryAwareInjector
 from .recovery_monitor import RecoveryMonitor
 
@@ -43,6 +44,7 @@ class OutageSession(RunSession):
 
     def _raise_background_error(self) -> None:
         super()._raise_background_error()
+        require_capable_broker(self.testbed.observer.sessions.lacking_features)
         if self.testbed.observer.slow_pattern_errors:
             raise self.testbed.observer.slow_pattern_errors[0]
 
@@ -60,7 +62,14 @@ class OutageSession(RunSession):
         )
         try:
             with self._catch_first_interrupt():
-                super()._wait_for_campaign_duration(start_ns)
+                name, duration_s = f"campaign {self.plan.campaign}", self.plan.duration_s
+                while (elapsed_s := (self.testbed.now_ns() - start_ns) / 1e9) < duration_s:
+                    if self.testbed.has_missed_too_often:
+                        break
+                    self.progress(name, int(elapsed_s * 10), int(duration_s * 10))
+                    self._raise_background_error()
+                    self.testbed.clock.sleep(min(0.2, duration_s - elapsed_s))
+                self.progress(name, int(duration_s * 10), int(duration_s * 10))
         finally:
             stop_signal.set()
             reporter.join(1.0)
@@ -92,8 +101,9 @@ class OutageSession(RunSession):
                 self._raise_background_error()
                 self.testbed.clock.sleep(0.2)
         super()._end_faults(injector)
-        if self.was_interrupted:
+        if self.was_interrupted or injector.skipped_fault_ids:
             self.manifest["not_begun"] = sorted(injector.skipped_fault_ids)
+            self.manifest["missed_too_often"] = self.testbed.has_missed_too_often
 
     def _wait_for_progress(self) -> None:
         """Waits until each board has recovered and then shown one more sign of work, or has run out of time."""

@@ -14,11 +14,15 @@ from itertools import accumulate, pairwise
 
 from ...config.rig.health_checks import LINE, MAX_PATTERN_LENGTH, TOPIC, HealthCheckSpec
 from ...errors import UsageError
+from ...history.consoles.notices import is_end_of_program
 from ...history.consoles.parser import is_start_line
 from ...history.consoles.systems import BOOT_LOADER_LINES, ROM_LINES
 from .listening import ObservedMqttClient, TimedTexts
 
 MIN_REPEATING_S = 0.5  # lines that end sooner are a burst
+MIN_LONE_GAP_S = 10.0  # two signs this far apart count as a rhythm; waiting for a third would take long
+MAX_ANSWER_DELAY_S = 0.6
+TRACEBACK_LINE = re.compile(r'Traceback \(most recent|\s+File ".*", line \d|Use Ctrl-D to exit|Type "help\(\)"')
 ANY_DECIMAL, ANY_HEX = "-?[0-9.]+", "[0-9a-fA-F]+"
 DECIMAL = re.compile(r"-?\d+(?:\.\d+)?")
 NUMBER = re.compile(r"(?<![\w.])-?\d+(?:\.\d+)?(?![\w.])|\b(?:0x)?[\da-fA-F]+\b")  # `add` and `be` may be hex numbers
@@ -29,10 +33,15 @@ KEY_VALUE_PAIR = re.compile(
 )
 FAILURE_WORDS = re.compile(
     r"^[EW] \(|<err>|<wrn>|\b(?:err|error|warn\w*|fail\w*|timeout|timed out|refused|unable|cannot|could not|retry\w*"
-    r"|lost|disconnected|reconnecting|not connected|nan)\b",
+    r"|lost|disconnected|reconnecting|not connected|nan|\w*(?:error|exception)|errno|(?<!dis)connecting"
+    r"|waiting for (?:\w+ )?(?:wi-?fi|wlan|network|connection|broker))\b",
     re.IGNORECASE,
 )
-NETWORK_WORDS = re.compile(r"mqtt|wi-?fi|wlan|broker|publish|\bsen[dt]|connect|\bip\b|upload|http", re.IGNORECASE)
+NETWORK_WORDS = re.compile(
+    r"mqtt|wi-?fi|wlan|broker|publish|\bsen[dt]|connect|\bip\b|upload|http"
+    r"|receiv|topic|message|\bmsg|payload|subscri|\bping",
+    re.IGNORECASE,
+)
 SAVED_WORDS = re.compile(r"\b(?:saved|stored|wrote|written|committed|persisted|promised)\b", re.IGNORECASE)
 SAVING_WORDS = re.compile(r"(?<!power.)\b(?:saving|storing|writing|committing|persisting|erasing)\b", re.IGNORECASE)
 LOADED_WORDS = re.compile(r"\b(?:loaded|restored|found|read|recovered|resumed)\b", re.IGNORECASE)
@@ -49,6 +58,8 @@ class Suggestion:
     example: str
     periods_s: dict[str, float] = field(default_factory=dict)
     topic_names: dict[str, str] = field(default_factory=dict)  # board -> its name in the topic
+    is_answer: bool = False  # it comes right after the host's test messages
+    needs_requests: bool = False  # it was not heard before the first of those
 
     @property
     def mentions_failure(self) -> bool:
@@ -71,10 +82,11 @@ def build_suggestions(
     clients: Mapping[str, ObservedMqttClient],
     start_times_s: Sequence[float] = (),
     ended_s: float = 0.0,
+    request_times_s: Sequence[float] = (),
 ) -> list[Suggestion]:
     """Returns all choices, with the best sign of work first and failures last.
 
-    clients: board -> its MQTT client. start_times_s, ended_s: as in OutputCapture.
+    clients: board -> its MQTT client. The times: as in OutputCapture.
     """
     arrival_times_by_check: dict[HealthCheckSpec, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     suggestions_by_check: dict[HealthCheckSpec, Suggestion] = {}
@@ -107,8 +119,10 @@ def build_suggestions(
             is_shared = health_check[0] == TOPIC and topic_names.count(suggestion.topic_names[board]) > 1
             if not is_shared and (period_s := _repetition_period_s(arrival_times_s, start_times_s, end_s)):
                 suggestion.periods_s[board] = period_s
+                suggestion.is_answer |= _follows_requests(arrival_times_s, request_times_s)
+                suggestion.needs_requests |= bool(request_times_s) and arrival_times_s[0] > request_times_s[0]
 
-    def rank(candidate: Suggestion) -> tuple[bool, int, bool, bool, float]:
+    def rank(candidate: Suggestion) -> tuple[bool, int, bool, bool, bool, float]:
         is_storing = SAVED_WORDS.search(candidate.example) is not None
         period_s = max(candidate.periods_s.values(), default=0)
         return (
@@ -116,16 +130,24 @@ def build_suggestions(
             -len(candidate.periods_s),
             is_storing,
             candidate.health_check[0] == LINE,
+            candidate.is_answer,
             period_s,
         )
 
     return sorted(suggestions_by_check.values(), key=rank)
 
 
+def _follows_requests(arrival_times_s: Sequence[float], request_times_s: Sequence[float]) -> bool:
+    delays_s = [
+        at_s - request_times_s[index - 1] for at_s in arrival_times_s if (index := bisect_right(request_times_s, at_s))
+    ]
+    return len(delays_s) >= 3 and sum(delay_s <= MAX_ANSWER_DELAY_S for delay_s in delays_s) >= 0.8 * len(delays_s)
+
+
 def _repetition_period_s(arrival_times_s: Sequence[float], start_times_s: Sequence[float], end_s: float) -> float:
     """Returns the period, or 0 if the repetition stops, as a burst of lines at each start does.
 
-    A gap across a start does not count. If none is known to, the longest one may, and is ignored.
+    A gap across a start does not count. If the starts are not known, the longest gap may have one, and is ignored.
     """
     pairs = list(pairwise(arrival_times_s))
     gaps_s = sorted(
@@ -133,15 +155,17 @@ def _repetition_period_s(arrival_times_s: Sequence[float], start_times_s: Sequen
         for before_s, after_s in pairs
         if bisect_right(start_times_s, before_s) == bisect_right(start_times_s, after_s)
     )
-    if len(gaps_s) == len(pairs):
+    if not start_times_s:
         gaps_s = gaps_s[:-1]
-    if len(arrival_times_s) < 3 or sum(gaps_s) < MIN_REPEATING_S:
+    if sum(gaps_s) < (MIN_REPEATING_S if len(gaps_s) > 1 or not start_times_s else MIN_LONE_GAP_S):
         return 0.0
     return max(0.01, round(gaps_s[-1], 2)) if end_s - arrival_times_s[-1] <= 2 * gaps_s[-1] + 1 else 0.0
 
 
 def _can_serve_as_health_check(line: str) -> bool:
     """A boot line also comes from a board that never gets to work, and `saving` from one whose saves all fail."""
+    if is_end_of_program(line) or TRACEBACK_LINE.match(line):
+        return False
     is_rom_line = ROM_LINES.match(line) and not re.match(r"\w+: ", line)  # `mode:DIO`, but not `mode: heating`
     return not (is_start_line(line) or is_rom_line or BOOT_LOADER_LINES.search(line) or SAVING_WORDS.search(line))
 

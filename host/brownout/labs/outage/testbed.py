@@ -93,6 +93,8 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
         self._stack.callback(self._stop_signal.set)
         self.clock.start(partial(self._poll, self._probe_endpoints), "polls ports and URLs")
         self.clock.start(partial(self._poll, self.collect_link_events), "polls the links")
+        if self.rig.place.creates_boards:
+            self.clock.start(partial(self._poll, self.observer.begin_silent_boots), "notices silent boots")
         self.require_working_board(since_ns)
 
     def _find_silent_boards(self, boards: Sequence[str]) -> set[str]:
@@ -214,7 +216,9 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
                     self.observer.record_probe_answer(board.name, name)
 
     def last_facts(self) -> dict[str, Any]:
-        return {**super().last_facts(), "sign_errors": dict(self.observer.probe_errors)}
+        boards = self._query_lab_state().get("boards", {}).values()
+        stand_ins = sorted({name for board in boards for name in board.get("stand_ins", ())})
+        return {**super().last_facts(), "sign_errors": dict(self.observer.probe_errors), "stand_ins": stand_ins}
 
     def facts(self) -> dict[str, Any]:
         """Adds `counts_connections`. If it is true, network faults never reached a board that has no connections."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import groupby
 from typing import Any
 
 from ...config.campaign.file import Campaign, FaultSpec, load_campaign
@@ -19,15 +20,20 @@ from ...config.rig.health_checks import LINE, TOPIC, BoardOverrides, HealthCheck
 from ...contracts import Support
 from ...errors import RigError, UsageError
 from ...util.patterns import TimeLimitedPattern
-from . import storage_patterns, suggestions
-from .command_topics import NO_ANSWER, PromptFunction, add_requests
-from .field_outages import FaultTargets, add_field_outages
+from . import field_outages, storage_patterns, suggestions
+from .command_topics import NO_ANSWER, PromptFunction, add_requests, fill_in_names
+from .field_outages import ALWAYS, IMPORTANT, SPARE, USEFUL, FaultTargets, PlannedOutage
 from .listening import ObservedMqttClient, OutputCapture, TimedTexts
 from .suggestions import Suggestion
 
 MAX_CHOICES = 9
 PERIOD_MARGIN_FACTOR = 3.0  # the time between two signs may be this many times the usual period
-MAX_STRETCH_FACTOR = 8.0  # how far the bundled campaign may be stretched for boards that rarely show signs of work
+STEADY_PERIOD_S = 5.0  # a longer period is the program's own, and varies little
+MAX_STRETCH_FACTOR = 8.0  # how far the bundled outages may be stretched for boards that rarely show signs of work
+BACKOFF_S = 120.0
+MAX_MISSES = 3  # each takes its `back_within_s` and more, so slow boards get only one
+# The kinds of each outage of the bundled campaign -> its worth.
+BUNDLED_WORTHS = {"cycle": IMPORTANT, "isolate": IMPORTANT, "broker_kill": ALWAYS, "cut_mid_write": USEFUL}
 MAX_TIME_S = 3600.0  # the limit of the times in [under_test]
 # (operation, byte) of the extra cuts inside writes. From byte 128 on, an erase has begun to change cells.
 WRITE_CUTS = ((1, 130), (2, 3), (2, 200), (3, 140), (4, 40), (5, 160), (7, 131), (10, 20), (15, 250), (22, 135))
@@ -59,13 +65,17 @@ class Interview:
     under_test: UnderTest
     idle_boards: list[str]
     retained_command: tuple[str, str] | None
+    period_s: float = 1.0
 
 
 def interview_user(capture: OutputCapture, options: PatternOptions, prompt: PromptFunction) -> Interview:
     prompt_unless_given = prompt if options.works is None else lambda _question, _choices, default: default
     clients = _match_clients_to_boards(capture, prompt_unless_given)
-    all_suggestions = suggestions.build_suggestions(capture.lines, clients, capture.start_times_s, capture.ended_s)
-    suggestion_by_board = _choose_health_checks(all_suggestions, list(capture.lines), options, prompt)
+    all_suggestions = suggestions.build_suggestions(
+        capture.lines, clients, capture.start_times_s, capture.ended_s, capture.request_times_s
+    )
+    all_suggestions += _suggest_delivery(capture, all_suggestions)
+    suggestion_by_board = _choose_health_checks(all_suggestions, capture, options, prompt)
     first_choice = next(iter(suggestion_by_board.values()))
     health_checks = {
         board: (suggestion.health_check, _offline_health_check(board, suggestion, all_suggestions, clients))
@@ -87,22 +97,37 @@ def interview_user(capture: OutputCapture, options: PatternOptions, prompt: Prom
         for board in suggestion_by_board
         if suggestion.health_check in health_checks[board]
     ]
-    every_s = round(
-        max(0.5, PERIOD_MARGIN_FACTOR * max([*periods_s, *first_choice.periods_s.values()], default=1.0)), 1
-    )
+    period_s = max([*periods_s, *first_choice.periods_s.values()], default=1.0)
+    margin_s = (PERIOD_MARGIN_FACTOR - 1) * min(period_s, STEADY_PERIOD_S) + max(0, period_s - STEADY_PERIOD_S) / 5
+    every_s = round(max(0.5, period_s + margin_s), 1)
+    needs_requests = any(suggestion.is_answer for suggestion in suggestion_by_board.values())
     under_test = UnderTest(
         *default_checks,
         every_s=min(every_s, MAX_TIME_S),
         back_within_s=min(max(UnderTest.back_within_s, 2 * every_s), MAX_TIME_S),
         boards={board: overrides for board, overrides in overrides_by_board.items() if overrides != BoardOverrides()},
         staggered=len(clients) > 1,
+        ask=capture.request if needs_requests else None,
+        backoff_s=BACKOFF_S if clients else 0.0,
+        stop_after_misses=MAX_MISSES if period_s < 2 * STEADY_PERIOD_S else 1,
     )
     under_test = _add_storage_patterns(under_test, all_suggestions, capture.distinct_lines, options, prompt)
     working_clients = {board: client for board, client in clients.items() if board in suggestion_by_board}
-    under_test, retained_command = add_requests(under_test, working_clients, prompt_unless_given)
-    return Interview(
-        under_test, [board for board in capture.lines if board not in suggestion_by_board], retained_command
-    )
+    under_test, retained_command = add_requests(under_test, working_clients, prompt_unless_given, capture)
+    idle_boards = [board for board in capture.lines if board not in suggestion_by_board]
+    return Interview(under_test, idle_boards, retained_command, period_s)
+
+
+def _suggest_delivery(capture: OutputCapture, others: Sequence[Suggestion]) -> list[Suggestion]:
+    """The last resort, for a board that takes commands and says nothing: the broker can pass it the test messages."""
+    request = capture.request
+    if request is None or any(other.periods_s and not other.mentions_failure for other in others):
+        return []
+    names = {board: fill_in_names("{board}", {board: client}).pop() for board, client in capture.clients.items()}
+    if len(fill_in_names(request.topic, capture.clients)) < len(names):
+        return []  # the topic identifies no board
+    periods_s = dict.fromkeys(names, request.every_s)
+    return [Suggestion((TOPIC, request.topic), f"it gets {request.topic}", periods_s, names, is_answer=True)]
 
 
 def _match_clients_to_boards(capture: OutputCapture, prompt: PromptFunction) -> dict[str, ObservedMqttClient]:
@@ -188,9 +213,10 @@ def _format_suggestion(suggestion: Suggestion) -> str:
 
 
 def _choose_health_checks(
-    all_suggestions: list[Suggestion], boards: Sequence[str], options: PatternOptions, prompt: PromptFunction
+    all_suggestions: list[Suggestion], capture: OutputCapture, options: PatternOptions, prompt: PromptFunction
 ) -> dict[str, Suggestion]:
     """Maps each board to its sign of work. Keeps asking until every board that repeats anything has a sign."""
+    boards = list(capture.lines)
     if options.works is not None:
         return dict.fromkeys(boards, _suggestion_from_pattern(options.works, all_suggestions))
     suggestion_by_board: dict[str, Suggestion] = {}
@@ -206,7 +232,8 @@ def _choose_health_checks(
             f"Which line or topic says that {' or '.join(remaining_boards) if suggestion_by_board else 'a board'}"
             " works?"
         )
-        answer = _prompt_for_suggestion(prompt, question, all_suggestions, candidates, candidates[0])
+        default = next((suggestion for suggestion in candidates if not suggestion.mentions_failure), None)
+        answer = _prompt_for_suggestion(prompt, question, all_suggestions, candidates, default)
         if answer == NO_ANSWER:
             break
         selection = _suggestion_from_pattern(answer, all_suggestions) if isinstance(answer, str) else answer
@@ -217,6 +244,7 @@ def _choose_health_checks(
         raise RigError(
             "no board repeated a line or a topic to show that it works. Listen longer (--listen 120), name a line "
             "(--works), or, if a console is not at 115200, run `brownout rig new` and add `baud_rate` to its board"
+            + "".join(f"\n  {board}: {text}" for board, lines in capture.lines.items() for _, text in lines[-3:])
         )
     return suggestion_by_board
 
@@ -241,10 +269,13 @@ def _offline_health_check(
     """Returns a line of this board that seems to need no network. A board that never connected has none to lose."""
     if board not in clients:
         return None if clients else work_suggestion.health_check
+    max_period_s = max(STEADY_PERIOD_S / 2, 1.5 * work_suggestion.periods_s.get(board, 0))  # `every_s` is for both
     lines = [
         suggestion
         for suggestion in (work_suggestion, *all_suggestions)
-        if suggestion.health_check[0] == LINE and board in suggestion.periods_s and not suggestion.mentions_failure
+        if suggestion.health_check[0] == LINE
+        and 0 < suggestion.periods_s.get(board, 0) <= max_period_s
+        and not (suggestion.mentions_failure or suggestion.is_answer or suggestion.needs_requests)
     ]
     return next(
         (suggestion.health_check for suggestion in lines if not suggestions.NETWORK_WORDS.search(suggestion.example)),
@@ -362,19 +393,27 @@ def build_campaign(under_test: UnderTest, targets: FaultTargets, *, night: bool 
             kinds.insert(0, "reset")
         if not kinds:
             raise UsageError("--night: nothing can cut these boards' power, reset all of them, or cut their network")
-        return replace(campaign, name="night", nemesis=replace(campaign.nemesis, kinds=tuple(kinds)))
-    stretch_factor = min(MAX_STRETCH_FACTOR, max(1.0, round(under_test.every_s / bundled.under_test.every_s, 1)))
-    faults = [
-        replace(
-            fault,
-            at_s=fault.at_s * stretch_factor,
-            for_s=fault.for_s * (stretch_factor if _is_network_fault(fault.kind) else 1),
+        long_s = targets.long_outage_s or field_outages.NIGHT_OUTAGE_S
+        long_outage = field_outages.plan_long_outage(targets, long_s) if targets.connected else []
+        return replace(
+            campaign,
+            name="night",
+            under_test=replace(under_test, stop_after_misses=0),
+            faults=tuple(replace(fault, at_s=20.0) for fault in long_outage),
+            nemesis=replace(campaign.nemesis, kinds=tuple(kinds)),
         )
-        for bundled_fault in bundled.faults
-        for fault in _retarget_fault(bundled_fault, targets)
-    ]
-    end_s = max((fault.at_s + fault.for_s for fault in faults), default=0.0)
-    return add_field_outages(replace(campaign, faults=tuple(faults), duration_s=round(end_s + 4)), targets)
+    stretch_factor = min(MAX_STRETCH_FACTOR, max(1.0, round(under_test.every_s / bundled.under_test.every_s, 1)))
+    outages = []
+    for _at_s, group in groupby(bundled.faults, key=lambda fault: fault.at_s):
+        faults = [
+            replace(fault, for_s=round(fault.for_s * (stretch_factor if _is_network_fault(fault.kind) else 1), 1))
+            for bundled_fault in group
+            for fault in _retarget_fault(bundled_fault, targets)
+        ]
+        kinds = [fault.kind for fault in faults]
+        calm_s = field_outages.calm_after_dead_connection_s(targets) if "isolate" in kinds else field_outages.PAUSE_S
+        outages += [PlannedOutage(faults, BUNDLED_WORTHS.get(" ".join(kinds), SPARE), 0.0, calm_s)] if faults else []
+    return field_outages.schedule_outages(campaign, outages, targets)
 
 
 def add_mid_write_cuts(campaign: Campaign) -> Campaign:

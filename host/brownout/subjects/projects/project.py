@@ -1,7 +1,7 @@
 """Reads a MicroPython project as it was published, and works out what its author would have put on the board.
 
-That is the folder with main.py, the settings that exist only as an example, and the packages of micropython-lib that it
-imports. Must not change the project's files, or run them.
+That is the folder with main.py, the settings that exist only as an example or not at all, and the packages of
+micropython-lib that it imports. Must not change the project's files, or run them.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from pathlib import Path, PurePosixPath
 
 from ...errors import RigError, UsageError
 from . import library
+from .settings import SETTINGS_MODULE, make_up_settings
 
 ESP32, PICO_W = "esp32", "pico-w"
 BOARDS = (ESP32, PICO_W)
@@ -47,6 +48,10 @@ class Project:
     @property
     def source(self) -> str:
         return "\n".join(self.files[name].decode(errors="replace") for name in self.modules)
+
+    @property
+    def has_mqtt_client(self) -> bool:
+        return re.search(r"MQTTClient|MQTT\W", self.source) is not None
 
     def guess_board(self) -> str:
         """By its own code, or else by its README. Libraries, which have code for every board, do not count."""
@@ -116,6 +121,7 @@ def _copy_example(project: Project, example: str, name: str) -> None:
 def _follow_imports(project: Project, examples: Mapping[str, str], library_source: str) -> None:
     """Fills `modules`, and adds the files that an import would otherwise miss."""
     project.modules = [name for name in START_FILES if name in project.files]
+    missing_settings = {}
     for importer in project.modules:  # which grows
         for module, is_optional in _find_imports(importer, project.files[importer]):
             stem = module.replace(".", "/")
@@ -127,9 +133,17 @@ def _follow_imports(project: Project, examples: Mapping[str, str], library_sourc
                     project.files[f"lib/{module}.py"] = f"from {RENAMED_MODULES[module]} import *\n".encode()
                 elif module in library.VERSIONS:
                     _add_package(project, module, library_source, is_optional=is_optional)
+                elif SETTINGS_MODULE.fullmatch(module) and not is_optional:
+                    missing_settings[module] = True
             name = next((name for name in names if name in project.files), "")
             if name and name not in project.modules:
                 project.modules.append(name)
+    for module in missing_settings:
+        if text := make_up_settings(module, [_parse(project.files[name]) for name in project.modules]):
+            project.files[f"{module}.py"] = text
+            project.modules.append(f"{module}.py")
+            values = ", ".join(text.decode().splitlines())
+            project.notes.append(f"the project has no {module}.py, so the board gets a made-up one: {values}")
 
 
 def _add_package(project: Project, module: str, source: str, *, is_optional: bool) -> None:
@@ -147,17 +161,25 @@ def _add_package(project: Project, module: str, source: str, *, is_optional: boo
     project.notes.append(f"{module} is from {source if is_folder else f'micropython-lib, {library.VERSIONS[module]}'}")
 
 
-def _find_imports(name: str, source: bytes) -> Iterator[tuple[str, bool]]:
-    """Yields what may be a module that this file imports, and whether it is prepared for an ImportError."""
+def _parse(source: bytes) -> ast.Module:
     try:
         with warnings.catch_warnings(action="ignore"):
-            tree = ast.parse(source)
+            return ast.parse(source)
     except (SyntaxError, ValueError):  # the board will say so, if it is true there too
-        return
+        return ast.parse("")
+
+
+def _gets_by_without_module(handler: ast.ExceptHandler) -> bool:
+    return "ImportError" in ast.dump(handler) and not any(isinstance(node, ast.Raise) for node in ast.walk(handler))
+
+
+def _find_imports(name: str, source: bytes) -> Iterator[tuple[str, bool]]:
+    """Yields what may be a module that this file imports, and whether it is prepared for an ImportError."""
+    tree = _parse(source)
     guarded = {
         node
         for block in ast.walk(tree)
-        if isinstance(block, ast.Try) and any("ImportError" in ast.dump(handler) for handler in block.handlers)
+        if isinstance(block, ast.Try) and any(map(_gets_by_without_module, block.handlers))
         for node in block.body
     }
     package = PurePosixPath(name.removeprefix("lib/")).parts

@@ -79,7 +79,7 @@ def dht_readinto(pin, buffer):
 
 
 class Pin:
-    """An input reads as its pull resistor has it. Without one it is low, except for the boot button at pin 0."""
+    """An input reads as its pull resistor has it. Without one it is high, like a button that nobody presses."""
 
     IN, OUT, OPEN_DRAIN, ALT, PULL_UP, PULL_DOWN, PULL_HOLD = 0, 1, 2, 3, 1, 2, 4
     IRQ_LOW_LEVEL, IRQ_HIGH_LEVEL, IRQ_FALLING, IRQ_RISING, WAKE_LOW, WAKE_HIGH = 1, 2, 4, 8, 4, 5
@@ -95,11 +95,13 @@ class Pin:
             self.value(value)
         elif mode != self.OUT and pull in (self.PULL_UP, self.PULL_DOWN):
             self.value(pull == self.PULL_UP)
+        elif mode == self.OUT:
+            _levels.setdefault(self._id, 0)
 
     def value(self, level=None):
         if level is None:
             rest()
-            return _levels.get(self._id, int(self._id == 0))
+            return _levels.get(self._id, 1)
         _levels[self._id] = int(bool(level))
         return None
 

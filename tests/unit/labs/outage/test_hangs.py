@@ -93,4 +93,7 @@ def test_network_outage_counts_only_if_work_stops():
         if not 8 <= step <= 12:
             script.observer.record_probe_answer("b1", "works")
         script.at((step + 1) / 4)
-    assert recovery_verdict(script) == ("valid", "1 power cut on 1 board, recovered within 0.2 s")
+    assert recovery_verdict(script) == (
+        "valid",
+        "1 power cut on 1 board, recovered within 0.2 s; tried up to 3 s without a network",
+    )

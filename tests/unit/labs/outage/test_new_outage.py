@@ -156,9 +156,13 @@ def test_health_checks_and_faults_are_per_board(tmp_path: Path) -> None:
         ("reset", ("b1",)),
         ("isolate", ("b2", "b3")),
         ("broker_refuse", ()),
+        ("broker_drop", ()),
     }
     night_plan = plan(write_and_load_campaign(tmp_path, under_test, fault_targets, night=True), rig, 1)
-    assert night_plan.duration_s == 8 * 3600 and {fault.kind for fault in night_plan.faults} == {"broker_kill"}
+    assert night_plan.duration_s == 8 * 3600 and {fault.kind for fault in night_plan.faults} == {
+        "broker_kill",
+        "broker_refuse",
+    }
 
 
 def test_unconnected_boards_get_no_network_faults(tmp_path: Path) -> None:

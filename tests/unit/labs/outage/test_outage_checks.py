@@ -537,7 +537,7 @@ def test_reset_reason_contradicting_power_cut_is_invalid() -> None:
         ["***ERROR*** A stack overflow in task main has been detected.", "abort() was called at PC 0x400d1 on core 0"],
         ["E: ***** BUS FAULT *****"],
         ["*** PANIC ***"],
-        ["Traceback (most recent call last):", '  File "main.py", line 3, in <module>', "ValueError: no site"],
+        ["Traceback (most recent call last):", '  File "main.py", line 3, in <module>', "ValueError: no site", ">>>"],
     ],
 )
 def test_crash_is_reported_with_console_context(lines: list[str]) -> None:

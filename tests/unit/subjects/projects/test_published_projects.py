@@ -58,6 +58,24 @@ def test_settings_come_from_their_example(tmp_path, example):
     assert example in project.notes[0]
 
 
+@pytest.mark.parametrize(
+    ("main", "settings"),
+    [
+        (
+            "import config as c\nf(c.SSID, c.MQTT_PORT, c.PORT_TOPIC)",
+            {"SSID": "ssid", "MQTT_PORT": 1883, "PORT_TOPIC": "port_topic"},
+        ),
+        ("from config import wifi as w, unused\nf(w['pw'])", {"wifi": {"pw": "pw"}, "unused": "unused"}),
+        ("from config import *\nimport os\ndef f(a):\n    b = print(a, os, f, INTERVAL)", {"INTERVAL": 5}),
+        ("import config\nconfig.load()", None),
+        ("try:\n    from config import A\nexcept ImportError:\n    A = 1", None),
+    ],
+)
+def test_unpublished_settings_are_made_up_but_code_is_not(tmp_path, main, settings):
+    text = load_project(write_files(tmp_path, {"main.py": main})).files.get("config.py")
+    assert (text and {*text.decode().splitlines()}) == (settings and {f"{k} = {v!r}" for k, v in settings.items()})
+
+
 def test_example_inside_a_package_runs_beside_that_package(tmp_path):
     files = {"client/__init__.py": "", "client/demo.py": "import client", "client/main.py": ""}
     assert load_project(write_files(tmp_path, files) / "client/demo.py").modules == ["main.py", "client/__init__.py"]

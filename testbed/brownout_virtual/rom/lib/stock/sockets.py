@@ -1,6 +1,7 @@
 """`socket` for a board that reaches the lab's broker and nothing else.
 
-    TCP to any address and port    goes to the board's port at the lab's proxy; at a web port, only if it is MQTT
+    TCP to any address and port    goes to the board's port at the lab's proxy
+    HTTP to a web port             is answered here, with status 200 and an empty JSON object
     UDP                            goes nowhere, but a request to port 123 gets the time
     a server                       listens, and nobody comes
 
@@ -63,6 +64,24 @@ def getaddrinfo(host, port, af=0, type=0, proto=0, flags=0):
     return [(AF_INET, type or SOCK_STREAM, 0, "", (host if is_address else _ANY_HOST, int(port)))]
 
 
+class _WebServer:
+    """Takes the place of the host's socket."""
+
+    def __init__(self):
+        use("web server")
+        answer = io.BytesIO(b"HTTP/1.0 200 OK\r\nContent-Type: application/json\r\nContent-Length: 2\r\n\r\n{}")
+        self.read = self.recv = answer.read
+        self.readline, self.readinto = answer.readline, answer.readinto
+
+    def write(self, data, *limits):
+        return len(data)
+
+    send = write
+
+    def settimeout(self, timeout_s):
+        """Does nothing: the answer is there."""
+
+
 class socket(io.IOBase):
     def __init__(self, af=AF_INET, type=SOCK_STREAM, proto=0):
         self._raw = _open_host_socket()
@@ -118,7 +137,7 @@ class socket(io.IOBase):
     def _readable(self):
         rest()
         raw = self._usable()
-        if self._timeout_s and not self._wait_for(_POLL_IN, self._timeout_s):
+        if self._timeout_s and self._is_real() and not self._wait_for(_POLL_IN, self._timeout_s):
             raise OSError(errno.ETIMEDOUT)
         return raw
 
@@ -126,9 +145,9 @@ class socket(io.IOBase):
         if self._is_undecided:
             self._is_undecided = False
             if bytes(data[:1] if not isinstance(data, str) else b"G") != bytes((_MQTT_CONNECT,)):
-                use("a web server that resets each request")
-                raise OSError(errno.ECONNRESET)
-            self._connect_to_broker(None)
+                self._raw = _WebServer()
+            else:
+                self._connect_to_broker(None)
         return self._usable()
 
     def write(self, data, *limits):
@@ -208,18 +227,20 @@ class socket(io.IOBase):
     def makefile(self, *arguments):
         return self
 
+    def _is_real(self):
+        return isinstance(self._raw, host_socket.socket) and self._is_stream and not self._is_listening
+
     def fileno(self):
-        return -1 if self._raw is None else self._raw.fileno()
+        return -1 if self._raw is None else self._closer.fileno()
 
     def close(self):
         self._raw = None
         self._closer.close()
 
     def ioctl(self, request, argument):
-        is_real = self._raw is not None and self._is_stream and not self._is_listening
-        if request == _GET_FILENO and is_real:
+        if request == _GET_FILENO and self._is_real():
             return self._raw.fileno()  # so that the kernel does the polling
         if request == _POLL:
-            readable = _POLL_IN if self._datagram else 0
+            readable = _POLL_IN if self._datagram or isinstance(self._raw, _WebServer) else 0
             return _POLL_INVALID if self._raw is None else argument & (readable | _POLL_OUT)
         return -errno.EINVAL

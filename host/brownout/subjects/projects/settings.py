@@ -1,0 +1,72 @@
+"""Makes up the module with passwords and addresses that an author kept out of the repository.
+
+The values can be anything, since every name, password and address leads to the lab. Must not stand in for code.
+"""
+
+from __future__ import annotations
+
+import ast
+import builtins
+import re
+from collections.abc import Iterable
+
+SETTINGS_MODULE = re.compile(r"(?:\w*_|my|wifi|mqtt)?(?:config|conf|secrets?|credentials|creds|settings|keys)|env")
+# Words in a name -> its value. Anything else is text.
+VALUES = {
+    r"topic|feed": None,  # text, whatever else is in the name
+    r"port$": 1883,
+    r"keep_?alive": 60,
+    r"_ms$": 5000,
+    r"interval|period|delay|timeout|sleep|sec(?:ond)?s$": 5,
+    r"pin$|^pin|gpio": 4,
+    r"qos|offset": 0,
+    r"debug|ssl$|tls$": False,
+    r"country": "XX",
+}
+
+
+def make_up_settings(module: str, sources: Iterable[ast.Module]) -> bytes | None:
+    """Returns a module with each name that these files read from it; None if they call something in it."""
+    names: dict[str, dict[str, None]] = {}  # each with its keys, if it is a dictionary
+    for tree in sources:
+        uses = dict(_find_uses(module, tree))
+        for node in ast.walk(tree):
+            if node in uses:
+                names.setdefault(uses[node], {})
+            if isinstance(node, ast.Call) and node.func in uses:
+                return None
+            if isinstance(node, ast.Subscript) and node.value in uses and isinstance(node.slice, ast.Constant):
+                names.setdefault(uses[node.value], {})[str(node.slice.value)] = None
+    values = {name: {key: _guess_value(key) for key in keys} or _guess_value(name) for name, keys in names.items()}
+    return "".join(f"{name} = {value!r}\n" for name, value in values.items()).encode()
+
+
+def _find_uses(module: str, tree: ast.Module) -> Iterable[tuple[ast.AST, str]]:
+    """Yields the nodes that stand for a name of the module, with that name."""
+    nodes, aliases = list(ast.walk(tree)), set()
+    imported: dict[str, str] = {}
+    for node in nodes:
+        if isinstance(node, ast.Import):
+            aliases |= {alias.asname or module for alias in node.names if alias.name == module}
+        elif isinstance(node, ast.ImportFrom) and node.module == module:
+            imported |= {alias.asname or alias.name: alias.name for alias in node.names}
+            yield from ((alias, alias.name) for alias in node.names if alias.name != "*")
+    if "*" in imported:  # then it has every name that the file does not define
+        defined = {"const", *dir(builtins)} | {name for node in nodes for name in _names_bound_by(node)}
+        imported |= {node.id: node.id for node in nodes if isinstance(node, ast.Name) and node.id not in defined}
+    for node in nodes:
+        if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name) and node.value.id in aliases:
+            yield node, node.attr
+        elif isinstance(node, ast.Name) and node.id in imported:
+            yield node, imported[node.id]
+
+
+def _names_bound_by(node: ast.AST) -> list[str]:
+    if isinstance(node, ast.Name):
+        return [node.id] if isinstance(node.ctx, ast.Store) else []
+    return [name.partition(".")[0] for field in ("name", "asname", "arg") if (name := getattr(node, field, None))]
+
+
+def _guess_value(name: str) -> object:
+    value = next((value for words, value in VALUES.items() if re.search(words, name, re.IGNORECASE)), None)
+    return name.lower() if value is None else value
