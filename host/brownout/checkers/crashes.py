@@ -13,6 +13,7 @@ from ..history.types import Check
 from .analysis.run import Run
 from .analysis.unplanned import SELF_RECOVERY_GRACE_NS
 from .evidence import Findings
+from .outage.logged_tracebacks import describe_caveats, find_logged_tracebacks
 
 WRONG = "a board's console shows that its firmware crashed, even if that was before the campaign began"
 RESUME_GRACE_NS = 2_000_000_000  # a suspended process may fail this long after it resumes: its waits were interrupted
@@ -28,8 +29,12 @@ def check(run: Run) -> Check:
     findings = Findings("crashes")
     seen_errors: set[tuple[str, str]] = set()
     memory_outages = [outage for outage in run.outages if outage.kind == "pressure"]
+    logged = find_logged_tracebacks(run)
+    logged_ids = {*map(id, logged)}
     for crash in sorted(run.history.manifest.get("crashes", ()), key=lambda crash: crash["at_ns"]):
         board, at_ns = crash["board"], crash["at_ns"]
+        if id(crash) in logged_ids:
+            continue
         if any(marker in crash["error"] for marker in OUT_OF_MEMORY_MARKERS) and any(
             board in outage.boards and outage.overlaps(at_ns - SELF_RECOVERY_GRACE_NS, at_ns)
             for outage in memory_outages
@@ -56,7 +61,9 @@ def check(run: Run) -> Check:
         findings.wrong(detail, *([entry] if is_new else repeat_evidence))
     has_console = not run.history.plan.get("under_test") or any(run.of("line"))
     result = findings.check("no board crashed") if has_console else findings.not_tested("no board printed anything")
-    return replace(result, detail=result.detail + _describe_missing_peripherals(run))
+    return replace(
+        result, detail=result.detail + _describe_missing_peripherals(run) + describe_caveats(run, len(logged))
+    )
 
 
 def _describe_missing_peripherals(run: Run) -> str:
