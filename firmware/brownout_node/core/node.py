@@ -77,9 +77,8 @@ class Node:
         protocol = module.PROTOCOL(self, stored)
         protocol.name = getattr(module, "NAME", name)
         self.protocols.append(protocol)
-        handler = protocol.kinds and protocol.on_message  # once: each lookup allocates a bound method
         for kind in protocol.kinds:
-            self._handlers[kind] = handler
+            self._handlers[kind] = protocol.on_message
         for operation in protocol.operations:
             self._servers[operation] = protocol
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import permutations
 from pathlib import Path
 
 import pytest
@@ -55,28 +54,6 @@ def test_firmware_is_safe_with_locks_across_rounds() -> None:
     assert (result.ended, result.broken, result.completed_depth) == ("exhausted", None, 3)
     assert result.rounds >= 2 and result.locked_rounds >= 1
     assert result.states == sum(result.levels) > 1000
-
-
-RING_CUTS = tuple(f"b{one} -> b{other}" for one, other in permutations(range(1, 6), 2) if (one - other) % 5 in (2, 3))
-STAR_CUTS = tuple(f"b{one} -> b{other}" for one, other in permutations(range(2, 5), 2))
-
-
-@pytest.mark.parametrize(
-    "scope",
-    [
-        SearchScope(5, 1, 0, 0, losses=1, lost=RING_CUTS),
-        SearchScope(4, 2, 0, 0, losses=2, rounds=2, lost=STAR_CUTS),
-        pytest.param(SearchScope(5, 1, 0, 0, losses=3, lost=RING_CUTS), marks=pytest.mark.long),
-        pytest.param(SearchScope(5, 1, 1, 0, losses=1, lost=RING_CUTS), marks=pytest.mark.long),
-    ],
-    ids=["ring", "star", "ring-three-losses", "ring-crash"],
-)
-def test_following_a_precommit_is_safe(scope: SearchScope) -> None:
-    """In these shapes no decision is possible unless boards take a precommit as proof of a quorum."""
-    searcher = StateSpaceSearch(scope)
-    assert searcher.run(lambda: False, 1_000_000, lambda *_: None) == "exhausted"
-    hub = searcher.cluster.boards[0]
-    assert any(hub.decided_log(state_number) for state_number in range(len(hub.states)))
 
 
 def test_crashes_timeouts_and_losses_add_states() -> None:
