@@ -207,6 +207,18 @@ class Conditions(Protocol):
         A clock never runs backwards: one that is set back stops until the time has caught up with it.
         """
 
+    def pause(self, boards: Sequence[str], *, paused: bool) -> None:
+        """Stops these boards' processors, or lets them go on. Their clocks keep running. A restart ends a pause."""
+
+    def paused(self, boards: Sequence[str]) -> dict[str, bool | None]:
+        """Reads back whether each paused board is stopped. None for one that is off, or has restarted since."""
+
+    def set_uptime(self, boards: Sequence[str], uptime_us: int) -> None:
+        """Makes these boards' clocks begin at this time instead of zero, at their next power-on only."""
+
+    def uptimes_us(self, boards: Sequence[str]) -> dict[str, int]:
+        """How far the clocks of `set_uptime` have counted, until now or until their boot ended; 0 if never."""
+
     def refuse(self, boards: Sequence[str], way: str, sectors: Sequence[int], after: int) -> None:
         """Makes erases and programs of these sectors fail, starting with the `after`-th journal operation from now.
 

@@ -24,6 +24,8 @@ from .process import CommandError, LabError
 from .sites import VirtualSites
 
 MAX_NUMBER = 2**31 - 1
+MAX_UPTIME_US = 2**52
+STOP_POLLS, STOP_POLL_S = 400, 0.005
 HOST_HEAD_START_S = 0.1  # for the host to subscribe to a restarted broker, before boards can publish there
 MOST_KIB = 128  # the most heap that `memory press` can leave free
 
@@ -53,6 +55,9 @@ flash flip BITS BOARD...                     turn over bits of the journal; BITS
 clock adjust PPM MS BOARD...                 let clocks run so much faster, and be so much further ahead
 clock reset BOARD...                         let clocks run as they should; they stay as far ahead as they are
 clock look BOARD...                          what clocks counted at a look since the last asking, and when that was
+clock set-uptime US BOARD...                 let clocks begin at that time at the next start, with ticks of 30 bits
+clock uptime BOARD...                        how far those clocks have got
+processor stop|go|state BOARD...             pause boards, or let them go on
 memory press KIB BOARD...                    take up the boards' heap but for KIB (0 to 128), in their current life
 memory release BOARD...                      give it back
 status                                       everything at once
@@ -92,6 +97,7 @@ class Commands:
             "cable": self._run_cable_command,
             "flash": self._run_flash_command,
             "clock": self._run_clock_command,
+            "processor": self._run_processor_command,
             "memory": self._run_memory_command,
             "status": self._run_status_command,
             "shutdown": self._run_shutdown_command,
@@ -308,7 +314,12 @@ class Commands:
         return _board_states(boards)
 
     async def _run_clock_command(self, args: Sequence[str]) -> Any:
-        action, values, boards = self._parse_chip_command("clock", args, {"adjust": "PPM MS", "reset": "", "look": ""})
+        actions = {"adjust": "PPM MS", "reset": "", "look": "", "set-uptime": "US", "uptime": ""}
+        action, values, boards = self._parse_chip_command("clock", args, actions)
+        if action in ("set-uptime", "uptime"):
+            for chip in boards if values else ():
+                chip.next_uptime_us = _parse_unsigned(values[0], MAX_UPTIME_US)
+            return {chip.name: {"uptime_us": chip.read_uptime_us()} for chip in boards}
         if action == "look":
             return {chip.name: chip.control.look() for chip in boards}
         clocks = {}
@@ -322,6 +333,19 @@ class Commands:
                 chip.control.set_clock(0, previous["ms"])
             clocks[chip.name] = {"was": previous, "clock": chip.control.clock()}
         return clocks
+
+    async def _run_processor_command(self, args: Sequence[str]) -> Any:
+        action = _parse_action("processor", args, ("stop", "go", "state"))
+        boards = self._resolve_boards(args[1:])
+        was_paused = {chip.name: chip.is_paused for chip in boards}
+        for chip in boards:
+            if action == "stop" or (action == "go" and chip.is_paused):
+                chip.set_paused(action == "stop")
+        for _ in range(STOP_POLLS):  # a process stops only when it next gets the processor
+            if action != "stop" or all(chip.is_suspended() for chip in boards if chip.is_paused):
+                break
+            await asyncio.sleep(STOP_POLL_S)
+        return {chip.name: {"stopped": chip.is_suspended(), "was_paused": was_paused[chip.name]} for chip in boards}
 
     async def _run_memory_command(self, args: Sequence[str]) -> Any:
         action, values, boards = self._parse_chip_command("memory", args, {"press": "KIB", "release": ""})
@@ -375,9 +399,9 @@ def _parse_action(command: str, args: Sequence[str], actions: tuple[str, ...]) -
     return args[0]
 
 
-def _parse_unsigned(text: str) -> int:
-    if not text.isascii() or not text.isdigit() or int(text) > MAX_NUMBER:
-        raise CommandError(f"{text!r} is not a whole number from 0 to {MAX_NUMBER}")
+def _parse_unsigned(text: str, maximum: int = MAX_NUMBER) -> int:
+    if not text.isascii() or not text.isdigit() or int(text) > maximum:
+        raise CommandError(f"{text!r} is not a whole number from 0 to {maximum}")
     return int(text)
 
 

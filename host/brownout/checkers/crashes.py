@@ -1,7 +1,8 @@
 """Checks that the firmware never crashes, going by the tracebacks on the boards' consoles.
 
 Boards restart by themselves, so a crash could otherwise go unnoticed. Running out of memory is excused while a fault
-fills the heap, and gives `unknown` if it was an ESP32's Wi-Fi that ran out.
+fills the heap, and gives `unknown` if it was an ESP32's Wi-Fi that ran out. A board that degrades or enters safe mode
+without a fault to explain it has failed too.
 """
 
 from __future__ import annotations
@@ -11,12 +12,13 @@ from dataclasses import replace
 
 from ..history.types import Check
 from .analysis.run import Run
-from .analysis.unplanned import SELF_RECOVERY_GRACE_NS
+from .analysis.unplanned import DEGRADING_KINDS, SELF_RECOVERY_GRACE_NS
 from .evidence import Findings
 from .outage.logged_tracebacks import describe_caveats, find_logged_tracebacks
 
 WRONG = "a board's console shows that its firmware crashed, even if that was before the campaign began"
 RESUME_GRACE_NS = 2_000_000_000  # a suspended process may fail this long after it resumes: its waits were interrupted
+LASTING_DAMAGE_KINDS = ("bitrot", "worn", "sag")
 OUT_OF_MEMORY_MARKERS = ("MemoryError", "no memory")
 WIFI_MEMORY_ERROR = re.compile(r"no memory for (Wi-Fi: \d+ bytes left)")  # firmware/brownout_node/shell.py
 FREE_MEMORY_HINT = (
@@ -59,11 +61,30 @@ def check(run: Run) -> Check:
         # The report of an outage run marks each crash in its timeline.
         repeat_evidence = [{**entry, "trace": ""}] if run.history.plan.get("under_test") else []
         findings.wrong(detail, *([entry] if is_new else repeat_evidence))
+    _report_unexplained_failures(run, findings)
     has_console = not run.history.plan.get("under_test") or any(run.of("line"))
     result = findings.check("no board crashed") if has_console else findings.not_tested("no board printed anything")
     return replace(
         result, detail=result.detail + _describe_missing_peripherals(run) + describe_caveats(run, len(logged))
     )
+
+
+def _report_unexplained_failures(run: Run, findings: Findings) -> None:
+    """Reports a board that degraded or entered safe mode, although no fault had touched its flash, heap or supply."""
+    for event in run.of("degraded", "safe_mode"):
+        reason, at_ns = event.fields["reason"], event.received_ns
+        from_ns = min(at_ns, run.life_of(event).done_ns(event)) - SELF_RECOVERY_GRACE_NS
+        is_explained = any(
+            event.board in outage.boards
+            and outage.kind in DEGRADING_KINDS
+            # damage to the flash may be found much later
+            and outage.overlaps(0 if outage.kind in LASTING_DAMAGE_KINDS else from_ns, at_ns)
+            for outage in run.outages
+        )
+        if is_explained or WIFI_MEMORY_ERROR.search(reason):  # the latter ends in a crash, which is reported
+            continue
+        what = "stopped taking part" if event.kind == "degraded" else "entered safe mode"
+        findings.wrong(f"{event.board} {what} at {run.moment(at_ns)}, and no fault explains that: {reason}", event)
 
 
 def _describe_missing_peripherals(run: Run) -> str:

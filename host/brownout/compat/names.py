@@ -22,6 +22,13 @@ NAMES = expand_rows(
         " cli.common.to_type=format_shell_command",
         "cli.progress": "cli.common.LiveProgress cli.common.SAY_EVERY_S=PRINT_INTERVAL_S",
         "cli.replay_output": "cli.replay.LONGEST_VALUE=MAX_VALUE_CHARS",
+        "compat.figures": "analysis.intervals.median_weights analysis.convergence.Spread"
+        " analysis.convergence.item_spreads"
+        " analysis.convergence.mean_curve analysis.latency.decision_times analysis.measures.DELAYS"
+        " analysis.measures.NANOSECONDS analysis.measures.OWN analysis.measures.SPREAD analysis.measures.divergence"
+        " analysis.measures.faults analysis.measures.own_decisions analysis.measures.rumours"
+        " analysis.measures.updates analysis.recovery.recoveries report.curves.convergence_figure"
+        " report.curves.divergence_figure report.curves.latency_samples report.page.INTERVALS report.page.intervals",
         "compat.left": "analysis.clocks.NAMING analysis.failover.waits_ms analysis.intervals.MOST_VALUES"
         " analysis.record.EMPTY ballots.SHIPPED bench.workbench.LOADED bench_rig.read_bench"
         " checkers.CHECKERS checkers.NEEDS checkers.breaker.DEFAULT_QUORUM_MS checkers.items.newest_items"

@@ -23,21 +23,16 @@ RENAMED = {
     "checkers.analysis.confidence": "Difference=MedianDifference EXACT_UP_TO=MAX_EXACT_WORK_BYTES"
     " Interval=MedianInterval MedianDifference(exact=is_exact)"
     " MedianDifference.exact=is_exact MedianInterval.document=to_json"
-    " brief=round_significant difference=compare_medians"
-    " median_weights=bootstrap_median_weights",
+    " brief=round_significant difference=compare_medians",
     "checkers.analysis.distribution": "distribution=summarise_distribution",
     "checkers.analysis.failover": "FailOver(planned=is_planned) FailOver.planned=is_planned"
     " POWER_KINDS=FAILOVER_KINDS failover_figures=failover_metrics"
     " failovers=measure_failovers longest_gap_ms(answers=answers_ns)",
-    "checkers.analysis.gossip_spread": "GossipSpread(most_ms=nine_tenths_ms) GossipSpread.most_ms=nine_tenths_ms"
-    " Spread=GossipSpread item_spreads=measure_gossip_spreads"
-    " mean_curve=mean_spread_curve"
-    " mean_spread_curve(boards=board_count,points=point_count,updates=delays_per_update)",
     "checkers.analysis.latency": "Decision=DecisionTiming DecisionTiming(all_ms=all_voters_ms,own_ms=proposer_ms)"
     " DecisionTiming.all_ms=all_voters_ms DecisionTiming.own_ms=proposer_ms"
-    " decision_times=measure_decision_timings operation_latencies=operation_latencies_ms"
+    " operation_latencies=operation_latencies_ms"
     " voters=voter_names",
-    "checkers.analysis.recovery": "FaultRecovery.document=to_json Recovery=FaultRecovery recoveries=measure_recoveries",
+    "checkers.analysis.recovery": "FaultRecovery.document=to_json Recovery=FaultRecovery",
     "checkers.analysis.reroutes": "CAUSED_WITHIN_NS=MAX_CAUSE_DELAY_NS KINDS=REROUTE_FAULT_KINDS"
     " Reroute.document=to_json reroute_figures=reroute_metrics reroutes=find_reroutes",
     "checkers.analysis.run": "JOURNAL_KINDS=JOURNAL_FAULT_KINDS height_told=implied_next_height",
@@ -46,17 +41,9 @@ RENAMED = {
     " MEMBERS=MEMBERS_SQL MEMORY=MEMORY_LIMIT Record=RunDatabase"
     " RunDatabase.count=event_count RunDatabase.rows=fetch_rows"
     " RunDatabase.tables=connection VOTES=VOTES_SQL",
-    "checkers.analysis.run_metrics": "DELAYS=VOTE_DELAYS_SQL NANOSECONDS=NS_PER_MS OWN=PROPOSER_LATENCY_SQL"
-    " SPREAD=GOSSIP_SPREAD_SQL analyse_run(record=database)"
-    " compute_samples_and_analysis(record=database)"
-    " digest_divergence_over_time(record=database)"
-    " divergence=digest_divergence_over_time faults=measure_fault_impact"
-    " gossip_arrival_delays_ms(record=database) measure=analyse_run"
-    " measure_fault_impact(record=database) measure_gossip_spread(record=database)"
-    " measured=compute_samples_and_analysis metric_samples(record=database)"
-    " own_decisions=proposer_latencies_ms proposer_latencies_ms(record=database)"
-    " rumours=measure_gossip_spread samples=metric_samples"
-    " updates=gossip_arrival_delays_ms",
+    "checkers.analysis.run_metrics": "analyse_run(record=database) compute_samples_and_analysis(record=database)"
+    " measure=analyse_run measured=compute_samples_and_analysis metric_samples(record=database)"
+    " samples=metric_samples",
     "checkers.analysis.tables": "METRICS_SUMMED=SUMMED_METRICS connect=open_tables"
     " events_by_board=count_events_by_board",
     "checkers.analysis.traffic": "Content=MessageSummary Contents=TappedMessageIndex HEAD=HEADER_FIELD_COUNT"
@@ -850,11 +837,11 @@ RENAMED = {
     " drawings=metric_charts metric_charts(document=comparison) metric_figure=metric_chart"
     " summarize_comparison(document=comparison) summary=summarize_comparison"
     " write_comparison(document=comparison)",
-    "output.report.curves": "DELAYS=DELAY_METRICS FIRST_CURVES=PREFERRED_OPERATIONS LARGEST_KINDS=MAX_MESSAGE_KINDS"
-    " PLACES=CURVE_STYLES cdf_chart(marks=expected_ms) convergence_chart(record=database)"
-    " convergence_figure=convergence_chart delay_samples=message_delay_samples"
-    " detection_figure=failure_detection_chart divergence_figure=divergence_chart"
-    " failure_detection_chart(first_ms=first_suspicion_ms) latency_samples(record=database)"
+    "output.report.curves": "DELAYS=VOTE_DELAY_NAMES FIRST_CURVES=PREFERRED_OPERATIONS LARGEST_KINDS=MAX_MESSAGE_KINDS"
+    " PLACES=CURVE_STYLES cdf_chart(marks=expected_ms)"
+    " delay_samples=message_delay_samples"
+    " detection_figure=failure_detection_chart"
+    " failure_detection_chart(first_ms=first_suspicion_ms)"
     " legend=legend_entries rounds_figure=gossip_rounds_chart shares_figure=cdf_chart"
     " traffic_figure=traffic_chart",
     "output.report.diagram": "EVENTS=EVENTS_QUERY GROUPS=EVENT_GROUPS MOST_EVENTS=MAX_EVENTS"
@@ -864,11 +851,11 @@ RENAMED = {
     "output.report.formats": "CHANGE_KEYS=ROUTE_CHANGE_KEYS KIND_KEYS=MESSAGE_KIND_KEYS render=render_report"
     " render_report(form=format_name,run=run_folder)",
     "output.report.page": "EVIDENCE_ROWS=MAX_EVIDENCE_ROWS HASH_CHARACTERS=HASH_PREFIX_LENGTH"
-    " HEIGHTS=NEXT_HEIGHTS_QUERY INTERVALS=INTERVAL_TABLE_METRICS ORDER=VERDICT_ORDER"
+    " HEIGHTS=NEXT_HEIGHTS_QUERY ORDER=VERDICT_ORDER"
     " VOTES=VOTE_COUNTS_QUERY WORDS=VERDICT_SENTENCES board_rows(record=database)"
     " boards=board_rows brief=format_value_briefly checks=check_table_rows"
     " counters=board_counter_rows describe_verdict(expects=expected_failures) facts=run_metadata"
-    " gateway=gateway_command_summary intervals=confidence_interval_tables"
+    " gateway=gateway_command_summary"
     " latencies=latency_rows operations=operation_outcome_rows spreads=gossip_spread_rows"
     " summary=describe_verdict",
     "output.report.svg": "AxisScale(end=end_px,logarithmic=is_logarithmic,start=start_px) AxisScale.end=end_px"

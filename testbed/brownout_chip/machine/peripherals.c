@@ -58,12 +58,12 @@ static u32 clocks_read(u32 offset) {
 
 // --- timer
 
-static u64 timer_us(void) { return (now_ps() - S.timer_from_ps) / US; }
+static u64 timer_us(void) { return S.timer_start_us + (now_ps() - S.timer_from_ps) / US; }
 
 static void timer_arm(u32 n) {
     u64 us = timer_us();
     u32 ahead = S.alarm[n] - (u32)us;
-    S.alarm_ps[n] = S.timer_from_ps + (us + (ahead ? ahead : 1ull << 32)) * US;
+    S.alarm_ps[n] = S.timer_from_ps + (us - S.timer_start_us + (ahead ? ahead : 1ull << 32)) * US;
     S.alarms_armed |= 1u << n;
 }
 

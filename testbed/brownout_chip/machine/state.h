@@ -85,6 +85,7 @@ typedef struct {
     s32 left;           // cycles until then
     u32 cycle_ps, attention;
     u64 slept_ps;
+    u32 paused; // the host has stopped both cores; time and peripherals go on
 
     // Flash. One operation runs at a time; its data stays in `page` until it completes.
     u32 flash_kind, flash_address, flash_length, flash_write_enabled, flash_command_length, flash_selected;
@@ -98,6 +99,7 @@ typedef struct {
 
     // Timer, watchdog, real-time clock.
     u64 timer_from_ps, alarm_ps[4];
+    u64 timer_start_us; // what the timer counted at timer_from_ps: 0, unless the host has set it
     u32 alarm[4], alarms_armed, timer_raised, timer_enabled, timer_forced, timer_high;
     u64 watchdog_ps;
     u32 watchdog_control, watchdog_reason, watchdog_scratch[8];

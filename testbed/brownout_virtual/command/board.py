@@ -49,6 +49,7 @@ class CommandBoard:
         self.cable.plug()
         self.cable.detach(powered=True)
         self.on = False
+        self.is_paused = False
         self.starts = 0
         # of the lab; `how` is a sentence, and times are on the monotonic clock
         self.failures: list[InfrastructureFailure] = []
@@ -93,6 +94,15 @@ class CommandBoard:
         is_stopped = any(process_state(pid) == "T" for pid in self._threads_by_process())
         return is_stopped and self._socket is not None and not select.select([self._socket], [], [], 0)[0]
 
+    def set_paused(self, is_paused: bool) -> None:
+        """Stops the command's processes, or lets them go on. The supervisor keeps running."""
+        if is_paused and self._armed_cut is not None:
+            raise LabError(f"{self.name} cannot be paused while a cut waits for its next write")
+        for pid in list(self._threads_by_process())[1:]:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGSTOP if is_paused else signal.SIGCONT)
+        self.is_paused = is_paused and self.on
+
     def tracing_delay_ns(self) -> int:
         """How long the supervisor has held up this boot of the command, if a large flash file makes that matter."""
         if self.pid is None or self._flash.byte_count <= LARGE_FLASH_BYTES:
@@ -124,7 +134,7 @@ class CommandBoard:
 
     def pull(self) -> None:
         """Cuts the power without waiting; `power_off` must follow."""
-        self.on = False
+        self.on = self.is_paused = False
         if self._restart_timer is not None:
             self._restart_timer.cancel()
             self._restart_timer = None

@@ -28,7 +28,7 @@ from .run_database import RunDatabase
 
 # Message kind -> index of the field that lists its updates.
 UPDATES_FIELD_INDEX = {schema.RUMOUR: 6, schema.REPAIR: 8}
-LOG_MESSAGE_KINDS = range(schema.REQUEST, schema.STATE_PAGE + 1)  # the message kinds of `vote`
+LOG_MESSAGE_KINDS = range(schema.REQUEST, schema.COMMAND)  # the numbers that the schema sets aside for `vote`
 MAX_RECORDING_BYTES = 8_000_000  # limit on recordings read, about 1.2 million messages; further boards are skipped
 HEADER_FIELD_COUNT = 6  # the number of fields in a message's header
 UNREADABLE_KIND = -1

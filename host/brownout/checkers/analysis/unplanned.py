@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import pairwise
 
-from ...config.faults.kinds import CABLE_KINDS, SUPPLY, kinds_where
+from ...config.faults.kinds import CABLE_KINDS, PAUSE, SUPPLY, UPTIME, kinds_where
 from ...history.types import ANNOUNCED_RESTART, BoardEvent
 from .boots import Boot, Outage
 from .interval_index import duration_excluding_ns
@@ -32,7 +32,9 @@ NETWORK_KINDS = frozenset(kinds_where(lambda kind: kind.group in ("link", "broke
 CLOCK_KINDS = frozenset(kinds_where(lambda kind: kind.group == "clock"))
 DEGRADING_KINDS = frozenset(kinds_where(lambda kind: kind.group in ("storage", "memory") or kind.handler == SUPPLY))
 REBOOTING_KINDS = (
-    DEGRADING_KINDS | frozenset(kinds_where(lambda kind: kind.power_effect)) | {*CABLE_KINDS, "retained_command"}
+    DEGRADING_KINDS
+    | frozenset(kinds_where(lambda kind: kind.power_effect))
+    | {*CABLE_KINDS, "retained_command", PAUSE}  # a pause may outlast a watchdog
 )
 
 
@@ -118,6 +120,8 @@ def _is_boot_explained(run: RunIndex, previous_boot: Boot, boot: Boot) -> bool:
             continue
         if outage.kind == "cut_mid_write" and first_received_ns < outage.from_ns:
             continue  # the cut was only armed
+        if outage.kind == UPTIME and previous_boot.began_ns > outage.from_ns:
+            continue  # it starts the board once; a restart at the wrap is the board's own
         grace_ns = SELF_RECOVERY_GRACE_NS if outage.kind in (*DEGRADING_KINDS, "retained_command") else HEAL_GRACE_NS
         # it can still fire
         is_still_armed = outage.kind in TRIGGERED_POWER_OFF_KINDS and outage.fault not in run.proven

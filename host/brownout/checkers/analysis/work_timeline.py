@@ -37,7 +37,7 @@ from .uptime import (
 
 BAD_NETWORK = "bad network"  # connected, but slow or lossy
 # Faults that may silence a board, or hide its signs of work, although it keeps its power and network.
-DISTURBING_KINDS = frozenset((*AMOUNT_PARAMETERS, "sag", "unplug", "retained_command"))
+DISTURBING_KINDS = frozenset((*AMOUNT_PARAMETERS, "sag", "unplug", "retained_command", "pause"))
 # Faults that may take power or network away at any time while they last.
 DELAYED_KINDS = frozenset(("power_flap", "link_flap", "sag", "cut_mid_write", "broker_drop"))
 RACE_WINDOW_NS = 100_000_000  # a fault that begins this soon after an outage was started during it
@@ -363,4 +363,6 @@ class WorkTimeline:
 def _outage_cause(fault: Outage) -> str:
     if fault.kind in AMOUNT_PARAMETERS:
         return BAD_NETWORK
+    if fault.kind == "uptime":  # it begins with a power cycle
+        return POWER
     return {"power": POWER, "link": NETWORK, "broker": NETWORK}.get(KINDS[fault.kind].group, "")

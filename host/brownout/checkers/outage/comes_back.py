@@ -32,6 +32,7 @@ from ..evidence import EvidenceSource, Findings
 from .causes import describe_unnoticed_dead_connection, explain_outage, find_fault_kinds
 from .retained_commands import RESTART_WINDOW_NS
 from .starved_boots import describe_starved_boots
+from .wraps import explain_by_wrap, report_rushes
 
 WRONG = "a board did not work again in time after an outage, or stopped working without one"
 CAUSE_LABELS = {POWER: "power cut", NETWORK: "network outage", BAD_NETWORK: "bad network"}
@@ -55,6 +56,7 @@ def check(run: Run) -> Check:
             report(f"{board} never worked" + (f": {error}" if error else ""), {"board": board})
         else:
             SilenceReporter(run, board, timeline, findings).report_silences()
+            report_rushes(run, board, findings)
             for detail in describe_starved_boots(run, board, timeline):
                 findings.open(detail, {"board": board})
     _report_unplanned_restarts(run, timelines, findings)
@@ -163,7 +165,10 @@ class SilenceReporter:
         run, board = self._run, self._board
         if not silence.follows_outage:
             times_text = f"from {run.moment(silence.from_ns)} to {run.moment(silence.until_ns)}"
-            return f"{board} did not work {times_text}, and no fault explains that"
+            wrap_text = explain_by_wrap(run, board, silence.from_ns, silence.until_ns)
+            return f"{board} did not work {times_text}" + (
+                f": {wrap_text}" if wrap_text else ", and no fault explains that"
+            )
         if detail := describe_unnoticed_dead_connection(
             run, board, silence.from_ns, silence.from_ns + silence.allowed_ns
         ):
@@ -240,6 +245,9 @@ def _report_unplanned_restarts(run: Run, timelines: dict[str, WorkTimeline], fin
     )
     for restart in run.unplanned:
         if restart.kind == SILENCE or (restart.board, restart.evidence[-1].boot) in expected_boots:
+            continue
+        if wrap_text := explain_by_wrap(run, restart.board, restart.from_ns, restart.until_ns):
+            findings.wrong(f"{restart.description}: {wrap_text}", *restart.evidence)
             continue
         timeline = timelines[restart.board]
         network_faults = [*timeline.network_outages, *(period for period in timeline.disturbances if period.causes)]

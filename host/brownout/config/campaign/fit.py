@@ -23,6 +23,7 @@ from ...subjects.protocols.registry import single_board_config
 from ..faults import kinds
 from ..rig.file import Rig
 from .file import BOUND_SETTINGS, MAX_DURATION_S, TIMING_SETTINGS, Campaign, FaultSpec
+from .workload import WorkloadPlan
 
 MIN_VOTERS = 3  # a smaller cluster tolerates no failure
 NO_FALLBACK = "nothing"
@@ -40,7 +41,15 @@ def fit_campaign_to_rig(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[s
     if slowdown > 1 and not has_custom_timing:
         campaign = slow_down_campaign(campaign, slowdown)
         notes.append(f"{slowdown:g} times as slow: {reason}")
-    return campaign, tuple(dict.fromkeys(notes))
+    return _fit_load_to_heap(campaign, rig), tuple(dict.fromkeys(notes))
+
+
+def _fit_load_to_heap(campaign: Campaign, rig: Rig) -> Campaign:
+    """Leaves out the default spare clients on ESP32s, where their waiting requests would take WiFi's memory."""
+    is_default = campaign.workload.spare_clients == WorkloadPlan.spare_clients
+    if is_default and campaign.under_test is None and any(model.platform == "esp32" for model in rig.board_models):
+        return replace(campaign, workload=replace(campaign.workload, spare_clients=0))
+    return campaign
 
 
 def fault_support(campaign: Campaign, rig: Rig) -> Mapping[str, Support]:
@@ -50,9 +59,11 @@ def fault_support(campaign: Campaign, rig: Rig) -> Mapping[str, Support]:
     """
     if campaign.program is not None and campaign.program.speaks == MAELSTROM:
         return {kind: support if kind in FAULTS else Support.ABSENT for kind, support in rig.support.items()}
+    if campaign.program is not None:  # it is told the time, by a number that never wraps
+        return {**rig.support, kinds.UPTIME: Support.ABSENT}
     if campaign.under_test is None or not rig.place.is_serial_only:
         return rig.support
-    wired_kinds = (*kinds.POWER_FAULTS, *kinds.SUPPLY_KINDS, *kinds.CABLE_KINDS)
+    wired_kinds = (*kinds.POWER_FAULTS, *kinds.SUPPLY_KINDS, *kinds.CABLE_KINDS, kinds.PAUSE, kinds.UPTIME)
     return {kind: support if kind in wired_kinds else Support.ABSENT for kind, support in rig.support.items()}
 
 

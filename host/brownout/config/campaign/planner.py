@@ -125,7 +125,7 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
         seed=seed,
         rig=rig.name,
         rung=rig.rung,
-        duration_s=campaign.duration_s,
+        duration_s=max([campaign.duration_s, *(_skew_end_s(fault) for fault in faults if fault.kind == "skew")]),
         boards=boards,
         timing=dict(campaign.timing),
         workload=asdict(campaign.workload),
@@ -133,6 +133,11 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
         faults=faults,
         **{name: getattr(campaign, name) for name in COPIED_FIELDS},
     )
+
+
+def _skew_end_s(fault: PlannedFault) -> float:
+    """When the clock runs again: it stands still for as long as it was ahead."""
+    return round(fault.at_s + fault.for_s + int(fault.parameters["ms"]) / 1000, 3)
 
 
 def load_custom_code(checker: str | None, sources: Mapping[str, str], program: Program | None = None) -> None:

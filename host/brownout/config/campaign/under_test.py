@@ -45,7 +45,7 @@ DEFAULT_SAVING_PATTERN = r"^saving (?P<key>\S+) (?P<value>.*)"
 DEFAULT_RESTARTS_PATTERN = r"(?i)^restarting\b|\brestarting\W*$"
 # Faults that act on a board from outside, and so work with any firmware.
 BLACK_BOX_FAULTS = (
-    *("cut", "cycle", "power_flap", "blackout", "reset", "cut_mid_write", "sag"),
+    *("cut", "cycle", "power_flap", "blackout", "reset", "cut_mid_write", "sag", "pause", "uptime"),
     *("isolate", "loss", "delay", "bandwidth", "link_flap", "roaming"),
     *("broker_kill", "broker_stall", "broker_off", "broker_refuse", "broker_drop", "retained_command", "unplug"),
 )

@@ -35,6 +35,8 @@ WEAR_MODES = ("fails", "sticks")
 LOGIN_REFUSALS = ("not authorised", "unavailable", "no answer")
 SAG_LEVELS_V = (2.2, 2.45, 2.5, 2.55, 2.6, 2.65)  # for an ESP32: the first resets it, the others make its flash fail
 BITROT_BIT_COUNTS = (1, 1, 4, 16, 64)  # any log detects many flips, but a single one only if it checks every record
+# Counter -> the microseconds since the start at which it wraps. Each is a multiple of those before, which wrap too.
+WRAP_US_BY_COUNTER = {"ticks_us": 2**30, "time_us_32": 2**32, "ticks_ms": 1000 * 2**30, "millis": 1000 * 2**32}
 HOST = "host"  # in `from` and `to`: the controller with its clients
 
 
@@ -64,6 +66,7 @@ class FaultParameter:
 # Which part of the host injects a kind: the keys of FAULT_HANDLERS in injector.py.
 POWER, SUPPLY, LINKS, BROKER, SITES, CABLE = "power", "supply", "links", "broker", "sites", "cable"
 TRAP, MALICIOUS, CONDITION, UPGRADE, RESTORE = "trap", "malice", "condition", "upgrade", "restore"
+PAUSE, UPTIME = "pause", "uptime"
 DEVICE = "device"  # the kinds that exist only for users' own firmware
 # How a kind affects its boards' power.
 POWERS_OFF = "off"  # they are powered off as soon as the fault is applied, and its proof confirms that
@@ -261,6 +264,8 @@ _ALL_KINDS = (
                   FaultParameter("action", "choice", default="power off", choices=tuple(TRAP_ACTIONS),
                                  meaning="what the board then does"),
               )),
+    FaultKind("pause", "board", "the board stands still and then goes on, as in a long garbage collection or erase",
+              PAUSE, "one", separation=ISOLATES_BOARDS),
     *(
         FaultKind(name, "board", f"a malicious board {summary}", MALICIOUS, "malicious", 2.0, _VICTIM_PARAMETERS)
         for name, summary in (
@@ -302,7 +307,7 @@ _ALL_KINDS = (
                                  meaning="whether a worn sector reports an error, or silently keeps its content"),
               )),
     FaultKind("skew", "clock",
-              "the board's clock jumps ahead; after the fault it stands still until real time catches up",
+              "the board's clock jumps ahead; after `for_s` it stands still until real time catches up",
               CONDITION, "one", parameters=(
                   FaultParameter("ms", "integer", 20, 3_600_000, required=True, unit="milliseconds",
                                  meaning="how far ahead"),
@@ -316,6 +321,11 @@ _ALL_KINDS = (
               CONDITION, "one", 0.0, parameters=(
                   FaultParameter("ms", "integer", 20, 3_600_000, required=True, unit="milliseconds",
                                  meaning="how far forward"),
+              )),
+    FaultKind("uptime", "clock", "the board restarts as if it had run for so long that `counter` wraps after `for_s`",
+              UPTIME, "one", 5.0, power_effect=RESTARTS, parameters=(
+                  FaultParameter("counter", "choice", default="millis", choices=tuple(WRAP_US_BY_COUNTER),
+                                 meaning="the counter that wraps; those that are named before it wrap with it"),
               )),
     FaultKind("pressure", "memory",
               "all but `kib` of the boards' heap is taken, until the fault is healed or they restart",

@@ -193,6 +193,7 @@ def _run_clock_fault(active: ActiveFault) -> None:
     )
     if kind != "jump":  # a clock that jumped stays ahead
         active.conditions.clock(active.boards, ppm=-ppm, ms=-ahead_ms)
+        active.shared.stop.wait(ahead_ms / 1000)  # one that was set back stands still, and so do its timers
     final_offsets = {board: _measure_clock_offset_ms(active, board) for board in active.boards}
     active.record_stage(
         FaultStage.HEALED,

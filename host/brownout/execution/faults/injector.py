@@ -14,7 +14,7 @@ from ...config.faults.planned import PlannedFault, link_rules
 from ...errors import RigError
 from ...history.types import FaultRecord, FaultStage
 from ...util.clock import Task
-from . import boards, brokers, devices, flash_clock_heap, links, power, radio, sag
+from . import boards, brokers, devices, flash_clock_heap, links, pause_uptime, power, radio, sag
 from .lifecycle import ActiveFault, SharedFaultState
 from .testbed import FaultTestbed
 
@@ -111,6 +111,8 @@ FAULT_HANDLERS: Mapping[str, Callable[[ActiveFault], None]] = {  # keyed by `han
     kinds.TRAP: boards.run_trap_fault,
     kinds.MALICIOUS: boards.run_byzantine_fault,
     kinds.CONDITION: flash_clock_heap.run_flash_clock_or_heap_fault,
+    kinds.PAUSE: pause_uptime.run_pause_fault,
+    kinds.UPTIME: pause_uptime.run_uptime_fault,
     kinds.UPGRADE: power.run_upgrade_fault,
     kinds.RESTORE: power.run_restore_fault,
 }

@@ -19,7 +19,7 @@ from typing import Any, TypeVar
 
 from brownout_node.core import schema
 
-from ...config.faults.kinds import KINDS, POWERS_OFF
+from ...config.faults.kinds import PAUSE, POWERS_OFF, kinds_where
 from ...config.faults.planned import PlannedFault
 from ...contracts import Conditions, PowerState, Supply, Support
 from ...errors import RigError
@@ -37,6 +37,8 @@ from .monitor import (
 from .testbed import FaultTestbed
 
 Equipment = TypeVar("Equipment")
+# Their `for_s` counts from when they are applied, so that their proof does not lengthen them.
+TIMED_FROM_APPLIED_KINDS = kinds_where(lambda kind: kind.power_effect == POWERS_OFF or kind.handler == PAUSE)
 PROOF_TIMEOUT_S = 5.0  # how long to wait for the observation that proves a fault, or for its trigger
 
 
@@ -49,6 +51,7 @@ class SharedFaultState:
         self.start_ns = start_ns  # the campaign's time zero, on the run's clock
         self.next_write_timeout_s = 0.0  # if `cut_mid_write` misses its target write, how long it waits for another
         self.power_holds = PowerHolds()  # which faults keep which boards off
+        self.pause_holds = PowerHolds()  # which faults keep which boards paused
         self.voltage_requests = VoltageRequests()  # which faults lower the supply voltage of which boards
         self.restoration_log = RestorationLog()  # the cables, brokers and boards that faults have restored so far
         self.stop = testbed.clock.signal()  # aborts the run: active faults are healed at once
@@ -104,7 +107,7 @@ class ActiveFault:
         self.fault = fault
         self.boards: tuple[str, ...] = ()
         self._is_proven = False
-        self._in_effect_ns: int | None = None  # a cut's `for_s` counts from here, so its proof does not lengthen it
+        self._in_effect_ns: int | None = None
         self.switch_states: Mapping[str, PowerState] = {}  # the state of each power switch when the fault was proven
 
     @property
@@ -122,7 +125,7 @@ class ActiveFault:
 
     def record_stage(self, stage: FaultStage, evidence: Mapping[str, Any]) -> None:
         self.shared.record_stage(self.fault, stage, self.boards, evidence)
-        if stage is FaultStage.APPLIED and KINDS[self.fault.kind].power_effect == POWERS_OFF:
+        if stage is FaultStage.APPLIED and self.fault.kind in TIMED_FROM_APPLIED_KINDS:
             self._in_effect_ns = self.testbed.now_ns()
 
     def record_proof(self, is_proven: bool, evidence: Mapping[str, Any]) -> None:

@@ -119,6 +119,9 @@ class ChipBoard(PoweredBoard):
         # Vary the moment at which the supply comes up, so that the chips' ticks fall at different times.
         jitter_ns = (self._seed * 7919 + self.number * 104_729 + self.power_on_count * 1_299_709) % 20_000_000
         self.chip.power_on(now_ns + jitter_ns, self._seed << 24 | self.number << 12 | self.power_on_count & 0xFFF)
+        if self.next_uptime_us:
+            self.chip.set_uptime(self.next_uptime_us)
+            self.next_uptime_us = 0
         self._reset_count = self.chip.resets
         self.world.lockstep.wake(self, now_ns + jitter_ns)
         self.world.power_changed(self)
@@ -148,6 +151,22 @@ class ChipBoard(PoweredBoard):
             self.power_on("reset")
 
     # Time: see lockstep.py.
+
+    def set_paused(self, is_paused: bool) -> None:
+        if self.on:
+            self._catch_up()
+            self.chip.pause(paused=is_paused)
+            self.is_paused = self.chip.is_paused
+
+    def read_uptime_us(self) -> int:
+        if self.on:
+            self._catch_up()
+        return self.chip.uptime_us
+
+    def _catch_up(self) -> None:
+        """Brings a sleeping chip, which the lockstep skips, to the present."""
+        self._run_chip_until(self.engine.now_ns)
+        self.world.lockstep.wake(self, self.engine.now_ns)
 
     def advance(self, from_ns: int, until_ns: int) -> None:
         """Advances the chip's time, and buffers its output."""
@@ -185,6 +204,7 @@ class ChipBoard(PoweredBoard):
         self._is_locked_up = chip.halted == HaltReason.LOCKED_UP  # until the watchdog resets it
         if chip.resets != self._reset_count:
             self._reset_count = chip.resets
+            self.is_paused = False
             if self.powers_off_at_reset:
                 self.power_off("the board let go of its power")
                 return

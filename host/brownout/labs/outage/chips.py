@@ -23,6 +23,7 @@ from ..emulated import ChipSpec
 from ..emulated.board import ChipBoard
 from ..emulated.image import FILE_SYSTEM_BYTES, ChipImage, load_program_flash, read_image
 from ..emulated.lockstep import LockstepScheduler
+from ..simulated.conditions import SimConditions
 from ..simulated.engine import SimEngine
 from ..simulated.supply import SimSupply
 from ..simulated.testbed import SimCableSwitch, SimPowerSwitch, SimSwitchContext, VirtualTimeTestbed
@@ -92,7 +93,7 @@ class BlackBoxChip(ChipBoard):
 class BlackBoxChipTestbed(HealthCheckMixin, VirtualTimeTestbed):
     """The testbed of emulated chips for a plan with [under_test]."""
 
-    sites = network = conditions = None
+    sites = network = None
 
     def __init__(self, rig: Rig, plan: Plan, progress: Progress) -> None:
         assert isinstance(rig.place, ChipSpec)
@@ -118,6 +119,7 @@ class BlackBoxChipTestbed(HealthCheckMixin, VirtualTimeTestbed):
             self.power,
             self.names,
         )
+        self.conditions = SimConditions(self.boards)  # type: ignore[arg-type]
         self.cable = SimCableSwitch(switch_context)
         self.link, self.broker = NoLinks(), NoBroker()
 
@@ -152,7 +154,7 @@ class BlackBoxChipTestbed(HealthCheckMixin, VirtualTimeTestbed):
         for name in self.names:
             if not self.boards[name].plugged:
                 self.cable.plug([name])
-        repairs = self.supply.restore()
+        repairs = self.supply.restore() + self.conditions.heal()
         powered_off = [name for name, state in self.power.state(self.names).items() if not state.on]
         if powered_off:
             self.power.on(powered_off)

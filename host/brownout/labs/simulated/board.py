@@ -35,6 +35,10 @@ from .uplink import SimUplink
 TELEMETRY_DELAY_NS = TELEMETRY_DELAY_MS * 1_000_000
 RESTART_NS = 50_000_000  # from a crash to power-on
 IMPLEMENTATION = "cpython sim"
+MAX_WAITING_MESSAGES = 2000  # what a socket and a broker hold for a board; later ones are lost
+MAX_INBOX = 64  # a board that is flooded, or goes on after a pause, takes the rest one read of its socket at a time
+MESSAGES_PER_READ = 16
+READ_INTERVAL_NS = 5_000_000
 
 
 class BoardWorld(Protocol):
@@ -79,10 +83,16 @@ class PoweredBoard:
         self.drift_ppm = 0
         self.allocations_left: int | None = None  # allocations until one fails; None: there is enough memory
         self.release = 1
+        self.is_paused = False
+        self.next_uptime_us = 0  # where its clock begins at the next power-on; only a chip has such a counter
+
+    def read_uptime_us(self) -> int:
+        return 0
 
     def _mark_powered_off(self, reason: str) -> None:
         self.on = False
         self.exit_reason = reason
+        self.is_paused = False
         self.generation += 1
         self.world.power_changed(self)
 
@@ -116,6 +126,7 @@ class SimBoard(PoweredBoard, Replica):
         self.journal: Journal | None = None
         self.inbox: Any = []
         self.halted = False
+        self._waiting_messages: list[tuple[int, bytes]] = []  # those that it has not read yet
         self.degraded: list[str] = []  # the reason for each time that it became degraded
         self.ahead_ms = 0
         self.failed_allocations = 0  # allocations that failed since the last call of set_memory_pressure()
@@ -191,8 +202,24 @@ class SimBoard(PoweredBoard, Replica):
         """Erases the journal. Call it only while the power is off."""
         self.flash.wipe()
 
+    def set_paused(self, is_paused: bool) -> None:
+        was_paused, self.is_paused = self.is_paused, is_paused and self.on
+        if was_paused and not is_paused:
+            self._read_waiting_messages(self.generation)
+
+    def _read_waiting_messages(self, generation: int) -> None:
+        if generation != self.generation or self.is_paused:
+            return
+        self.inbox += self._waiting_messages[:MESSAGES_PER_READ]
+        del self._waiting_messages[:MESSAGES_PER_READ]
+        self.work()
+        if self._waiting_messages:
+            self.engine.call_at(self.engine.now_ns + READ_INTERVAL_NS, self._read_waiting_messages, generation)
+
     def _drop_volatile_state(self) -> None:
         self.generation += 1
+        self.is_paused = False
+        self._waiting_messages = []
         self.node = None
         self.uplink.on_power_lost()
         self._effects_left = -1
@@ -201,6 +228,9 @@ class SimBoard(PoweredBoard, Replica):
 
     def _run_boot(self, generation: int, cause: str) -> None:
         if generation != self.generation:
+            return
+        if self.is_paused:
+            self.engine.call_at(self.engine.now_ns + self._tick_ns, self._run_boot, generation, cause)
             return
         self._clock_origin_ns = self._drift_updated_ns = self.engine.now_ns
         self._last_clock_ms = 0
@@ -342,6 +372,8 @@ class SimBoard(PoweredBoard, Replica):
         if generation != self.generation or self.halted:
             return
         self.engine.call_at(self.engine.now_ns + self._tick_ns, self._on_tick, generation)
+        if self.is_paused:
+            return
         self.work(tick=True)
         if generation == self.generation and self._try_firmware_call(self.upkeep) and self.telemetry.has_pending_events:
             self.telemetry.flush(self.now_ms())
@@ -358,6 +390,12 @@ class SimBoard(PoweredBoard, Replica):
     def receive(self, source: int, data: bytes) -> None:
         """Bytes have arrived from a board, or from the host (schema.HOST)."""
         if self.node is None or self.halted:
+            return
+        if self.is_paused or self._waiting_messages or len(self.inbox) >= MAX_INBOX:
+            if not (self.is_paused or self._waiting_messages):
+                self.engine.call_at(self.engine.now_ns + READ_INTERVAL_NS, self._read_waiting_messages, self.generation)
+            if len(self._waiting_messages) < MAX_WAITING_MESSAGES:
+                self._waiting_messages.append((source, data))
             return
         if self.uplink.routes is not None:
             self.uplink.on_message_received()
@@ -377,7 +415,7 @@ class SimBoard(PoweredBoard, Replica):
 
     def work(self, *, tick: bool = False) -> None:
         """Runs one step of the replica, accounts for its time, and handles power cuts, traps and crashes in it."""
-        if self.node is None or self.halted:
+        if self.node is None or self.halted or self.is_paused:
             return
         message_count = len(self.inbox)
         self._depart_ns = self.engine.now_ns + message_count * self._work_ns
@@ -406,7 +444,8 @@ class SimBoard(PoweredBoard, Replica):
     def _flush_telemetry(self, generation: int) -> None:
         if generation == self.generation and not self.halted:
             self._is_flush_scheduled = False
-            self.telemetry.flush(self.now_ms())
+            if not self.is_paused:
+                self.telemetry.flush(self.now_ms())
 
     # Effects. Power can fail before and after each.
 
@@ -468,7 +507,8 @@ class SimBoard(PoweredBoard, Replica):
     def acknowledge(self, boot: int, sequence: int) -> None:
         if self.node is not None and self.node.boot == boot:
             self.telemetry.acknowledge(sequence, self.now_ms())
-            self.telemetry.flush(self.now_ms())
+            if not self.is_paused:
+                self.telemetry.flush(self.now_ms())
 
     # The broker, as uplink.py sees it.
 

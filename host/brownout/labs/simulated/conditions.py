@@ -21,6 +21,20 @@ class SimConditions:
         for board in boards:
             self._boards[board].adjust_clock(ppm, ms)
 
+    def pause(self, boards: Sequence[str], *, paused: bool) -> None:
+        for board in boards:
+            self._boards[board].set_paused(paused)
+
+    def paused(self, boards: Sequence[str]) -> dict[str, bool | None]:
+        return {board: self._boards[board].is_paused or None for board in boards}
+
+    def set_uptime(self, boards: Sequence[str], uptime_us: int) -> None:
+        for board in boards:
+            self._boards[board].next_uptime_us = uptime_us
+
+    def uptimes_us(self, boards: Sequence[str]) -> dict[str, int]:
+        return {board: self._boards[board].read_uptime_us() for board in boards}
+
     def headers(self, board: str) -> list[bytes]:
         data = self._boards[board].flash.data
         return [bytes(data[offset : offset + 16]) for offset in range(0, len(data), BLOCK_BYTES)]
@@ -53,6 +67,9 @@ class SimConditions:
     def heal(self) -> list[str]:
         repairs = []
         for name, board in self._boards.items():
+            if board.is_paused:
+                board.set_paused(False)
+                repairs.append(f"runs again: {name}")
             if board.flash.failure_mode:
                 board.flash.fail_operations("", frozenset(), 0)
                 repairs.append(f"flash works again: {name}")

@@ -60,7 +60,7 @@ class SimUplink:
         board, routes = self._board, self.routes
         if life != board.generation or self.connected or board.halted:
             return
-        if board.node is None:  # it is waiting for its flash to become usable, so try again later
+        if board.node is None or board.is_paused:  # without a node it waits for its flash to become usable
             self._schedule_connect(FIRST_RETRY_MS)
             return
         if routes is not None and routes.by_cable:

@@ -64,7 +64,9 @@ class BoardCommand:
     def fault_support(self) -> dict[str, Support]:
         """Supports the faults that need only a board's process, console, flash and connection."""
         supported_kinds = (
-            set(BLACK_BOX_FAULTS) - {"sag"} - ({"cut_mid_write"} if self.missing_write_cut_requirement else set())
+            set(BLACK_BOX_FAULTS)
+            - {"sag", "uptime"}
+            - ({"cut_mid_write"} if self.missing_write_cut_requirement else set())
         )
         levels = {
             name: Support.INJECTED if KINDS[name].handler in (LINKS, DEVICE) else Support.PHYSICAL

@@ -8,6 +8,8 @@ rules as on every backend. The services that nodes can call never fail. Must not
 from __future__ import annotations
 
 import json
+import os
+import signal
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -120,6 +122,11 @@ class MaelstromBoard(PoweredBoard):
         if self.on:
             self.power_off("reset")
             self.power_on("reset")
+
+    def set_paused(self, is_paused: bool) -> None:
+        if self.on and self.pid is not None:
+            os.killpg(self.pid, signal.SIGSTOP if is_paused else signal.SIGCONT)
+            self.is_paused = is_paused
 
     def wipe(self) -> None:
         """Erases the disk. Call it only while the power is off."""

@@ -9,6 +9,7 @@
     labctl flash wipe-journal BOARD...    labctl flash refuse WAY MASK AFTER BOARD...
     labctl flash headers BOARD            labctl flash flip BITS BOARD                       BITS: position.bit,..
     labctl clock adjust PPM MS BOARD...   labctl clock reset|look BOARD...
+    labctl clock set-uptime US BOARD...   labctl clock uptime BOARD...           labctl processor stop|go|state BOARD...
     labctl memory press KIB BOARD...      labctl memory release BOARD...
 
 It answers in JSON with the resulting state of the boards. This module must not know why anything is switched.
@@ -298,6 +299,20 @@ class VirtualConditions(_VirtualSwitch):
     def clock(self, boards: Sequence[str], *, ppm: int, ms: int) -> None:
         self._control.request_per_board(list(boards), "clock", "adjust", str(ppm), str(ms))
 
+    def pause(self, boards: Sequence[str], *, paused: bool) -> None:
+        self._control.request_per_board(list(boards), "processor", "stop" if paused else "go")
+
+    def paused(self, boards: Sequence[str]) -> dict[str, bool | None]:
+        answer = self._control.request_per_board(list(boards), "processor", "state")
+        return {board: state["stopped"] if state["was_paused"] else None for board, state in answer.items()}
+
+    def set_uptime(self, boards: Sequence[str], uptime_us: int) -> None:
+        self._control.request_per_board(list(boards), "clock", "set-uptime", str(uptime_us))
+
+    def uptimes_us(self, boards: Sequence[str]) -> dict[str, int]:
+        answer = self._control.request_per_board(list(boards), "clock", "uptime")
+        return {board: int(answer[board]["uptime_us"]) for board in boards}
+
     def sample_clocks(self, boards: Sequence[str]) -> dict[str, tuple[int, int]]:
         """board -> (this machine's monotonic clock in nanoseconds, the board's clock in milliseconds at that time)."""
         answer = self._control.request_per_board(list(boards), "clock", "look")
@@ -338,4 +353,7 @@ class VirtualConditions(_VirtualSwitch):
         self._control.request("memory", "release", "all")
         answer = self._control.request("clock", "reset", "all")
         drifting = [board for board, clock_state in answer.items() if clock_state["was"]["ppm"]]
-        return [f"clocks run as they should: {', '.join(drifting)}"] if drifting else []
+        processors = self._control.request("processor", "go", "all")
+        paused = [board for board, state in processors.items() if state["was_paused"]]
+        repairs = {"clocks run as they should": drifting, "boards run again": paused}
+        return [f"{repair}: {', '.join(boards)}" for repair, boards in repairs.items() if boards]

@@ -6,6 +6,8 @@ from dataclasses import replace
 
 import cbor2
 import pytest
+from brownout.checkers import crashes
+from brownout.checkers.analysis.run import Run
 from brownout.config.campaign.file import Campaign
 from brownout.config.campaign.planner import plan
 from brownout.config.rig.file import load_rig
@@ -243,3 +245,34 @@ def test_degraded_timestamps_stay_below_durable_ceiling() -> None:
     _records, _messages, [event] = board.take_ready()
     packed = journal.get(schema.JOURNAL_CLOCK)
     assert cbor2.loads(event)[3] <= codec.unpack("u", packed)[0]
+
+
+def test_skew_lasts_until_the_clock_runs_again() -> None:
+    campaign = campaign_with_fault("kind = 'skew'\nselect = ['b1']\nms = 12000\nat_s = 1\nfor_s = 1")
+    light_load = replace(campaign.workload, operations_per_s=3.0, rumours_per_s=2.0)
+    run = simulate(plan(replace(campaign, duration_s=2.0, workload=light_load), SIM_RIG, 2), SIM_RIG)
+    at_s = {record.stage: record.at_ns / 1e9 for record in run.history.faults}
+    assert at_s["healed"] - at_s["proven"] == pytest.approx(12.0, abs=1.0)
+    assert (run.history.plan["duration_s"], run.verdict) == (14.0, "valid")
+
+
+def test_paused_board_does_nothing_and_then_catches_up() -> None:
+    overlapping = "[[fault]]\nkind = 'pause'\nselect = ['b1']\nat_s = 2\nfor_s = 1"
+    campaign = campaign_with_fault(f"kind = 'pause'\nselect = ['b1']\nat_s = 1\nfor_s = 5\n{overlapping}")
+    run = simulate(plan(replace(campaign, duration_s=6.0), SIM_RIG, 2), SIM_RIG)
+    at_ns = {record.stage: record.at_ns for record in run.history.faults if record.id == "f01"}
+    assert at_ns["healed"] - at_ns["applied"] == pytest.approx(5e9)
+    heard = {event.board for event in run.history.events if at_ns["proven"] < event.received_ns < at_ns["healed"]}
+    assert heard == {"b2", "b3"}
+    assert {event.boot for event in run.history.events} == {1}
+    assert run.verdict == "valid"
+
+
+def test_board_that_degrades_without_a_fault_is_invalid() -> None:
+    campaign = campaign_with_fault("kind = 'full'\nselect = ['b2']\nat_s = 0.5\nfor_s = 1")
+    history = simulate(plan(replace(campaign, duration_s=2.0), SIM_RIG, 1), SIM_RIG).history
+    assert crashes.check(Run(history)).verdict == "valid"
+    history.faults = [replace(record, boards=("b3",)) for record in history.faults]
+    check = crashes.check(Run(history))
+    assert check.verdict == "invalid"
+    assert check.detail.startswith("b2 stopped taking part at 0.") and "no fault explains that: flash" in check.detail

@@ -15,7 +15,7 @@ from brownout.execution.faults import injector, links
 from brownout.labs.bench import budgets
 from brownout.subjects.protocols import check_breaker as breaker
 
-POWER_OFF_KINDS = "cut cycle power_flap blackout reset cut_mid_write sag wipe restore bitrot upgrade trap"
+POWER_OFF_KINDS = "cut cycle power_flap blackout reset cut_mid_write sag wipe restore bitrot upgrade trap uptime"
 KIND_SETS = (
     (kinds.BYZANTINE_KINDS, "silent equivocate lie replay_old delay_votes corrupt"),
     (kinds.SITE_KINDS, "broker bridge uplink"),
@@ -40,9 +40,9 @@ KIND_SETS = (
     (run.JOURNAL_FAULT_KINDS, "wipe restore bitrot worn"),
     (promises.CLEAN_POWER_OFF_KINDS, "cut cycle blackout cut_mid_write trap"),
     (voting.PROVEN_OFF_KINDS, "cut cycle blackout cut_mid_write wipe restore upgrade"),
-    (majority.ISOLATING_KINDS, f"{POWER_OFF_KINDS} isolate roaming"),
+    (majority.ISOLATING_KINDS, f"{POWER_OFF_KINDS} isolate roaming pause"),
     (sites.WITHHOLDING_KINDS, "drop hold"),
-    (breaker.SEPARATING_FAULT_KINDS, "isolate split roaming"),
+    (breaker.SEPARATING_FAULT_KINDS, "isolate split roaming pause"),
     (failover.FAILOVER_KINDS, "cut cycle"),
     (reroutes.REROUTE_FAULT_KINDS, "broker bridge uplink"),
     (tuple(filter(links.blocks_all_messages, KINDS)), "isolate split one_way"),

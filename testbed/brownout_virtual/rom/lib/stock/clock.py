@@ -3,6 +3,8 @@
 After a power cut the date is 2000-01-01 on an ESP32 and 2021-01-01 on a Pico, until the program sets it.
 """
 
+import sys
+
 from utime import sleep_ms, sleep_us, ticks_add, ticks_cpu, ticks_diff  # noqa: F401
 
 from . import IS_PICO, host_time, keep, rest, settings
@@ -10,6 +12,9 @@ from . import IS_PICO, host_time, keep, rest, settings
 EPOCH_S = 0 if IS_PICO else 946684800  # the board's second 0, as Unix time
 _FIRST_DATE_S = 1609459200 if IS_PICO else EPOCH_S
 _boot_ms, _boot_us = host_time.ticks_ms(), host_time.ticks_us()
+_wrapping = sys.modules.get("wrapping_ticks")  # loaded only under the fault `uptime`
+if _wrapping:
+    ticks_add, ticks_diff = _wrapping.ticks_add, _wrapping.ticks_diff
 
 
 def set_time(seconds):
@@ -38,11 +43,11 @@ def mktime(date):
 
 def ticks_ms():
     rest()
-    return host_time.ticks_ms() - _boot_ms
+    return _wrapping.ticks_ms() if _wrapping else host_time.ticks_ms() - _boot_ms
 
 
 def ticks_us():
-    return host_time.ticks_us() - _boot_us
+    return _wrapping.ticks_us() if _wrapping else host_time.ticks_us() - _boot_us
 
 
 def sleep(seconds):
