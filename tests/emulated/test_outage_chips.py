@@ -98,7 +98,7 @@ def test_next_cut_waits_for_hung_board(tmp_path: Path) -> None:
     cuts = "".join(f'[[fault]]\nkind = "blackout"\nat_s = {at_s}\nfor_s = 0.5\n' for at_s in (2, 3.5, 7.5))
     campaign = CAMPAIGN.partition("[[fault]]")[0] + cuts
     checks = {check["name"]: check for check in run_meter_campaign(tmp_path, "-DHANGS", campaign=campaign)["checks"]}
-    assert checks["comes back"]["detail"].startswith("b1 did not work again within 2 s of the end of blackout at 3.")
+    assert checks["comes back"]["detail"].startswith("b1 did not work again within 2 s of the end of blackout at 2.6 s")
     assert checks["comes back"]["metrics"]["not_judged"] == 0
     for run in (tmp_path / "runs").iterdir():
         shutil.rmtree(run)

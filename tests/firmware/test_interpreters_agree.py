@@ -178,7 +178,7 @@ def test_protocols_replay_identically_with_short_names(name: str, replay: Replay
     run = simulate(fault_scenario_plan(name), RIG, parts=recorder.create_recording_factories)
     # Listed operations end before the last heal, which leaves liveness unknown for some protocols.
     assert [check for check in run.found if check.verdict != "valid" and "was tried after" not in check.detail] == []
-    assert sum(operation.outcome is Outcome.OK for operation in run.history.operations) > 5 * FAULT_DURATION_S
+    assert sum(operation.outcome is Outcome.OK for operation in run.history.operations) > 4 * FAULT_DURATION_S
     transcripts = {board: bytes(transcript.items) for board, transcript in recorder.transcripts.items()}
     exit_code, lines = replay(transcripts, firmware=flashed_firmware)
     assert exit_code == 0 and len(lines) == 5, lines

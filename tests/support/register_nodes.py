@@ -20,6 +20,7 @@ run = [{run}]
 [workload]
 model = "lin-kv"
 clients = 3
+spare_clients = 0
 operations_per_s = 20.0
 
 [[fault]]

@@ -37,7 +37,7 @@ def test_report_renders_offline(browser: Browser, report_file: Path, tmp_path: P
     chart_count_js = (
         "[...document.querySelectorAll('figure .wide svg')].filter((one) => one.getBBox().width > 500).length"
     )
-    assert browser.evaluate(chart_count_js) == 9
+    assert browser.evaluate(chart_count_js) == 10
     assert browser.evaluate("document.documentElement.scrollWidth <= innerWidth")
     assert browser.evaluate("performance.getEntriesByType('resource').length") == 0, "the page fetched something"
     assert "height 20 was decided differently" in browser.evaluate("document.body.textContent")
@@ -105,7 +105,7 @@ def test_diagram_zooms_filters_and_shows_evidence(browser: Browser, report_file:
     assert observed["copy"].startswith("--board_b") and observed["copy"].endswith("s")
     assert "_b" in observed["said"] and "event" in observed["said"]
     saved_images = [part.split(":") for part in observed["saved"].split(",")]
-    assert len(saved_images) == 10 and all(name.endswith(".png") and int(size) > 3000 for name, size in saved_images)
+    assert len(saved_images) == 11 and all(name.endswith(".png") and int(size) > 3000 for name, size in saved_images)
 
 
 @pytest.mark.system

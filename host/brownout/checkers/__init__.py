@@ -22,6 +22,7 @@ from ..subjects.protocols.registry import PROTOCOLS
 from ..util import resources
 from . import crashes, lab_failure, telemetry, under_load, workload
 from .analysis import compute_coverage, compute_metrics
+from .analysis.figures import RunFigures
 from .analysis.first_violation import describe_first_violation
 from .analysis.run import Run
 from .analysis.timebase import CAMPAIGN_CLOCK, CLOCK_KEY, TimeConverter
@@ -114,9 +115,12 @@ def _run_protocol_or_outage_checks(history: History, run: Run) -> list[Check]:
 
 
 @disable_gc()  # pauses Python's garbage collector, for speed
-def run_checks(history: History) -> list[Check]:
-    """Runs every check. If the run never began, reports only that fact and any crashes."""
-    run = Run(history)
+def run_checks(history: History, run: Run | None = None) -> list[Check]:
+    """Runs every check. If the run never began, reports only that fact and any crashes.
+
+    run: the history's index, if the caller needs it too.
+    """
+    run = run or Run(history)
     if run.never_began:
         return [*([crashes.check(run)] if history.manifest.get("crashes") else []), telemetry.check(run)]
     return _downgrade_if_nothing_tested(
@@ -166,16 +170,19 @@ def _run_applicable_checks(run: Run) -> list[Check]:
     return checks
 
 
+@disable_gc()
 def check_history(history: History) -> dict[str, Any]:
     """Checks a history and returns the contents of verdict.json."""
-    return build_verdict(history, run_checks(history))
+    run = Run(history)
+    return build_verdict(history, run_checks(history, run), run)
 
 
 @disable_gc()
-def build_verdict(history: History, checks: list[Check]) -> dict[str, Any]:
+def build_verdict(history: History, checks: list[Check], run: Run | None = None) -> dict[str, Any]:
     """Builds the contents of verdict.json from the results of `run_checks`."""
     manifest = history.manifest
-    time_converter = TimeConverter(history)
+    indexed_run = run or Run(history)
+    time_converter = indexed_run.times
     is_outage_test = bool(history.plan.get("under_test"))
     check_documents = time_converter.convert_times(
         [check_to_json(check, include_findings=is_outage_test) for check in checks]
@@ -186,8 +193,8 @@ def build_verdict(history: History, checks: list[Check]) -> dict[str, Any]:
         "seed": manifest.get("seed"),
         "rung": manifest.get("rung"),  # the kind of rig: sim, chip, virtual or bench
         "checks": check_documents,
-        "first": describe_first_violation(lambda: Run(history), check_documents),
-        "metrics": time_converter.convert_times(compute_metrics(history)),
+        "first": describe_first_violation(lambda: indexed_run, check_documents),
+        "metrics": build_metrics(RunFigures(indexed_run)),
         "coverage": compute_coverage(history),
         CLOCK_KEY: CAMPAIGN_CLOCK,
     }
@@ -196,6 +203,12 @@ def build_verdict(history: History, checks: list[Check]) -> dict[str, Any]:
     if manifest.get("trace_hash") is not None:
         document["trace_hash"] = manifest["trace_hash"]
     return document
+
+
+def build_metrics(figures: RunFigures) -> dict[str, Any]:
+    """The `metrics` of verdict.json."""
+    metrics: dict[str, Any] = figures.run.times.convert_times(compute_metrics(figures.run.history, figures))
+    return metrics
 
 
 def check_to_json(check: Check, *, include_findings: bool = False) -> dict[str, Any]:

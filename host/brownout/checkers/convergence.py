@@ -1,4 +1,8 @@
-"""Checks that all boards reach the same state within the bound. It compares only the digests that they report."""
+"""Checks that all boards reach the same state within the bound.
+
+Whether they did is decided by their last digests. When they did is read from the timeline of what they held, if the
+protocol has one, and otherwise from their periodic digests.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +11,7 @@ from collections.abc import Callable, Iterable
 from itertools import takewhile
 
 from ..history.types import BoardEvent
+from .analysis.gossip_spread import SpreadMeter
 from .analysis.run import Run
 from .evidence import EvidenceSource, Findings
 
@@ -27,12 +32,14 @@ def check_convergence(
     change_kinds: Iterable[str],
     difference_phrase: str,
     find_difference: Callable[[Run, str, str], Iterable[EvidenceSource]] = lambda *_boards: (),
+    meter: SpreadMeter | None = None,
 ) -> object:
     """Checks convergence. Returns the common final digest, or None if boards differ or one reported no digest.
 
     change_kinds: the kinds of events that change the state.
     difference_phrase: the phrase that describes a difference between boards in a finding.
     find_difference: returns evidence for two boards that differ.
+    meter: the timeline of what the boards held.
     """
     digests_by_board = {board: last_boot_digests(run, board, protocol) for board in run.live_boards()}
     if silent_boards := [board for board, events in digests_by_board.items() if not events]:
@@ -40,7 +47,7 @@ def check_convergence(
     last_digests = {board: events[-1] for board, events in digests_by_board.items() if events}
     if not last_digests:
         return None
-    quiet_since_ns = max([run.healed_ns, *(event.received_ns for event in run.of(*change_kinds))])
+    quiet_since_ns = max([run.last_heal_ns, *(event.received_ns for event in run.of(*change_kinds))])
     common_digest, holder_count = Counter(event.fields["digest"] for event in last_digests.values()).most_common(1)[0]
     findings.metrics |= {"boards_holding_the_same": holder_count, "boards_compared": len(last_digests)}
     if holder_count < len(last_digests):
@@ -58,8 +65,53 @@ def check_convergence(
         ]
         findings.overdue(run, quiet_since_ns, run.converge_ns, detail, *evidence)
         return None
+    if meter is None:
+        _check_digest_deadline(run, findings, digests_by_board, common_digest, quiet_since_ns)
+    else:
+        _check_spread_deadline(run, findings, meter)
+    return None if silent_boards else common_digest
+
+
+def _check_spread_deadline(run: Run, findings: Findings, meter: SpreadMeter) -> None:
+    """Checks that the boards caught up in time after the last heal, and that each later update spread in time."""
+    healed_ns = run.last_heal_ns
+    cases = [(healed_ns, meter.catch_up(healed_ns), "all that any had at the last heal")] if run.outages else []
+    if cases and not cases[0][1].is_unfinished:
+        findings.metrics["caught_up_after_s"] = round(cases[0][1].ms / 1e3, 3)
+    for index in meter.updates_between(healed_ns, run.ended_ns):
+        update, *_, duration = meter.spreads[index]
+        cases.append((update.at_ns, duration, f"the update of {update.key!r} at {run.moment(update.at_ns, 2)}"))
+    # The last digests agree, so an unfinished case has lost its events, or its update; durability.py judges the latter.
+    finished = [(from_ns, duration, what) for from_ns, duration, what in cases if not duration.is_unfinished]
+    quiet_since_ns = max(healed_ns, meter.holdings.updates[-1].at_ns)
+    converged_ns = max([quiet_since_ns, *(from_ns + round(duration.ms * 1e6) for from_ns, duration, _ in finished)])
+    findings.metrics["converged_after_s"] = round((converged_ns - quiet_since_ns) / 1e9, 3)
+    for from_ns, duration, what in finished:
+        if duration.ms * 1e6 > run.converge_ns and run.finished:  # otherwise the time of the last heal is unknown
+            until_ns = from_ns + round(duration.ms * 1e6)
+            detail = (
+                f"the boards took {duration.ms / 1e3:.2f} s to get {what}; the limit is {run.converge_ns / 1e9:g} s"
+            )
+            last_merge = min(
+                run.of("merged"), key=lambda event: abs(run.times.happened_ns(event) - until_ns), default=None
+            )
+            if duration.is_uncertain:
+                findings.open(f"{detail}, but events are missing", last_merge)
+            else:
+                findings.overdue(run, from_ns, run.converge_ns, detail, last_merge, until_ns=until_ns)
+            if findings.invalid:
+                return
+
+
+def _check_digest_deadline(
+    run: Run,
+    findings: Findings,
+    digests_by_board: dict[str, list[BoardEvent]],
+    common_digest: object,
+    quiet_since_ns: int,
+) -> None:
     converged_ns_by_board = {
-        board: _digest_stable_since_ns(digests_by_board[board], common_digest) for board in last_digests
+        board: _digest_stable_since_ns(events, common_digest) for board, events in digests_by_board.items() if events
     }
     slowest_board = max(converged_ns_by_board, key=lambda board: converged_ns_by_board[board])
     elapsed_ns = max(0, converged_ns_by_board[slowest_board] - quiet_since_ns)
@@ -71,7 +123,6 @@ def check_convergence(
         findings.overdue(
             run, quiet_since_ns, run.converge_ns, detail, *late_digests, until_ns=converged_ns_by_board[slowest_board]
         )
-    return None if silent_boards else common_digest
 
 
 def _digest_stable_since_ns(events: list[BoardEvent], digest: object) -> int:

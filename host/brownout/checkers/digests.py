@@ -11,6 +11,7 @@ from collections import Counter
 from ..consistency.workloads.model import end_time_ns
 from ..history.types import Check
 from ..subjects.programs.protocol import PROGRAM
+from .analysis.divergence import Divergence
 from .analysis.run import Run
 from .evidence import Findings
 
@@ -32,6 +33,8 @@ def check(run: Run) -> Check:
         divergent_boards = [board for board in sorted(digests) if digests[board] != common_digest]
         if not divergent_boards:
             summaries.append(f"{1 + len(matching_boards)} boards hold the same {state_label}")
+            if final_state["same"]:
+                _check_deadline(run, findings, protocol, state_label)
             continue
         detail = (
             f"{', '.join(divergent_boards)} hold{'s' * (len(divergent_boards) == 1)}"
@@ -49,3 +52,23 @@ def check(run: Run) -> Check:
         for final_state in run.history.manifest["digests"].values()
     )
     return findings.check("; ".join(summaries)) if is_tested else findings.not_tested("; ".join(summaries))
+
+
+def _check_deadline(run: Run, findings: Findings, protocol: str, state_label: str) -> None:
+    """Checks when the boards came to agree. Under load their digests need never be equal."""
+    meter = run.own_state(protocol)
+    if meter is None or not run.finished:
+        return
+    writes_ns = (end_time_ns(operation) for operation in run.history.operations if operation.value is not None)
+    quiet_since_ns = max([run.last_heal_ns, *writes_ns, *(update.at_ns for update in meter.holdings.updates[-1:])])
+    periods_ns = Divergence(meter.holdings, run.connectivity, run.ended_ns).periods_ns
+    # A state that goes on changing by itself may differ again and again: the first agreement counts.
+    agreed_ns = next(
+        (until_ns for from_ns, until_ns in periods_ns if from_ns <= quiet_since_ns < until_ns), quiet_since_ns
+    )
+    elapsed_s = (agreed_ns - quiet_since_ns) / 1e9
+    findings.metrics["converged_after_s"] = round(elapsed_s, 3)
+    if agreed_ns - quiet_since_ns > run.converge_ns and not meter.is_blind(quiet_since_ns, agreed_ns):
+        detail = f"the boards reached the same {state_label} {elapsed_s:.2f} s after the last change or heal"
+        detail += f"; the limit is {run.converge_ns / 1e9:g} s"
+        findings.overdue(run, quiet_since_ns, run.converge_ns, detail, until_ns=agreed_ns)

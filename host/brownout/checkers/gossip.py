@@ -19,9 +19,8 @@ def check(run: Run) -> Check:
     tombstone_count = sum(_check_updates_never_regress(run, board, findings) for board in run.boots)
     changes = run.by_kind.get("written") or run.by_kind.get("merged")
     if changes or any(gossip_digests(run, board) for board in run.live_boards()):
-        check_convergence(
-            run, findings, "gossip", ("written",), "hold a different gossip store from", _find_differing_updates
-        )
+        phrase, meter = "hold a different gossip store from", run.store if run.by_kind.get("written") else None
+        check_convergence(run, findings, "gossip", ("written",), phrase, _find_differing_updates, meter)
     written_count, merged_count = (len(run.by_kind.get(kind, ())) for kind in ("written", "merged"))
     findings.metrics |= {
         "updates_written": written_count,
@@ -31,7 +30,10 @@ def check(run: Run) -> Check:
     converged_after_s = findings.metrics.get("converged_after_s")
     if converged_after_s is None or not changes:
         return findings.not_tested("nothing was gossiped")
-    return findings.check(f"all boards converged {converged_after_s:.2f} s after the last change or heal")
+    detail = f"all boards converged {converged_after_s:.3f} s after the last change or heal"
+    if (caught_up_s := findings.metrics.get("caught_up_after_s")) is not None:
+        detail = f"all boards caught up {caught_up_s:.3f} s after the last heal"
+    return findings.check(detail)
 
 
 def _check_updates_never_regress(run: Run, board: str, findings: Findings) -> int:

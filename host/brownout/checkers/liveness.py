@@ -17,7 +17,12 @@ SINGLE_BOARD_OPERATIONS = (*GOSSIP_OPERATIONS, *LOCAL_READ_OPERATIONS)
 
 def check(run: Run) -> Check:
     findings = Findings("liveness")
-    _check_progress_after_heal(run, findings)
+    is_healed_early = bool(run.outages) and run.last_heal_ns < run.healed_ns
+    _check_progress(run, findings, run.last_heal_ns if is_healed_early else run.healed_ns)
+    if is_healed_early and not (findings.invalid or findings.unknown):  # they may also have stalled since
+        metrics = dict(findings.metrics)
+        _check_progress(run, findings, run.healed_ns)
+        findings.metrics |= metrics
     if run.has_log:
         _check_voters_caught_up(run, findings)
     first_ok_s = findings.metrics.get("first_ok_after_heal_s")
@@ -30,15 +35,18 @@ def check(run: Run) -> Check:
     )
 
 
-def _check_progress_after_heal(run: Run, findings: Findings) -> None:
+def _check_progress(run: Run, findings: Findings, since_ns: int) -> None:
+    """Checks that an operation that began after `since_ns` succeeded in time."""
     ignored_operations = () if run.history.plan.get("workload", {}).get("model") else SINGLE_BOARD_OPERATIONS
     cluster_operations = [
         operation for operation in run.history.operations if operation.operation not in ignored_operations
     ]
-    operations_after_heal = [operation for operation in cluster_operations if operation.invoked_ns >= run.healed_ns]
+    operations_after_heal = [operation for operation in cluster_operations if operation.invoked_ns >= since_ns]
     findings.metrics["operations_after_heal"] = len(operations_after_heal)
     if not cluster_operations:
         return
+    if not operations_after_heal and since_ns > run.last_heal_ns and run.outages:
+        return  # the load ended with the campaign, and has shown progress since the heal
     if not operations_after_heal:
         findings.open("no operation was tried after the last heal")
         return
@@ -58,7 +66,7 @@ def _check_progress_after_heal(run: Run, findings: Findings) -> None:
         default=first_tried_ns,
     )
     elapsed_ns = (first_decided.finished_ns or 0) - first_tried_ns
-    findings.metrics["first_ok_after_heal_s"] = round(((first_decided.finished_ns or 0) - run.healed_ns) / 1e9, 3)
+    findings.metrics["first_ok_after_heal_s"] = round(((first_decided.finished_ns or 0) - since_ns) / 1e9, 3)
     if elapsed_ns > run.progress_ns:
         detail = (
             f"the first operation after the last heal succeeded only after {elapsed_ns / 1e9:.1f} s; the limit is"

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from .common import PATH, json_option
-from .printing import echo_line, print_json, rich_console
+from .printing import align_columns, echo_line, print_json, rich_console
 from .progress import LiveProgress
 
 RUNS_FOLDER = Path("runs")
@@ -45,25 +45,14 @@ def compare(runs: tuple[Path, ...], by: str, page: Path | None, as_json: bool) -
     rich_console().print(format_verdict_summary(document))
     if document["too_few"]:
         rich_console().print(document["too_few"])
-    from rich.table import Column, Table
-
-    first_group, second_group = document["groups"]
-    table = Table(
-        Column("metric", no_wrap=True), first_group, second_group, "shift", "95 % interval", "p-value", "significant"
-    )
+    rows = [["metric", *document["groups"], "shift", "95 % interval", "p-value", "significant"]]
     for metric in document["metrics"]:
         medians = [_format_number(metric[side] and metric[side]["median"]) for side in ("before", "after")]
         interval = f"{_format_number(metric['low'])} .. {_format_number(metric['high'])}"
-        significant = "yes" if metric["moved"] else "no"
-        table.add_row(
-            metric["metric"],
-            *medians,
-            _format_number(metric["shift"]),
-            interval,
-            _format_number(metric["chance"]),
-            significant,
-        )
-    rich_console().print(table)
+        change = _format_number(metric["shift"]), interval, _format_number(metric["chance"])
+        rows.append([metric["metric"], *medians, *change, "yes" if metric["moved"] else "no"])
+    for line in align_columns(rows):
+        echo_line(line)
     if page is not None:
         echo_line(f"drawn     {page}")
 
@@ -80,4 +69,4 @@ def _expand_run_folders(runs: Iterable[Path]) -> list[Path]:
 
 
 def _format_number(value: Any) -> str:
-    return "?" if value is None else f"{value:.4g}"
+    return "?" if value is None else f"{value:.0f}" if abs(value) >= 1000 else f"{value:.4g}"

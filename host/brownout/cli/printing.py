@@ -13,7 +13,7 @@ import json
 import os
 import shlex
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -69,6 +69,12 @@ def styled_text(text: object, style: str) -> Text:
     from rich.text import Text
 
     return Text(escape_for_terminal(text), style)
+
+
+def align_columns(rows: Sequence[Sequence[str]]) -> list[str]:
+    """The lines of a table whose cells are never cut short: the first column flush left, the others flush right."""
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    return ["   ".join([row[0].ljust(widths[0]), *map(str.rjust, row[1:], widths[1:])]).rstrip() for row in rows]
 
 
 def format_shell_command(*args: object) -> str:

@@ -27,7 +27,7 @@ from .common import (
 )
 from .firmware import firmware_option, import_firmware
 from .live import serve_live_page
-from .printing import echo_line, print_path, print_result, rich_console, styled_text
+from .printing import align_columns, echo_line, print_path, print_result, rich_console, styled_text
 from .progress import LiveProgress, announce_healing_on_interrupt
 from .runs import VERDICT_COLOURS
 
@@ -38,6 +38,7 @@ REPORT_FORMATS = ("html", "md", "json", "junit", "github")
 EXIT_CODES = {"valid": 0, "invalid": 1, "unknown": 3}
 EXIT_INTERRUPTED = 130
 MAX_EVIDENCE_LINES = 5  # counterexample lines shown on the terminal; the report has all of them
+MAX_FAULTS_SHOWN = 10
 MAX_ANOMALIES_SHOWN = 5
 DEMO_SEED = "1"
 
@@ -230,6 +231,21 @@ def _print_node_metrics(metrics: dict[str, Any]) -> None:
             console.print("          nodes had to wait for a processor, so both figures may be too high")
 
 
+def _print_convergence(metrics: dict[str, Any]) -> None:
+    """Prints the main convergence figures: a line for the whole run, and one for each fault."""
+    from ..output.report import convergence
+
+    console = rich_console()
+    if summary := convergence.describe_convergence(metrics["overall"]):
+        console.print(f"spread   {console.wrap_with_hanging_indent(summary, 9, 9)}")
+    table = convergence.fault_table(metrics["faults"][:MAX_FAULTS_SHOWN], convergence.TERMINAL_COLUMNS)
+    if table.rows:
+        for line in align_columns([table.header, *table.rows]):
+            echo_line(line)
+    if table.rows and len(metrics["faults"]) > MAX_FAULTS_SHOWN:
+        echo_line(f"and {len(metrics['faults']) - MAX_FAULTS_SHOWN} more faults, in the report")
+
+
 def print_verdict(document: dict[str, Any]) -> None:
     """Prints each check's result, the evidence of checks that are not valid, and the overall verdict."""
     from ..history.types import NOT_TESTED, check_status
@@ -262,6 +278,8 @@ def print_verdict(document: dict[str, Any]) -> None:
         console.print(f"         and {omitted_count} more anomalies, in the report")
     if node_metrics := document.get("metrics", {}).get("nodes"):
         _print_node_metrics(node_metrics)
+    if "overall" in document.get("metrics", {}) and "provisions" not in document:
+        _print_convergence(document["metrics"])
     if "provisions" in document:
         provision_texts = [
             f"{row['provision']} {'shown' if row['shown'] else 'not shown'}" for row in document["provisions"]

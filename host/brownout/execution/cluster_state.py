@@ -88,7 +88,7 @@ class ClusterState:
             self._record_member_event(event)
         elif event.kind == "digest" and filter_protocols(lambda row: row.changes, (fields["protocol"],)):
             self._record_event_if_newer(self._digest_events, fields["protocol"], event)
-        elif event.kind == "digest" and custom_protocols((fields["protocol"],)):
+        elif event.kind == "digest" and fields["digest"] and custom_protocols((fields["protocol"],)):
             self._custom_digests.setdefault(fields["protocol"], {})[event.board] = fields["digest"]
         elif category == CHANGE:
             self._record_event_if_newer(self._change_events, protocol, event)

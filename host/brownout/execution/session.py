@@ -24,10 +24,10 @@ from ..contracts import Progress
 from ..errors import HealError, RigError, UsageError, join_with_cleanup_error
 from ..hardware.transport.mqtt import Connector
 from ..hardware.transport.telemetry import Telemetry
-from ..history.types import BoardEvent, Crash, FaultRecord, Gap, Operation, Outcome
+from ..history.types import DIGEST_CHANGES_KEY, BoardEvent, Crash, FaultRecord, Gap, Operation, Outcome
 from ..subjects.programs.command import MAELSTROM
 from ..subjects.protocols.operations import GOSSIP_OPERATIONS
-from ..subjects.protocols.registry import filter_protocols
+from ..subjects.protocols.registry import filter_protocols, protocols_reporting_digests
 from .clients import Workload
 from .cluster_state import DIGEST_PERIOD_MS, PROBE_PERIOD_MS
 from .faults.injector import FaultInjector
@@ -135,6 +135,8 @@ class RunSession:
 
     def _initial_manifest(self) -> dict[str, Any]:
         plan = self.plan
+        has_program_digests = plan.program is not None and plan.program.same is not False
+        digest_protocols = plan.protocols if has_program_digests else protocols_reporting_digests(plan.protocols)
         return {
             "campaign": plan.campaign,
             "seed": plan.seed,
@@ -148,6 +150,7 @@ class RunSession:
             "timing": dict(plan.timing),
             "protocols": list(plan.protocols),
             "checks": dict(plan.checks),
+            **({DIGEST_CHANGES_KEY: list(digest_protocols)} if digest_protocols else {}),
             "finished": False,
         }
 
@@ -344,6 +347,7 @@ class RunSession:
             cluster_state.wait_for_account_reports(testbed.names, timeout_s)
         self._wait_for_equal_custom_digests(timeout_s)
         self.progress("collecting", 2, 3)
+        testbed.clock.sleep(POLL_INTERVAL_S)  # the events of the last operation are still on their way
         deadline_ns = testbed.now_ns() + int(COLLECT_TIMEOUT_S * 1e9)
         while not testbed.telemetry.is_complete() and testbed.now_ns() < deadline_ns:
             testbed.clock.sleep(POLL_INTERVAL_S)

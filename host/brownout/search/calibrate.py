@@ -15,8 +15,8 @@ from pathlib import Path
 from statistics import median
 
 from ..checkers.analysis.distribution import percentile
-from ..checkers.analysis.gossip_spread import measure_gossip_spreads
-from ..checkers.analysis.latency import measure_decision_timings, operation_latencies_ms
+from ..checkers.analysis.figures import measure_run
+from ..checkers.analysis.latency import operation_latencies_ms
 from ..config.campaign.plan_file import read_plan
 from ..config.campaign.planner import Plan
 from ..config.faults.kinds import KINDS
@@ -139,7 +139,8 @@ def read_reference_run(folder: Path) -> tuple[History, Plan]:
 
 def duration_samples(history: History) -> DurationSamples:
     """Returns all the durations that calibration compares, in milliseconds and sorted."""
-    decisions = measure_decision_timings(history)
+    figures = measure_run(history)
+    decisions = figures.decisions
     durations: dict[str, list[float]] = {
         "log operations": [],
         "gossip operations": [],
@@ -150,9 +151,7 @@ def duration_samples(history: History) -> DurationSamples:
         "decisions until all voters": [
             decision.all_voters_ms for decision in decisions if decision.all_voters_ms is not None
         ],
-        CONVERGENCE_SAMPLE_NAME: [
-            spread.all_ms for spread in measure_gossip_spreads(history) if spread.all_ms is not None
-        ],
+        CONVERGENCE_SAMPLE_NAME: [spread.all.ms for spread in figures.spreads if not spread.all.is_unfinished],
     }
     for name, values in operation_latencies_ms(history).items():
         durations[f"{_operation_category(name)} operations"] += values

@@ -53,8 +53,8 @@ FAST_CATCH_UP_TIMING = {"digest_period_ms": 100, "fetch_period_ms": 50}
 FAST_GOSSIP_TIMING = {"gossip_period_ms": 50, "sync_period_ms": 100}
 LOSS_PERCENTS = (0.0, 0.0, 30.0, 60.0, 100.0)  # loss rates for one kind of message during an interval
 LOSS_INTERVALS_MS = (50.0, 150.0, 400.0, 1000.0)
-# parts of the names of messages through which boards learn what they have missed
-CATCH_UP_NAME_PARTS = ("fetch", "entries", "state", "ask_proposal")
+# parts of the names of messages through which boards learn others' decisions
+CATCH_UP_NAME_PARTS = ("fetch", "entries", "state")
 LOST_ROUND_PERCENTS = (80.0, 100.0, 100.0)
 LOST_PROPOSAL_PERCENTS = (25.0, 35.0, 35.0, 50.0)  # of proposals, for each pair of boards
 AGGRESSIVE_TIMING = {  # rounds as short as the links allow, so that one height has many
@@ -219,10 +219,14 @@ def _add_voting_disputes(conditions: RareConditions, campaign: Campaign, random:
     proposal_loss_percent, request_loss_percent = random.choice(LOST_PROPOSAL_PERCENTS), random.choice((0.0, 100.0))
     burst_loss = {}
     for kind in peer_message_kinds(campaign.protocols):
-        if any(name_part in kind for name_part in CATCH_UP_NAME_PARTS):
-            burst_loss[kind] = 100.0
-        elif "proposal" in kind or "request" in kind:
-            burst_loss[kind] = proposal_loss_percent if "proposal" in kind else request_loss_percent
+        catch_up_loss_percent = 100.0 if any(name_part in kind for name_part in CATCH_UP_NAME_PARTS) else 0.0
+        burst_loss[kind] = (
+            proposal_loss_percent
+            if "proposal" in kind
+            else request_loss_percent
+            if "request" in kind
+            else catch_up_loss_percent
+        )
     return replace(
         conditions,
         workload=replace(conditions.workload, rumours_per_s=0.0),

@@ -609,7 +609,7 @@ def test_gossip_detects_late_convergence() -> None:
     builder.advance_time(6.0)
     builder.merge("b3", written)
     builder.emit_digests("b3")
-    assert_check_fails(gossip.check, builder, "b3 reached the common state", "the limit is 5.0 s")
+    assert_check_fails(gossip.check, builder, "took 6.01 s to get the update of 'late'", "the limit is 5 s")
 
 
 def test_gossip_is_unknown_without_digest() -> None:
@@ -862,8 +862,8 @@ def test_host_lag_makes_missed_deadlines_unknown() -> None:
         assert_check_unknown(checker, builder, "b3", "the host was too slow to say", host_lag=lag)
     builder.merge("b3", written)
     builder.emit_digests("b3")
-    assert_check_fails(gossip.check, builder, "b3 reached the common state")
-    assert_check_unknown(gossip.check, builder, "b3 reached the common state", host_lag=lag)
+    assert_check_fails(gossip.check, builder, "to get the update")
+    assert_check_unknown(gossip.check, builder, "to get the update", host_lag=lag)
 
 
 @pytest.mark.parametrize(

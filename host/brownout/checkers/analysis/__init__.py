@@ -10,34 +10,39 @@ from ...history.types import FaultStage, History
 from ...subjects.protocols.registry import vote_steps_by_event
 from ...subjects.protocols.votes import DECISION, HEIGHT_SUBJECT
 from .anomalies import anomaly_metrics
-from .distribution import summarise_distribution
+from .distribution import summarise_distribution, summarise_durations
 from .failover import failover_metrics
-from .gossip_spread import measure_gossip_spreads
-from .latency import measure_decision_timings, operation_latencies_ms
+from .figures import DURING, RunFigures, measure_run
 from .node_traffic import node_metrics
-from .recovery import measure_recoveries
+from .recovery import time_recoveries
 from .reroutes import reroute_metrics
 
 __all__ = ["compute_coverage", "compute_metrics"]
 
 
-def compute_metrics(history: History) -> dict[str, Any]:
-    """The metrics of verdict.json, in milliseconds of host time unless a key names a board's own clock."""
-    decisions = measure_decision_timings(history)
-    spreads = measure_gossip_spreads(history)
-    latencies = operation_latencies_ms(history)
+def compute_metrics(history: History, figures: RunFigures | None = None) -> dict[str, Any]:
+    """The metrics of verdict.json, in milliseconds. figures: those of this history, if the caller has them."""
+    figures = figures or measure_run(history)
+    decisions, spreads = figures.decisions, figures.spreads
+    latencies = figures.latencies_by_operation()
     return {
         "decision_ms_on_the_proposers_clock": summarise_distribution(decision.proposer_ms for decision in decisions),
-        "decision_ms_until_all_voters": summarise_distribution(decision.all_voters_ms for decision in decisions),
+        "decision_ms_until_all_voters": summarise_durations(figures.decision_spreads()),
         "rounds": _count_values(decision.round for decision in decisions),
-        "operation_ms": {name: summarise_distribution(values) for name, values in sorted(latencies.items())},
-        "gossip_ms_to_half": summarise_distribution(spread.half_ms for spread in spreads),
-        "gossip_ms_to_nine_tenths": summarise_distribution(spread.nine_tenths_ms for spread in spreads),
-        "gossip_ms_to_all": summarise_distribution(spread.all_ms for spread in spreads),
-        "gossip_items": {"written": len(spreads), "on_all": sum(spread.all_ms is not None for spread in spreads)},
-        "recovery": [recovery.to_json() for recovery in measure_recoveries(history)],
-        "failover": failover_metrics(history),
-        "anomalies": anomaly_metrics(history),
+        "operation_ms": {name: summarise_durations(durations) for name, durations in latencies.items()},
+        "gossip_ms_to_half": figures.summarise_spreads(spread.half for spread in spreads),
+        "gossip_ms_to_nine_tenths": figures.summarise_spreads(spread.nine_tenths for spread in spreads),
+        "gossip_ms_to_all": figures.overall["spread_ms"],
+        "gossip_items": {
+            "written": len(spreads),
+            "on_all": sum(not spread.all.is_unfinished for spread in spreads),
+            **{name: count for name, count in figures.overall["spread_ms"].items() if name == "uncertain"},
+        },
+        "overall": figures.overall,
+        "faults": figures.fault_rows(DURING),
+        "recovery": [recovery.to_json() for recovery in time_recoveries(figures.run)],
+        "failover": failover_metrics(history, figures.failovers),
+        "anomalies": anomaly_metrics(history, figures.run),
         **({"reroutes": reroute_metrics(history)} if history.plan.get("sites") else {}),
         **node_metrics(history),
     }

@@ -60,8 +60,8 @@ class Anomaly:
         }
 
 
-def find_anomalies(history: History) -> list[Anomaly]:
-    """Every anomaly of a run, the earliest first."""
+def find_anomalies(history: History, run: Run | None = None) -> list[Anomaly]:
+    """Every anomaly of a run, the earliest first. run: the history's index, if the caller has it."""
     events = history.received()
     anomalies = [
         *_find_divergent_digests(events),
@@ -71,15 +71,15 @@ def find_anomalies(history: History) -> list[Anomaly]:
         *_find_runaway_clocks(history),
         *(
             Anomaly(incident.kind, incident.board, incident.from_ns, incident.detail, incident.evidence)
-            for incident in Run(history).unplanned
+            for incident in (run or Run(history)).unplanned
         ),
     ]
     return sorted(anomalies, key=lambda anomaly: (anomaly.at_ns, anomaly.kind, anomaly.board))
 
 
-def anomaly_metrics(history: History) -> dict[str, Any]:
+def anomaly_metrics(history: History, run: Run | None = None) -> dict[str, Any]:
     """The metric `anomalies` of verdict.json: a count per kind, and the first MAX_LISTED_ANOMALIES anomalies."""
-    anomalies = find_anomalies(history)
+    anomalies = find_anomalies(history, run)
     counts = Counter(anomaly.kind for anomaly in anomalies)
     return {
         "count": len(anomalies),

@@ -2,7 +2,8 @@
 
 A board counts milliseconds from its boot. Every event happened before the host received it, and an event that names a
 client's command happened after the client sent it. Events therefore give an upper and a lower bound on the host time at
-which the count began. The estimate is the midpoint of the bounds, and its error is half their distance.
+which the count began. The estimate is the midpoint of the bounds, if they are close, and its error is half their
+distance.
 
 Each time window has its own estimate, to follow a drift of up to MAX_DRIFT_PPM. If the bounds still cross, the clock
 jumped or drifts more than a crystal can. Shorter windows are then used, and the error covers the whole range that a
@@ -29,6 +30,9 @@ WINDOW_MS = 5_000
 NARROW_WINDOW_MS = 100
 MAX_DRIFT_PPM = 100  # the crystals on boards are accurate to 50 ppm
 NS_PER_MS = 1_000_000  # boards count whole milliseconds
+# Bounds further apart than this usually mean that the few commands of a short boot had waited somewhere. The upper
+# bound is then the better estimate.
+MAX_MIDPOINT_WIDTH_NS = 12_000_000
 CHANGE_SLACK_NS = 250_000_000  # how long before its record a clock fault may have taken effect
 
 # The lower bound: an event that names a client's request happened after the client sent that request.
@@ -281,6 +285,8 @@ def _midpoint_and_error(lower: float, upper: float, latest_start_ns: int) -> tup
     """Returns (estimate, error). Adds half a millisecond, because boards round their time down."""
     if lower == -math.inf:
         return latest_start_ns, None
+    if upper - lower > MAX_MIDPOINT_WIDTH_NS:
+        return latest_start_ns, round(upper - lower + NS_PER_MS)
     middle = (lower + upper) / 2
     return min(latest_start_ns, round(middle + NS_PER_MS / 2)), round(abs(upper - lower) / 2 + NS_PER_MS / 2)
 

@@ -15,9 +15,9 @@ from ...contracts import Progress, quiet
 from ...errors import RigError, UsageError
 from ...history.folder import MANIFEST, VERDICT, read_json_object
 from ...history.runs import firmware_digests, firmware_name
-from .confidence import CONFIDENCE, compare_medians, median, round_significant
+from .confidence import CONFIDENCE, compare_medians, median, median_interval, round_significant
 from .run_database import RunDatabase
-from .run_metrics import median_interval_json, metric_samples
+from .run_metrics import metric_samples
 
 FIRMWARE = "firmware"
 MAX_LISTED_GROUPS = 8  # the most groups that an error message lists
@@ -146,6 +146,11 @@ def _compare_metric(name: str, before: list[float], after: list[float]) -> dict[
         "chance": change.chance if change else None,
         "moved": False,
     }
+
+
+def median_interval_json(values: Sequence[float]) -> dict[str, Any] | None:
+    interval = median_interval(values)
+    return None if interval is None else interval.to_json()
 
 
 def _apply_holm_correction(metrics: list[dict[str, Any]]) -> None:

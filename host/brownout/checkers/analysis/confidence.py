@@ -1,7 +1,8 @@
-"""Confidence intervals for medians, and a test of whether two groups differ. Both are deterministic.
+"""Confidence intervals for medians, and tests of whether two groups differ. All are deterministic.
 
-Bootstrapping a median needs no random resampling: the probability that a given order statistic is a resample's median
-is a binomial sum (Efron, 1979). This module must not know where the values come from.
+They assume only that the values are independent, as those of different runs are, and nothing about their distribution.
+The intervals lie between values that were measured (order statistics), and hold the truth in at least 95 % of cases.
+That takes six values. This module must not know where the values come from.
 """
 
 from __future__ import annotations
@@ -11,16 +12,18 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache
+from itertools import accumulate
 
 CONFIDENCE = 0.95
 # work limit for exact p-values, in bytes added (0.5 s); then a normal approximation
 MAX_EXACT_WORK_BYTES = 1_000_000_000
-NEGLIGIBLE_PROBABILITY = 1e-7
+MIN_VALUES = 6  # with fewer, even the smallest and the largest miss the median too often
+NORMAL_QUANTILE = 1.959964
 
 
 @dataclass(frozen=True)
 class MedianInterval:
-    """A median with the bounds of its bootstrap interval."""
+    """A median with the bounds of its interval."""
 
     median: float
     low: float
@@ -47,59 +50,25 @@ def median(ordered: Sequence[float]) -> float:
 
 
 def median_interval(values: Sequence[float], confidence: float = CONFIDENCE) -> MedianInterval | None:
-    """Returns None if there are no values. For a single value, low and high are -inf and inf."""
+    """Returns None if there are no values. If there are too few for an interval, low and high are -inf and inf."""
     ordered = sorted(values)
     if not ordered:
         return None
-    if len(ordered) == 1:
-        return MedianInterval(ordered[0], -math.inf, math.inf, 1)
-    weights = bootstrap_median_weights(len(ordered))
-    tail = (1 - confidence) / 2
-    low = _weighted_quantile(ordered, weights, tail)
-    high = _weighted_quantile(ordered, weights, 1 - tail)
+    rank = median_interval_rank(len(ordered), confidence)
+    low, high = (ordered[rank - 1], ordered[-rank]) if rank else (-math.inf, math.inf)
     return MedianInterval(median(ordered), low, high, len(ordered))
 
 
 @lru_cache(maxsize=256)
-def bootstrap_median_weights(count: int) -> tuple[float, ...]:
-    """For each of `count` sorted values, the probability that it is the (lower) median of a resample of that size."""
-    rank = (count + 1) // 2
-    cumulative = [_binomial_tail(count, rank, k / count) for k in range(count + 1)]
-    return tuple(cumulative[k + 1] - cumulative[k] for k in range(count))
+def median_interval_rank(count: int, confidence: float = CONFIDENCE) -> int:
+    """The interval reaches from the value of this rank to the one as far from the other end; 0 if there is none."""
+    return _count_within_tail([math.comb(count, below) for below in range(count + 1)], confidence)
 
 
-@lru_cache(maxsize=256)
-def _log_binomials(count: int) -> list[float]:
-    """The logarithms of the binomial coefficients of `count`."""
-    return [math.lgamma(count + 1) - math.lgamma(k + 1) - math.lgamma(count - k + 1) for k in range(count + 1)]
-
-
-def _binomial_tail(trial_count: int, min_successes: int, probability: float) -> float:
-    """The probability of at least `min_successes` successes in `trial_count` independent trials."""
-    if probability <= 0.0 or probability >= 1.0:
-        return probability
-    if trial_count > 400:  # normal approximation with continuity correction: off by less than 1 in 1,000
-        deviation = math.sqrt(trial_count * probability * (1 - probability))
-        return 0.5 * math.erfc((min_successes - 0.5 - trial_count * probability) / (deviation * math.sqrt(2)))
-    log_success, log_failure, log_binomials = (
-        math.log(probability),
-        math.log1p(-probability),
-        _log_binomials(trial_count),
-    )
-    terms = [
-        math.exp(log_binomials[k] + k * log_success + (trial_count - k) * log_failure)
-        for k in range(min_successes, trial_count + 1)
-    ]
-    return min(1.0, math.fsum(terms))
-
-
-def _weighted_quantile(ordered: Sequence[float], weights: Sequence[float], fraction: float) -> float:
-    cumulative = 0.0
-    for value, weight in zip(ordered, weights, strict=True):
-        cumulative += weight
-        if cumulative >= fraction - 1e-12:
-            return value
-    return ordered[-1]
+def _count_within_tail(frequencies: Sequence[int], confidence: float = CONFIDENCE) -> int:
+    """How many of a symmetric distribution's lowest outcomes together are no likelier than one tail may be."""
+    total, tail_per_million = sum(frequencies), round((1 - confidence) / 2 * 1e6)
+    return sum(cumulative * 1_000_000 <= total * tail_per_million for cumulative in accumulate(frequencies))
 
 
 # Two groups.
@@ -107,7 +76,7 @@ def _weighted_quantile(ordered: Sequence[float], weights: Sequence[float], fract
 
 @dataclass(frozen=True)
 class MedianDifference:
-    """The median of b minus that of a, its bootstrap interval, and the p-value."""
+    """How much greater b is than a (Hodges and Lehmann's estimate), its interval, and the two-sided p-value."""
 
     shift: float
     low: float
@@ -121,7 +90,7 @@ class MedianDifference:
 
 
 def compare_medians(a: Sequence[float], b: Sequence[float], *, seed: int = 1) -> MedianDifference | None:
-    """Runs a permutation test on the rank sum (Mann and Whitney), and bootstraps the difference of the medians.
+    """Compares independent groups by a permutation test on the rank sum (Mann and Whitney).
 
     Returns None if either group is empty. Ranks are robust against a single outlier. With three values per group the
     p-value is at least 0.1, so no difference can be shown. seed: unused.
@@ -132,8 +101,20 @@ def compare_medians(a: Sequence[float], b: Sequence[float], *, seed: int = 1) ->
     group_size = min(len(a), len(b))
     group_ranks = ranks[: len(a)] if len(a) == group_size else ranks[len(a) :]
     p_value, is_exact = _rank_sum_p_value(tuple(sorted(ranks)), group_size, sum(group_ranks))
-    low, high = _median_difference_interval(sorted(a), sorted(b))
-    return MedianDifference(median(sorted(b)) - median(sorted(a)), low, high, p_value, is_exact)
+    differences = sorted(after - before for before in a for after in b)
+    rank = _rank_sum_interval_rank(len(a), len(b)) if group_size >= MIN_VALUES else 0
+    low, high = (differences[rank - 1], differences[-rank]) if rank else (-math.inf, math.inf)
+    return MedianDifference(median(differences), low, high, p_value, is_exact)
+
+
+def _rank_sum_interval_rank(a_count: int, b_count: int) -> int:
+    """Like `median_interval_rank`, among the differences of all pairs of values (Moses)."""
+    total, size = a_count + b_count, min(a_count, b_count)
+    digit_bytes = math.comb(total, size).bit_length() // 8 + 1
+    if (size * total) ** 2 * digit_bytes <= MAX_EXACT_WORK_BYTES:
+        counts = _count_subsets_by_sum(tuple(range(1, total + 1)), size, digit_bytes)
+        return _count_within_tail(counts[size * (size + 1) // 2 :])
+    return int(a_count * b_count / 2 - NORMAL_QUANTILE * math.sqrt(a_count * b_count * (total + 1) / 12))
 
 
 def _rank_sum_p_value(ranks: tuple[int, ...], group_size: int, rank_sum: int) -> tuple[float, bool]:
@@ -172,24 +153,3 @@ def _doubled_ranks(values: Sequence[float]) -> list[int]:
     """Twice each value's rank, so that ties have whole numbers too: [7, 9, 9] -> [2, 5, 5]."""
     ordered = sorted(values)
     return [bisect_left(ordered, value) + bisect_right(ordered, value) + 1 for value in values]
-
-
-def _median_difference_interval(a: Sequence[float], b: Sequence[float]) -> tuple[float, float]:
-    """The bootstrap interval of the difference of medians; infinite if a group has only one value."""
-    if len(a) < 2 or len(b) < 2:
-        return -math.inf, math.inf
-    before, after = _weighted_bootstrap_medians(a), _weighted_bootstrap_medians(b)
-    shifts = sorted(
-        (after_median - before_median, before_weight * after_weight)
-        for before_median, before_weight in before
-        for after_median, after_weight in after
-    )
-    values, weights = [value for value, _ in shifts], [weight for _, weight in shifts]
-    tail = (1 - CONFIDENCE) / 2
-    return _weighted_quantile(values, weights, tail), _weighted_quantile(values, weights, 1 - tail)
-
-
-def _weighted_bootstrap_medians(ordered: Sequence[float]) -> list[tuple[float, float]]:
-    """(value, the probability that it is a resample's median), without values whose probability is negligible."""
-    weighted = zip(ordered, bootstrap_median_weights(len(ordered)), strict=True)
-    return [(value, weight) for value, weight in weighted if weight > NEGLIGIBLE_PROBABILITY]

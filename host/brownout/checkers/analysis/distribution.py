@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Sequence
-from typing import Any
+from typing import Any, NamedTuple
+
+STATISTICS = {"min": 0, "p50": 50, "p90": 90, "p99": 99, "max": 100}  # name -> percentile
 
 
 def percentile(ordered: Sequence[float], percent: float) -> float:
     """The nearest-rank percentile of a sorted, non-empty sample: always a value that was measured."""
-    rank = max(1, math.ceil(len(ordered) * percent / 100))
-    return ordered[rank - 1]
+    return ordered[_nearest_rank(len(ordered), percent) - 1]
+
+
+def _nearest_rank(count: int, percent: float) -> int:
+    return max(1, math.ceil(count * percent / 100))
 
 
 def summarise_distribution(values: Iterable[float | None]) -> dict[str, Any]:
@@ -18,11 +23,52 @@ def summarise_distribution(values: Iterable[float | None]) -> dict[str, Any]:
     ordered = sorted(value for value in values if value is not None)
     if not ordered:
         return {"count": 0}
-    return {
-        "count": len(ordered),
-        "min": round(ordered[0], 3),
-        "p50": round(percentile(ordered, 50), 3),
-        "p90": round(percentile(ordered, 90), 3),
-        "p99": round(percentile(ordered, 99), 3),
-        "max": round(ordered[-1], 3),
-    }
+    return {"count": len(ordered), **{name: round(percentile(ordered, rank), 3) for name, rank in STATISTICS.items()}}
+
+
+class Duration(NamedTuple):
+    """A measured time.
+
+    is_unfinished: what was awaited had not happened yet, so the true time is longer.
+    is_uncertain: events that never arrived could change it.
+    """
+
+    ms: float
+    is_unfinished: bool = False
+    is_uncertain: bool = False
+
+    def to_json(self) -> dict[str, Any]:
+        return {"ms": round(self.ms, 3), "more_than": self.is_unfinished, "uncertain": self.is_uncertain}
+
+
+def duration_to_json(duration: Duration | None) -> dict[str, Any] | None:
+    return None if duration is None else duration.to_json()
+
+
+def duration_at_rank(ordered: Sequence[Duration], rank: int) -> Duration:
+    """The `rank`-th shortest, from 1. It is a lower bound if it depends on how long the unfinished ones take."""
+    finished_ms = [duration.ms for duration in ordered if not duration.is_unfinished]
+    is_unfinished = len(finished_ms) < rank or finished_ms[rank - 1] > ordered[rank - 1].ms
+    return Duration(ordered[rank - 1].ms, is_unfinished, any(duration.is_uncertain for duration in ordered))
+
+
+def duration_percentile(durations: Iterable[Duration], percent: float) -> Duration | None:
+    """Like `percentile`: 0 gives the shortest, and 100 the longest. None if there are no durations."""
+    ordered = sorted(durations)
+    return duration_at_rank(ordered, _nearest_rank(len(ordered), percent)) if ordered else None
+
+
+def summarise_durations(durations: Iterable[Duration]) -> dict[str, Any]:
+    """Like `summarise_distribution`, with three more keys where they apply.
+
+    unfinished, uncertain: how many durations are. more_than: the statistics that are only lower bounds.
+    """
+    ordered = sorted(durations)
+    summary = summarise_distribution(duration.ms for duration in ordered)
+    if unfinished_count := sum(duration.is_unfinished for duration in ordered):
+        ranks = {name: _nearest_rank(len(ordered), percent) for name, percent in STATISTICS.items()}
+        summary["unfinished"] = unfinished_count
+        summary["more_than"] = [name for name, rank in ranks.items() if duration_at_rank(ordered, rank).is_unfinished]
+    if uncertain_count := sum(duration.is_uncertain for duration in ordered):
+        summary["uncertain"] = uncertain_count
+    return summary

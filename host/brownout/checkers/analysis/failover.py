@@ -1,8 +1,8 @@
 """Measures fail-over: how long decisions and answers to clients took after the proposer lost power.
 
 Only cuts that were aimed at the proposer count. A cut begins when the switch reports that it is off; a planned
-hand-over begins when it is requested. Events are timed by their arrival at the host, so the figures include the delay
-of telemetry. This module gives no verdicts.
+hand-over begins when it is requested. figures.py passes in events that are dated to when they happened. This
+module gives no verdicts.
 
 If it is another board's turn to propose anyway, the next decision comes at once, and the log stalls only at the dead
 board's turn. So besides the next decision, the first height that needed a later round is reported.
@@ -205,12 +205,12 @@ def propose_timeout_ms(manifest: Mapping[str, Any]) -> int:
     return timing_setting(manifest, "propose_timeout_ms")
 
 
-def failover_metrics(history: History) -> dict[str, Any]:
+def failover_metrics(history: History, failovers: list[FailOver] | None = None) -> dict[str, Any]:
     """The metric `failover` of a verdict, in ms and in units of the proposal time-out, which a take-over waits for.
 
     The key `planned` holds the same figures for planned hand-overs, if there were any.
     """
-    failovers = measure_failovers(history)
+    failovers = measure_failovers(history) if failovers is None else failovers
     timeout_ms = propose_timeout_ms(history.manifest)
     planned_failovers = [failover for failover in failovers if failover.is_planned]
     metrics = _summarise_failovers([failover for failover in failovers if not failover.is_planned], timeout_ms)

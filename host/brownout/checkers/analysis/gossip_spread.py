@@ -1,78 +1,175 @@
-"""Measures how long each gossip update took to reach half, nine tenths and all of the boards, in host time.
+"""Measures on a timeline of holdings how updates spread, how stale reads were, and how boards caught up.
 
-An update that a newer one overwrites never reaches all boards. That is not a failure of the gossip, so such updates are
-counted separately (`all_ms` is None).
+Only running boards count, and a time in which none runs completes nothing. Gives no verdicts.
 """
 
 from __future__ import annotations
 
 import math
-from bisect import bisect_right
-from collections.abc import Sequence
-from dataclasses import dataclass
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cached_property
+from typing import Any, NamedTuple
 
-from ...history.types import History
+from .connectivity import NEVER_NS, Connectivity
+from .distribution import Duration
+from .holdings import Holdings, Update
+from .interval_index import IntervalIndex
 
-
-@dataclass(frozen=True)
-class GossipSpread:
-    """One update, identified by writer and stamp. arrivals_ms: sorted times since the write; the writer's is 0."""
-
-    key: str
-    writer: str
-    stamp: int
-    written_ns: int
-    arrivals_ms: tuple[float, ...]
-    half_ms: float | None
-    nine_tenths_ms: float | None
-    all_ms: float | None
+SHARES = (0.5, 0.9, 1.0)  # of the running boards
+# A figure is uncertain if lost events can move it by this much.
+UNCERTAIN_FROM_NS = 20_000_000
+UNCERTAIN_FROM_SHARE = 0.01
 
 
-def measure_gossip_spreads(history: History) -> list[GossipSpread]:
-    """Every update whose writer reported it, in order of writing."""
-    board_names = history.board_names()
-    writes_by_update: dict[tuple[str, int], tuple[str, int]] = {}
-    arrivals_by_update: dict[tuple[str, int], dict[str, int]] = {}
-    for event in history.events:
-        if event.kind == "written":
-            writes_by_update[(event.board, event.fields["stamp"])] = (event.fields["key"], event.received_ns)
-        elif event.kind == "merged":
-            update_id = (board_names.get(event.fields["writer"], ""), event.fields["stamp"])
-            arrivals_by_update.setdefault(update_id, {}).setdefault(event.board, event.received_ns)
-    spreads = []
-    for (writer, stamp), (key, written_ns) in writes_by_update.items():
-        arrival_by_board = arrivals_by_update.get((writer, stamp), {})
-        delays_ms = sorted(
-            max(0.0, (at_ns - written_ns) / 1e6) for board, at_ns in arrival_by_board.items() if board != writer
+class Spread(NamedTuple):
+    """The time from an update until half, nine tenths and all of the running boards had it or something newer."""
+
+    update: Update
+    half: Duration
+    nine_tenths: Duration
+    all: Duration
+
+
+class SpreadMeter:
+    """end_ns: when the run ended. What has not happened by then is unfinished."""
+
+    def __init__(self, holdings: Holdings, connectivity: Connectivity, end_ns: int) -> None:
+        self.holdings = holdings
+        self._connectivity = connectivity
+        self._end_ns = end_ns
+        self._blind_periods = IntervalIndex(
+            [*holdings.blind_periods_ns, *connectivity.unsure_periods_ns], lambda period: period
         )
-        arrivals_ms = (0.0, *delays_ms)
-        reached_ms = (
-            _time_to_reach_fraction_ms(arrivals_ms, fraction, len(board_names)) for fraction in (0.5, 0.9, 1.0)
+        self._update_times_ns = [update.at_ns for update in holdings.updates]
+        # for each update: the start of a period in which the same boards ran -> their sorted arrival times
+        self._arrivals_ns: list[dict[int, list[int]]] = [{} for _ in holdings.updates]
+        self._versions_by_time: dict[int, Mapping[str, Any]] = {}
+        self._best_case = SpreadMeter(holdings.best_case, connectivity, end_ns) if holdings.best_case else None
+
+    def is_blind(self, from_ns: int, until_ns: int) -> bool:
+        """Whether changes in that period may be missing from the timeline."""
+        return self._blind_periods.has_overlap(from_ns, until_ns)
+
+    def updates_between(self, from_ns: int, until_ns: int) -> range:
+        """The indexes of the updates from from_ns on, and before until_ns."""
+        return range(bisect_left(self._update_times_ns, from_ns), bisect_left(self._update_times_ns, until_ns))
+
+    def _make_duration(self, from_ns: int, end_ns: int, best_end_ns: int) -> Duration:
+        known_until_ns = max(from_ns, min(end_ns, self._end_ns))
+        is_uncertain = abs(end_ns - best_end_ns) >= UNCERTAIN_FROM_NS or self.is_blind(from_ns, known_until_ns)
+        # The events of the run's very last moment were still on their way.
+        is_uncertain |= end_ns == NEVER_NS and known_until_ns - from_ns < UNCERTAIN_FROM_NS
+        return Duration((known_until_ns - from_ns) / 1e6, end_ns == NEVER_NS, is_uncertain)
+
+    # Spread and staleness.
+
+    @cached_property
+    def spreads(self) -> list[Spread]:
+        """One for each update, in the same order."""
+        spreads = []
+        for index, update in enumerate(self.holdings.updates):
+            reached_ns = self._find_reached_ns(index)
+            best_reached_ns = self._best_case._find_reached_ns(index) if self._best_case else reached_ns
+            durations = (
+                self._make_duration(update.at_ns, *ends) for ends in zip(reached_ns, best_reached_ns, strict=True)
+            )
+            spreads.append(Spread(update, *durations))
+        return spreads
+
+    def _find_reached_ns(self, index: int) -> list[int]:
+        """When each of SHARES was first reached."""
+        reached_ns = [NEVER_NS] * len(SHARES)
+        for from_ns, until_ns, running in self._connectivity.iter_running(self._update_times_ns[index]):
+            arrivals_ns = self._sorted_arrivals_ns(index, from_ns, running)
+            for place, share in enumerate(SHARES if running else ()):
+                at_ns = arrivals_ns[math.ceil(share * len(running) - 1e-9) - 1]
+                if at_ns < until_ns and reached_ns[place] == NEVER_NS:
+                    reached_ns[place] = at_ns
+            if reached_ns[-1] != NEVER_NS:
+                break
+        return reached_ns
+
+    def _sorted_arrivals_ns(self, index: int, from_ns: int, running: Iterable[str]) -> list[int]:
+        arrivals_ns = self._arrivals_ns[index].get(from_ns)
+        if arrivals_ns is None:
+            _, key, version = self.holdings.updates[index]
+            arrival_ns = self.holdings.arrival_ns
+            arrivals_ns = sorted([arrival_ns(board, key, version, from_ns) for board in running])
+            self._arrivals_ns[index][from_ns] = arrivals_ns
+        return arrivals_ns
+
+    def stale_shares(self, indexes: Iterable[int], delays_ms: Sequence[float]) -> list[float | None]:
+        """For each of these rising delays, the share of running boards that lacked an update that long after it.
+
+        None if no board ran at any of those moments.
+        """
+        stale_counts, read_counts = [0] * len(delays_ms), [0] * len(delays_ms)
+        delays_ns = [round(delay_ms * 1e6) for delay_ms in delays_ms]
+        for index in indexes:
+            written_ns = self._update_times_ns[index]
+            periods = self._connectivity.iter_running(written_ns)
+            from_ns, until_ns, running = next(periods)
+            arrivals_ns = None
+            for place, delay_ns in enumerate(delays_ns):
+                if (at_ns := written_ns + delay_ns) > self._end_ns:
+                    break
+                while at_ns >= until_ns:
+                    (from_ns, until_ns, running), arrivals_ns = next(periods), None
+                if arrivals_ns is None:
+                    arrivals_ns = self._sorted_arrivals_ns(index, from_ns, running)
+                read_counts[place] += len(arrivals_ns)
+                stale_counts[place] += len(arrivals_ns) - bisect_right(arrivals_ns, at_ns)
+        return [stale / reads if reads else None for stale, reads in zip(stale_counts, read_counts, strict=True)]
+
+    def are_stale_shares_uncertain(self, indexes: range, delays_ms: Sequence[float]) -> bool:
+        until_ns = self._update_times_ns[indexes[-1]] + round(delays_ms[-1] * 1e6)
+        if self.is_blind(self._update_times_ns[indexes[0]], until_ns):
+            return True
+        return self._best_case is not None and any(
+            abs((share or 0) - (best_share or 0)) >= UNCERTAIN_FROM_SHARE
+            for share, best_share in zip(
+                self.stale_shares(indexes, delays_ms), self._best_case.stale_shares(indexes, delays_ms), strict=True
+            )
         )
-        spreads.append(GossipSpread(key, writer, stamp, written_ns, arrivals_ms, *reached_ms))
-    return sorted(spreads, key=lambda spread: spread.written_ns)
 
+    def residue(self) -> float | None:
+        """The share of the running boards that lacked an update at the end, as a mean over all updates."""
+        running = self._connectivity.period_at(self._end_ns).running
+        arrivals_ns = [
+            self.holdings.arrival_ns(board, key, version, self._end_ns)
+            for _, key, version in self.holdings.updates
+            for board in running
+        ]
+        return arrivals_ns.count(NEVER_NS) / len(arrivals_ns) if arrivals_ns else None
 
-def _time_to_reach_fraction_ms(arrivals_ms: Sequence[float], fraction: float, board_count: int) -> float | None:
-    needed_count = max(1, math.ceil(fraction * board_count - 1e-9))
-    return arrivals_ms[needed_count - 1] if len(arrivals_ms) >= needed_count else None
+    # Catching up.
 
+    def catch_up(self, healed_ns: int, board: str | None = None) -> Duration:
+        """The time from a heal until every running board, or this one, had all that any running board had then."""
+        boards = None if board is None else frozenset([board])
+        end_ns, best_end_ns = (
+            meter._find_held_ns(healed_ns, meter._newest_versions(healed_ns), boards)
+            for meter in (self, self._best_case or self)
+        )
+        return self._make_duration(healed_ns, end_ns, best_end_ns)
 
-def mean_spread_curve(
-    delays_per_update: Sequence[Sequence[float]], board_count: int, point_count: int = 120
-) -> list[tuple[float, float]]:
-    """Returns (ms since the write, mean share of boards that have the update), for updates that reached all boards.
+    def time_until_held(self, from_ns: int, versions: Mapping[str, Any], boards: frozenset[str]) -> Duration:
+        """The time until those of these boards that ran had these versions of their keys."""
+        end_ns = self._find_held_ns(from_ns, versions, boards)
+        return self._make_duration(from_ns, end_ns, end_ns)
 
-    delays_per_update: the sorted times in ms at which the boards other than the writer received it.
-    """
-    complete_updates = [delays_ms for delays_ms in delays_per_update if len(delays_ms) + 1 >= board_count]
-    if not complete_updates or board_count < 1:
-        return []
-    all_delays_ms = sorted(delay_ms for delays_ms in complete_updates for delay_ms in delays_ms)
-    last_ms = (all_delays_ms[-1] if all_delays_ms else 0.0) or 1.0
-    curve = []
-    for point in range(point_count + 1):
-        at_ms = last_ms * point / point_count
-        fraction = (len(complete_updates) + bisect_right(all_delays_ms, at_ms)) / (len(complete_updates) * board_count)
-        curve.append((at_ms, min(1.0, fraction)))
-    return curve
+    def _newest_versions(self, at_ns: int) -> Mapping[str, Any]:
+        if at_ns not in self._versions_by_time:
+            running = self._connectivity.period_at(at_ns).running
+            self._versions_by_time[at_ns] = self.holdings.newest_versions(running, at_ns)
+        return self._versions_by_time[at_ns]
+
+    def _find_held_ns(self, start_ns: int, versions: Mapping[str, Any], only_boards: frozenset[str] | None) -> int:
+        arrival_ns = self.holdings.arrival_ns
+        for from_ns, until_ns, running in self._connectivity.iter_running(start_ns):
+            boards = running if only_boards is None else running & only_boards
+            arrivals_ns = [arrival_ns(board, key, versions[key], from_ns) for board in boards for key in versions]
+            if boards and (at_ns := max(arrivals_ns, default=from_ns)) < until_ns:
+                return at_ns
+        return NEVER_NS

@@ -1,7 +1,7 @@
-"""How long decisions and client operations took.
+"""How long decisions took, as a whole and step by step. waiting.py has what clients saw.
 
-A decision is timed from the proposal to the decision on the proposer itself, by that board's clock. The time until all
-voters have it is measured on the host, and includes the delay of telemetry.
+Two events of one boot are compared by that board's clock, unless a fault has changed it. Events of different boards are
+compared in host time (timebase.py).
 """
 
 from __future__ import annotations
@@ -11,7 +11,10 @@ from dataclasses import dataclass
 
 from ...history.types import BoardEvent, History
 from ...subjects.protocols.registry import vote_steps_by_event
-from ...subjects.protocols.votes import HEIGHT_SUBJECT, PROPOSAL
+from ...subjects.protocols.votes import DECISION, HEIGHT_SUBJECT, PROPOSAL
+from .run_index import RunIndex
+
+VOTE_DELAY_NAMES = ("proposal_to_prevote_ms", "prevote_to_precommit_ms", "precommit_to_decision_ms")
 
 
 @dataclass(frozen=True)
@@ -22,7 +25,8 @@ class DecisionTiming:
     round: int
     proposer: str | None
     proposer_ms: float | None  # on the proposer's clock; None unless it reported both within one boot
-    all_voters_ms: float | None  # host time from the proposal to the last voter's decision; None if a report is missing
+    all_voters_ms: float | None  # until the last voter's decision; None if one of them did not report it
+    proposed_ns: int | None = None
 
 
 def voter_names(history: History) -> list[str]:
@@ -30,44 +34,78 @@ def voter_names(history: History) -> list[str]:
     return [name for _, name, weight in history.manifest.get("roster", ()) if weight > 0]
 
 
-def measure_decision_timings(history: History) -> list[DecisionTiming]:
+def time_decisions(run: RunIndex) -> list[DecisionTiming]:
     """Sorted by height, without heights that boards only caught up on."""
     proposals: dict[tuple[int, int, str | None], BoardEvent] = {}
     decisions_by_height: dict[int, list[tuple[BoardEvent, int, str | None]]] = {}
-    steps = {event: step for event, step in vote_steps_by_event(history.plan).items() if step.subject == HEIGHT_SUBJECT}
-    for event in history.events:
-        step = steps.get(event.kind)
-        if step is None or step.is_vote:
+    for step in vote_steps_by_event(run.history.plan).values():
+        if step.subject != HEIGHT_SUBJECT or step.name not in (PROPOSAL, DECISION):
             continue
-        height, round = event.fields["height"], event.fields.get(step.round, 0)
-        value = step.event_value(event.fields, event.board)
-        if step.name == PROPOSAL:
-            proposals.setdefault((height, round, value), event)
-        elif not event.fields.get("caught_up"):
-            decisions_by_height.setdefault(height, []).append((event, round, value))
-    voters = set(voter_names(history))
+        for event in run.by_kind.get(step.event, ()):
+            height, round = event.fields["height"], event.fields.get(step.round, 0)
+            value = step.event_value(event.fields, event.board)
+            if step.name == PROPOSAL:
+                proposals.setdefault((height, round, value), event)
+            elif not event.fields.get("caught_up"):
+                decisions_by_height.setdefault(height, []).append((event, round, value))
+    voters, happened_ns = set(voter_names(run.history)), run.times.happened_ns
     timings = []
-    for height in sorted(decisions_by_height):
-        decision_events = [event for event, _, _ in decisions_by_height[height]]
-        _, round, value = min(decisions_by_height[height], key=lambda entry: entry[0].received_ns)
-        proposer_ms = all_voters_ms = None
-        if (proposal := proposals.get((height, round, value))) is not None:
-            proposer_boot = (proposal.board, proposal.boot)
-            proposer_delays_ms = (
-                event.now_ms - proposal.now_ms
-                for event in decision_events
-                if (event.board, event.boot) == proposer_boot
-            )
-            proposer_ms = next(map(float, proposer_delays_ms), None)
-            if voters <= {event.board for event in decision_events}:
-                last_ns = max(event.received_ns for event in decision_events if event.board in voters)
-                all_voters_ms = (last_ns - proposal.received_ns) / 1e6
-        timings.append(DecisionTiming(height, round, proposal.board if proposal else None, proposer_ms, all_voters_ms))
+    for height, decisions in sorted(decisions_by_height.items()):
+        _, round, value = min(decisions, key=lambda entry: entry[0].received_ns)
+        proposal = proposals.get((height, round, value))
+        if proposal is None:
+            timings.append(DecisionTiming(height, round, None, None, None))
+            continue
+        by_voter = {event.board: event for event, _, _ in decisions if event.board in voters}
+        own = next((event for event, _, _ in decisions if (event.board, event.boot) == _boot_key(proposal)), None)
+        proposed_ns = happened_ns(proposal)
+        proposer_ms = None if own is None else _elapsed_on_board_ms(run, proposal, own)
+        all_ms = (max(map(happened_ns, by_voter.values())) - proposed_ns) / 1e6 if by_voter.keys() == voters else None
+        timings.append(DecisionTiming(height, round, proposal.board, proposer_ms, all_ms, proposed_ns))
     return timings
 
 
+def measure_vote_delays_ms(run: RunIndex) -> dict[str, list[float]]:
+    """The three delays of `vote`, for each voter that took all steps of a decision within one boot."""
+    happened_ns = run.times.happened_ns
+    proposed_ns: dict[tuple[object, ...], int] = {}
+    for event in run.by_kind.get("proposed", ()):
+        proposed_ns[_vote_key(event)] = min(happened_ns(event), proposed_ns.get(_vote_key(event), happened_ns(event)))
+    prevotes, precommits = (
+        {(*_boot_key(event), *_vote_key(event)): event for event in run.by_kind.get(kind, ())}
+        for kind in ("prevoted", "precommitted")
+    )
+    rows = []
+    for decision in run.by_kind.get("decided", ()):
+        key = (*_boot_key(decision), *_vote_key(decision))
+        if key in prevotes and key in precommits and key[2:] in proposed_ns and not decision.fields["caught_up"]:
+            prevote, precommit = prevotes[key], precommits[key]
+            rows.append(
+                (
+                    max(0.0, (happened_ns(prevote) - proposed_ns[key[2:]]) / 1e6),
+                    _elapsed_on_board_ms(run, prevote, precommit),
+                    _elapsed_on_board_ms(run, precommit, decision),
+                )
+            )
+    return {name: [row[place] for row in rows] for place, name in enumerate(VOTE_DELAY_NAMES)}
+
+
+def _boot_key(event: BoardEvent) -> tuple[str, int]:
+    return event.board, event.boot
+
+
+def _vote_key(event: BoardEvent) -> tuple[object, ...]:
+    return event.fields["height"], event.fields["round"], event.fields["value_id"]
+
+
+def _elapsed_on_board_ms(run: RunIndex, earlier: BoardEvent, later: BoardEvent) -> float:
+    if earlier.board in run.times.clock_changes:
+        return max(0.0, (run.times.happened_ns(later) - run.times.happened_ns(earlier)) / 1e6)
+    return float(later.now_ms - earlier.now_ms)
+
+
 def operation_latencies_ms(history: History) -> Mapping[str, list[float]]:
-    """Operation -> milliseconds from invocation to `ok`, as the client saw them."""
+    """Operation -> milliseconds from sending it to `ok`. It is the boards' speed, to which a simulator is fitted."""
     latencies_ms: dict[str, list[float]] = {}
     for operation in history.operations:
         if (at_ns := operation.succeeded_ns) is not None:

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import accumulate
 from typing import Any
 
-from ...history.types import FaultRecord, FaultStage, History
-from .interval_index import RunningMaximum
-from .run import implied_next_height
+from .run import Run
+from .waiting import LOG
 
 
 @dataclass(frozen=True)
@@ -22,8 +20,9 @@ class FaultRecovery:
     kind: str
     healed_s: float
     first_decision_s: float | None
-    first_operation_s: float | None
-    caught_up_s: Mapping[str, float | None]  # affected board -> until it had every decision made before the heal
+    first_operation_s: float | None  # of those that were planned after the heal, and that need the cluster
+    caught_up_s: Mapping[str, float | None]  # affected board -> until it had the log, or else the store, of the heal
+    uncertain: bool = False  # lost events could change those times
 
     def to_json(self) -> dict[str, Any]:
         return {name: _round_seconds(value) for name, value in vars(self).items()}
@@ -36,40 +35,23 @@ def _round_seconds(value: Any) -> Any:
     return round(value, 3) if isinstance(value, float) else value
 
 
-def measure_recoveries(history: History) -> list[FaultRecovery]:
+def time_recoveries(run: Run) -> list[FaultRecovery]:
     """One entry per healed fault, in the order of healing."""
-    heal_records = [record for record in history.faults if record.stage is FaultStage.HEALED]
-    heights: dict[str, list[tuple[int, int]]] = defaultdict(list)  # board -> (time received, next height)
-    for event in history.events:
-        if event.kind in ("decided", "caught_up", "boot"):
-            heights[event.board].append((event.received_ns, implied_next_height(event)))
-    reached_heights = {board: RunningMaximum(timed_heights) for board, timed_heights in heights.items()}
-    decisions_ns = [event.received_ns for event in history.received("decided") if not event.fields["caught_up"]]
-    successes = sorted(
-        (operation.invoked_ns, at_ns)
-        for operation in history.operations
-        if (at_ns := operation.succeeded_ns) is not None
-    )
-    # earliest_ends_ns[i]: the earliest end of successes[i:].
-    earliest_ends_ns = list(accumulate((finished_ns for _, finished_ns in reversed(successes)), min))[::-1]
+    decisions_ns = [update.at_ns for update in run.log.holdings.updates] if run.log else []
+    served = [request for request in run.waits[LOG].requests if request.is_served]
+    planned_ns = [request.planned_ns for request in served]
+    earliest_ends_ns = list(accumulate((request.until_ns for request in reversed(served)), min))[::-1]
+    meter = run.log or run.store
     recoveries = []
-    for record in sorted(heal_records, key=lambda record: record.at_ns):
-        at_ns = record.at_ns
-        decision_index = bisect_left(decisions_ns, at_ns)
-        decision_ns = decisions_ns[decision_index] if decision_index < len(decisions_ns) else None
-        success_index = bisect_left(successes, (at_ns,))
-        operation_ns = earliest_ends_ns[success_index] if success_index < len(successes) else None
-        decision_s = None if decision_ns is None else (decision_ns - at_ns) / 1e9
-        operation_s = None if operation_ns is None else (operation_ns - at_ns) / 1e9
-        caught_up_s = _catch_up_times_s(record, reached_heights)
-        recoveries.append(FaultRecovery(record.id, record.kind, at_ns / 1e9, decision_s, operation_s, caught_up_s))
+    for outage in sorted((outage for outage in run.outages if outage.until_ns is not None), key=run.undone_ns):
+        healed_ns = run.undone_ns(outage)
+        first_decision_s, first_operation_s = (
+            (ends_ns[index] - healed_ns) / 1e9 if (index := bisect_left(starts_ns, healed_ns)) < len(ends_ns) else None
+            for starts_ns, ends_ns in ((decisions_ns, decisions_ns), (planned_ns, earliest_ends_ns))
+        )
+        catch_ups = {board: meter.catch_up(healed_ns, board) for board in outage.applied.boards} if meter else {}
+        caught_up_s = {board: None if time.is_unfinished else time.ms / 1e3 for board, time in catch_ups.items()}
+        times_s = healed_ns / 1e9, first_decision_s, first_operation_s, caught_up_s
+        is_uncertain = any(time.is_uncertain for time in catch_ups.values())
+        recoveries.append(FaultRecovery(outage.fault, outage.kind, *times_s, is_uncertain))
     return recoveries
-
-
-def _catch_up_times_s(record: FaultRecord, reached_heights: Mapping[str, RunningMaximum]) -> dict[str, float | None]:
-    target_height = max((heights.highest_until(record.at_ns) for heights in reached_heights.values()), default=0)
-    times_s: dict[str, float | None] = {}
-    for board in record.boards:
-        reached_ns = reached_heights[board].first_reached_ns(target_height) if board in reached_heights else None
-        times_s[board] = None if reached_ns is None else max(0.0, (reached_ns - record.at_ns) / 1e9)
-    return times_s

@@ -16,13 +16,19 @@ from typing import Any
 from brownout_node.core import schema
 
 from ...config.faults.kinds import kinds_where
-from ...history.types import BoardEvent, History, Operation, Outcome
+from ...history.types import DIGEST_CHANGES_KEY, BoardEvent, History, Operation, Outcome
 from ...subjects.protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS, filter_protocols
 from . import unplanned
 from .boots import Boot, Outage
 from .connectivity import Connectivity
+from .digest_holdings import build_digest_holdings
+from .gossip_spread import SpreadMeter
+from .holdings import Holdings, build_log_holdings
 from .interval_index import IntervalIndex, RunningMaximum, duration_excluding_ns
 from .run_index import BROKER_KINDS, RunIndex
+from .store_holdings import build_store_holdings
+from .views import Views
+from .waiting import Waits, find_requests
 
 STATUS_NAMES: Mapping[Any, str] = {**dict(schema.STATUSES), **{name: name for _, name in schema.STATUSES}}
 # Event -> (field, offset). The event implies that all heights below field + offset are durable.
@@ -63,6 +69,8 @@ class Run(RunIndex):
         self.outages_in = IntervalIndex(self.outages, Outage.span).iter_overlapping
         self._boots_by_key = {(board, boot.number): boot for board, boots in self.boots.items() for boot in boots}
         self._events_by_kind_and_height: dict[str, dict[int, list[BoardEvent]]] = {}  # kind -> height -> events
+        self._is_cluster = not history.plan.get("under_test")
+        self._own_states: dict[str, SpreadMeter | None] = {}
         check_limits = manifest.get("checks", {})
         self.progress_ns = int(float(check_limits.get("progress_within_s", 10.0)) * 1e9)
         self.converge_ns = int(float(check_limits.get("converge_within_s", 10.0)) * 1e9)
@@ -71,6 +79,45 @@ class Run(RunIndex):
     def connectivity(self) -> Connectivity:
         """Who was up, and could reach whom, at each time."""
         return Connectivity(self)
+
+    @cached_property
+    def store(self) -> SpreadMeter | None:
+        """What each board held of the gossip store, or else of a user's own state; None if there is no such record."""
+        holdings = None
+        if "gossip" in self.protocols and self._is_cluster:
+            holdings = build_store_holdings(self, self.connectivity)
+        if holdings is None or not holdings.updates:
+            own_states = (self.own_state(name) for name in self.history.manifest.get(DIGEST_CHANGES_KEY, ()))
+            return next((meter for meter in own_states if meter is not None), None)
+        return self._make_meter(holdings)
+
+    def own_state(self, protocol: str) -> SpreadMeter | None:
+        """What each board held in a user's own protocol; None unless the boards reported each change of its digest."""
+        if protocol not in self._own_states:
+            is_reported = protocol in self.history.manifest.get(DIGEST_CHANGES_KEY, ())
+            holdings = build_digest_holdings(self, protocol) if is_reported else None
+            self._own_states[protocol] = self._make_meter(holdings)
+        return self._own_states[protocol]
+
+    @cached_property
+    def log(self) -> SpreadMeter | None:
+        """How long each board's log was; None if the boards keep none."""
+        holdings = build_log_holdings(self) if self._is_cluster else None
+        return self._make_meter(holdings)
+
+    def _make_meter(self, holdings: Holdings | None) -> SpreadMeter | None:
+        return SpreadMeter(holdings, self.connectivity, self.ended_ns) if holdings else None
+
+    @cached_property
+    def views(self) -> Views | None:
+        """What each board believed about the others; None if the boards detect no failures."""
+        has_views = self._is_cluster and filter_protocols(lambda row: row.acts_as == "membership", self.protocols)
+        return Views(self, self.connectivity) if has_views else None
+
+    @cached_property
+    def waits(self) -> dict[str, Waits]:
+        """How long clients waited, for the operations of the log and for those of gossip."""
+        return {name: Waits(requests) for name, requests in find_requests(self).items()}
 
     @cached_property
     def unplanned(self) -> list[unplanned.UnplannedIncident]:

@@ -1,7 +1,7 @@
 """Opens a run's folder for analysis, with its events as DuckDB tables alongside its operations and faults.
 
-A run may have millions of events, so only those of LOADED_KINDS are loaded into Python, as a History. This module
-must not judge a run or produce text for people.
+A run may have millions of events, so only those of LOADED_KINDS are loaded into Python, as a History, until
+the figures are asked for. This module must not judge a run or produce text for people.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from ...subjects.protocols.registry import single_board_config, vote_steps_by_ev
 from ...subjects.protocols.votes import step_sql_expressions
 from . import clocks
 from .clock_faults import find_clock_changes
+from .figures import RunFigures, measure_run
 from .run import Run
 
 LOADED_KINDS = ("boot", "file", "described", "safe_mode", "lost_events")
@@ -39,18 +40,18 @@ CREATE TEMP TABLE votes AS SELECT board, boot, sequence, now_ms, kind, at_ns, {s
 FROM timed WHERE kind IN ({kinds})
 """
 ITEM_WRITES_SQL = """
-CREATE TEMP TABLE items AS SELECT board, boot, sequence, kind, at_ns, fields->>'key' AS key,
+CREATE TEMP VIEW items AS SELECT board, boot, sequence, kind, at_ns, fields->>'key' AS key,
     CAST(fields->>'stamp' AS BIGINT) AS stamp, CAST(fields->>'writer' AS BIGINT) AS writer,
     coalesce(CAST(fields->>'repair' AS BOOLEAN), false) AS repair
 FROM timed WHERE kind IN ('written', 'merged')
 """
 DIGESTS_SQL = """
-CREATE TEMP TABLE digests AS SELECT board, at_ns, fields->>'protocol' AS protocol,
+CREATE TEMP VIEW digests AS SELECT board, at_ns, fields->>'protocol' AS protocol,
     CAST(fields->>'height' AS BIGINT) AS height, fields->>'digest' AS digest
 FROM timed WHERE kind = 'digest' AND (fields->>'digest') IS NOT NULL
 """
 MEMBERS_SQL = """
-CREATE TEMP TABLE members AS SELECT board, boot, at_ns, CAST(fields->>'board' AS BIGINT) AS subject,
+CREATE TEMP VIEW members AS SELECT board, boot, at_ns, CAST(fields->>'board' AS BIGINT) AS subject,
     CAST(fields->>'state' AS BIGINT) AS state FROM timed WHERE kind = 'member'
 """
 # An operation is two lines, invocation and result; the second may be missing.
@@ -90,6 +91,11 @@ class RunDatabase:
 
     def fetch_rows(self, query: str, *parameters: Any) -> list[tuple[Any, ...]]:
         return self.connection.execute(query, list(parameters)).fetchall()
+
+    @cached_property
+    def figures(self) -> RunFigures:
+        """The run's figures. They need all its events in memory, as the checks do."""
+        return measure_run(load_history(self.folder, connection=self.connection))
 
     @cached_property
     def timing(self) -> Config:

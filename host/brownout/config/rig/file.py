@@ -171,13 +171,13 @@ class Rig:
         """(reason, factor) by which campaigns are slowed down for these boards, relative to Picos."""
         if not self.place.stretches_campaigns:
             return "", 1.0
-        models = {board.model for board in self.for_campaigns} or {self.place.model}
-        return (
-            slowest_model_slowdown([load_board_model(name) for name in models])
-            or self.place.pace
-            or self.measured
-            or ("", 1.0)
-        )
+        return slowest_model_slowdown(self.board_models) or self.place.pace or self.measured or ("", 1.0)
+
+    @property
+    def board_models(self) -> list[BoardModel]:
+        """The models of the boards that take part in campaigns."""
+        names = {board.model for board in self.for_campaigns} or {self.place.model}
+        return [load_board_model(name) for name in names]
 
     @property
     def safety(self) -> SafetySpec | None:

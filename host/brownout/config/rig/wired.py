@@ -15,7 +15,7 @@ from ...drivers.command import find_unknown_placeholder
 from ...util.toml_keys import INTEGER, NUMBER, PATH, RIG_FILE, TEXT, TEXTS, Key, TableKeys
 from ...util.toml_reader import TomlTable
 from ..faults.kinds import CHIP_ONLY_KINDS, CONDITION, DESK_KINDS, KINDS, SITES, SUPPLY, SUPPLY_KINDS
-from .boards import BoardSpec, read_boards, read_computer_gateways, read_gateway, read_txpower_dbm
+from .boards import BoardSpec, read_boards, read_computer_gateways, read_gateway
 from .file import BrokerSpec, LabConfig, Rig
 from .ledger import SafetySpec
 from .outlets import MAX_VOLTS, MIN_VOLTS, OutletsSpec
@@ -40,7 +40,6 @@ UNSUPPORTED_HINT = "it is not possible on real boards; use --rig virtual"
 WIFI_KEYS = TableKeys(RIG_FILE, "[wifi]", "The network that real boards join. `flash` and `run` write it to them.", {
     "ssid": Key(TEXT, "the network's name; it must offer 2.4 GHz"),
     "password": Key(TEXT, "its password; empty for an open network"),
-    "txpower": Key(NUMBER, "transmit power, by default the chip's; many small ESP32-C3 boards need 8.5", None, "dBm"),
 })  # fmt: skip
 BROKER_KEYS = TableKeys(RIG_FILE, "[broker]", "A bench's mosquitto. At a desk only `host` counts.", {
     "host": Key(TEXT, "the address at which boards and host reach it; at a desk, this machine's"),
@@ -172,11 +171,10 @@ def _read_broker(table: TomlTable) -> BrokerSpec:
 
 def _read_wifi(table: TomlTable) -> dict[str, Any]:
     table.reject_unknown_keys(*WIFI_KEYS)
-    wifi = {
+    return {
         "ssid": table.get_text("ssid", max_length=32),
         "password": table.get_text("password", min_length=0, max_length=64),
     }
-    return wifi | ({"txpower": read_txpower_dbm(table)} if "txpower" in table else {})
 
 
 def read_safety_limits(document: TomlTable) -> SafetySpec:

@@ -23,6 +23,7 @@ import mpy_cross
 from ...config.rig.boards import BoardModel
 from ...errors import RigError, UsageError
 from ...history.gc_tuning import disable_gc
+from ...subjects.protocols.digest_reports import with_digest_reports
 from ...subjects.protocols.registry import DEFAULT_PROTOCOLS
 from ...util import disk_cache, resources
 from . import imports, syntax
@@ -100,7 +101,10 @@ def build_firmware(
     compiler = compiler_version()
     entry_sources = tuple(_read_source(entry_directory / name) for name in ENTRY_FILES)
     modules = [(name, path, _read_source(path)) for name, path in _module_paths_for_model(package, model).items()]
-    custom_sources = {f"{package.name}/core/{name}": text.encode() for name, text in (custom_protocols or {}).items()}
+    custom_sources = {
+        f"{package.name}/core/{name}": with_digest_reports(name, text).encode()
+        for name, text in (custom_protocols or {}).items()
+    }
     modules += [(name, Path(Path(name).name), text) for name, text in custom_sources.items()]
     dynamic_imports = (model.platform, *model.ports, *protocols)
     needed_paths = imports.reachable_modules({name: text for name, _, text in modules}, entry_sources, dynamic_imports)

@@ -36,7 +36,7 @@ METRIC_FAMILIES = (  # type, name, help text, and any labels in addition to RUN_
     (COUNTER, "conflicts", "Decisions and states that contradict an earlier one of the same height"),
     (COUNTER, "operations", "Client operations by outcome", "outcome"),
     (GAUGE, "faults", "Faults by stage", "stage"),
-    (GAUGE, "different_digests", "Distinct states in the boards' latest reports; 1 if they agree", "protocol"),
+    (GAUGE, "different_digests", "Distinct states among the running boards; 1 if they agree", "protocol"),
     (GAUGE, "ingestion_lag_seconds", "From the host's receipt of the newest event until it was read here, last batch"),
     (HISTOGRAM, "decision_latency_seconds", "From a proposal to its decision, on the proposer's clock"),
 )

@@ -12,11 +12,12 @@ from typing import Any
 
 from brownout_node.core import schema
 
+from ...checkers.analysis.store_holdings import StoreContents, read_item
 from ...config.faults.kinds import HOST
 from ...config.faults.kinds import KINDS as FAULT_KINDS
 from ...config.faults.planned import PlannedFault, link_rules
 from ...history.events import BootArrivals
-from ...history.types import NOT_TESTED, FaultStage, check_status
+from ...history.types import DIGEST_CHANGES_KEY, NOT_TESTED, FaultStage, check_status
 from ...subjects.protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS, filter_protocols
 from ...subjects.protocols.votes import VoteStep
 from .firmware import FirmwareStatus
@@ -65,7 +66,7 @@ class LiveState:
         self.firmware: FirmwareStatus | None = None  # set if the boards run the user's own firmware
         self.links: list[dict[str, Any]] = []
         self.conflicts: list[dict[str, Any]] = []  # the first few, kept because their log lines scroll away
-        self.digests: dict[str, dict[str, str | None]] = {}
+        self._states: dict[str, dict[str, str | None]] = {}
         self.log_lines: deque[dict[str, Any]] = deque(maxlen=MAX_LOG_LINES)
         self.totals: dict[str, Any] = dict.fromkeys(TOTAL_KEYS, 0)
         self.newest_event: dict[str, Any] | None = None
@@ -76,6 +77,9 @@ class LiveState:
         self._has_voting_log = True  # boot events describe a board's voting status only for such a log
         self._planned_faults: dict[str, PlannedFault] = {}
         self._arrivals_by_boot: dict[tuple[str, int], BootArrivals] = {}
+        self._stores: dict[str, StoreContents] = {}  # board -> its gossip store, by the events that report changes
+        self._digest_errors: dict[str, int] = {}  # board -> how its last own digest differed from that, by lost events
+        self._own_converging_protocols: Sequence[str] = ()
         self._digest_by_height: dict[tuple[str, int], str | None] = {}
         self._invoked_ns: dict[int, int] = {}
         self._evicted_missing_count = 0
@@ -99,6 +103,8 @@ class LiveState:
             self.votes.board_names[number] = name
             board["number"], board["role"] = number, f"voter, weight {weight}" if weight else "learner"
             self._dirty_boards.add(name)
+        self._own_converging_protocols = manifest.get(DIGEST_CHANGES_KEY, ())
+        self.run["converges"] |= bool(self._own_converging_protocols)
         self._dirty_sections.add("run")
 
     def on_plan(self, plan: Mapping[str, Any]) -> None:
@@ -114,7 +120,9 @@ class LiveState:
         }
         self.votes.on_plan(plan)
         self.run["protocols"] = plan.get("protocols")
-        self.run["converges"] = bool(filter_protocols(lambda protocol: protocol.changes, protocols))
+        self.run["converges"] = bool(
+            filter_protocols(lambda protocol: protocol.changes, protocols) or self._own_converging_protocols
+        )
         self._dirty_sections.add("votes")
         for entry in plan.get("faults", ()):
             fault = PlannedFault(**{"at_s": 0.0, "for_s": 0.0, **entry, "boards": tuple(entry.get("boards", ()))})
@@ -221,6 +229,10 @@ class LiveState:
         board["note"] = ""
         if self._has_voting_log:
             self._on_standing(board, line, fields)
+        if self._stores and fields["journal"] != schema.JOURNAL_VALID:
+            self._stores[board["name"]], self._digest_errors[board["name"]] = StoreContents(), 0
+        if self._stores:
+            self._record_store(board["name"], line["received_ns"])
 
     def _on_standing(self, board: dict[str, Any], line: Mapping[str, Any], fields: Mapping[str, Any]) -> None:
         board["may_vote"], board["height"] = fields["may_vote"], fields["next_height"] - 1
@@ -241,10 +253,11 @@ class LiveState:
     def _on_digest(self, board: dict[str, Any], line: Mapping[str, Any], fields: Mapping[str, Any]) -> None:
         protocol, digest = fields["protocol"], fields["digest"]
         board["digests"] = {**board["digests"], protocol: (digest or "")[:8]}
-        if filter_protocols(lambda protocol_info: protocol_info.changes, (protocol,)):
-            self.digests.setdefault(protocol, {})[board["name"]] = digest
-            self.time_series.record_digest_count(line["received_ns"], self.distinct_digest_count())
-            self._dirty_sections.add("digests")
+        if protocol == "gossip" and digest and board["name"] in self._stores:
+            self._digest_errors[board["name"]] = int(digest, 16) ^ self._stores[board["name"]].digest
+            self._record_store(board["name"], line["received_ns"])
+        elif protocol in self._own_converging_protocols or filter_protocols(lambda row: row.changes, (protocol,)):
+            self._record_state(protocol, board["name"], digest, line["received_ns"])
         elif fields["height"]:
             first_digest = self._digest_by_height.setdefault((protocol, fields["height"]), digest)
             if first_digest != digest:
@@ -254,8 +267,33 @@ class LiveState:
             if len(self._digest_by_height) > MAX_STORED_HEIGHTS:
                 del self._digest_by_height[next(iter(self._digest_by_height))]
 
+    def _on_merged(self, board: dict[str, Any], line: Mapping[str, Any], fields: Mapping[str, Any]) -> None:
+        if line["kind"] in ("written", "merged", "forgotten"):  # not a protocol's own NAME_merged
+            store = self._stores.setdefault(board["name"], StoreContents())
+            (store.forget if line["kind"] == "forgotten" else store.hold)(read_item(fields, board["number"] or 0))
+            self._record_store(board["name"], line["received_ns"])
+
+    _on_written = _on_forgotten = _on_merged
+
+    def _record_store(self, name: str, at_ns: int) -> None:
+        digest = self._stores.setdefault(name, StoreContents()).digest ^ self._digest_errors.get(name, 0)
+        self._record_state("gossip", name, f"{digest:016x}", at_ns)
+
+    def _record_state(self, protocol: str, name: str, digest: str | None, at_ns: int) -> None:
+        self._states.setdefault(protocol, {})[name] = digest
+        self.time_series.record_digest_count(at_ns, self.distinct_digest_count())
+        self._dirty_sections.add("digests")
+
+    @property
+    def digests(self) -> dict[str, dict[str, str | None]]:
+        """Protocol -> running board -> the digest of its state."""
+        return {
+            protocol: {name: digest for name, digest in states.items() if self.boards[name]["state"] != "off"}
+            for protocol, states in self._states.items()
+        }
+
     def distinct_digest_count(self) -> int:
-        """The number of different states among the boards, in the protocol where it is highest."""
+        """The number of different states among the running boards, in the protocol where it is highest."""
         return max((len(set(board_digests.values())) for board_digests in self.digests.values()), default=0)
 
     def _record_vote(self, board: dict[str, Any], line: Mapping[str, Any], step: VoteStep) -> None:
@@ -287,7 +325,7 @@ class LiveState:
         self._dirty_sections.add("totals")
         if line["type"] == "invoke":
             self.totals["operations"] += 1
-            self._invoked_ns[line["index"]] = line["time_ns"]
+            self._invoked_ns[line["index"]] = line.get("planned_ns", line["time_ns"])
             self.time_series.advance_to(line["time_ns"])
             return
         invoked_ns = self._invoked_ns.pop(line["index"], None)
@@ -327,6 +365,7 @@ class LiveState:
         # faults and events are separate files; a boot may be read first
         if lost_power and (board["boot_ns"] or 0) < at_ns:
             board["state"], board["off_ns"] = "off", at_ns
+            self._dirty_sections.update(("digests",) if self._states else ())
         elif stage == FaultStage.HEALED and board["state"] == "off":
             board["state"] = "up"
         self._dirty_boards.add(board["name"])

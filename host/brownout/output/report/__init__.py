@@ -9,18 +9,21 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from ...checkers import load_verdict
+from ...checkers import build_metrics, load_verdict
 from ...checkers.analysis import energy
+from ...checkers.analysis.latency import VOTE_DELAY_NAMES
 from ...checkers.analysis.run_database import RunDatabase
 from ...checkers.analysis.run_metrics import compute_samples_and_analysis
 from ...history.folder import REPORT
+from ...history.gc_tuning import disable_gc
 from ...subjects.protocols.registry import filter_protocols
 from ...util.atomic_write import write_text
-from . import curves, diagram, page, timelines, transcript
+from . import convergence, curves, diagram, page, timelines, transcript
 
 __all__ = ["write_report"]
 
 
+@disable_gc()
 def write_report(folder: Path) -> Path:
     """Writes `report.html` to the folder of a complete or interrupted run, and returns its path."""
     verdict = load_verdict(folder)
@@ -36,11 +39,12 @@ def write_report(folder: Path) -> Path:
 
 
 def _render_run_report(database: RunDatabase, verdict: dict[str, Any], folder: Path) -> str:
-    run = database.run
+    run, figures = database.run, database.figures
+    verdict = {**verdict, "metrics": build_metrics(figures)}  # those of an earlier release may be wrong
     checks = page.check_table_rows(verdict)
     evidence = page.failed_check_evidence(checks)
     metric_samples, analysis = compute_samples_and_analysis(database)
-    latencies, delays = curves.latency_samples(database), curves.message_delay_samples(metric_samples)
+    latencies, delays = curves.latency_samples(figures), curves.message_delay_samples(metric_samples)
     violation_times = page.first_violation_times(checks)
     charts = {
         "operations": timelines.operations_chart(run),
@@ -48,9 +52,9 @@ def _render_run_report(database: RunDatabase, verdict: dict[str, Any], folder: P
         "faults": timelines.faults_chart(run, violation_times),
         "lanes": timelines.board_lanes_chart(database, evidence),
         "current": curves.electric_current_chart(run, energy.read_power_samples(database)),
-        "convergence": curves.convergence_chart(database),
+        "convergence": curves.convergence_chart(figures),
+        "lag": convergence.lag_chart(figures.run),
         "rounds": curves.gossip_rounds_chart(analysis["rumours"]),
-        "divergence": curves.divergence_chart(run, analysis["divergence"]),
         "latency": curves.cdf_chart(latencies, "Cumulative distribution of decision and operation latencies"),
         "delays": curves.cdf_chart(delays, "Cumulative distribution of message delays"),
         "detection": curves.failure_detection_chart(
@@ -85,7 +89,8 @@ def _render_run_report(database: RunDatabase, verdict: dict[str, Any], folder: P
         decides=any(row["decisions"] for row in boards),
         learns=bool(database.fetch_rows("SELECT 1 FROM votes WHERE caught_up LIMIT 1")),
         gateway=page.gateway_command_summary(run),
-        found_ms=metric_samples["first_suspicion_ms"],
+        suspicions=page.sample_rows(figures, ["first_suspicion_ms"]),
+        vote_delays=page.sample_rows(figures, VOTE_DELAY_NAMES),
         recovery=metrics.get("recovery", []),
         spreads=page.gossip_spread_rows(verdict),
         latencies=page.latency_rows(verdict),
@@ -93,8 +98,11 @@ def _render_run_report(database: RunDatabase, verdict: dict[str, Any], folder: P
         failover=metrics.get("failover", {}),
         reroutes=metrics.get("reroutes", {}),
         measured=analysis,
-        intervals_of=page.confidence_interval_tables(analysis["metrics"]),
-        digest_period_ms=database.timing.digest_period_ms,
+        convergence=convergence.describe_convergence(figures.overall),
+        fault_table=convergence.fault_table(analysis["faults"]),
+        period_table=convergence.period_table(figures.overall, analysis["faults"]),
+        marks_note=convergence.MARKS_NOTE,
+        lag_legend=[(style, name) for style, name, _ in convergence.lag_lines(figures.run)],
         legend=curves.legend_entries(latencies),
         delay_legend=curves.legend_entries(delays),
         operations=page.operation_outcome_rows(run),

@@ -1,4 +1,4 @@
-"""Draws the report's curves: the spread of updates, divergence of states, latencies, current and traffic.
+"""Draws the report's curves: the spread of updates, latencies, current and traffic.
 
 Each function takes results of the analysis and returns SVG, or None if there is no data. The page has the same numbers
 in a table. Must not judge, and must not repeat the analysis.
@@ -17,18 +17,17 @@ from markupsafe import Markup
 
 from ...checkers.analysis.distribution import percentile
 from ...checkers.analysis.energy import PowerSample
-from ...checkers.analysis.gossip_spread import mean_spread_curve
-from ...checkers.analysis.latency import operation_latencies_ms
+from ...checkers.analysis.figures import RunFigures
+from ...checkers.analysis.latency import VOTE_DELAY_NAMES
 from ...checkers.analysis.run import Run
-from ...checkers.analysis.run_database import RunDatabase
-from ...checkers.analysis.run_metrics import gossip_arrival_delays_ms, proposer_latencies_ms
 from . import svg
 from .svg import CHART_WIDTH, LEFT_GUTTER, RIGHT_MARGIN, AxisScale
 from .timelines import draw_fault_shading, run_time_scale
 
 PREFERRED_OPERATIONS = ("put", "get", "cas", "write", "delete", "read")  # then other operations, while styles last
 CURVE_STYLES = ("first", "second", "third", "fourth", "fifth", "sixth", "seventh")
-DELAY_METRICS = ("proposal_to_prevote_ms", "prevote_to_precommit_ms", "precommit_to_decision_ms")
+CURVE_POINT_COUNT = 120
+MAX_CURVE_UPDATES = 5000  # of a longer run, evenly spaced ones are drawn
 MAX_MESSAGE_KINDS = 12
 GAP_FACTOR = 5  # an interval this many times the usual one means that samples are missing
 
@@ -72,9 +71,15 @@ def _split_at_gaps(samples: Sequence[PowerSample]) -> list[list[PowerSample]]:
     return segments
 
 
-def convergence_chart(database: RunDatabase) -> Markup | None:
-    """The mean share of boards that have an update, by time since it was written."""
-    curve = mean_spread_curve([delays for _, _, delays in gossip_arrival_delays_ms(database)], len(database.run.boards))
+def convergence_chart(figures: RunFigures) -> Markup | None:
+    """The mean share of the running boards that have an update, by time since it was written."""
+    store, count = figures.run.store, len(figures.spreads)
+    if store is None or not count:
+        return None
+    last_ms = max(1.0, figures.overall["spread_ms"]["p99"])
+    times_ms = [last_ms * point / CURVE_POINT_COUNT for point in range(CURVE_POINT_COUNT + 1)]
+    stale_shares = store.stale_shares(range(0, count, math.ceil(count / MAX_CURVE_UPDATES)), times_ms)
+    curve = [(at_ms, 1 - share) for at_ms, share in zip(times_ms, stale_shares, strict=True) if share is not None]
     if not curve:
         return None
     height, top, bottom = 260.0, 12.0, 224.0
@@ -83,14 +88,7 @@ def convergence_chart(database: RunDatabase) -> Markup | None:
     parts = _draw_percent_axes(x_scale, y_scale, top, bottom, "ms")
     points = [(x_scale(at_ms), y_scale(fraction)) for at_ms, fraction in curve]
     parts += [svg.filled_area(points, bottom), svg.polyline(points, "curve first")]
-    for fraction, label in ((0.5, "half"), (0.9, "90 %")):
-        at_ms = next((time_ms for time_ms, reached_fraction in curve if reached_fraction >= fraction), None)
-        if at_ms is not None:
-            x, flip_x = x_scale(at_ms), CHART_WIDTH * 0.8
-            parts.append(svg.line(x, y_scale(fraction), x, bottom, "drop"))
-            y = y_scale(fraction) + (-8 if x > flip_x else 14)
-            parts.append(svg.point_label(x, y, f"{label} after {at_ms:.0f} ms", "label", flip_x))
-    return svg.chart(height, "Mean share of boards that have a gossip update, by time since it was written", parts)
+    return svg.chart(height, "Mean share of boards that have an update, by time since it was written", parts)
 
 
 def _draw_percent_axes(
@@ -103,11 +101,12 @@ def _draw_percent_axes(
     ]
 
 
-def latency_samples(database: RunDatabase) -> dict[str, list[float]]:
+def latency_samples(figures: RunFigures) -> dict[str, list[float]]:
     """Maps each name to its sorted latencies in ms, for the latency curves. Names with one value are left out."""
-    latencies = operation_latencies_ms(database.history)
+    latencies = {name: [time.ms for time in times] for name, times in figures.latencies_by_operation().items()}
+    decisions_ms = [timing.proposer_ms for timing in figures.decisions if timing.proposer_ms is not None]
     names = dict.fromkeys((*PREFERRED_OPERATIONS, *sorted(latencies)))
-    samples = {"decision": proposer_latencies_ms(database), **{name: latencies.get(name, ()) for name in names}}
+    samples = {"decision": decisions_ms, **{name: latencies.get(name, ()) for name in names}}
     return dict([(name, sorted(values)) for name, values in samples.items() if len(values) > 1][: len(CURVE_STYLES)])
 
 
@@ -155,14 +154,14 @@ def legend_entries(samples: Mapping[str, Sequence[float]]) -> list[tuple[str, st
 
 def message_delay_samples(samples: Mapping[str, Sequence[float]]) -> dict[str, list[float]]:
     """Maps the name of each message delay in a decision, in protocol order, to its sorted values."""
-    delays = {name: samples.get(name, ()) for name in DELAY_METRICS}
+    delays = {name: samples.get(name, ()) for name in VOTE_DELAY_NAMES}
     return {
         name.removesuffix("_ms").replace("_", " "): sorted(values) for name, values in delays.items() if len(values) > 1
     }
 
 
 def gossip_rounds_chart(rumours: Mapping[str, Any]) -> Markup | None:
-    """The share of boards that have the last update of each key, by rounds of gossip, beside the expected share."""
+    """The share of boards that have an update, by rounds of gossip, beside the expected share if there is one."""
     curve = rumours["curve"]
     if not curve:
         return None
@@ -172,31 +171,9 @@ def gossip_rounds_chart(rumours: Mapping[str, Any]) -> Markup | None:
     y_scale = AxisScale(0, 1, bottom, top)
     parts = _draw_percent_axes(x_scale, y_scale, top, bottom, "", min(12, last_round))
     for key, style, name in (("expected", "theory", "expected"), ("share", "first", "measured")):
-        points = [(x_scale(point["round"]), y_scale(point[key])) for point in curve]
-        parts.append(svg.polyline(points, f"curve {style}", name))
+        points = [(x_scale(point["round"]), y_scale(point[key])) for point in curve if point[key] is not None]
+        parts += [svg.polyline(points, f"curve {style}", name)] if points else []
     return svg.chart(height, "Share of boards that have an update, by gossip round, compared with theory", parts)
-
-
-def divergence_chart(run: Run, changes: Sequence[Sequence[float]]) -> Markup | None:
-    """The number of different digests of the gossiped state among the boards, over time."""
-    if not changes:
-        return None
-    height, top, bottom = 128.0, 10.0, 104.0
-    scale = run_time_scale(run)
-    y_scale = AxisScale(0, max(digest_count for _, digest_count in changes), bottom, top)
-    parts = [draw_fault_shading(run, scale, top, bottom), svg.time_axis(scale, top, bottom)]
-    parts.append(
-        svg.horizontal_grid(y_scale, [tick for tick in y_scale.ticks(3) if tick == int(tick)], svg.format_tick)
-    )
-    points: list[tuple[float, float]] = []
-    for at_s, digest_count in changes:
-        x = scale(at_s + run.zero_ns / 1e9)
-        if points:
-            points.append((x, points[-1][1]))
-        points.append((x, y_scale(digest_count)))
-    points.append((scale(run.ended_ns / 1e9), points[-1][1]))
-    parts.append(svg.polyline(points, "curve first"))
-    return svg.chart(height, "Distinct digests of the gossiped state over time", parts)
 
 
 def failure_detection_chart(first_suspicion_ms: Sequence[float], expected_ms: float | None) -> Markup | None:

@@ -81,7 +81,7 @@ def build_diagram_data(
         "groups": [groups.get(kind, "other") for kind in kind_indexes],
         "zero_us": zero_us,
         "from_us": min([chart_time_range_ns(run)[0] // 1000, *at_us[:1]]),
-        "ended_us": run.ended_ns // 1000,
+        "ended_us": max([run.ended_ns // 1000, *at_us[-1:]]),
         "one_in": sampling_ratio,
         "count": database.event_count,
         "at_us": [current_us - previous_us for previous_us, current_us in zip([0, *at_us], at_us, strict=False)],

@@ -10,14 +10,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from ...checkers import load_verdict
+from ...checkers import build_metrics, load_verdict
 from ...checkers.analysis.run_database import RunDatabase
 from ...checkers.analysis.run_metrics import analyse_run
 from ...execution.recording import rerun_command
 from ...history.folder import MANIFEST, REPORT, read_json_object
 from ...history.runs import describe_first_finding
 from ...history.types import NOT_TESTED, check_status
-from . import evidence
+from . import convergence, evidence
 from .page import MAX_EVIDENCE_ROWS
 
 # For runs with sites: the columns for each broker or bridge outage, and for each change of route.
@@ -43,6 +43,7 @@ def render_report(run_folder: Path, format_name: str) -> str:
     verdict = load_verdict(run_folder)
     with RunDatabase(run_folder) as database:
         analysis = analyse_run(database)
+        verdict = {**verdict, "metrics": build_metrics(database.figures)}  # those of an earlier release may be wrong
     if format_name == "junit":
         return _render_junit(run_folder, verdict, analysis)
     if format_name == "github":
@@ -147,11 +148,19 @@ def _render_markdown(run_folder: Path, verdict: dict[str, Any], analysis: dict[s
         )
     )
     metrics = (
-        (name, statistics["median"], statistics["low"], statistics["high"], statistics["count"])
+        (
+            name,
+            f"{'> ' * statistics['more_than']}{statistics['median']}{'?' * statistics['uncertain']}",
+            statistics["count"],
+        )
         for name, statistics in analysis["metrics"].items()
         if statistics
     )
-    parts.append(_markdown_table(("Metric", "Median", "Low", "High", "Count"), metrics))
+    parts.append(_markdown_table(("Metric", "Median", "Count"), metrics))
+    faults = analysis["faults"]
+    tables = convergence.fault_table(faults), convergence.period_table(verdict["metrics"]["overall"], faults)
+    parts += [_markdown_table(*table) for table in tables if table.rows]
+    parts.append(f"In these tables, {convergence.MARKS_NOTE}")
     parts += [_markdown_table(header, rows) for header, rows in _analysis_tables(analysis) if rows]
     reroute_metrics = verdict.get("metrics", {}).get("reroutes", {})
     for header, table_rows in (
@@ -181,7 +190,7 @@ def _analysis_tables(analysis: dict[str, Any]) -> list[tuple[Sequence[str], list
         (("Figure", "Value"), scalar_rows),
         (FAULT_KEYS, [[row[key] for key in FAULT_KEYS] for row in analysis["faults"]]),
         (("Round", "Share", "Expected"), [tuple(row.values()) for row in analysis["rumours"]["curve"]]),
-        (("From s", "Distinct digests"), analysis["divergence"]),
+        (("From s", "Distinct states"), analysis["divergence"]),
         (MESSAGE_KIND_KEYS, [[row[key] for key in MESSAGE_KIND_KEYS] for row in traffic["kinds"]]),
         (CLOCK_KEYS, [[row[key] for key in CLOCK_KEYS] for row in analysis["clocks"]]),
     ]

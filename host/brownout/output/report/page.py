@@ -10,13 +10,15 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from ...checkers.analysis.distribution import summarise_durations
+from ...checkers.analysis.figures import RunFigures
 from ...checkers.analysis.first_violation import violation_time_s
 from ...checkers.analysis.run import Run
 from ...checkers.analysis.run_database import RunDatabase
 from ...checkers.analysis.tables import BOARD_METRIC_NAMES, board_metrics, count_events_by_board
 from ...execution.recording import rerun_command
 from ...history.types import check_status
-from . import evidence, templates, timelines
+from . import convergence, evidence, templates, timelines
 from .consoles import console_excerpts
 from .narrative import describe_run
 from .time_format import format_timestamp
@@ -40,11 +42,6 @@ VOTE_COUNTS_QUERY = """
 SELECT board, count(*) FILTER (step NOT IN ('proposal', 'decision')), count(*) FILTER (step = 'decision') FROM votes
 GROUP BY board
 """
-INTERVAL_TABLE_METRICS: Mapping[str, tuple[str, ...]] = {
-    "spread": ("rumour_to_all_ms", "fault_unavailable_ms", "heal_to_agreement_ms"),
-    "delays": ("proposal_to_prevote_ms", "prevote_to_precommit_ms", "precommit_to_decision_ms"),
-    "detection": ("first_suspicion_ms",),
-}
 HASH_PREFIX_LENGTH = 16
 MAX_EVIDENCE_ROWS = 24
 
@@ -65,6 +62,7 @@ def render_run_page(
         "seconds": partial(run.moment, digits=2),
         "told": format_timestamp,
         "brief": format_value_briefly,
+        "statistic": convergence.format_statistic,
     }
     return environment.get_template(template).render(
         folder=shlex.quote(str(folder.absolute())),  # absolute, since the reader's working directory is unknown
@@ -158,7 +156,10 @@ def run_metadata(run: Run) -> list[tuple[str, str]]:
         ("Rung", manifest.get("rung")),
         ("Rig", manifest.get("rig")),
         ("Started", manifest.get("started_utc")),
-        ("Duration", f"{run.moment(run.ended_ns)}, last fault healed at {run.moment(run.healed_ns)}"),
+        (
+            "Duration",
+            run.moment(run.ended_ns) + f", last fault healed at {run.moment(run.last_heal_ns)}" * bool(run.outages),
+        ),
         ("Time 0", _describe_time_zero(run)),
         ("Boards", f"{len(run.voters)} voters, {len(run.boards) - len(run.voters)} learners"),
         ("Broker", " ".join(str(part) for part in (broker.get("kind"), broker.get("version")) if part)),
@@ -284,23 +285,20 @@ def gossip_spread_rows(verdict: Mapping[str, Any]) -> list[tuple[str, Mapping[st
     return [(name, metrics[key]) for name, key in rows if metrics.get(key, {}).get("count")]
 
 
-def confidence_interval_tables(metrics: Mapping[str, Any]) -> dict[str, list[tuple[str, Mapping[str, Any]]]]:
-    """Maps each table to its measured metrics, as (readable name, median with its interval)."""
-    labelled = {name: (_metric_label(name), statistics) for name, statistics in metrics.items() if statistics}
-    operations = tuple(name for name in metrics if name.startswith("operation_"))
-    tables = {**INTERVAL_TABLE_METRICS, "operations": operations}
-    return {table: [labelled[name] for name in names if name in labelled] for table, names in tables.items()}
-
-
-def _metric_label(metric: str) -> str:
-    return metric.removesuffix("_ms").replace("_", " ") + (", ms" if metric.endswith("_ms") else "")
+def sample_rows(figures: RunFigures, names: Sequence[str]) -> list[tuple[str, Mapping[str, Any]]]:
+    """(readable name, distribution) for those of these metrics that have values."""
+    return [
+        (name.removesuffix("_ms").replace("_", " "), summarise_durations(figures.samples[name]))
+        for name in names
+        if figures.samples[name]
+    ]
 
 
 def latency_rows(verdict: Mapping[str, Any]) -> list[tuple[str, Mapping[str, Any]]]:
     metrics = verdict.get("metrics", {})
     rows = [
         ("proposal to decision, on the proposer's own clock", metrics.get("decision_ms_on_the_proposers_clock", {})),
-        ("proposal until all voters had decided", metrics.get("decision_ms_until_all_voters", {})),
+        ("proposal until all running voters had decided", metrics.get("decision_ms_until_all_voters", {})),
         *((f"client's {name}", statistics) for name, statistics in metrics.get("operation_ms", {}).items()),
         ("until all nodes held a value", metrics.get("nodes", {}).get("stable_latency_ms", {})),
     ]

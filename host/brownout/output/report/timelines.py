@@ -96,12 +96,11 @@ def _outcome_label(operation: Operation) -> str:
 
 
 def latency_chart(run: Run) -> Markup | None:
-    """Each operation's latency (logarithmic), by when it was invoked. Unanswered ones last until the run's end."""
+    """Each operation's latency (logarithmic), by its planned start. One that was not served is at its timeout."""
     latencies: dict[str, list[tuple[int, float]]] = defaultdict(list)
-    for operation in run.history.operations:
-        until_ns = operation.finished_ns or run.ended_ns
-        latency_ms = max(0.1, (until_ns - operation.invoked_ns) / 1e6)
-        latencies[_outcome_label(operation)].append((operation.invoked_ns, latency_ms))
+    for request in (request for waits in run.waits.values() for request in waits.requests):
+        outcome = "done" if request.is_served else "refused" if request.is_refused else "open"
+        latencies[outcome].append((request.planned_ns, max(0.1, request.latency.ms)))
     if not latencies:
         return None
     all_latencies_ms = [latency_ms for samples in latencies.values() for _, latency_ms in samples]

@@ -73,7 +73,7 @@ def _install_into_cache(module: str, index: str) -> Path:
         try:
             command = [micropython, "-m", "mip", "install", *options, package]
             result = subprocess.run(
-                command, capture_output=True, text=True, timeout=INSTALL_TIMEOUT_S, check=False, cwd=scratch
+                command, capture_output=True, encoding="utf-8", timeout=INSTALL_TIMEOUT_S, check=False, cwd=scratch
             )
             last_line = (result.stdout + result.stderr).strip().rpartition("\n")[2]
         except subprocess.TimeoutExpired:

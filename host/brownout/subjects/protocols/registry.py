@@ -29,12 +29,11 @@ from brownout_node.transport import routes
 from ...errors import UsageError
 from ...util import resources
 from . import operations, votes
+from .digest_reports import OPTIONS_KEY as DIGEST_REPORTS_KEY
+from .digest_reports import with_digest_reports
 from .operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS, ClientOperation, numbered_keys
 
 DEFAULT_PROTOCOLS = ("membership", "gossip", "vote")
-# What a protocol may need for progress, the strongest promise first: one voter that reaches a majority, a majority
-# that is connected pair by pair, or all voters. See checkers/majority.py.
-PROGRESS_NEEDS = HUB, MAJORITY, ALL_VOTERS = ("hub", "majority", "all")
 SchemaRow = tuple[int, str, str]
 
 
@@ -73,7 +72,6 @@ class ProtocolInfo:
     restores: bool = False  # boards that restore a saved state lose their right to vote
     malice: bool = False  # boards that run it can turn malicious
     same: bool = False  # all boards converge on the same state, judged by their digests
-    progress_needs: str = ""  # one of PROGRESS_NEEDS; a user's protocol that does not say needs a majority
     # For searches.
     chance: bool = False  # the time to an answer depends on luck
     loud: bool = False  # it sends several times as much as other protocols
@@ -112,7 +110,6 @@ _DEFAULT_PROPERTIES: Mapping[str, Mapping[str, Any]] = {
             ("decided", votes.DECISION, "height", "round", "value_id"),
         ),
         "decides": True,
-        "progress_needs": HUB,
         "bounded": True,
     },
 }
@@ -196,8 +193,6 @@ def _register_protocol(name: str, module: ModuleType, file: str | None = None, s
     if not isinstance(declared_properties, dict) or not declared_properties.keys() <= set(ABOUT):
         raise UsageError(f"{location}:{line}: ABOUT: {declared_properties!r}; allowed: a table with {', '.join(ABOUT)}")
     properties = {**_DEFAULT_PROPERTIES.get(acts_as, {}), **declared_properties}
-    if (needs := properties.get("progress_needs", MAJORITY)) not in PROGRESS_NEEDS:
-        raise UsageError(f"{location}:{line}: ABOUT: progress_needs: {needs!r}; allowed: {', '.join(PROGRESS_NEEDS)}")
     if "VOTES" in host_tables:
         properties["votes"] = votes.validate_row_format(location, *host_tables["VOTES"])
     if source is not None and getattr(module, "VOTES", ()) != properties.get("votes", ()):
@@ -290,6 +285,7 @@ def register_custom_protocol(file: str, source: str, sibling_files: Collection[s
         execute_source(file, source, module)
         if not hasattr(module, "PROTOCOL"):
             raise UsageError(f"{file}: not a protocol; it must assign its class to PROTOCOL")
+        exec(with_digest_reports(file, source).removeprefix(source), vars(module))
         for other in _conflicting_protocols(module, {Path(entry).stem for entry in sibling_files}):
             _unregister_protocol(other)
         _register_protocol(name, module, file, source)
@@ -475,7 +471,14 @@ def check_options(protocols: Sequence[str], options: Mapping[str, Mapping[str, i
 def protocol_config_entries(protocols: Sequence[str], options: Mapping[str, Mapping[str, int]]) -> dict[str, Any]:
     """The entries of config.json for the protocols and their options, without the keys."""
     copied_options = {name: dict(options[name]) for name in options}
+    if reporting_names := protocols_reporting_digests(protocols):
+        copied_options[DIGEST_REPORTS_KEY] = dict.fromkeys(reporting_names, 1)
     return {"protocols": list(protocols), **({"options": copied_options} if copied_options else {})}
+
+
+def protocols_reporting_digests(protocols: Iterable[str]) -> tuple[str, ...]:
+    """The users' protocols whose boards report each change of their digest; see digest_reports.py."""
+    return filter_protocols(lambda protocol: protocol.same and protocol.source, protocols)
 
 
 def signing_keys_entry(protocols: Iterable[str], seed: int, board: int, boards: Iterable[int]) -> dict[str, Any]:

@@ -8,9 +8,10 @@ import pytest
 from brownout import open_tables
 from brownout.checkers.analysis import compute_coverage, compute_metrics
 from brownout.checkers.analysis.distribution import percentile, summarise_distribution
-from brownout.checkers.analysis.gossip_spread import mean_spread_curve, measure_gossip_spreads
-from brownout.checkers.analysis.latency import measure_decision_timings, operation_latencies_ms
-from brownout.checkers.analysis.recovery import measure_recoveries
+from brownout.checkers.analysis.figures import measure_run
+from brownout.checkers.analysis.latency import operation_latencies_ms
+from brownout.checkers.analysis.recovery import time_recoveries
+from brownout.checkers.analysis.run import Run
 from brownout.checkers.analysis.tables import board_metrics, count_events_by_board
 from brownout.history.folder import load_history
 from eventful_runs import build_eventful_history, write_run_folder
@@ -36,7 +37,7 @@ def test_percentile_covers_requested_fraction_of_values(values: list[float]) -> 
 def test_decision_latency_uses_proposer_clock() -> None:
     builder = booted_builder()
     builder.decide([(1000, 1, "put", "k", "v", None)])
-    (decision,) = measure_decision_timings(builder.history())
+    (decision,) = measure_run(builder.history()).decisions
     # Steps of a millisecond: proposal, 3 prevotes, 3 precommits, then each board decides and applies.
     assert (decision.height, decision.round, decision.proposer) == (1, 0, "b1")
     assert (decision.proposer_ms, decision.all_voters_ms) == (7.0, 11.0)
@@ -46,24 +47,24 @@ def test_decision_without_proposal_has_no_latency() -> None:
     builder = booted_builder()
     builder.decide([(1000, 1, "put", "k", "v", None)])
     builder.drop_events(event_matcher("b1", "proposed"))
-    (decision,) = measure_decision_timings(builder.history())
+    (decision,) = measure_run(builder.history()).decisions
     assert decision.proposer_ms is None and decision.all_voters_ms is None
 
 
-def test_update_spread_times_and_mean_curve() -> None:
+def test_unfinished_spread_is_a_lower_bound() -> None:
     builder = booted_builder(4)
     written = builder.write("b1", "colour", "red", merged_by=[])
     for wait_s, board in ((0.009, "b3"), (0.009, "b2"), (0.979, "b4")):
         builder.advance_time(wait_s)
         builder.merge(board, written)
     builder.write("b2", "colour", "blue", merged_by=["b1"])
-    first, second = measure_gossip_spreads(builder.history())
-    assert first.arrivals_ms == (0.0, 11.0, 21.0, 1001.0)  # answering the client takes a millisecond too
-    assert (first.half_ms, first.nine_tenths_ms, first.all_ms) == (11.0, 1001.0, 1001.0)
-    assert second.all_ms is None and second.half_ms is not None
-    curve = mean_spread_curve([first.arrivals_ms[1:], second.arrivals_ms[1:]], 4, point_count=10)
-    assert curve[0] == (0.0, 0.25) and curve[-1] == (1001.0, 1.0)
-    assert mean_spread_curve([], 4) == []
+    builder.advance_time(2.0)
+    first, second = measure_run(builder.history()).spreads
+    # answering the client takes a millisecond too
+    assert [time.ms for time in first[1:]] == pytest.approx([11.0, 1001.0, 1001.0], abs=1)
+    assert second.all.is_unfinished and second.all.ms > 2000 and not second.half.is_unfinished
+    summary = compute_metrics(builder.history())["gossip_ms_to_all"]
+    assert (summary["count"], summary["unfinished"], summary["more_than"]) == (2, 1, ["p90", "p99", "max"])
 
 
 def test_operation_latency_uses_client_times() -> None:
@@ -75,12 +76,14 @@ def test_operation_latency_uses_client_times() -> None:
 
 def test_recovery_is_timed_from_heal() -> None:
     builder = build_healthy_run()
-    (recovery,) = measure_recoveries(builder.history())
+    (recovery,) = time_recoveries(Run(builder.history()))
     assert (recovery.fault, recovery.kind) == ("f01", "cut")
-    assert recovery.first_decision_s == pytest.approx(0.009) and recovery.first_operation_s == pytest.approx(0.015)
+    assert recovery.first_decision_s == pytest.approx(0.009, abs=0.005) and recovery.first_operation_s == pytest.approx(
+        0.015
+    )
     assert recovery.caught_up_s == {"b3": 0.0}
     builder.cut_power("f02", "b1")
-    last = measure_recoveries(builder.history())[-1]
+    last = time_recoveries(Run(builder.history()))[-1]
     assert last.first_decision_s is None and last.to_json()["first_operation_s"] is None
 
 

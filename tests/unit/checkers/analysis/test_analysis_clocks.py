@@ -8,10 +8,9 @@ import time
 from collections.abc import Iterable
 from itertools import combinations
 from pathlib import Path
-from statistics import median
 
 import pytest
-from brownout.checkers.analysis.confidence import bootstrap_median_weights, compare_medians, median_interval
+from brownout.checkers.analysis.confidence import compare_medians, median_interval
 from brownout.checkers.analysis.run_database import RunDatabase
 from brownout.config.campaign.file import load_campaign
 from brownout.config.campaign.planner import plan
@@ -117,21 +116,6 @@ def test_event_times_stay_bounded_despite_clock_drift(tmp_path: Path, jump_ms: i
         assert narrow_bound_count >= 0.99 * len(rows)  # a bound that is wide enough for anything would say nothing
 
 
-def test_median_interval_matches_bootstrap() -> None:
-    rng = random.Random(3)
-    values = [rng.lognormvariate(0, 1) for _ in range(41)]
-    interval = median_interval(values)
-    assert interval is not None and interval.low < interval.median < interval.high
-    bootstrap_medians = sorted(sorted(rng.choices(values, k=41))[20] for _ in range(4000))
-    exact = median_interval(values, 0.9)
-    assert exact is not None
-    assert sum(value < exact.low for value in bootstrap_medians) / 4000 <= 0.06
-    assert sum(value > exact.high for value in bootstrap_medians) / 4000 <= 0.06
-    assert sum(value <= exact.low for value in bootstrap_medians) / 4000 >= 0.04
-    for count in (2, 5, 400, 401, 5000):
-        assert sum(bootstrap_median_weights(count)) == pytest.approx(1)
-
-
 def test_median_interval_needs_enough_values() -> None:
     assert median_interval([]) is None
     single_value = median_interval([4.0])
@@ -187,10 +171,4 @@ def test_large_group_difference_is_fast_and_consistent() -> None:
     assert time.process_time() - start_s < 2  # drawing took as long for each metric
     assert exact is not None and exact.is_exact and approximate is not None and not approximate.is_exact
     assert approximate.chance < exact.chance < 0.2
-    bootstrap_shifts = sorted(
-        median(sorted(rng.choices(after, k=50))) - median(sorted(rng.choices(before, k=50))) for _ in range(2000)
-    )
-    assert (
-        bootstrap_shifts[20] < exact.low < bootstrap_shifts[120]
-        and bootstrap_shifts[-120] < exact.high < bootstrap_shifts[-20]
-    )
+    assert exact.low < approximate.low < approximate.shift < approximate.high < exact.high

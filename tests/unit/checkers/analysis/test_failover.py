@@ -170,10 +170,10 @@ def test_report_has_failover_section_only_after_failover(tmp_path: Path) -> None
     assert 'id="failover"' not in html
 
 
-def test_old_verdict_without_failover_metrics_still_renders(tmp_path: Path) -> None:
+def test_report_measures_what_an_old_verdict_lacks(tmp_path: Path) -> None:
     history = history_with_fault_selector(build_run_with_proposer_outage())
     folder = write_run_folder(history, tmp_path)
     verdict = check_history(history)
     del verdict["metrics"]["failover"]
     (folder / VERDICT).write_text(json.dumps(verdict), encoding="utf-8")
-    assert 'id="failover"' not in write_report(folder).read_text(encoding="utf-8")
+    assert 'id="failover"' in write_report(folder).read_text(encoding="utf-8")

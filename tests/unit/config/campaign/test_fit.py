@@ -129,9 +129,10 @@ def test_slow_boards_stretch_campaign_timing(tmp_path: Path) -> None:
     campaign = load_campaign("split-brain")
     rig = replace(write_desk_rig(tmp_path, ["esp32"] * 5), measured=("b2 takes 47 ms", 2.5))
     fitted, notes = fit_campaign_to_rig(campaign, rig)
-    assert fitted == slow_down_campaign(campaign, 2.5)
+    without_spare_clients = replace(campaign, workload=replace(campaign.workload, spare_clients=0))
+    assert fitted == slow_down_campaign(without_spare_clients, 2.5)
     assert notes == ("2.5 times as slow: b2 takes 47 ms",)
-    custom_timing = replace(campaign, timing={"tick_ms": 40})
+    custom_timing = replace(without_spare_clients, timing={"tick_ms": 40})
     assert fit_campaign_to_rig(custom_timing, rig) == (custom_timing, ())
     chip = load_rig("chip")
     slow_chip = chip.with_place(clock_mhz=50)
@@ -154,3 +155,11 @@ def test_slowed_campaign_scales_all_times() -> None:
     assert slow.timing["vote_timeout_ms"] == 5 * 300
     rig = load_rig("sim")
     assert simulate(plan(slow, rig, 1), rig).verdict == "valid"
+
+
+@pytest.mark.parametrize(("model", "asked", "expected"), [("esp32", 128, 0), ("esp32", 6, 6), ("pico", 128, 128)])
+def test_esp32_gets_spare_clients_only_on_request(tmp_path: Path, model: str, asked: int, expected: int) -> None:
+    campaign = load_campaign("demo")
+    campaign = replace(campaign, workload=replace(campaign.workload, spare_clients=asked))
+    rig = write_desk_rig(tmp_path, [model] * 3, "serial" if model == "pico" else "mqtt")
+    assert fit_campaign_to_rig(campaign, rig)[0].workload.spare_clients == expected

@@ -278,7 +278,8 @@ def test_only_unreproducible_missing_messages_are_reported(recorded_run: Path, t
     rewrite_tap(copy_run(recorded_run, tmp_path), [record for record in records if record not in early])
     assert {(result.difference, result.why) for result in replay_boots(tmp_path)} == {(None, None)}
     host_messages = [record for record in records if record.kind == tap.MESSAGE and record.board == 0]
-    rewrite_tap(tmp_path, [record for record in records if record is not host_messages[len(host_messages) // 2]])
+    late_request = host_messages[len(host_messages) * 9 // 10]  # after the power cuts, so that its board got it
+    rewrite_tap(tmp_path, [record for record in records if record is not late_request])
     reasons = [result.why for result in replay_boots(tmp_path) if result.why is not None]
     assert len(reasons) == 1 and "did not pass the tap" in reasons[0]
 

@@ -12,6 +12,7 @@ from brownout.checkers.analysis.run_database import RunDatabase
 from brownout.checkers.analysis.run_metrics import analyse_run
 from brownout.history.types import FaultStage
 from brownout.output.report import diagram, templates, write_report
+from brownout.output.report.convergence import format_time
 from brownout.output.report.page import describe_verdict, format_value_briefly
 from brownout.output.report.svg import AxisScale, nice_tick_step, vertical_marks
 from eventful_runs import build_eventful_history, write_run_folder
@@ -89,16 +90,16 @@ def test_valid_run_report_is_complete_and_offline(tmp_path: Path) -> None:
     assert not re.search(r"https?://(?!www\.w3\.org/2000/svg)", text)
     assert len(parsed.ids) == len(set(parsed.ids))
     # Every curve has its numbers as text.
-    for section in ("rounds", "divergence", "outages", "delays", "detection"):
+    for section in ("convergence", "spread", "rounds", "delays", "detection"):
         assert section in parsed.ids
-    assert "Spread by rounds as a table" in parsed.text and "Distinct states as a table" in parsed.text
+    assert "Spread by rounds as a table" in parsed.text and "before f01 cut" in parsed.text
     with RunDatabase(folder) as database:
         measurements = analyse_run(database)
     for point in measurements["rumours"]["curve"]:
-        assert f"{100 * point['share']:.1f} %" in parsed.text and f"{100 * point['expected']:.1f} %" in parsed.text
+        assert f"{100 * point['share']:.1f} %" in parsed.text
     for fault in measurements["faults"]:
-        assert f"{fault['unavailable_ms']:.1f}" in parsed.text
-    for name in ("prevote to precommit, ms", "operation put, ms", "rumour to all, ms"):
+        assert format_time(fault["during"]["outage"]["log"]) in parsed.text
+    for name in ("prevote to precommit", "client's put", "all boards"):
         assert name in parsed.text
     assert f"{measurements['detection']['expected_periods']:.3f} periods" in parsed.text
     assert all(f"{row['began_ms']:.1f}" in parsed.text for row in measurements["clocks"])
@@ -147,11 +148,10 @@ def test_single_sample_has_no_percentiles(tmp_path: Path) -> None:
     builder.run_operation("put", "k1", "v1")
     folder = write_run_folder(builder.history(), tmp_path)
     check_run_folder(folder)
-    parsed, text = render_and_parse_report(folder)
-    assert "single value:" in parsed.text
+    _, text = render_and_parse_report(folder)
     tables = [table for table in text.split("<table")[1:] if ">p99" in table.partition("<tbody>")[0]]
     rows = [row for table in tables for row in table.partition("</table>")[0].split("<tr>")[2:]]
-    assert rows and all("single value:" in row for row in rows)
+    assert rows and all(row.count(">–<") == 2 for row in rows), "p90 and p99 need more values"
     assert 'aria-label="Latency distribution"' not in text
 
 

@@ -1,0 +1,84 @@
+"""Builds the timeline of a user's own protocol or program from its digest, which boards report whenever it changes.
+
+A digest says only whether two states are equal. An update is a new digest that appears on a board while a client is
+waiting for that board. A state includes all updates of the board's earlier states, and of every equal state on another
+board. So a board is known to have an update once its digest is one that a board with the update has had. If boards
+merge into states that are never equal, the figures are therefore upper bounds. Gives no verdicts.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import defaultdict
+
+from ...history.types import BoardEvent, Outcome
+from .connectivity import NEVER_NS
+from .holdings import Holdings, Update, find_event_gaps_ns
+from .run_index import RunIndex
+
+REQUEST_SLACK_NS = 10_000_000  # for the error of a board's clock
+
+
+def build_digest_holdings(run: RunIndex, protocol: str) -> Holdings | None:
+    """None if no board reported a digest."""
+    happened_ns = run.times.happened_ns
+    events = [event for event in run.by_kind.get("digest", ()) if event.fields["protocol"] == protocol]
+    if not any(event.fields["digest"] for event in events):
+        return None
+    holdings, requests = Holdings(), _Requests(run)
+    boards = run.history.board_names().values()
+    holdings.states = [(-NEVER_NS, board, None) for board in boards]
+    holdings.blind_periods_ns = [(from_ns, until_ns) for _, from_ns, until_ns in find_event_gaps_ns(run)]
+    last_events: dict[str, BoardEvent] = {}
+    first_seen_ns: dict[str | None, int] = {}
+    updated_digests: set[str | None] = set()
+    # writer -> how many of its updates a digest includes, or a board has
+    counts_by_digest: dict[str | None, dict[str, int]] = defaultdict(dict)
+    counts_by_board: dict[str, dict[str, int]] = defaultdict(dict)
+    for event in sorted(events, key=happened_ns):
+        at_ns, board, digest = happened_ns(event), event.board, event.fields["digest"]
+        previous, last_events[board] = last_events.get(board), event
+        if previous is not None and previous.fields["digest"] == digest:
+            continue
+        holdings.states.append((at_ns, board, digest))
+        is_restart = previous is not None and previous.boot != event.boot
+        if is_restart and digest in first_seen_ns:  # it may be back at an earlier state
+            boot = next(boot for boot in run.boots[board] if boot.number == event.boot)
+            holdings.record_loss(happened_ns(boot.events[0]), board)
+            counts_by_board[board] = {}
+        counts = counts_by_digest[digest]
+        for writer, count in counts_by_board[board].items():
+            counts[writer] = max(count, counts.get(writer, 0))
+        appeared_ns = first_seen_ns.setdefault(digest, at_ns)
+        if digest not in updated_digests and requests.claim(board, appeared_ns, at_ns):
+            updated_digests.add(digest)
+            counts[board] = len(holdings.updates) + 1
+            holdings.updates.append(Update(at_ns, board, counts[board]))
+        for holder, last_event in last_events.items():
+            if last_event.fields["digest"] == digest and counts_by_board[holder] != counts:
+                counts_by_board[holder] = dict(counts)
+                for writer, count in counts.items():
+                    holdings.record_version(at_ns, holder, writer, count)
+    return holdings
+
+
+class _Requests:
+    """The operations that succeeded, by the board that answered."""
+
+    def __init__(self, run: RunIndex) -> None:
+        self._spans_ns: dict[str, list[tuple[int, int]]] = defaultdict(list)  # (finished, invoked), sorted
+        for operation in run.history.operations:
+            if operation.outcome is Outcome.OK and operation.finished_ns is not None:
+                board = operation.answered or operation.board
+                self._spans_ns[board].append((operation.finished_ns, operation.invoked_ns))
+        for spans_ns in self._spans_ns.values():
+            spans_ns.sort()
+
+    def claim(self, board: str, appeared_ns: int, at_ns: int) -> bool:
+        """Whether the board's next answer after `at_ns` is to a request from before the digest appeared. Uses it up."""
+        spans_ns = self._spans_ns[board]
+        index = bisect_right(spans_ns, (at_ns - REQUEST_SLACK_NS, 0))
+        if index == len(spans_ns) or spans_ns[index][1] > appeared_ns + REQUEST_SLACK_NS:
+            return False
+        del spans_ns[index]
+        return True

@@ -1,0 +1,79 @@
+"""Measures on a timeline of holdings when the running boards held different states. Gives no verdicts."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Hashable
+from itertools import groupby
+from typing import Any
+
+from .connectivity import Connectivity
+from .distribution import Duration
+from .holdings import Holdings
+from .interval_index import IntervalIndex
+
+UNCERTAIN_FROM_MS = 20.0  # a figure is uncertain if lost events can move it by this much
+
+
+def count_distinct_states(holdings: Holdings, connectivity: Connectivity) -> list[tuple[int, int]]:
+    """(time, how many different states the running boards hold) for each change of that number."""
+    changes: list[tuple[int, str | None, Any]] = [*holdings.states]
+    changes += [(from_ns, None, running) for from_ns, running in connectivity.running_sets]
+    states: dict[str, Hashable] = {}
+    holder_counts: Counter[Hashable] = Counter()
+    running: frozenset[str] = frozenset()
+    counts: list[tuple[int, int]] = []
+    for at_ns, simultaneous_changes in groupby(sorted(changes, key=lambda row: row[0]), key=lambda row: row[0]):
+        for _, board, value in simultaneous_changes:
+            if board is None:
+                running = value
+                holder_counts = Counter(states[name] for name in running)
+                continue
+            if board in running:
+                holder_counts[states[board]] -= 1
+                if not holder_counts[states[board]]:
+                    del holder_counts[states[board]]
+                holder_counts[value] += 1
+            states[board] = value
+        if not counts or counts[-1][1] != len(holder_counts):
+            counts.append((at_ns, len(holder_counts)))
+    return counts
+
+
+class Divergence:
+    """counts: as `count_distinct_states` returns them. periods_ns: (from, until) in which states differed."""
+
+    def __init__(self, holdings: Holdings, connectivity: Connectivity, end_ns: int) -> None:
+        self.counts = count_distinct_states(holdings, connectivity)
+        self.periods_ns: list[tuple[int, int]] = []
+        from_ns = None
+        for at_ns, count in self.counts:
+            if count > 1 and from_ns is None:
+                from_ns = at_ns
+            elif count <= 1 and from_ns is not None:
+                self.periods_ns.append((from_ns, at_ns))
+                from_ns = None
+        self._is_open_at_end = from_ns is not None
+        if from_ns is not None:
+            self.periods_ns.append((from_ns, max(from_ns, end_ns)))
+        self._end_ns = end_ns
+        self._periods = IntervalIndex(self.periods_ns, lambda period: period)
+        self._blind_periods = IntervalIndex(
+            [*holdings.blind_periods_ns, *connectivity.unsure_periods_ns], lambda period: period
+        )
+        self._best_case = holdings.best_case and Divergence(holdings.best_case, connectivity, end_ns)
+
+    def measure(self, from_ns: int, until_ns: int) -> tuple[float, Duration]:
+        """Returns (the share of that time in which states differed, the longest stretch of it)."""
+        lengths_ms = self._lengths_ms(from_ns, until_ns)
+        best_lengths_ms = self._best_case._lengths_ms(from_ns, until_ns) if self._best_case else lengths_ms
+        is_uncertain = self._blind_periods.has_overlap(from_ns, until_ns) or any(
+            abs(combine(lengths_ms) - combine(best_lengths_ms)) >= UNCERTAIN_FROM_MS for combine in (sum, max)
+        )
+        is_unfinished = self._is_open_at_end and until_ns >= self._end_ns
+        share = sum(lengths_ms) * 1e6 / max(1, until_ns - from_ns)
+        return share, Duration(max(lengths_ms), is_unfinished, is_uncertain)
+
+    def _lengths_ms(self, from_ns: int, until_ns: int) -> list[float]:
+        periods_ns = self._periods.iter_overlapping(from_ns, until_ns)
+        return [0.0, *((min(until_ns, end_ns) - max(from_ns, start_ns)) / 1e6 for start_ns, end_ns in periods_ns)]

@@ -1,0 +1,154 @@
+"""The timeline of what each board held, for any state that is replicated.
+
+A state is a set of keys, each with a version that only rises: a key of the gossip store and its newest update, the log
+and its length, or a writer and how many of its updates a digest includes. A board has an update if it holds that
+version of its key, or a newer one. Where the versions come from is the business of store_holdings.py and
+digest_holdings.py. Gives no verdicts.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from collections.abc import Hashable, Iterable, Iterator, Mapping
+from typing import Any, NamedTuple
+
+from ...subjects.protocols.registry import filter_protocols, vote_steps_by_event
+from ...subjects.protocols.votes import DECISION, HEIGHT_SUBJECT
+from .connectivity import NEVER_NS
+from .run_index import RunIndex
+
+LOG_KEY = "log"
+VersionSeries = tuple[list[int], list[Any]]  # the times at which a key's version rose, and the versions
+
+
+class Update(NamedTuple):
+    """A version of a key, and when it first existed."""
+
+    at_ns: int
+    key: str
+    version: Any
+
+
+class Holdings:
+    """Fill it in order of time.
+
+    updates: in order of time.
+    states: (time, board, fingerprint) for each change; boards with equal fingerprints hold the same.
+    blind_periods_ns: (from, until) in which changes may be missing or wrongly dated.
+    best_case: the same timeline if boards had every update that they may have got unreported; None if there is none.
+    unreported_count: updates that boards wrote, and of which nothing else is known.
+    """
+
+    def __init__(self) -> None:
+        self.updates: list[Update] = []
+        self.states: list[tuple[int, str, Hashable]] = []
+        self.blind_periods_ns: list[tuple[int, int]] = []
+        self.best_case: Holdings | None = None
+        self.unreported_count = 0
+        # A board begins a new life when it loses its state. Board -> when each began, and its keys.
+        self._life_starts_ns: dict[str, list[int]] = defaultdict(lambda: [-NEVER_NS])
+        self._lives: dict[str, list[dict[str, VersionSeries]]] = defaultdict(lambda: [{}])
+
+    def record_version(self, at_ns: int, board: str, key: str, version: Any) -> None:
+        """Notes that the board holds at least this version from now on."""
+        life = self._lives[board][-1]
+        series = life.get(key)
+        if series is None:
+            life[key] = [at_ns], [version]
+        elif series[1][-1] < version:
+            series[0].append(at_ns)
+            series[1].append(version)
+
+    def record_loss(self, at_ns: int, board: str) -> None:
+        """Notes that the board has lost all that it held."""
+        self._life_starts_ns[board].append(at_ns)
+        self._lives[board].append({})
+
+    def _life_at(self, board: str, at_ns: int) -> Mapping[str, VersionSeries]:
+        return self._lives[board][bisect_right(self._life_starts_ns[board], at_ns) - 1]
+
+    def arrival_ns(self, board: str, key: str, version: Any, from_ns: int) -> int:
+        """The first time from from_ns on at which the board has that version; NEVER_NS if not before a loss."""
+        lives = self._lives[board]
+        series = (lives[0] if len(lives) == 1 else self._life_at(board, from_ns)).get(key)
+        if series is None:
+            return NEVER_NS
+        times_ns, versions = series
+        index = bisect_left(versions, version)
+        if index == len(versions):
+            return NEVER_NS
+        return times_ns[index] if times_ns[index] > from_ns else from_ns
+
+    def newest_versions(self, boards: Iterable[str], at_ns: int) -> dict[str, Any]:
+        """Key -> the newest version that any of these boards held at that time."""
+        newest: dict[str, Any] = {}
+        for board in boards:
+            for key, (times_ns, versions) in self._life_at(board, at_ns).items():
+                index = bisect_right(times_ns, at_ns)
+                if index and (key not in newest or newest[key] < versions[index - 1]):
+                    newest[key] = versions[index - 1]
+        return newest
+
+    def iter_lags(self, board: str, end_ns: int) -> Iterator[tuple[int, int, int]]:
+        """Yields (from, until, written) in order: in that time, the oldest update that the board lacked was written."""
+        starts_ns = self._life_starts_ns[board]
+        for from_ns, life_end_ns in zip(starts_ns, [*starts_ns[1:], end_ns], strict=True):
+            lacking_until_ns = from_ns
+            for update in self.updates:
+                if lacking_until_ns >= life_end_ns or update.at_ns >= life_end_ns:
+                    break
+                arrival_ns = min(life_end_ns, self.arrival_ns(board, update.key, update.version, from_ns))
+                if arrival_ns > max(lacking_until_ns, update.at_ns):
+                    yield max(lacking_until_ns, update.at_ns), arrival_ns, update.at_ns
+                    lacking_until_ns = arrival_ns
+
+
+def find_event_gaps_ns(run: RunIndex) -> list[tuple[str, int, int]]:
+    """(board, from, until) for each period from which an event that checks depend on is missing."""
+    periods = []
+    for gap in run.history.gaps:
+        boots = run.boots.get(gap.board, ())
+        events = next((boot.events for boot in boots if boot.number == gap.boot), ())
+        if gap.has_safety_events and events:
+            index = bisect_left(events, gap.first, key=lambda event: event.sequence)
+            after_index = min(len(events) - 1, bisect_right(events, gap.last, key=lambda event: event.sequence))
+            from_ns = run.times.happened_ns(events[index - 1]) if index else 0
+            periods.append((gap.board, from_ns, run.times.happened_ns(events[after_index])))
+    return periods
+
+
+def build_log_holdings(run: RunIndex) -> Holdings | None:
+    """How long each board's log was; None if the boards keep none. Each height is an update from its first decision."""
+    steps = vote_steps_by_event(run.history.plan).values()
+    decisions = [step for step in steps if step.name == DECISION and step.subject == HEIGHT_SUBJECT]
+    decision = next((step for step in decisions if filter_protocols(lambda row: row.decides, [step.protocol])), None)
+    if decision is None:
+        return None
+    prefix = decision.event.removesuffix("decided")
+    # event -> (the field, and what to add to it) that gives the first height that the board lacks
+    next_height_fields = {
+        decision.event: ("height", 1),
+        f"{prefix}caught_up": ("next", 0),
+        f"{prefix}standing" if prefix else "boot": ("next_height", 0),
+    }
+    happened_ns = run.times.happened_ns
+    changes = [
+        (happened_ns(event), event.board, event.fields[name] + offset)
+        for kind, (name, offset) in next_height_fields.items()
+        for event in run.by_kind.get(kind, ())
+        if name in event.fields
+    ]
+    wiped_boots = (boot for boots in run.boots.values() for boot in boots if boot.lost_journal)
+    changes += [(happened_ns(boot.events[0]), boot.board, -1) for boot in wiped_boots]
+    holdings, longest = Holdings(), 1
+    for at_ns, board, next_height in sorted(changes):
+        if next_height < 0:
+            holdings.record_loss(at_ns, board)
+        elif next_height > 1:
+            holdings.record_version(at_ns, board, LOG_KEY, next_height)
+            if next_height > longest:
+                longest = next_height
+                holdings.updates.append(Update(at_ns, LOG_KEY, next_height))
+    holdings.blind_periods_ns = [(from_ns, until_ns) for _, from_ns, until_ns in find_event_gaps_ns(run)]
+    return holdings

@@ -1,0 +1,331 @@
+"""Builds the timeline of the gossip store from the events `written`, `merged` and `forgotten`.
+
+A power cut can lose the event of an update that was already durable, and so can a full telemetry ring. The board's
+next digest then shows which update that was. Where no digest decides it, the timeline has a best case beside it, and
+figures that differ between the two are uncertain. Gives no verdicts.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from functools import lru_cache, reduce
+from itertools import combinations, islice, product
+from operator import xor
+from typing import Any, NamedTuple
+
+from brownout_node.core import codec
+
+from ...history.types import BoardEvent
+from .connectivity import CLOCK_SLACK_NS, HOST, NEVER_NS, Connectivity, Uptime
+from .holdings import Holdings, Update, find_event_gaps_ns
+from .run_index import RunIndex
+
+STORE_KINDS = frozenset(("written", "merged", "forgotten", "digest"))
+LINEAGE_SHIFT = 24  # as in core/gossip.py: a board that lost its journal numbers its updates in a new range
+MAX_LOST_ITEMS = 4  # as many as one message brings
+MAX_SUSPECTS_PER_KEY = 6
+MAX_COMBINATIONS = 5000
+HOLD, FORGET, WIPE = "hold", "forget", "wipe"
+Version = tuple[int, int]  # stamp, writer
+
+
+class Item(NamedTuple):
+    """One update. hash: its share of the store's digest; 0 for a tombstone."""
+
+    key: str
+    version: Version
+    hash: int = 0
+
+
+Change = tuple[int, str, str, Item | None]  # time, board, HOLD | FORGET | WIPE, item
+
+
+def read_item(fields: Mapping[str, Any], board_id: int) -> Item:
+    """The update that an event of that board reports."""
+    return _make_item(
+        fields["key"], fields.get("value"), fields["stamp"], fields.get("writer", board_id), fields.get("number", 0)
+    )
+
+
+@lru_cache(maxsize=4096)
+def _make_item(key: str, value: str | None, stamp: int, writer: int, number: int) -> Item:
+    if value is None:
+        return Item(key, (stamp, writer))
+    packed = codec.pack("kvuuu", (key, value, stamp, writer, number))
+    return Item(key, (stamp, writer), int.from_bytes(hashlib.sha256(packed).digest()[:8], "big"))
+
+
+class StoreContents:
+    """One board's store. `digest` is what the board's own digest() returns, as a number."""
+
+    def __init__(self) -> None:
+        self.items: dict[str, Item] = {}
+        self.digest = 0
+
+    def hold(self, item: Item) -> None:
+        held = self.items.get(item.key)
+        if held is None or held.version < item.version:
+            self.items[item.key] = item
+            self.digest ^= item.hash ^ (held.hash if held else 0)
+
+    def forget(self, item: Item) -> None:
+        held = self.items.get(item.key)
+        if held is not None and held.version <= item.version:
+            self.digest ^= self.items.pop(item.key).hash
+
+    def digest_change(self, item: Item) -> int:
+        """What holding this item would do to the digest."""
+        return item.hash ^ (self.items[item.key].hash if item.key in self.items else 0)
+
+
+def build_store_holdings(run: RunIndex, connectivity: Connectivity) -> Holdings:
+    written, unreported_writes, unreported_count = _find_updates(run, connectivity)
+    written_by_key: dict[str, list[tuple[int, Item]]] = defaultdict(list)
+    for at_ns, item in written:
+        written_by_key[item.key].append((at_ns, item))
+    gaps_ns = find_event_gaps_ns(run)
+    readers = [_BoardReader(run, board, written_by_key) for board in connectivity.uptimes]
+    for reader in readers:
+        own_gaps_ns = [(from_ns, until_ns) for board, from_ns, until_ns in gaps_ns if board == reader.board]
+        reader.read(connectivity, own_gaps_ns, unreported_writes[reader.board])
+    changes = [change for reader in readers for change in reader.changes]
+    holdings = _replay_changes(changes, connectivity.uptimes)
+    holdings.updates = [Update(at_ns, item.key, item.version) for at_ns, item in written]
+    holdings.unreported_count = unreported_count
+    holdings.blind_periods_ns = [period for reader in readers for period in reader.blind_periods_ns]
+    if any(reader.has_matched_digest for reader in readers):  # otherwise this firmware computes its digest differently
+        holdings.blind_periods_ns += [period for reader in readers for period in reader.mismatch_periods_ns]
+    if possible_changes := [change for reader in readers for change in reader.possible_changes]:
+        holdings.best_case = _replay_changes([*changes, *possible_changes], connectivity.uptimes)
+        holdings.best_case.updates = holdings.updates
+    return holdings
+
+
+def _find_updates(
+    run: RunIndex, connectivity: Connectivity
+) -> tuple[list[tuple[int, Item]], dict[str, list[tuple[int, Item]]], int]:
+    """Returns three things.
+
+    All updates, with their times and in that order. Board -> those of them that it wrote without reporting it, and that
+    another board merged. And the number of updates that were written, to go by their numbers, but never seen.
+    """
+    names, happened_ns = run.history.board_names(), run.times.happened_ns
+    ids = {name: number for number, name in names.items()}
+    numbers: dict[tuple[int, int], set[int]] = defaultdict(set)  # (writer, lineage) -> the counts that were seen
+    updates: dict[Version, tuple[int, Item]] = {}
+    for event in run.by_kind.get("written", ()):
+        item = read_item(event.fields, ids.get(event.board, 0))
+        updates[item.version] = happened_ns(event), item
+        lineage, count = divmod(event.fields["number"], 1 << LINEAGE_SHIFT)
+        numbers[item.version[1], lineage].add(count)
+    first_merges: dict[Version, BoardEvent] = {}
+    for event in run.by_kind.get("merged", ()):
+        version = event.fields["stamp"], event.fields["writer"]
+        if version not in updates and happened_ns(event) <= happened_ns(first_merges.get(version, event)):
+            first_merges[version] = event
+    unreported_writes: dict[str, list[tuple[int, Item]]] = defaultdict(list)
+    for version, event in first_merges.items():
+        writer, number = names.get(version[1], ""), event.fields["number"]
+        lineage, count = divmod(number, 1 << LINEAGE_SHIFT)
+        numbers[version[1], lineage].add(count)
+        stops_ns = [
+            uptime.until_ns
+            for uptime in connectivity.uptimes.get(writer, ())
+            if 0 < number - _boot_number_of_writes(uptime) <= count
+        ]
+        if stops_ns:  # otherwise it is older than the run
+            updates[version] = min(happened_ns(event), stops_ns[-1]), read_item(event.fields, 0)
+            unreported_writes[writer].append(updates[version])
+    unreported_count = 0
+    for board, uptimes in connectivity.uptimes.items():
+        counts_at_boot: dict[int, list[int]] = defaultdict(list)
+        for uptime in uptimes:
+            lineage, count = divmod(_boot_number_of_writes(uptime), 1 << LINEAGE_SHIFT)
+            counts_at_boot[lineage].append(count)
+        for lineage, counts in counts_at_boot.items():
+            seen = {count for count in numbers[ids[board], lineage] if count > counts[0]}
+            unreported_count += max([*counts, *seen]) - counts[0] - len(seen)
+    return sorted(updates.values()), unreported_writes, unreported_count
+
+
+def _boot_number_of_writes(uptime: Uptime) -> int:
+    """The number of the board's last own update before this boot."""
+    return int(uptime.boot.start.fields["gossip_number"]) if uptime.boot.start else 0
+
+
+class _BoardReader:
+    """Reads one board's events, and fills in what their gaps hide.
+
+    changes: those that are certain. possible_changes: the most that the board can have got beyond them.
+    """
+
+    def __init__(self, run: RunIndex, board: str, written_by_key: Mapping[str, Sequence[tuple[int, Item]]]) -> None:
+        self.board = board
+        self.changes: list[Change] = []
+        self.possible_changes: list[Change] = []
+        self.blind_periods_ns: list[tuple[int, int]] = []
+        self.mismatch_periods_ns: list[tuple[int, int]] = []
+        self.has_matched_digest = False
+        self._run = run
+        self._board_id = next(number for number, name in run.history.board_names().items() if name == board)
+        self._written_by_key = written_by_key
+        self._store = StoreContents()
+        self._newest_versions: dict[str, Version] = {}  # also of keys that it has forgotten
+        # key -> (when events were lost, item) for the updates that the board may have got then, oldest first
+        self._suspects: dict[str, list[tuple[int, Item]]] = {}
+        self._unconfirmed_since_ns: int | None = None  # events were lost then, and no digest has matched since
+        self._has_mismatched = False
+
+    def read(
+        self, connectivity: Connectivity, gaps_ns: list[tuple[int, int]], own_writes: list[tuple[int, Item]]
+    ) -> None:
+        self.blind_periods_ns += gaps_ns
+        uptimes, happened_ns = connectivity.uptimes[self.board], self._run.times.happened_ns
+        losses_ns = [until_ns - 1 for _, until_ns in gaps_ns]
+        for uptime in uptimes:
+            if uptime.until_ns != NEVER_NS:
+                last_event_ns = happened_ns(uptime.boot.events[-1])
+                losses_ns.append(max(uptime.until_ns, last_event_ns))
+                if not self._could_report(connectivity, uptime):
+                    self.blind_periods_ns.append((last_event_ns, uptime.until_ns))
+        losses_ns.sort(reverse=True)
+        own_writes = sorted(own_writes, reverse=True)
+        at_ns = -NEVER_NS
+        for uptime in uptimes:
+            for event in (uptime.boot.events[0], *uptime.boot.of(STORE_KINDS)):
+                at_ns = max(at_ns, happened_ns(event))  # the estimate of a clock may step back a little
+                while own_writes and own_writes[-1][0] < at_ns:
+                    self._hold(*own_writes.pop())
+                while losses_ns and losses_ns[-1] < at_ns:
+                    self._suspect_lost_updates(losses_ns.pop())
+                if event is uptime.boot.events[0] and uptime.boot.lost_journal:
+                    self._close_suspects()
+                    self._store, self._newest_versions = StoreContents(), {}
+                    self.changes.append((at_ns, self.board, WIPE, None))
+                self._read_event(at_ns, event)
+        for own_write in reversed(own_writes):
+            self._hold(*own_write)
+        self._close_suspects()
+        self._confirm(NEVER_NS)
+
+    def _could_report(self, connectivity: Connectivity, uptime: Uptime) -> bool:
+        """Whether its events could get to the host when it stopped, so that at most the very last ones are lost."""
+        is_unplugged = any(
+            outage.kind == "unplug" and self.board in outage.boards and outage.overlaps(*[uptime.until_ns] * 2)
+            for outage in self._run.outages
+        )
+        has_cable = not is_unplugged and any(event.channel == "serial" for event in uptime.boot.events)
+        return has_cable or (
+            not is_unplugged and (self.board, HOST) not in connectivity.period_at(uptime.until_ns).cut_links
+        )
+
+    def _read_event(self, at_ns: int, event: BoardEvent) -> None:
+        if event.kind == "digest":
+            if event.fields["protocol"] == "gossip" and event.fields["digest"] is not None:
+                self._compare_digest(at_ns, int(event.fields["digest"], 16))
+        elif event.kind in STORE_KINDS:
+            item = read_item(event.fields, self._board_id)
+            if item.key in self._suspects:
+                self._settle_suspects(item, is_forgotten=event.kind == "forgotten")
+            if event.kind == "forgotten":
+                self._store.forget(item)
+                self.changes.append((at_ns, self.board, FORGET, item))
+            else:
+                self._hold(at_ns, item)
+
+    def _hold(self, at_ns: int, item: Item) -> None:
+        self._store.hold(item)
+        self._newest_versions[item.key] = max(item.version, self._newest_versions.get(item.key, item.version))
+        self.changes.append((at_ns, self.board, HOLD, item))
+
+    def _suspect_lost_updates(self, at_ns: int) -> None:
+        """Events were lost before this time. Any update that existed then, and that the board lacks, may be in them."""
+        if self._unconfirmed_since_ns is None:
+            self._unconfirmed_since_ns = at_ns
+        for key, written in self._written_by_key.items():
+            end_index = bisect_right(written, at_ns + CLOCK_SLACK_NS, key=lambda entry: entry[0])
+            recent_items = [item for _, item in written[max(0, end_index - MAX_SUSPECTS_PER_KEY) : end_index]]
+            newest_version = self._newest_versions.get(key, (0, 0))
+            suspected = {item for _, item in self._suspects.get(key, ())}
+            for item in recent_items:
+                if item.version > newest_version and item not in suspected:
+                    self._suspects.setdefault(key, []).append((at_ns, item))
+
+    def _settle_suspects(self, reported: Item, *, is_forgotten: bool) -> None:
+        """A board reports only updates that are new to it, and forgets only those that it has."""
+        suspects = self._suspects.pop(reported.key)
+        for lost_ns, item in suspects:
+            if is_forgotten and item.version == reported.version:
+                self._hold(lost_ns, item)
+            elif item.version < reported.version:
+                self.possible_changes.append((lost_ns, self.board, HOLD, item))
+
+    def _close_suspects(self) -> None:
+        for suspects in self._suspects.values():
+            self.possible_changes += [(lost_ns, self.board, HOLD, item) for lost_ns, item in suspects]
+        self._suspects = {}
+
+    def _compare_digest(self, at_ns: int, digest: int) -> None:
+        if self._unconfirmed_since_ns is not None:
+            for lost_ns, item in self._find_explanation(digest ^ self._store.digest):
+                self._hold(lost_ns, item)
+        if digest != self._store.digest:
+            self._has_mismatched |= self._unconfirmed_since_ns is not None
+            return
+        self.has_matched_digest |= digest != 0
+        self._confirm(at_ns)
+        store = self._store  # only a tombstone in place of nothing, or of another tombstone, leaves a digest as it is
+        self._suspects = {
+            key: remaining
+            for key, suspects in self._suspects.items()
+            if (remaining := [(lost_ns, item) for lost_ns, item in suspects if not store.digest_change(item)])
+        }
+
+    def _confirm(self, at_ns: int) -> None:
+        if self._has_mismatched and self._unconfirmed_since_ns is not None:
+            self.mismatch_periods_ns.append((self._unconfirmed_since_ns, at_ns))
+        self._unconfirmed_since_ns, self._has_mismatched = None, False
+
+    def _find_explanation(self, difference: int) -> Sequence[tuple[int, Item]]:
+        """The suspects, at most one for each key, that change the digest by this much; empty if there are none."""
+        guesses = (
+            guess
+            for size in range(1, MAX_LOST_ITEMS + 1)
+            for keys in combinations(self._suspects.values(), size)
+            for guess in product(*keys)
+        )
+        for guess in islice(guesses, MAX_COMBINATIONS if difference else 0):
+            if reduce(xor, (self._store.digest_change(item) for _, item in guess)) == difference:
+                return guess
+        return ()
+
+
+def _replay_changes(changes: list[Change], boards: Iterable[str]) -> Holdings:
+    """Once a board has forgotten a deleted key, not having the key is as new as its tombstone, on every board."""
+    holdings = Holdings()
+    stores = {board: StoreContents() for board in boards}
+    holdings.states = [(-NEVER_NS, board, 0) for board in stores]
+    forgotten_versions: dict[str, Version] = {}
+    for at_ns, board, action, item in sorted(changes, key=lambda change: change[0]):
+        store = stores[board]
+        digest = store.digest
+        if item is None:
+            store = stores[board] = StoreContents()
+            holdings.record_loss(at_ns, board)
+            for key, version in forgotten_versions.items():
+                holdings.record_version(at_ns, board, key, version)
+        elif action == HOLD:
+            store.hold(item)
+            holdings.record_version(at_ns, board, item.key, item.version)
+        else:
+            store.forget(item)
+            version = forgotten_versions[item.key] = max(item.version, forgotten_versions.get(item.key, item.version))
+            for other, other_store in stores.items():
+                if item.key not in other_store.items:
+                    holdings.record_version(at_ns, other, item.key, version)
+        if store.digest != digest:
+            holdings.states.append((at_ns, board, store.digest))
+    return holdings

@@ -1,0 +1,142 @@
+"""The timeline of what each board believed about the others, and how it compares with who was within reach.
+
+A view is one board's belief about another. It is right if it says `alive` exactly while the two can exchange messages,
+directly or through one other board, as SWIM's probes do. Gives no verdicts.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from collections.abc import Iterator
+from functools import cached_property
+from typing import NamedTuple
+
+from brownout_node.core import schema
+
+from ...config.faults.kinds import KINDS
+from .boots import Outage
+from .connectivity import DOUBTFUL, HOST, NEVER_NS, SLOWED, TOGETHER_NS, Connectivity, Period, Uptime
+from .distribution import Duration
+from .interval_index import IntervalIndex
+from .run_index import RunIndex
+
+MEMBER_KINDS = frozenset(("member",))
+RESEND_NS = 3_500_000_000  # how long after its link is back a board may take to deliver the events that waited
+
+
+class Suspicion(NamedTuple):
+    """A board began to suspect one that was within reach. is_uncertain: a fault may have been in the way after all."""
+
+    at_ns: int
+    is_uncertain: bool
+
+
+class ViewChange(NamedTuple):
+    """A board went out of another's reach, or came back. until_right: how long that one's view then stayed wrong."""
+
+    subject: str
+    until_right: Duration
+
+
+class Views:
+    def __init__(self, run: RunIndex, connectivity: Connectivity) -> None:
+        self._run = run
+        self._connectivity = connectivity
+        names, happened_ns = run.history.board_names(), run.times.happened_ns
+        # (observer, subject) -> the times at which the view changed; the first change is to suspicion
+        self._changes_ns: dict[tuple[str, str], list[int]] = defaultdict(list)
+        blind_periods_ns = list(connectivity.unsure_periods_ns)
+        for observer, uptimes in connectivity.uptimes.items():
+            suspects: set[str] = set()
+            for uptime in uptimes:
+                for subject in suspects:  # at boot, all boards count as alive
+                    self._changes_ns[observer, subject].append(uptime.from_ns)
+                suspects = set()
+                for event in uptime.boot.of(MEMBER_KINDS):
+                    subject = names.get(event.fields["board"], observer)
+                    if subject != observer and (event.fields["state"] != schema.ALIVE) != (subject in suspects):
+                        suspects ^= {subject}
+                        self._changes_ns[observer, subject].append(happened_ns(event))
+                blind_periods_ns += self._iter_blind_periods(uptime)
+        self._blind_periods = IntervalIndex(blind_periods_ns, lambda period: period)
+
+    def _iter_blind_periods(self, uptime: Uptime) -> Iterator[tuple[int, int]]:
+        """Yields the periods in which this boot's `member` events may be missing. They travel by MQTT."""
+        boot, happened_ns = uptime.boot, self._run.times.happened_ns
+        if len(boot.events) < boot.events[-1].sequence:
+            lost_sequence = next(
+                (
+                    sequence
+                    for sequence in range(1, boot.events[-1].sequence)
+                    if sequence not in boot.heard or boot.left_out.get(sequence) == "member"
+                ),
+                None,
+            )
+            if lost_sequence is not None:  # a view stays wrong until it changes again, so all the rest is in doubt
+                index = bisect_left(boot.events, lost_sequence, key=lambda event: event.sequence)
+                yield happened_ns(boot.events[max(0, index - 1)]), uptime.until_ns
+        if uptime.until_ns != NEVER_NS:
+            for period in self._connectivity.periods_between(uptime.until_ns - RESEND_NS, uptime.until_ns):
+                for fault in period.link_faults:
+                    if (boot.board, HOST) in fault.links:
+                        yield max(uptime.from_ns, fault.from_ns), uptime.until_ns
+
+    def is_blind(self, from_ns: int, until_ns: int) -> bool:
+        """Whether changes of views in that period may be missing."""
+        return self._blind_periods.has_overlap(from_ns, until_ns)
+
+    @cached_property
+    def false_suspicions(self) -> list[Suspicion]:
+        """In order of time. A probe takes a period, so the suspect must have been within reach for that long."""
+        probe_period_ns = self._run.setting("probe_period_ms") * 1_000_000
+        suspicions = []
+        for (observer, subject), changes_ns in self._changes_ns.items():
+            for at_ns in changes_ns[::2]:
+                periods = self._connectivity.periods_between(at_ns - probe_period_ns, at_ns)
+                if all(subject in period.contacts.get(observer, ()) for period in periods):
+                    suspicions.append(Suspicion(at_ns, any(map(_has_doubtful_links, periods))))
+        return sorted(suspicions)
+
+    def measure_fault(self, outage: Outage) -> tuple[list[ViewChange], list[ViewChange]]:
+        """The views that this fault made wrong: (by taking a board out of reach, by bringing it back)."""
+        link_faults = (fault for fault in self._connectivity.link_faults if fault.effect != SLOWED)
+        links = next((fault.links for fault in link_faults if fault.fault == outage.fault), frozenset())
+        stops_boards = outage.kind in KINDS and KINDS[outage.kind].group in ("power", "storage", "memory", "firmware")
+        stopped = outage.applied.boards if stops_boards or outage.kind == "trap" else ()
+        from_ns = self._run.fault_records[outage.fault][0].at_ns
+        until_ns = self._run.undone_ns(outage) + TOGETHER_NS
+        periods = self._connectivity.periods_between(from_ns - 1, until_ns)
+        departures: list[ViewChange] = []
+        returns: list[ViewChange] = []
+        for before, after in zip(periods, periods[1:], strict=False):
+            for observer in before.running & after.running:
+                for subject in before.contacts[observer] ^ after.contacts[observer]:
+                    is_back = subject in after.contacts[observer]
+                    has_switched = (subject in before.running) != (subject in after.running)
+                    if subject in stopped if has_switched else {(observer, subject), (subject, observer)} & links:
+                        duration = self._time_until_right(observer, subject, after.from_ns, is_back)
+                        if duration is not None:
+                            (returns if is_back else departures).append(ViewChange(subject, duration))
+        return departures, returns
+
+    def _time_until_right(self, observer: str, subject: str, from_ns: int, is_in_reach: bool) -> Duration | None:
+        """None if the view was right already. It is unfinished if the truth changed again first."""
+        changes_ns = self._changes_ns.get((observer, subject), [])
+        index = bisect_right(changes_ns, from_ns)
+        if (index % 2 == 0) == is_in_reach:
+            return None
+        right_ns = changes_ns[index] if index < len(changes_ns) else NEVER_NS
+        until_ns, is_uncertain = min(right_ns, max(from_ns, self._run.ended_ns)), False
+        for period in self._connectivity.periods_between(from_ns, until_ns):
+            if observer not in period.running or (subject in period.contacts[observer]) != is_in_reach:
+                until_ns = period.from_ns
+                break
+            is_uncertain |= _has_doubtful_links(period)
+        return Duration(
+            (until_ns - from_ns) / 1e6, until_ns < right_ns, is_uncertain or self.is_blind(from_ns, until_ns)
+        )
+
+
+def _has_doubtful_links(period: Period) -> bool:
+    return any(fault.effect == DOUBTFUL for fault in period.link_faults)

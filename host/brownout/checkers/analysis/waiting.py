@@ -1,0 +1,103 @@
+"""How long clients waited: the latency of each operation, and the outages in which none was served.
+
+Both count from an operation's planned start. An operation that timed out or was refused was never served, so it counts
+as having taken more than its timeout. Gives no verdicts.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from ...history.types import Operation, Outcome
+from ...subjects.protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS
+from .distribution import Duration
+from .interval_index import IntervalIndex
+from .run_index import RunIndex
+
+LOG, GOSSIP = "log", "gossip"  # one board answers a gossip operation by itself; all others count as the log's
+REFUSALS = frozenset(("busy", "refused", "stale", "unsent"))
+DEFAULT_TIMEOUT_S = 5.0
+
+
+class Request(NamedTuple):
+    """until_ns: when it was served, or else how long its client would have waited."""
+
+    planned_ns: int
+    until_ns: int
+    is_served: bool
+    is_refused: bool
+    name: str
+
+    @property
+    def latency(self) -> Duration:
+        return Duration((self.until_ns - self.planned_ns) / 1e6, not self.is_served)
+
+
+def find_requests(run: RunIndex) -> dict[str, list[Request]]:
+    """LOG and GOSSIP -> the run's operations of that class, in order of their planned start."""
+    timeout_ns = round(run.history.plan.get("workload", {}).get("operation_timeout_s", DEFAULT_TIMEOUT_S) * 1e9)
+    has_gossip = "gossip" in run.history.manifest.get("protocols", ("gossip",))
+    gossip_names = (*GOSSIP_OPERATIONS, *LOCAL_READ_OPERATIONS) if has_gossip else ()
+    requests: dict[str, list[Request]] = {LOG: [], GOSSIP: []}
+    for operation in run.history.operations:
+        request = _read_request(operation, min(operation.invoked_ns + timeout_ns, run.ended_ns))
+        requests[GOSSIP if operation.operation in gossip_names else LOG].append(request)
+    return {name: sorted(class_requests) for name, class_requests in requests.items()}
+
+
+def _read_request(operation: Operation, timed_out_ns: int) -> Request:
+    planned_ns = operation.invoked_ns if operation.planned_ns is None else operation.planned_ns
+    is_refused = operation.outcome is Outcome.FAIL and operation.status in REFUSALS
+    if operation.finished_ns is not None and not is_refused:
+        return Request(planned_ns, operation.finished_ns, True, False, operation.operation)
+    until_ns = max(operation.invoked_ns, operation.gave_up_ns or timed_out_ns)
+    return Request(planned_ns, until_ns, False, is_refused, operation.operation)
+
+
+class Waits:
+    """The requests of one class. outages_ns: (from, until) for each time in which some waited and none was served."""
+
+    def __init__(self, requests: list[Request]) -> None:
+        self.requests = requests
+        self._planned_ns = [request.planned_ns for request in requests]
+        self.served_ns = sorted(request.until_ns for request in requests if request.is_served)
+        self.outages_ns = list(self._split_at_answers(self._merge_waits()))
+        self._outages = IntervalIndex(self.outages_ns, lambda outage: outage)
+
+    def planned_between(self, from_ns: int, until_ns: int) -> list[Request]:
+        return self.requests[bisect_left(self._planned_ns, from_ns) : bisect_left(self._planned_ns, until_ns)]
+
+    def longest_outage(self, from_ns: int, until_ns: int) -> Duration | None:
+        """The longest part of an outage in that period; None if no request waited in it."""
+        parts = [
+            (min(until_ns, end_ns) - max(from_ns, start_ns), end_ns)
+            for start_ns, end_ns in self._outages.iter_overlapping(from_ns, until_ns)
+        ]
+        if not parts:
+            return None
+        length_ns, end_ns = max(parts)
+        is_never_served = not self.served_ns or self.served_ns[-1] < end_ns
+        return Duration(length_ns / 1e6, is_never_served and end_ns <= until_ns)
+
+    def _merge_waits(self) -> list[list[int]]:
+        """The periods in which at least one request waited.
+
+        One that is never served counts only until any other is. Otherwise a write that went to a dead board would turn
+        every pause in the load into an outage, for as long as its client waits.
+        """
+        periods_ns: list[list[int]] = []
+        for planned_ns, until_ns, is_served, *_ in self.requests:
+            if not is_served and (index := bisect_right(self.served_ns, planned_ns)) < len(self.served_ns):
+                until_ns = min(until_ns, self.served_ns[index])
+            if periods_ns and planned_ns <= periods_ns[-1][1]:
+                periods_ns[-1][1] = max(periods_ns[-1][1], until_ns)
+            else:
+                periods_ns.append([planned_ns, until_ns])
+        return periods_ns
+
+    def _split_at_answers(self, periods_ns: list[list[int]]) -> Iterable[tuple[int, int]]:
+        for from_ns, until_ns in periods_ns:
+            answers_ns = self.served_ns[bisect_right(self.served_ns, from_ns) : bisect_left(self.served_ns, until_ns)]
+            yield from zip([from_ns, *answers_ns], [*answers_ns, until_ns], strict=True)

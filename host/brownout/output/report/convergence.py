@@ -1,0 +1,201 @@
+"""Shows the convergence figures: the chart of each board's lag, and the tables that page, Markdown and terminal share.
+
+Takes its numbers from checkers/analysis/figures.py. Must not compute any, and must not judge.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from markupsafe import Markup
+
+from ...checkers.analysis.figures import ALL_PHASES
+from ...checkers.analysis.holdings import Holdings
+from ...checkers.analysis.run import Run
+from . import svg
+from .svg import CHART_WIDTH, LEFT_GUTTER, RIGHT_MARGIN, AxisScale
+from .timelines import draw_fault_shading, run_time_scale
+
+NO_VALUE = "–"
+MARKS_NOTE = "“>” marks a case that had not finished, and “?” one that lost events make uncertain."
+MIN_COUNTS = {"min": 1, "p50": 1, "p90": 10, "p99": 100, "max": 1}  # the 99th percentile of ten values is their maximum
+Figures = Mapping[str, Any]
+
+
+class Table(NamedTuple):
+    header: list[str]
+    rows: list[list[str]]
+
+
+def format_ms(ms: float) -> str:
+    """Three digits, with the unit."""
+    if ms < 999.5:
+        return f"{ms:.1f} ms" if 0 < ms < 9.95 else f"{ms:.0f} ms"
+    return f"{ms / 1000:.{2 if ms < 9995 else 1 if ms < 99_950 else 0}f} s"
+
+
+def _mark(text: str, is_lower_bound: object, is_uncertain: object) -> str:
+    return f"{'> ' if is_lower_bound else ''}{text}{'?' if is_uncertain else ''}"
+
+
+def format_time(duration: Figures | None) -> str:
+    """Formats a duration of verdict.json."""
+    return (
+        NO_VALUE if duration is None else _mark(format_ms(duration["ms"]), duration["more_than"], duration["uncertain"])
+    )
+
+
+def format_statistic(summary: Figures, name: str) -> str:
+    """Formats one statistic of a distribution, if there are enough values for it."""
+    if summary["count"] < MIN_COUNTS[name]:
+        return NO_VALUE
+    return _mark(format_ms(summary[name]), name in summary.get("more_than", ()), summary.get("uncertain"))
+
+
+def _format_share(share: float | None, is_uncertain: bool) -> str:
+    return (
+        NO_VALUE
+        if share is None
+        else _mark(f"{100 * share:.{0 if share >= 0.1 or not share else 1}f} %", 0, is_uncertain)
+    )
+
+
+def _format_view(views: Figures | None, which: str) -> str:
+    return format_time(views and views[which])
+
+
+def _format_staleness(period: Figures, delay_ms: int) -> str:
+    staleness = period["staleness"]
+    return _format_share(staleness[f"after_{delay_ms}_ms"], staleness["uncertain"]) if staleness else NO_VALUE
+
+
+def _format_divergence(period: Figures) -> str:
+    divergence = period["divergence"]
+    return _format_share(divergence["share"], divergence["longest"]["uncertain"]) if divergence else NO_VALUE
+
+
+def _format_false_suspicions(period: Figures) -> str:
+    suspicions = period["false_suspicions"]
+    return _mark(f"{suspicions['per_minute']:.3g}", False, suspicions["uncertain"]) if suspicions else NO_VALUE
+
+
+Columns = Mapping[str, Callable[[Figures], str]]
+FAULT_COLUMNS: Columns = {
+    "lasted": lambda row: format_ms(row["lasted_ms"]),
+    "log outage": lambda row: format_time(row["during"]["outage"]["log"]),
+    "gossip outage": lambda row: format_time(row["during"]["outage"]["gossip"]),
+    "median spread": lambda row: format_statistic(row["during"]["spread_ms"], "p50"),
+    "store catch-up": lambda row: format_time(row["catch_up"]["store"]),
+    "log catch-up": lambda row: format_time(row["catch_up"]["log"]),
+    "first suspicion": lambda row: _format_view(row["membership"]["fault"], "first"),
+    "all suspect": lambda row: _format_view(row["membership"]["fault"], "last"),
+    "first cleared": lambda row: _format_view(row["membership"]["heal"], "first"),
+    "all cleared": lambda row: _format_view(row["membership"]["heal"], "last"),
+}
+TERMINAL_COLUMNS = ("log outage", "median spread", "store catch-up", "log catch-up")
+PERIOD_COLUMNS: Columns = {
+    "updates": lambda period: str(period["spread_ms"]["count"] or NO_VALUE),
+    "median spread": lambda period: format_statistic(period["spread_ms"], "p50"),
+    "p90 spread": lambda period: format_statistic(period["spread_ms"], "p90"),
+    "stale after 10 ms": lambda period: _format_staleness(period, 10),
+    "stale after 100 ms": lambda period: _format_staleness(period, 100),
+    "stale after 1 s": lambda period: _format_staleness(period, 1000),
+    "stores differ": _format_divergence,
+    "longest difference": lambda period: format_time(period["divergence"] and period["divergence"]["longest"]),
+    "log outage": lambda period: format_time(period["outage"]["log"]),
+    "gossip outage": lambda period: format_time(period["outage"]["gossip"]),
+    "median log latency": lambda period: format_statistic(period["latency_ms"]["log"], "p50"),
+    "longest log latency": lambda period: format_statistic(period["latency_ms"]["log"], "max"),
+    "median gossip latency": lambda period: format_statistic(period["latency_ms"]["gossip"], "p50"),
+    "false suspicions a minute": _format_false_suspicions,
+}
+
+
+def fault_table(faults: Sequence[Figures], columns: Sequence[str] = tuple(FAULT_COLUMNS)) -> Table:
+    """One row for each fault."""
+    labelled = [(f"{row['fault']} {row['kind']}", row) for row in faults]
+    return _build_table("fault", labelled, {name: FAULT_COLUMNS[name] for name in columns})
+
+
+def period_table(overall: Figures, faults: Sequence[Figures]) -> Table:
+    """One row for the whole run, and three for each fault."""
+    labelled = [(f"{phase} {row['fault']} {row['kind']}", row[phase]) for row in faults for phase in ALL_PHASES]
+    return _build_table("period", [("whole run", overall), *labelled], PERIOD_COLUMNS)
+
+
+def _build_table(label_header: str, labelled_rows: Sequence[tuple[str, Figures]], columns: Columns) -> Table:
+    """Leaves out the columns that have no value. If none has, there are no rows either."""
+    cells = {name: [format_cell(row) for _, row in labelled_rows] for name, format_cell in columns.items()}
+    cells = {name: column for name, column in cells.items() if set(column) - {NO_VALUE}}
+    rows = zip([label for label, _ in labelled_rows], *cells.values(), strict=True) if cells else ()
+    return Table([label_header, *cells], [list(row) for row in rows])
+
+
+def describe_convergence(overall: Figures) -> str:
+    """The whole run in one line; empty if nothing spread."""
+    spread = overall["spread_ms"]
+    if not spread["count"]:
+        return ""
+    return (
+        f"{spread['count']} update{'s' * (spread['count'] != 1)} reached all boards: median"
+        f" {format_statistic(spread, 'p50')}, longest {format_statistic(spread, 'max')};"
+        f" stores differed {_format_divergence(overall)} of the time"
+    )
+
+
+# The chart.
+
+
+def lag_lines(run: Run) -> list[tuple[str, str, Holdings]]:
+    """(style, name, timeline) for each replicated state that had updates."""
+    meters = (("first", "store", run.store), ("second", "log", run.log))
+    return [(style, name, meter.holdings) for style, name, meter in meters if meter and meter.holdings.updates]
+
+
+def lag_chart(run: Run) -> Markup | None:
+    """One lane for each board: the age of the oldest update that it lacks, over time."""
+    scale = run_time_scale(run)
+    lines = [
+        (index, style, name, find_lags_by_column(holdings, board, scale, run.ended_ns))
+        for style, name, holdings in lag_lines(run)
+        for index, board in enumerate(run.boards)
+    ]
+    if not lines:
+        return None
+    lane_height, top = max(9.0, min(44.0, 440 / len(run.boards))), 16.0
+    bottom = top + lane_height * len(run.boards)
+    peak_ms = max(lag_ms for *_, lags_ms in lines for lag_ms in (1.0, *lags_ms.values()))
+    parts = [draw_fault_shading(run, scale, top, bottom), svg.time_axis(scale, top, bottom)]
+    for index, board in enumerate(run.boards):
+        baseline = top + lane_height * (index + 1)
+        parts.append(svg.line(LEFT_GUTTER, baseline, CHART_WIDTH - RIGHT_MARGIN, baseline, "rule"))
+        parts.append(svg.text(LEFT_GUTTER - 10, baseline - 1, board, "name" + " small" * (lane_height < 14), "end"))
+    parts.append(svg.text(LEFT_GUTTER - 10, top - 1, format_ms(peak_ms), "tick", "end"))
+    for index, style, name, lags_ms in lines:
+        baseline = top + lane_height * (index + 1)
+        y_scale = AxisScale(0, peak_ms, baseline, baseline - lane_height + 2)
+        points = [(float(x), y_scale(lags_ms.get(x, 0.0))) for x in range(LEFT_GUTTER, CHART_WIDTH - RIGHT_MARGIN + 1)]
+        title = f"{run.boards[index]}, {name}: at most {format_ms(max(lags_ms.values(), default=0.0))} behind"
+        parts.append(svg.polyline(_drop_level_points(points), f"curve thin {style}", title))
+    return svg.chart(bottom + 24, "How far each board lags behind over time, faults shaded", parts)
+
+
+def find_lags_by_column(holdings: Holdings, board: str, scale: AxisScale, end_ns: int) -> dict[int, float]:
+    """Column of pixels -> the board's greatest lag in it, in ms."""
+    lags_ms: dict[int, float] = {}
+    column_ns = (scale.high - scale.low) * 1e9 / (scale.end_px - scale.start_px)
+    for from_ns, until_ns, written_ns in holdings.iter_lags(board, end_ns):
+        first, last = (max(0, math.floor((at_ns - scale.low * 1e9) / column_ns)) for at_ns in (from_ns, until_ns))
+        for column in range(first, last + 1):
+            lag_ms = (min(until_ns, scale.low * 1e9 + (column + 1) * column_ns) - written_ns) / 1e6
+            x = round(scale.start_px) + column
+            lags_ms[x] = max(lag_ms, lags_ms.get(x, 0.0))
+    return lags_ms
+
+
+def _drop_level_points(points: Sequence[tuple[float, float]]) -> list[tuple[float, float]]:
+    """Keeps the file small: a level stretch needs only its ends."""
+    inner = zip(points, points[1:], points[2:], strict=False)
+    return [points[0], *(point for before, point, after in inner if not before[1] == point[1] == after[1]), points[-1]]

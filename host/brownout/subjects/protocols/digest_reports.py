@@ -1,0 +1,56 @@
+"""Makes boards report the digest of a user's protocol whenever it changes, for the convergence figures.
+
+The code below is appended to the protocol's file on its way to a board, so it costs boards that run only the firmware's
+protocols nothing, and works with every release of the firmware. It acts only if config.json asks for it, which the
+recordings of earlier releases do not. Must not change the protocol's line numbers, or what it does.
+"""
+
+from __future__ import annotations
+
+from .votes import parse_literal_assignments
+
+OPTIONS_KEY = "digest_reports"  # in the `options` of config.json: {protocol: 1}
+REPORTING_CODE = """
+
+def _report_digests(protocol_class, name):
+    class Reporting(protocol_class):
+        def __init__(self, node, stored):
+            protocol_class.__init__(self, node, stored)
+            self._digest_node = node if name in node.config.options.get("digest_reports", ()) else None
+            self._digest_reported = None
+
+        def on_message(self, source, kind, fields):
+            protocol_class.on_message(self, source, kind, fields)
+            self._report_digest()
+
+        def on_command(self, client, request, operation, key, value, expected):
+            protocol_class.on_command(self, client, request, operation, key, value, expected)
+            self._report_digest()
+
+        def on_tick(self):
+            protocol_class.on_tick(self)
+            self._report_digest()
+
+        def _report_digest(self):
+            if self._digest_node is not None:
+                digest = self.digest()
+                if digest != self._digest_reported:
+                    self._digest_reported = digest
+                    self._digest_node.emit(10, (name, 0, (bytes(digest) + bytes(8))[:8] if any(digest) else None, 0))
+
+    return Reporting
+
+
+PROTOCOL = _report_digests(PROTOCOL, {name!r})
+"""  # 10 is schema.DIGEST
+
+
+def with_digest_reports(file: str, source: str) -> str:
+    """The source as boards run it. Only a protocol that promises `same` is changed: other states need not converge."""
+    _, about = parse_literal_assignments(file, source, "ABOUT").get("ABOUT", (0, {}))
+    is_converging = isinstance(about, dict) and about.get("same") and "PROTOCOL" in source
+    return (
+        source + REPORTING_CODE.format(name=file.rpartition("/")[2].removesuffix(".py")[:32])
+        if is_converging
+        else source
+    )

@@ -1,0 +1,597 @@
+"""Computes every figure by brute force from the boards' real states, by the definitions in docs/report.md.
+
+It shares no code with the product, and must not import any. Times are in nanoseconds until a figure is written down.
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_right
+from typing import NamedTuple
+
+MS = 1_000_000
+TOGETHER = 50 * MS
+CLOCK_ERROR = 5 * MS
+NOTHING = (0, 0)
+REFUSALS = ("busy", "refused", "stale", "unsent")
+
+
+class Between(NamedTuple):
+    """A share that depends on the exact moment at which it is taken."""
+
+    low: float
+    high: float
+
+
+class Moment(NamedTuple):
+    """The world from `at` on. had: board -> key -> the newest version that it has had since it last lost its store."""
+
+    at: int
+    running: frozenset
+    boards: dict
+    had: dict
+    cuts: dict
+
+
+class Time(NamedTuple):
+    ms: float
+    is_unfinished: bool = False
+
+
+def rank_of(count, percent):
+    return max(1, math.ceil(count * percent / 100))
+
+
+def pick(times, percent):
+    """A percentile is exact only if it would stay the same however long the unfinished times turned out to be."""
+    rank = rank_of(len(times), percent)
+    least = sorted(time.ms for time in times)[rank - 1]
+    most = sorted(math.inf if time.is_unfinished else time.ms for time in times)[rank - 1]
+    return Time(least, most > least)
+
+
+def write_time(time):
+    return None if time is None else {"ms": time.ms, "more_than": time.is_unfinished}
+
+
+def summarise(times):
+    if not times:
+        return {"count": 0}
+    picks = {
+        name: pick(times, percent)
+        for name, percent in (("min", 0), ("p50", 50), ("p90", 90), ("p99", 99), ("max", 100))
+    }
+    return {
+        "count": len(times),
+        **{name: time.ms for name, time in picks.items()},
+        "unfinished": sum(time.is_unfinished for time in times),
+        "more_than": [name for name, time in picks.items() if time.is_unfinished],
+    }
+
+
+def write_median(times):
+    middle = times and pick(times, 50)
+    return (
+        {"median": middle.ms, "more_than": middle.is_unfinished, "count": len(times), "low": None, "high": None}
+        if times
+        else None
+    )
+
+
+class Truth:
+    """shifts: board -> (how much later its changes are taken to be, how much later its stops).
+
+    shift_update: given its writer's shift, returns that of one update.
+    """
+
+    def __init__(self, observation, shifts=None, shift_update=lambda shift: shift):
+        self.history = history = observation.history
+        self.zero, self.end = history.manifest["began_ns"], history.manifest["ended_ns"]
+        self.numbers = {name: number for number, name, _ in history.manifest["roster"]}
+        self.voters = {name for _, name, weight in history.manifest["roster"] if weight}
+        self.protocols = history.manifest["protocols"]
+        shifts = shifts or dict.fromkeys(self.numbers, (0, 0))
+        self.event_times = {key: at + shifts[key[0]][0] for key, at in observation.event_times_ns.items()}
+        self.moments = self.replay(observation, shifts)
+        self.starts = [moment.at for moment in self.moments]
+        writers = {number: name for name, number in self.numbers.items()}
+        self.updates = sorted(
+            (
+                observation.created_ns[key, stamp, writer] + shift_update(shifts[writers[writer]][0]),
+                key,
+                (stamp, writer),
+            )
+            for key, stamp, writer in sorted(observation.held)
+        )
+        self.spreads = {share: [self.spread(*update, share) for update in self.updates] for share in (0.5, 0.9, 1)}
+        self.requests = self.read_requests()
+        self.faults = self.read_faults(observation)
+        self.suspicions = self.find_false_suspicions()
+
+    # The world.
+
+    def replay(self, observation, shifts):
+        changes, last_at = [], {}
+        for at, board, state in observation.states:
+            last_at[board] = max(last_at.get(board, 0), at + shifts[board][state is None])
+            changes.append((last_at[board], "state", board, state))
+        changes.sort(key=lambda change: change[0])
+        running, switches = set(), []
+        for at, _, board, state in changes:
+            if (state is not None) != (board in running):
+                running ^= {board}
+                switches.append((at, frozenset(running)))
+        for (at, boards), (next_at, _) in zip(switches, [*switches[1:], (math.inf, None)], strict=True):
+            if next_at - at >= TOGETHER:
+                changes.append((at, "running", None, boards))
+        changes += [(at, "links", fault, rules) for at, fault, rules in observation.links]
+        moments = [Moment(-1, frozenset(), {}, {board: {} for board in self.numbers}, {})]
+        forgotten = {}
+        for at, what, name, value in sorted(changes, key=lambda change: change[0]):
+            moment = moments[-1]._replace(at=at)
+            if what == "running":
+                moment = moment._replace(running=value)
+            elif what == "links":
+                moment = moment._replace(cuts={**moment.cuts, name: self.blocked_links(value)})
+            elif value is not None:
+                had = {board: dict(versions) for board, versions in moment.had.items()}
+                if value.is_wiped:
+                    had[name] = {}
+                elif name in moment.boards:
+                    for key, item in moment.boards[name].store.items():
+                        if key not in value.store:
+                            forgotten[key] = max(item[:2], forgotten.get(key, NOTHING))
+                boards = {**moment.boards, name: value}
+                for board, state in boards.items():
+                    for key in {*state.store, *forgotten}:
+                        version = state.store[key][:2] if key in state.store else forgotten[key]
+                        had[board][key] = max(version, had[board].get(key, NOTHING))
+                moment = moment._replace(boards=boards, had=had)
+            if moments[-1].at == at:
+                moments.pop()
+            moments.append(moment)
+        return moments
+
+    def blocked_links(self, rules):
+        pairs = [(source, target) for source in self.numbers for target in self.numbers if source != target]
+        if rules is None or rules == "down":
+            return set(pairs if rules else ())
+        return {
+            (source, target)
+            for source, target in pairs
+            for rule in rules
+            if rule.action == "drop" and {source, "*"} & set(rule.sources) and {target, "*"} & set(rule.targets)
+        }
+
+    def at(self, time):
+        return self.moments[bisect_right(self.starts, time) - 1]
+
+    def since(self, time):
+        index = bisect_right(self.starts, time)
+        yield self.moments[index - 1]._replace(at=time)
+        yield from self.moments[index:]
+
+    def time_until(self, start, condition):
+        at = next((moment.at for moment in self.since(start) if condition(moment)), None)
+        return Time(max(0, self.end - start) / MS, True) if at is None else Time((at - start) / MS)
+
+    def read_faults(self, observation):
+        faults = []
+        for fault_id in dict.fromkeys(record.id for record in self.history.faults):
+            stages = {str(record.stage): record for record in reversed(self.history.faults) if record.id == fault_id}
+            if "applied" in stages:
+                kind = stages["applied"].kind
+                begin = stages["proven" if kind == "cut_mid_write" and "proven" in stages else "applied"].at_ns
+                is_healed = "healed" in stages
+                faults.append(
+                    {
+                        "id": fault_id,
+                        "kind": kind,
+                        "boards": stages["applied"].boards,
+                        "planned": stages["planned"].at_ns,
+                        "begin": begin,
+                        "end": stages["healed"].at_ns if is_healed else self.end,
+                        "is_healed": is_healed,
+                    }
+                )
+        return faults
+
+    # The store and the log.
+
+    def spread(self, written, key, version, share):
+        def is_reached(moment):
+            holders = [board for board in moment.running if moment.had[board].get(key, NOTHING) >= version]
+            return moment.running and len(holders) >= share * len(moment.running) - 1e-9
+
+        return self.time_until(written, is_reached)
+
+    def stale_share(self, updates, delay):
+        reads = [
+            moment.had[board].get(key, NOTHING) < version
+            for written, key, version in updates
+            if written + delay <= self.end
+            for moment in [self.at(written + delay)]
+            for board in moment.running
+        ]
+        return sum(reads) / len(reads) if reads else None
+
+    def stale_range(self, updates, delay):
+        shares = [self.stale_share(updates, max(0, delay + error)) for error in (-CLOCK_ERROR, 0, CLOCK_ERROR)]
+        known = [share for share in shares if share is not None]
+        return None if shares[1] is None else Between(min(known), max(known))
+
+    def catch_up_store(self, healed, only=None):
+        then = self.at(healed)
+        wanted = [(key, version) for board in then.running for key, version in then.had[board].items()]
+        return self.time_until_all(
+            healed,
+            only,
+            lambda moment, board: all(moment.had[board].get(key, NOTHING) >= version for key, version in wanted),
+        )
+
+    def catch_up_log(self, healed, only=None):
+        then = self.at(healed)
+        return self.time_until_height(
+            healed, max([1, *(then.boards[board].next_height for board in then.running)]), only
+        )
+
+    def time_until_height(self, start, next_height, only):
+        return self.time_until_all(start, only, lambda moment, board: moment.boards[board].next_height >= next_height)
+
+    def time_until_all(self, start, only, has_it):
+        def is_done(moment):
+            boards = moment.running if only is None else moment.running & only
+            return boards and all(has_it(moment, board) for board in boards)
+
+        return self.time_until(start, is_done)
+
+    @staticmethod
+    def count_states(moment):
+        stores = (moment.boards[board].store.items() for board in moment.running)
+        return len({frozenset(entry for entry in store if entry[1][2] is not None) for store in stores})
+
+    def divergence(self, begin, end):
+        total = longest = stretch = 0
+        moments = [moment for moment in self.since(begin) if moment.at < end]
+        for moment, until in zip(moments, [*(moment.at for moment in moments[1:]), end], strict=True):
+            length = until - moment.at if self.count_states(moment) > 1 else 0
+            stretch = stretch + length if length else 0
+            total, longest = total + length, max(longest, stretch)
+        slack = 3 * CLOCK_ERROR / (end - begin)
+        share = total / (end - begin)
+        return {
+            "share": Between(share - slack, share + slack),
+            "longest": write_time(Time(longest / MS, bool(stretch) and end >= self.end)),
+        }
+
+    def lag_ms(self, board, time):
+        """The age of the oldest update that the board lacks."""
+        had = self.at(time).had[board]
+        return max([0, *(time - at for at, key, version in self.updates if had.get(key, NOTHING) < version)]) / MS
+
+    # Views.
+
+    @staticmethod
+    def can_talk(moment, first, second):
+        def is_linked(one, other):
+            return not any((one, other) in cut or (other, one) in cut for cut in moment.cuts.values())
+
+        return {first, second} <= moment.running and any(
+            is_linked(first, helper) and is_linked(helper, second) for helper in moment.running
+        )
+
+    def suspects(self, moment, observer, subject):
+        return observer in moment.boards and self.numbers[subject] in moment.boards[observer].suspects
+
+    def find_false_suspicions(self):
+        period = self.history.plan["timing"].get("probe_period_ms", 500) * MS
+        return [
+            after.at
+            for before, after in zip(self.moments, self.moments[1:], strict=False)
+            for observer, state in after.boards.items()
+            if state is not before.boards.get(observer)
+            for subject in self.numbers
+            if self.suspects(after, observer, subject) and not self.suspects(before, observer, subject)
+            if all(
+                self.can_talk(moment, observer, subject)
+                for moment in self.since(after.at - period)
+                if moment.at <= after.at
+            )
+        ]
+
+    def wrong_views(self, fault, is_heal):
+        """(subject, the time until the view was right) for each view that the fault, or its heal, made wrong."""
+        cases = []
+        stops = fault["kind"] in ("cut", "blackout", "wipe", "reset", "power_flap", "cut_mid_write")
+        name = "broker" if fault["kind"].startswith("broker") else fault["id"]
+        links = {link for moment in self.moments for link in moment.cuts.get(name, ())}
+        for before, after in zip(self.moments, self.moments[1:], strict=False):
+            if not fault["planned"] <= after.at <= fault["end"] + TOGETHER:
+                continue
+            if (before.running, before.cuts) == (after.running, after.cuts):
+                continue
+            for observer in before.running & after.running:
+                for subject in self.numbers:
+                    if subject in before.running ^ after.running:
+                        is_its = stops and subject in fault["boards"]
+                    else:
+                        is_its = {(observer, subject), (subject, observer)} & links
+                    was, is_now = self.can_talk(before, observer, subject), self.can_talk(after, observer, subject)
+                    if is_its and was != is_now == is_heal and self.suspects(after, observer, subject) == is_heal:
+                        cases.append((subject, self.time_until_right(after.at, observer, subject, is_heal)))
+        return cases
+
+    def time_until_right(self, start, observer, subject, is_reachable):
+        for moment in self.since(start):
+            if observer not in moment.running or self.can_talk(moment, observer, subject) != is_reachable:
+                return Time((moment.at - start) / MS, True)
+            if self.suspects(moment, observer, subject) != is_reachable:
+                return Time((moment.at - start) / MS)
+        return Time((self.end - start) / MS, True)
+
+    # Clients.
+
+    def read_requests(self):
+        """class -> (planned, until, was it served, was it refused, name) for each operation."""
+        timeout = round(self.history.plan["workload"]["operation_timeout_s"] * 1e9)
+        requests = {"log": [], "gossip": []}
+        for operation in self.history.operations:
+            is_refused = str(operation.outcome) == "fail" and operation.status in REFUSALS
+            is_served = operation.finished_ns is not None and not is_refused
+            until = (
+                operation.finished_ns
+                if is_served
+                else operation.gave_up_ns or min(self.end, operation.invoked_ns + timeout)
+            )
+            requests["gossip" if operation.operation in ("write", "delete") else "log"].append(
+                (operation.planned_ns or operation.invoked_ns, until, is_served, is_refused, operation.operation)
+            )
+        return requests
+
+    def outage(self, requests, begin, end):
+        answers = sorted(until for _, until, is_served, *_ in requests if is_served)
+        waits = [
+            (planned, min([until, *(answer for answer in answers if answer > planned)]) if not is_served else until)
+            for planned, until, is_served, *_ in requests
+        ]
+        waits = [wait for wait in waits if wait[0] <= end and wait[1] >= begin]
+        points = sorted({begin, end, *(at for wait in waits for at in wait if begin < at < end)})
+        longest, stretch = (0, 0), 0
+        for start, until in zip(points, points[1:], strict=False):
+            is_waiting = any(planned <= start and until <= over for planned, over in waits)
+            stretch = (0 if start in answers else stretch) + until - start if is_waiting else 0
+            longest = max(longest, (stretch, until))
+        is_cut_short = longest[1] == end and any(planned <= end < over for planned, over in waits)
+        return (
+            Time(longest[0] / MS, not is_cut_short and not any(answer >= longest[1] for answer in answers))
+            if waits
+            else None
+        )
+
+    @staticmethod
+    def latencies(requests):
+        return [Time((until - planned) / MS, not is_served) for planned, until, is_served, *_ in requests]
+
+    # Votes. Their steps leave no state to read, so they are the boards' events, at the true time of each.
+
+    def steps(self, kind):
+        events = (event for event in self.history.events if event.kind == kind)
+        return sorted(
+            (
+                (self.event_times[event.board, event.boot, event.sequence], event.board, event.boot, event.fields)
+                for event in events
+            ),
+            key=lambda step: step[0],
+        )
+
+    def decisions(self):
+        """The times on the proposer, until all voters, and of the three delays."""
+
+        def vote_of(fields):
+            return fields["height"], fields["round"], fields["value_id"]
+
+        proposals = {vote_of(step[3]): step for step in reversed(self.steps("proposed"))}
+        prevotes, precommits = (
+            {(board, boot, vote_of(fields)): at for at, board, boot, fields in self.steps(kind)}
+            for kind in ("prevoted", "precommitted")
+        )
+        own, everywhere, delays, first_votes = [], [], ([], [], []), {}
+        for at, board, boot, fields in self.steps("decided"):
+            vote, key = vote_of(fields), (board, boot, vote_of(fields))
+            if fields["caught_up"]:
+                continue
+            is_first = fields["height"] not in first_votes
+            proposal = proposals.get(first_votes.setdefault(fields["height"], vote))
+            if proposal and is_first:
+                everywhere.append(self.time_until_height(proposal[0], fields["height"] + 1, self.voters))
+            if proposal and proposal[1:3] == (board, boot):
+                own.append(Time((at - proposal[0]) / MS))
+            if vote in proposals and key in prevotes and key in precommits:
+                times = proposals[vote][0], prevotes[key], precommits[key], at
+                for place, delay in enumerate(delays):
+                    delay.append(Time(max(0, times[place + 1] - times[place]) / MS))
+        return own, everywhere, delays
+
+    def failovers(self):
+        """For cuts of the proposer: the times until the next decision, and of the first height that needed a round."""
+        aimed = {fault["id"] for fault in self.history.plan["faults"] if fault["select"] == "proposer"}
+        decided = self.steps("decided")
+        firsts = {fields["height"]: (at, fields) for at, _, _, fields in reversed(decided) if not fields["caught_up"]}
+        commits, takeovers = [], []
+        for fault in (fault for fault in self.faults if fault["id"] in aimed):
+            height = max([0, *(fields["height"] for at, _, _, fields in decided if at < fault["begin"])])
+            later = sorted(
+                (first for first in firsts.values() if first[0] >= fault["begin"]), key=lambda first: first[0]
+            )
+            commits += [Time((at - fault["begin"]) / MS) for at, fields in later if fields["height"] > height][:1]
+            starts = [fault["begin"], *(at for at, _ in later)]
+            takeovers += [
+                Time((at - start) / MS)
+                for start, (at, fields) in zip(starts, later, strict=False)
+                if fields["round"] and start < fault["end"]
+            ][:1]
+        return commits, takeovers
+
+    # The figures, laid out as in `brownout report --format json`.
+
+    def period(self, begin, end):
+        indexes = [index for index, update in enumerate(self.updates) if begin <= update[0] < end]
+        updates = [self.updates[index] for index in indexes]
+        suspicion_count = sum(begin <= at < end for at in self.suspicions)
+        return {
+            "spread_ms": summarise([self.spreads[1][index] for index in indexes]),
+            "staleness": {f"after_{ms}_ms": self.stale_range(updates, ms * MS) for ms in (10, 100, 1000)}
+            if updates
+            else None,
+            "divergence": self.divergence(begin, end) if self.updates and end > begin else None,
+            "outage": {name: write_time(self.outage(requests, begin, end)) for name, requests in self.requests.items()},
+            "latency_ms": {
+                name: summarise(self.latencies(request for request in requests if begin <= request[0] < end))
+                for name, requests in self.requests.items()
+            },
+            "false_suspicions": {"count": suspicion_count, "per_minute": suspicion_count * 60e9 / (end - begin)}
+            if "membership" in self.protocols and end > begin
+            else None,
+        }
+
+    def fault_row(self, fault):
+        begin, end = fault["begin"], fault["end"]
+        edges = [self.zero, self.end, *(other[edge] for other in self.faults for edge in ("begin", "end"))]
+        store = self.catch_up_store(end) if self.updates and fault["is_healed"] else None
+        log = self.catch_up_log(end) if "vote" in self.protocols and fault["is_healed"] else None
+        unavailable = self.outage(self.requests["log"] or self.requests["gossip"], begin, end)
+        views = {
+            name: [time for _, time in self.wrong_views(fault, name == "heal")]
+            if "membership" in self.protocols
+            else []
+            for name in ("fault", "heal")
+        }
+        row = {
+            "fault": fault["id"],
+            "kind": fault["kind"],
+            "lasted_ms": (end - begin) / MS,
+            "unavailable_ms": unavailable and unavailable.ms,
+            "converged_ms": None if store is None or store.is_unfinished else store.ms,
+            "catch_up": {"store": write_time(store), "log": write_time(log)},
+            "membership": {
+                name: {"first": write_time(pick(times, 0)), "last": write_time(pick(times, 100))} if times else None
+                for name, times in views.items()
+            },
+            "before": self.period(max(edge for edge in edges if edge < begin), begin),
+            "during": self.period(begin, end),
+            "after": self.period(end, min([self.end, *(edge for edge in edges if edge > end)])),
+        }
+        return row, {"fault_unavailable_ms": unavailable, "heal_to_agreement_ms": store, "heal_to_log_catch_up_ms": log}
+
+    def recovery_row(self, fault):
+        healed, has_log = fault["end"], "vote" in self.protocols
+        height = max(state.next_height for state in self.at(healed).boards.values())
+        height = max(
+            [
+                height,
+                *(
+                    state.next_height
+                    for moment in self.moments
+                    if moment.at <= healed
+                    for state in moment.boards.values()
+                ),
+            ]
+        )
+        decision = self.time_until(
+            healed, lambda moment: any(state.next_height > height for state in moment.boards.values())
+        )
+        answers = [until for planned, until, is_served, *_ in self.requests["log"] if is_served and planned >= healed]
+        catch_up = self.catch_up_log if has_log else self.catch_up_store
+        times = {board: catch_up(healed, {board}) for board in fault["boards"]} if has_log or self.updates else {}
+        return {
+            "fault": fault["id"],
+            "kind": fault["kind"],
+            "healed_s": (healed - self.zero) / 1e9,
+            "first_decision_s": None if decision.is_unfinished else decision.ms / 1e3,
+            "first_operation_s": (min(answers) - healed) / 1e9 if answers else None,
+            "caught_up_s": {board: None if time.is_unfinished else time.ms / 1e3 for board, time in times.items()},
+        }
+
+    def first_suspicions(self):
+        times = []
+        for fault in self.faults if "membership" in self.protocols else ():
+            cases = self.wrong_views(fault, False)
+            times += [
+                pick([time for name, time in cases if name == subject], 0) for subject in {name for name, _ in cases}
+            ]
+        return times
+
+    def figures(self, round_count):
+        rows = [self.fault_row(fault) for fault in self.faults]
+        own, everywhere, delays = self.decisions()
+        commits, takeovers = self.failovers()
+        requests = [request for class_requests in self.requests.values() for request in class_requests]
+        latencies = {
+            name: self.latencies(request for request in requests if request[4] == name) for *_, name in requests
+        }
+        overall, last = self.period(self.zero, self.end), self.moments[-1]
+        overall["spread_ms"] = summarise(self.spreads[1])
+        samples = {
+            **dict(
+                zip(
+                    ("proposal_to_prevote_ms", "prevote_to_precommit_ms", "precommit_to_decision_ms"),
+                    delays,
+                    strict=True,
+                )
+            ),
+            **{f"operation_{name}_ms": times for name, times in latencies.items()},
+            **{
+                name: [times[name] for _, times in rows if times[name]]
+                for name in ("fault_unavailable_ms", "heal_to_agreement_ms", "heal_to_log_catch_up_ms")
+            },
+            "rumour_to_all_ms": self.spreads[1],
+            "first_suspicion_ms": self.first_suspicions(),
+            "failover_commit_ms": commits,
+            "failover_takeover_ms": takeovers,
+        }
+        lacking = [
+            last.had[board].get(key, NOTHING) < version for _, key, version in self.updates for board in last.running
+        ]
+        round_ms = self.history.plan["timing"].get("gossip_period_ms", 200)
+        stale_shares = [self.stale_range(self.updates, number * round_ms * MS) for number in range(round_count)]
+        metrics = {
+            "decision_ms_on_the_proposers_clock": summarise(own),
+            "decision_ms_until_all_voters": summarise(everywhere),
+            "operation_ms": {name: summarise(times) for name, times in latencies.items()},
+            "gossip_ms_to_half": summarise(self.spreads[0.5]),
+            "gossip_ms_to_nine_tenths": summarise(self.spreads[0.9]),
+            "gossip_ms_to_all": overall["spread_ms"],
+            "gossip_items": {
+                "written": len(self.updates),
+                "on_all": sum(not time.is_unfinished for time in self.spreads[1]),
+            },
+            "overall": overall,
+            "faults": [
+                {name: value for name, value in row.items() if name not in ("before", "after")} for row, _ in rows
+            ],
+            "recovery": [
+                self.recovery_row(fault)
+                for fault in sorted(self.faults, key=lambda fault: fault["end"])
+                if fault["is_healed"]
+            ],
+            "failover": {"commit_ms": summarise(commits), "takeover_ms": summarise(takeovers)},
+        }
+        analysis = {
+            "metrics": {name: write_median(times) for name, times in samples.items()},
+            "rumours": {
+                "updates": len(self.updates),
+                "residue": sum(lacking) / len(lacking) if lacking else None,
+                "round_ms": round_ms,
+                "curve": [
+                    {"round": number, "share": Between(1 - stale.high, 1 - stale.low)}
+                    for number, stale in enumerate(stale_shares)
+                    if stale
+                ],
+            },
+            "faults": [row for row, _ in rows],
+            "detection": {
+                "first_ms": write_median(samples["first_suspicion_ms"]),
+                "false_suspicions": len(self.suspicions) if "membership" in self.protocols else None,
+            },
+        }
+        return {"metrics": metrics, "analysis": analysis}

@@ -1,0 +1,256 @@
+"""Every figure of a report is held to the boards' real state, over generated campaigns.
+
+A figure may be off by 2 %, or by 15 ms, which is well within a tick. Some figures jump when two events swap places: an
+update that arrives a millisecond before its board loses power, or after. Such a figure must equal the truth of a run in
+which each board's changes happen up to 5 ms earlier or later, and its stops up to 10 ms, the time of a switch.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections import Counter
+from pathlib import Path
+from random import Random
+
+import pytest
+from brownout import load_campaign
+from brownout.checkers import build_metrics
+from brownout.checkers.analysis.clocks import estimate_boot_clock, first_send_times
+from brownout.checkers.analysis.figures import measure_run
+from brownout.checkers.analysis.run_metrics import analyse_figures
+from brownout.output.report.formats import render_report
+from brownout.subjects.protocols.skeleton import create_starter_protocol
+from observed_runs import generate_campaign, observe_run
+from sim_runner import find_check, parse_campaign_text, run_on_sim
+from thoroughness import quick_or_long
+from true_figures import MS, Between, Truth
+
+CAMPAIGN_COUNT = int(os.environ.get("BROWNOUT_CAMPAIGNS", quick_or_long(200, 1000)))
+BATCH_SIZE = 25
+TOLERANCE_MS = 15
+SHIFT_TRIES = 60
+
+
+def is_close(name, reported, true):
+    if isinstance(true, Between):
+        return reported is not None and true.low - 0.02 <= reported <= true.high + 0.02
+    if isinstance(true, list):
+        return list(reported or ()) == true
+    if not isinstance(true, float) or reported is None:
+        return reported == true or (name == "unfinished" and not true and reported is None)
+    tolerance = {"per_minute": 0.001, "residue": 0.001}.get(name, TOLERANCE_MS / (1000 if name.endswith("_s") else 1))
+    return abs(reported - true) <= max(tolerance, 0.02 * true)
+
+
+def compare(reported, true, path=()):
+    """Yields (path, "right" | "wrong" | "uncertain", reported, true) for each figure."""
+    if isinstance(true, dict) and isinstance(reported, dict):
+        for name, value in true.items():
+            twin = {"share": reported.get("longest"), "converged_ms": reported.get("catch_up", {}).get("store")}.get(
+                name
+            )
+            if reported.get("uncertain") or (twin or {}).get("uncertain"):
+                yield (*path, name), "uncertain", None, None
+            else:
+                yield from compare(reported.get(name), value, (*path, name))
+    elif isinstance(true, list) and true and isinstance(true[0], dict) and len(true) == len(reported):
+        for index, value in enumerate(true):
+            yield from compare(reported[index], value, (*path, index))
+    elif isinstance(reported, dict) and reported.get("uncertain"):
+        yield path, "uncertain", None, None
+    else:
+        name = "caught_up_s" if "caught_up_s" in path else path[-1]
+        yield path, "right" if is_close(name, reported, true) else "wrong", reported, true
+
+
+def report_figures(figures):
+    return json.loads(json.dumps({"metrics": build_metrics(figures), "analysis": analyse_figures(figures)}))
+
+
+def judge_figures(observation, figures):
+    """Path -> (outcome, reported, true). The outcome "jumps" is for a figure that is right only with shifted times."""
+    reported = report_figures(figures)
+    round_count = max([0, *(point["round"] + 1 for point in reported["analysis"]["rumours"]["curve"])])
+    results = {path: result for path, *result in compare(reported, Truth(observation).figures(round_count))}
+    random = Random(0)
+    for _ in range(SHIFT_TRIES):
+        wrong = [path for path, result in results.items() if result[0] == "wrong"]
+        if not wrong:
+            break
+        common_stop = random.choice((0, 10 * MS, None))
+        shifts = {
+            board: (
+                random.choice((-5 * MS, 0, 5 * MS, random.randint(-5 * MS, 5 * MS))),
+                random.randint(0, 10 * MS) if common_stop is None else common_stop,
+            )
+            for board in figures.run.boards
+        }
+        shift_update = random.choice((lambda shift: shift, lambda _: random.choice((-5 * MS, 0, 5 * MS))))
+        shifted = list(compare(reported, Truth(observation, shifts, shift_update).figures(round_count)))
+        for path in wrong:
+            outcomes = [
+                outcome for other, outcome, *_ in shifted if other[: len(path)] == path or path[: len(other)] == other
+            ] or [outcome for other, outcome, *_ in shifted if other[:-1] == path[:-1]]  # it has no case there
+            if outcomes and "wrong" not in outcomes:
+                results[path][0] = "jumps"
+    return results
+
+
+def find_misdated_events(observation, run):
+    """The events that lie outside their clock's bound."""
+    send_times, misdated = first_send_times(run.history.operations), []
+    for boot in (boot for boots in run.boots.values() for boot in boots):
+        windows = estimate_boot_clock(boot.events, send_times, run.times.clock_changes.get(boot.board, ()))
+        for event in boot.events:
+            bound_ns = next(window for window in reversed(windows) if window.from_ms <= event.now_ms).bound_ns
+            true_ns = observation.event_times_ns[event.board, event.boot, event.sequence]
+            # `connected` is emitted outside a step, with the time of the last one
+            if (
+                bound_ns is not None
+                and event.kind != "connected"
+                and abs(run.times.happened_ns(event) - true_ns) > bound_ns
+            ):
+                misdated.append(event)
+    return misdated
+
+
+@pytest.mark.parametrize("first_seed", range(0, CAMPAIGN_COUNT, BATCH_SIZE))
+def test_figures_match_the_boards_real_state(first_seed):
+    outcomes, problems = Counter(), []
+    for seed in range(first_seed, first_seed + BATCH_SIZE):
+        observation = observe_run(generate_campaign(seed), seed)
+        figures = measure_run(observation.history)
+        results = judge_figures(observation, figures)
+        outcomes.update(result[0] for result in results.values())
+        problems += [(seed, *path, *result[1:]) for path, result in results.items() if result[0] == "wrong"]
+        problems += [(seed, event) for event in find_misdated_events(observation, figures.run)[:1]]
+    print(dict(outcomes))
+    assert not problems, "\n".join(map(str, problems))
+    assert outcomes["right"] > 0.85 * outcomes.total(), "too few figures were held to the truth"
+
+
+# The numbers of a report that are no figure of the boards' state, and the test file that holds each to its truth.
+TESTED_ELSEWHERE = {
+    r"analysis\.(clocks|events)": "test_analysis_clocks.py",
+    r"analysis\.(traffic|metrics\.(redundancy|bytes_per_decision))": "test_traffic.py",
+    r"analysis\.energy": "test_energy.py",
+    r"analysis\.(detection\.expected_|rumours\.curve\.expected)": "test_theory.py",
+    r"analysis\.divergence": "test_true_figures.py",
+    r"metrics\.failover\.(?!commit_ms|takeover_ms)": "test_failover.py",
+    r"metrics\.anomalies": "test_anomalies.py",
+    r"metrics\.rounds": "test_analysis.py",
+}
+
+
+def iter_number_names(node, name=""):
+    if isinstance(node, dict):
+        for key, value in node.items():
+            yield from iter_number_names(value, f"{name}.{key}".lstrip("."))
+    elif isinstance(node, list):
+        for value in node:
+            yield from iter_number_names(value, name)
+    elif isinstance(node, Between | int | float) and not isinstance(node, bool):
+        yield name
+
+
+def test_every_figure_of_a_report_has_a_test(run_folder, tmp_path):
+    report = json.loads(render_report(run_folder("demo", tmp_path), "json"))
+    true_names = set(iter_number_names(Truth(observe_run(load_campaign("demo"), 1)).figures(2)))
+    names = set(iter_number_names({part: report[part] for part in ("metrics", "analysis")}))
+    untested = {name for name in names - true_names if not re.match("|".join(TESTED_ELSEWHERE), name)}
+    assert {name for name in untested if not name.endswith(".uncertain")} == set()
+    tests_folder = Path(__file__).parents[2]
+    assert [file for file in TESTED_ELSEWHERE.values() if not any(tests_folder.rglob(file))] == []
+
+
+def test_lag_and_distinct_states_follow_the_real_state():
+    observation = observe_run(parse_campaign_text(SPLIT_CAMPAIGN), 1)
+    truth, figures = Truth(observation), measure_run(observation.history)
+    series = analyse_figures(figures)["divergence"]
+    lags = {board: list(figures.run.store.holdings.iter_lags(board, truth.end)) for board in figures.run.boards}
+    greatest_lag_ms = 0
+    for at_ns in range(truth.zero, truth.end, 37 * MS):
+        if truth.at(at_ns - 8 * MS) is truth.at(at_ns + 8 * MS):  # nothing changes within the error of a clock
+            count = next(count for at_s, count in reversed(series) if at_s <= (at_ns - truth.zero) / 1e9)
+            assert count == truth.count_states(truth.at(at_ns))
+            for board, periods in lags.items():
+                lag_ms = next(((at_ns - written) / MS for start, end, written in periods if start <= at_ns < end), 0)
+                assert lag_ms == pytest.approx(truth.lag_ms(board, at_ns), abs=TOLERANCE_MS)
+                greatest_lag_ms = max(greatest_lag_ms, lag_ms)
+    assert greatest_lag_ms > 1000
+
+
+@pytest.fixture(scope="module")
+def own_campaign(tmp_path_factory):
+    """That of `brownout new protocol`."""
+    folder = tmp_path_factory.mktemp("own") / "latest_wins"
+    create_starter_protocol("latest_wins", folder)
+    return folder / "latest_wins.toml"
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_own_protocol_gets_figures_from_its_digest(own_campaign, seed):
+    observation = observe_run(load_campaign(str(own_campaign)), seed)
+    truth, figures = Truth(observation), measure_run(observation.history)
+    for row, (true_row, _) in zip(figures.fault_rows(), map(truth.fault_row, truth.faults), strict=True):
+        for name in ("divergence", "outage"):
+            assert not [
+                result for result in compare(row["during"][name], true_row["during"][name]) if "wrong" in result
+            ]
+        assert row["converged_ms"] == pytest.approx(true_row["converged_ms"], abs=TOLERANCE_MS)
+    assert len(figures.spreads) == len(truth.updates) > 50
+    # Digests show only that two states are equal, so across a partition they give an upper bound.
+    excess_ms = sorted(spread.all.ms - true.ms for spread, true in zip(figures.spreads, truth.spreads[1], strict=True))
+    assert excess_ms[0] > -TOLERANCE_MS and excess_ms[len(excess_ms) * 2 // 3] < TOLERANCE_MS
+
+
+SPLIT_CAMPAIGN = """
+[campaign]
+name = "split"
+duration_s = 4.0
+protocols = ["membership", "gossip"]
+[[fault]]
+kind = "split"
+groups = [["b1", "b2"], ["b3", "b4", "b5"]]
+at_s = 1.0
+for_s = 2.0
+"""
+LATE_CONVERGENCE = """
+[timing]
+sync_period_ms = 10000
+[[operation]]
+at_s = 1.5
+operation = "write"
+key = "k0"
+boards = ["b1"]
+[checks]
+converge_within_s = 0.5
+operations_at_least = 1
+"""
+
+
+@pytest.mark.parametrize("duration_s", [3, 20])
+def test_convergence_deadline_counts_from_the_heal(duration_s):
+    text = SPLIT_CAMPAIGN.replace("4.0", str(duration_s)) + LATE_CONVERGENCE
+    assert find_check(run_on_sim(parse_campaign_text(text), 2), "gossip")["verdict"] == "invalid"
+
+
+@pytest.mark.parametrize("duration_s", [3, 9])
+def test_progress_deadline_counts_from_the_heal(duration_s):
+    text = SPLIT_CAMPAIGN.replace("4.0", str(duration_s)).replace('"gossip"', '"vote"').replace(', "b5"]', '], ["b5"]')
+    text += "[timing]\nresend_ms = 5000\n[checks]\nprogress_within_s = 0.1"
+    check = find_check(run_on_sim(parse_campaign_text(text), 2), "liveness")
+    assert check["verdict"] == "invalid" and "after the last heal" in check["detail"]
+
+
+@pytest.mark.parametrize("board_count", [2, 16])
+def test_blackout_lasts_as_long_as_planned(board_count):
+    text = f'[campaign]\nname = "c"\nduration_s = 2\nvoters = {board_count}\nprotocols = ["gossip"]\n'
+    observation = observe_run(parse_campaign_text(text + '[[fault]]\nkind = "blackout"\nat_s = 0.5\nfor_s = 1'), 1)
+    off_ns, on_ns = (
+        max(at_ns for at_ns, _, state in observation.states if state is None),
+        min(at_ns for at_ns, _, state in observation.states if state and at_ns > 1.5e9),
+    )
+    assert 1.15 <= (on_ns - off_ns) / 1e9 <= 1.2  # a simulated board takes 0.15 s to boot
