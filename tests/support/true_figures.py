@@ -222,11 +222,13 @@ class Truth:
 
     def catch_up_store(self, healed, only=None):
         then = self.at(healed)
-        wanted = [(key, version) for board in then.running for key, version in then.had[board].items()]
+        versions_at_heal = [(key, version) for board in then.running for key, version in then.had[board].items()]
         return self.time_until_all(
             healed,
             only,
-            lambda moment, board: all(moment.had[board].get(key, NOTHING) >= version for key, version in wanted),
+            lambda moment, board: all(
+                moment.had[board].get(key, NOTHING) >= version for key, version in versions_at_heal
+            ),
         )
 
     def catch_up_log(self, healed, only=None):

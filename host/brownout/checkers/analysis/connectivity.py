@@ -75,10 +75,6 @@ class Period:
     def cut_links(self) -> frozenset[Link]:
         return self.links_with(CUT)
 
-    def can_reach(self, source: str, target: str) -> bool:
-        """Whether both run, and no fault blocks all messages from one to the other. The host always runs."""
-        return {source, target} - {HOST} <= self.running and (source, target) not in self.cut_links
-
     @cached_property
     def contacts(self) -> Mapping[str, frozenset[str]]:
         """Running board -> itself, and those with which it can exchange messages, directly or through one other."""

@@ -38,7 +38,7 @@ class IntervalIndex(Generic[Item]):
 
 
 class RunningMaximum:
-    """Finds the highest value up to a time, and when a value was first reached. samples: (time, value)."""
+    """Finds the highest value up to a time. samples: (time, value)."""
 
     def __init__(self, samples: Iterable[tuple[int, int]]) -> None:
         ordered = sorted(samples)
@@ -49,11 +49,6 @@ class RunningMaximum:
         """The highest value up to that time (None: at any time), or 0 if there is no value."""
         index = len(self._times_ns) if until_ns is None else bisect_right(self._times_ns, until_ns)
         return self._maxima[index - 1] if index else 0
-
-    def first_reached_ns(self, value: int) -> int | None:
-        """When this value or a higher one was first reported."""
-        index = bisect_right(self._maxima, value - 1)
-        return self._times_ns[index] if index < len(self._times_ns) else None
 
 
 def duration_excluding_ns(from_ns: int, until_ns: int, excluded: Iterable[tuple[int, int]]) -> int:

@@ -1,6 +1,6 @@
 """Adapts a campaign to the available boards, which may be fewer, slower, or unable to do some of its faults.
 
-    fit_campaign_to_rig(campaign, rig)  ->  (the adapted campaign, a note for each change)
+    fit_campaign_to_rig(campaign, rig)  ->  (the adapted campaign, a note for each change of boards, faults or times)
 
 A campaign that already fits is returned unchanged. The number of boards is reduced only on a desk rig; elsewhere too
 few boards are an error. The campaign itself names the substitute for a fault (`instead`). Must not make random choices:

@@ -88,12 +88,12 @@ def schedule_outages(campaign: Campaign, first_outages: Sequence[PlannedOutage],
     if outages and _is_watched_for_restlessness(targets):  # how long it holds a connection if nothing happens
         outages[0] = replace(outages[0], calm_before_s=2 * targets.keep_alive_s + 4)
     budget_s = (TIME_BUDGET_S if targets.period_s <= MAX_QUICK_PERIOD_S else SLOW_TIME_BUDGET_S) + targets.long_outage_s
-    kept = {index for index, outage in enumerate(outages) if outage.worth == ALWAYS}
+    chosen_indexes = {index for index, outage in enumerate(outages) if outage.worth == ALWAYS}
     for index in sorted(range(len(outages)), key=lambda index: outages[index].worth):
-        if sum(outages[other].estimate_s(targets) for other in kept | {index}) <= budget_s:
-            kept.add(index)
+        if sum(outages[other].estimate_s(targets) for other in chosen_indexes | {index}) <= budget_s:
+            chosen_indexes.add(index)
     faults, at_s = [], 1.0
-    for outage in (outages[index] for index in sorted(kept)):
+    for outage in (outages[index] for index in sorted(chosen_indexes)):
         faults += [replace(fault, at_s=at_s + outage.calm_before_s) for fault in outage.faults]
         at_s = round(at_s + outage.planned_s)
     return replace(campaign, faults=tuple(faults), duration_s=float(at_s))
@@ -117,8 +117,8 @@ def describe_omissions(campaign: Campaign, targets: FaultTargets) -> str:
     planned = {
         _name_outage([other for other in campaign.faults if other.at_s == fault.at_s]) for fault in campaign.faults
     }
-    wanted = (_name_outage(outage.faults) for outage in _plan_field_outages(targets) if outage.worth != SPARE)
-    if campaign.nemesis is None and (missing := [name for name in wanted if name not in planned]):
+    usual_names = (_name_outage(outage.faults) for outage in _plan_field_outages(targets) if outage.worth != SPARE)
+    if campaign.nemesis is None and (missing := [name for name in usual_names if name not in planned]):
         return f"these boards take long to show a recovery, so the campaign leaves out: {'; '.join(missing)}"
     return ""
 

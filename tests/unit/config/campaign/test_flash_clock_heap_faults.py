@@ -262,8 +262,10 @@ def test_paused_board_does_nothing_and_then_catches_up() -> None:
     run = simulate(plan(replace(campaign, duration_s=6.0), SIM_RIG, 2), SIM_RIG)
     at_ns = {record.stage: record.at_ns for record in run.history.faults if record.id == "f01"}
     assert at_ns["healed"] - at_ns["applied"] == pytest.approx(5e9)
-    heard = {event.board for event in run.history.events if at_ns["proven"] < event.received_ns < at_ns["healed"]}
-    assert heard == {"b2", "b3"}
+    reporting_boards = {
+        event.board for event in run.history.events if at_ns["proven"] < event.received_ns < at_ns["healed"]
+    }
+    assert reporting_boards == {"b2", "b3"}
     assert {event.boot for event in run.history.events} == {1}
     assert run.verdict == "valid"
 
