@@ -27,12 +27,15 @@ class VoteMonitor:
         self.locks: dict[tuple[int, int], dict[int, bytes]] = defaultdict(dict)  # (board, height): round -> value
         self.submitted: set[tuple[int, int]] = set()
         self.proposals: dict[tuple[int, int], bytes] = {}
+        self.proposers: dict[tuple[int, int], int] = {}
         cluster.on_sent.append(self.check_message)
 
     def check_message(self, sent: SentMessage) -> None:
         if sent.kind == schema.PROPOSAL:
             self._check_proposal(sent)
             height, round_, _valid_round, value = sent.fields
+            if self.proposers.setdefault((height, round_), sent.source) != sent.source:
+                return  # it only passes the proposal on
             value_id = hashlib.sha256(value).digest()[:8]
             sent = sent._replace(kind=schema.PREVOTE, fields=(height, round_, value_id))  # others count it as that
         if sent.kind in VOTE_KIND_NAMES:

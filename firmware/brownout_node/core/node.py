@@ -77,8 +77,9 @@ class Node:
         protocol = module.PROTOCOL(self, stored)
         protocol.name = getattr(module, "NAME", name)
         self.protocols.append(protocol)
+        handler = protocol.kinds and protocol.on_message  # once: each lookup allocates a bound method
         for kind in protocol.kinds:
-            self._handlers[kind] = protocol.on_message
+            self._handlers[kind] = handler
         for operation in protocol.operations:
             self._servers[operation] = protocol
 

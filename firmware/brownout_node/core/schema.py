@@ -38,6 +38,7 @@ FETCH = 52
 ENTRIES = 53
 STATE_FETCH = 54
 STATE_PAGE = 55
+ASK_PROPOSAL = 56
 COMMAND = 64
 REPLY = 65
 TRAP = 80
@@ -65,6 +66,7 @@ MESSAGES = (
     (ENTRIES, "entries", "first:u next:u values:[b]8"),  # decided values from `first`; sender's next undecided height
     (STATE_FETCH, "state_fetch", "height:u page:u"),
     (STATE_PAGE, "state_page", "height:u page:u pages:u data:b"),
+    (ASK_PROPOSAL, "ask_proposal", "height:u round:u"),  # the sender waits in this round; whoever has it answers
     # clients and the controller; source is the client's id, at least FIRST_CLIENT.
     (COMMAND, "command", "request:u operation:u key:k value:v expected:v"),
     (REPLY, "reply", "client:u request:u status:u value:v height:u"),

@@ -12,6 +12,10 @@ A height begins when a command is pending or another board votes. From then on t
 until the height is decided, since any message may be lost. Commands go to every voter's pool (register.py), so that any
 proposer can continue where another one stopped. catchup.py serves boards that have missed decisions.
 
+One voter that reaches a majority is enough for progress, because it passes on what the others cannot hear themselves:
+the proposal, to whoever asks; the outcome of the prevotes, by its precommit; and, while it waits for a proposal, the
+round and its oldest command. None of this is sent while all voters hear each other in time.
+
 A client must not be answered before the decision is persisted, and a time-out must never decide a value.
 """
 
@@ -21,7 +25,7 @@ from . import codec, const, schema
 from .catchup import ENTRY, CatchUp, has_standing
 from .errors import MessageError
 from .register import Pool, Register
-from .schema import BATCH, PRECOMMIT, PREVOTE, PROPOSAL, VOTERS
+from .schema import ASK_PROPOSAL, BATCH, PRECOMMIT, PREVOTE, PROPOSAL, VOTERS
 
 # Steps of a round.
 _PROPOSING = const(0)  # waits for the proposal, or makes it
@@ -50,6 +54,7 @@ class Vote:
         schema.ENTRIES,
         schema.STATE_FETCH,
         schema.STATE_PAGE,
+        ASK_PROPOSAL,
     )
     operations = Register.operations
 
@@ -106,7 +111,7 @@ class Vote:
         if row[0] != height:
             return
         _, self.round, self.prevote_round, self.prevoted, self.precommit_round, self.precommitted = row
-        for slot in range(_SLOTS):
+        for slot in range(_SLOTS - 1, -1, -1):  # the first slot wins: a later one may be from an earlier height
             packed = stored.get(schema.JOURNAL_PROPOSED + slot)
             if packed is not None:
                 valid_round, value = codec.unpack(_PROPOSED_SPEC, packed)
@@ -141,7 +146,7 @@ class Vote:
             if kind == schema.REQUEST:
                 if self.voting:
                     self.pool.take(source, fields)
-            elif kind <= PRECOMMIT:
+            elif kind <= PRECOMMIT or kind == ASK_PROPOSAL:
                 self._on_round_message(source, kind, fields)
             else:
                 self.catchup.on_message(source, kind, fields)
@@ -220,16 +225,29 @@ class Vote:
             return
         if not self.voting:
             return
-        if source not in self.weights or (kind == PROPOSAL and not self._is_valid_proposal(source, fields)):
+        is_valid = source in self.weights
+        if kind == PROPOSAL:
+            is_valid = is_valid and -1 <= fields[2] < round
+            try:
+                codec.unpack(BATCH, fields[3])
+            except MessageError:
+                is_valid = False
+        if not is_valid:
             self.node._reject(source, "vote of kind %d out of turn" % kind)
             return
         if not self.active or round > self.round:
             self._enter_round(round)
+        if kind == ASK_PROPOSAL:
+            self._send_proposal(source)
+            return
         value_id = fields[2]
         if kind == PROPOSAL:
-            value_id = self._cache_value(fields[3])  # a proposal also counts as its proposer's prevote
+            source = self.proposer(round)  # whoever passed it on, a proposal counts as its proposer's prevote
+            value_id = self._cache_value(fields[3])
             if round == self.round and self.proposal is None:
                 self.proposal = (fields[2], value_id)
+        elif value_id is not None and round == self.round and self.proposal is None:
+            self.node.send(source, ASK_PROPOSAL, (height, round))  # it has a proposal that did not get here
         if kind != PREVOTE:
             self._tally_round = round
         votes = self.precommits if kind == PRECOMMIT else self.prevotes
@@ -239,14 +257,6 @@ class Vote:
             if votes is self.prevotes or value_id is None:
                 return
             votes = self.prevotes  # a precommit also counts as a prevote: its sender saw a quorum of those
-
-    def _is_valid_proposal(self, source, proposal):
-        _height, round, valid_round, value = proposal
-        try:
-            codec.unpack(BATCH, value)
-        except MessageError:
-            return False
-        return source == self.proposer(round) and -1 <= valid_round < round
 
     def _cache_value(self, value):
         value_id = sha256(value).digest()[:8]
@@ -294,7 +304,11 @@ class Vote:
 
     def _enter_round(self, round):
         config = self.node.config
-        self._adopt_precommitted_value()
+        # Adopt a value that any board has precommitted. Otherwise that board, which is locked on it, would refuse every
+        # proposal until its own turn came.
+        for locked_round, value_id in self.precommits.values():
+            if locked_round > self.valid_round and value_id in self.values:
+                self._set_valid_value(value_id, locked_round)
         self.active = True
         self.round = round
         self.step = _PROPOSING
@@ -308,13 +322,6 @@ class Vote:
             self._deadline_ms = 0
         if round:
             self.node.emit(schema.ROUND, (self.register.next_height, round, proposer))
-
-    def _adopt_precommitted_value(self):
-        # Boards do not lie, so one precommit proves that a quorum prevoted its value. Adopt that value: otherwise the
-        # board that is locked on it would refuse every proposal until its own turn came.
-        for round, value_id in self.precommits.values():
-            if round > self.valid_round and value_id in self.values:
-                self._set_valid_value(value_id, round)
 
     def _set_deadline(self, timeout_ms):
         step_count = min(self.round, _MAX_TIMEOUT_STEPS)
@@ -351,7 +358,11 @@ class Vote:
     # native
     def _on_prevoting(self):
         value_id, weight, total = self._tally_votes(self.prevotes, self.round)
-        if self.quorum(weight):
+        # Boards do not lie: a precommit for a value proves a quorum of prevotes for it, and any precommit proves that
+        # the prevotes are over. So a board that hears no quorum itself can follow one that does.
+        proven_id, _, precommitted_weight = self._tally_votes(self.precommits, self.round)
+        if self.quorum(weight) or proven_id is not None:
+            value_id = proven_id or value_id
             if value_id in self.values:
                 self.locked = value_id
                 self.locked_round = self.round
@@ -361,16 +372,12 @@ class Vote:
         elif not self.quorum(weight + self.total_weight - total):
             self._cast_precommit(None)  # even with all missing votes, no value can reach a quorum in this round
             return True
-        if self._poll_vote_timeout(total):
+        if self._poll_vote_timeout(self.total_weight if precommitted_weight else total):
             self._cast_precommit(None)
             return True
         return False
 
     def _on_precommitting(self):
-        if self.valid_round < self.round:
-            value_id, weight, total = self._tally_votes(self.prevotes, self.round)
-            if self.quorum(weight) and value_id in self.values:
-                self._set_valid_value(value_id, self.round)
         value_id, weight, total = self._tally_votes(self.precommits, self.round)
         if self._poll_vote_timeout(total) or not self.quorum(weight + self.total_weight - total):
             self._enter_round(self.round + 1)
@@ -387,9 +394,13 @@ class Vote:
             value = codec.pack(BATCH, (commands,))
         value_id = self._cache_value(value)
         self.proposal = (valid_round, value_id)
-        height = self.register.next_height
-        self.node.send(VOTERS, PROPOSAL, (height, self.round, valid_round, value))
-        self.node.emit(schema.PROPOSED, (height, self.round, value_id, valid_round))
+        self._send_proposal(VOTERS)
+        self.node.emit(schema.PROPOSED, (self.register.next_height, self.round, value_id, valid_round))
+
+    def _send_proposal(self, to):
+        if self.proposal is not None:
+            valid_round, value_id = self.proposal
+            self.node.send(to, PROPOSAL, (self.register.next_height, self.round, valid_round, self.values[value_id]))
 
     def _cast_prevote(self, value_id, valid_round):
         self.step = _PREVOTING
@@ -449,10 +460,13 @@ class Vote:
 
     def _resend_round_messages(self):
         self._resend_ms = self.node.now_ms + self.node.config.resend_ms
-        if self.proposal is not None and self.proposer(self.round) == self.node.board:
-            valid_round, value_id = self.proposal
-            fields = (self.register.next_height, self.round, valid_round, self.values[value_id])
-            self.node.send(VOTERS, PROPOSAL, fields)
+        if self.step == _PROPOSING:  # the proposer may have heard neither of this round nor of any command
+            self.node.send(VOTERS, ASK_PROPOSAL, (self.register.next_height, self.round))
+            for entry in self.pool.entries[:1]:
+                if entry[2] != schema.ADMIT:  # only the board itself may ask for its admission
+                    self.node.send(VOTERS, schema.REQUEST, entry[:6])
+        elif self.proposer(self.round) == self.node.board:
+            self._send_proposal(VOTERS)
         if self.prevote_round == self.round:
             self._send_vote(PREVOTE, self.prevoted)
         if self.precommit_round == self.round:

@@ -339,7 +339,7 @@ def test_invalid_peer_messages_are_rejected() -> None:
     other, target = (board for board in cluster.voters if board != proposer)
     batch = codec.pack(schema.BATCH, ([(1001, 1, PUT, "a", "1", None)],))
     invalid_messages = [
-        (other, schema.PROPOSAL, (1, 0, -1, batch)),  # not its turn
+        (4, schema.PROPOSAL, (1, 0, -1, batch)),  # only voters propose, or pass a proposal on
         (proposer, schema.PROPOSAL, (1, 0, 0, batch)),  # valid in the round that it is proposed in
         (proposer, schema.PROPOSAL, (1, 0, -1, b"rubbish")),
         (4, schema.PREVOTE, (1, 0, None)),  # a learner

@@ -29,6 +29,10 @@ CLUSTER_LAYOUTS = {
     "one voter, a learner": {"voters": 1, "learners": 1},
 }
 SEED_COUNT = quick_or_long(2, 20)
+# Voters pass on proposals and follow precommits, so under even loss nearly all of them lock together, and a lock never
+# has to hold against another value. It has to when most messages of these kinds are lost.
+DISPUTED_KINDS = (schema.REQUEST, schema.PROPOSAL, schema.PRECOMMIT)
+DISPUTED_LOSS = 0.75
 
 
 def run_storm(
@@ -36,6 +40,7 @@ def run_storm(
     *,
     duration_ms: int = 15000,
     allow_wipes: bool = False,
+    has_disputes: bool = False,
     protocol: str = "vote",
     noise: dict = NETWORK_NOISE,
     client_count: int = 3,
@@ -53,7 +58,10 @@ def run_storm(
         non_voting = [node for node in other_nodes if node is None or not node.protocols[0].voting]
         return allow_wipes and 2 * (len(non_voting) + 1) < len(cluster.voters)
 
+    if has_disputes:
+        cluster.drop = lambda sent, _to: sent.kind in DISPUTED_KINDS and cluster.random.random() < DISPUTED_LOSS
     cluster.run_random_faults(duration_ms, may_wipe=may_wipe)
+    cluster.drop = None
     check_safety(cluster, workload)
     cluster.clear_faults()
     check_liveness(cluster, workload)
@@ -149,13 +157,9 @@ def step_without_persisting(node, journal, send, emit, after=None) -> bool:
     return True
 
 
-MUTANTS = [
-    "quorum-off-by-one",
-    "lock-forgotten-at-boot",
-    "prevote-twice-after-reboot",
-    "wiped-board-votes",
-    "lock-ignored",
-]
+MUTANTS = ["quorum-off-by-one", "prevote-twice-after-reboot", "wiped-board-votes", "lock-ignored"]
+LOCK_MUTANTS = ["lock-ignored", "lock-forgotten-at-boot", "lock-not-persisted"]
+DISPUTE_SEED_COUNT = 40
 
 
 def find_first_violating_seed(run_seed: Callable[[int], Cluster], seed_count: int) -> tuple[int, str]:
@@ -174,6 +178,21 @@ def test_mutant_replica_is_detected(name: str) -> None:
         lambda seed: run_storm(seed, voters=5, allow_wipes=True, protocol=protocol), 60
     )
     print(f"{name}: seed {seed}: {violation}")
+
+
+@pytest.mark.parametrize("name", LOCK_MUTANTS)
+def test_broken_lock_is_detected_in_disputes(name: str) -> None:
+    protocol = load_mutant_protocol(name)
+    _, violation = find_first_violating_seed(
+        lambda seed: run_storm(seed, voters=3, has_disputes=True, protocol=protocol), DISPUTE_SEED_COUNT
+    )
+    assert "ignores the lock" in violation
+
+
+@pytest.mark.parametrize(("voter_count", "seed_count"), [(3, DISPUTE_SEED_COUNT), (5, 10)])
+def test_locks_hold_in_disputes(voter_count: int, seed_count: int) -> None:
+    for seed in range(quick_or_long(seed_count, 500)):
+        run_storm(seed, voters=voter_count, has_disputes=True)
 
 
 @pytest.mark.parametrize("step", [send_before_persist, step_without_persisting])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import permutations
 from pathlib import Path
 
 import pytest
@@ -50,10 +51,32 @@ def test_lossless_search_matches_live_boards() -> None:
 
 
 def test_firmware_is_safe_with_locks_across_rounds() -> None:
-    result = search_exhaustively(SearchScope(3, 1, 0, 0, losses=3))
-    assert (result.ended, result.broken, result.completed_depth) == ("exhausted", None, 3)
+    result = search_exhaustively(SearchScope(3, 1, 0, 0, losses=4))
+    assert (result.ended, result.broken, result.completed_depth) == ("exhausted", None, 4)
     assert result.rounds >= 2 and result.locked_rounds >= 1
     assert result.states == sum(result.levels) > 1000
+
+
+RING_CUTS = tuple(f"b{one} -> b{other}" for one, other in permutations(range(1, 6), 2) if (one - other) % 5 in (2, 3))
+STAR_CUTS = tuple(f"b{one} -> b{other}" for one, other in permutations(range(2, 5), 2))
+
+
+@pytest.mark.parametrize(
+    "scope",
+    [
+        SearchScope(5, 1, 0, 0, losses=1, lost=RING_CUTS),
+        SearchScope(4, 2, 0, 0, losses=2, rounds=2, lost=STAR_CUTS),
+        pytest.param(SearchScope(5, 1, 0, 0, losses=3, lost=RING_CUTS), marks=pytest.mark.long),
+        pytest.param(SearchScope(5, 1, 1, 0, losses=1, lost=RING_CUTS), marks=pytest.mark.long),
+    ],
+    ids=["ring", "star", "ring-three-losses", "ring-crash"],
+)
+def test_following_a_precommit_is_safe(scope: SearchScope) -> None:
+    """In these shapes no decision is possible unless boards take a precommit as proof of a quorum."""
+    searcher = StateSpaceSearch(scope)
+    assert searcher.run(lambda: False, 1_000_000, lambda *_: None)[0] == "exhausted"
+    hub = searcher.cluster.boards[0]
+    assert any(hub.decided_log(state_number) for state_number in range(len(hub.states)))
 
 
 def test_crashes_timeouts_and_losses_add_states() -> None:
@@ -68,12 +91,14 @@ def test_crashes_timeouts_and_losses_add_states() -> None:
         assert result.states > base_state_count
 
 
+# A board asks for a proposal that it has missed, so a round fails only if the answer is lost too.
 LOCK_BUGS = [
-    ("lock-ignored", ("--losses", "3"), "voting", "which had no quorum since"),
-    ("valid-value-forgotten", ("--losses", "1", "--crashes", "1", "--commands", "2"), "liveness", "it never answers"),
+    ("lock-ignored", ("--losses", "4"), "voting", "which had no quorum since"),
+    ("votes-sent-once", ("--losses", "2"), "liveness", "it never answers"),
+    ("valid-value-forgotten", ("--losses", "2", "--crashes", "1", "--commands", "2"), "agreement", "b3 decides"),
 ]
 LOCK_BUG_PARAMS = [
-    pytest.param(*row, id=row[0], marks=pytest.mark.long if row in LOCK_BUGS[1:] else ()) for row in LOCK_BUGS
+    pytest.param(*row, id=row[0], marks=pytest.mark.long if row in LOCK_BUGS[2:] else ()) for row in LOCK_BUGS
 ]
 
 
@@ -90,7 +115,7 @@ def test_lock_bugs_are_detected_from_initial_state(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("bounds", [row[1] for row in LOCK_BUGS[1:]], ids=" ".join)
+@pytest.mark.parametrize("bounds", [row[1] for row in LOCK_BUGS[2:]], ids=" ".join)
 def test_unpatched_firmware_passes_lock_bug_scopes(bounds: tuple[str, ...]) -> None:
     code, result = run_exhaustive_search(None, *bounds)
     assert (code, result["ended"], result["broken"], result["completed"]) == (0, "exhausted", None, int(bounds[1]))
@@ -116,15 +141,31 @@ def test_third_round_bug_is_detected_from_prefix(tmp_path: Path) -> None:
     assert result["locked_rounds"] >= 2
 
 
+# b1 alone locks, and b3, which proposes next, knows of nothing.
+LONE_LOCK_PREFIX = "b2 -> b3 proposal h1 r0; b1 -> b3 proposal h1 r0; b1 -> b2 precommit h1 r0; b2 -> b3 request"
+
+
+@pytest.mark.parametrize("name", ["lock-forgotten-at-boot", "lock-not-persisted", None])
+def test_lock_must_survive_a_crash_at_any_point(name: str | None, tmp_path: Path) -> None:
+    prefix_file = tmp_path / "course.txt"
+    prefix_file.write_text(LONE_LOCK_PREFIX, encoding="utf-8")
+    firmware = copy_firmware_with_bug(tmp_path / "firmware", name) if name else None
+    code, result = run_exhaustive_search(firmware, "--losses", "0", "--crashes", "1", "--lost", str(prefix_file))
+    if name:
+        assert code == 1 and "which had no quorum since" in result["broken"]["detail"]
+    else:
+        assert (code, result["ended"], result["broken"]) == (0, "exhausted", None)
+
+
 # The command.
 
 
 def test_cli_prints_loss_coverage(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["exhaustive", "--losses", "2"]) == 0
+    assert main(["exhaustive", "--losses", "3"]) == 0
     output = " ".join(capsys.readouterr().out.split())
-    assert "3 boards, 1 command, 0 crashes, 0 time-outs, at most 2 lost messages: " in output
+    assert "3 boards, 1 command, 0 crashes, 0 time-outs, at most 3 lost messages: " in output
     assert "states a second)" in output
-    assert "every execution with up to 2 lost messages was seen, however long" in output
+    assert "every execution with up to 3 lost messages was seen, however long" in output
     assert "with a lock from an earlier one" in output
 
 

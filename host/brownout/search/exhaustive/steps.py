@@ -219,7 +219,7 @@ class LockstepCluster(ModelCluster):
     def _is_delivered(self, message_number: int, board_index: int) -> bool:
         message = self.messages.by_number[message_number]
         if board_index + 1 not in self.recipients(message_number) or (
-            self.allows_any_order and message.kind > schema.PRECOMMIT
+            self.allows_any_order and schema.FETCH <= message.kind <= schema.STATE_PAGE
         ):
             return False
         return not f"{message.describe_delivery(board_index + 1)} ".startswith(self._lost_prefixes)
