@@ -84,10 +84,12 @@ class CatchUp:
             self._snapshot = None
         is_behind = self.known > self.register.next_height
         period_ms = config.fetch_period_ms
+        peer = 0
         if is_behind or self._state_source:
             period_ms = config.resend_ms
         elif self.vote.voting and self._poll_count >= _EAGER_POLLS:
             period_ms *= _IDLE_FACTOR
+            peer = schema.VOTERS  # these polls are too rare to be wasted on a peer that is out of reach
         if now_ms - self._last_poll_ms < period_ms:
             return
         if self._state_source and self._page_attempts < 8:
@@ -97,7 +99,7 @@ class CatchUp:
             return
         self._state_source = 0
         # The peer that is known to be ahead may be down, so every other poll goes to a random peer.
-        peer = self._leading_peer if is_behind and self._poll_count & 1 else self._choose_peer()
+        peer = peer or (self._leading_peer if is_behind and self._poll_count & 1 else self._choose_peer())
         if peer:
             self._fetch_entries(peer)
 

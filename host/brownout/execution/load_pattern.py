@@ -2,7 +2,7 @@
 
 With odd clients, the seed may add tides (in each ebb, most clients remove what others have written), beats (all clients
 act at the same moment, like timed jobs) and rarely used keys. A plan may also ask for an ebb. After the period of full
-load, a trickle of requests shows whether the boards still make progress. Must not send anything.
+load, and perhaps a quiet time, a trickle of requests shows whether the boards still make progress. Sends nothing.
 """
 
 from __future__ import annotations
@@ -39,6 +39,11 @@ class LoadPattern:
     def request_rate(self, full_rate_per_s: float, elapsed_s: float) -> float:
         """Returns the request rate: `full_rate_per_s` during full load, and at most a trickle afterwards."""
         return full_rate_per_s if self.is_full_load(elapsed_s) else min(full_rate_per_s, TRICKLE_PER_S)
+
+    def quiet_delay_s(self, elapsed_s: float) -> float:
+        """How much later a request that is due at this time must come, so that the quiet time stays quiet."""
+        plan = self._plan
+        return plan.quiet_s if plan.full_s and plan.full_s <= elapsed_s < plan.full_s + plan.quiet_s else 0.0
 
     def align_to_beat(self, due_s: float) -> float:
         """Returns the due time, rounded up to the next beat if this run has beats."""

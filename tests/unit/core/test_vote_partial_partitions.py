@@ -10,7 +10,7 @@ import pytest
 from brownout_node.core import codec, schema
 from cluster import Cluster
 from thoroughness import quick_or_long
-from vote_checks import SequentialClients, VoteMonitor, check_liveness, check_safety
+from vote_checks import SequentialClients, VoteMonitor, check_liveness, check_safety, next_height
 from vote_cluster import PUT, execute_command, make_vote_cluster, round_proposer
 
 
@@ -81,6 +81,17 @@ def test_restarted_board_passes_on_the_valid_round_that_it_was_told() -> None:
     cluster.power_on(1)
     cluster.inject(3, 1, schema.ASK_PROPOSAL, (1, 3))
     assert [sent.fields for sent in cluster.sent if sent.kind == schema.PROPOSAL] == [(1, 3, -1, value)]
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_idle_voter_catches_up_from_its_only_peer_within_one_poll(seed: int) -> None:
+    cluster = make_vote_cluster(7, seed=seed)
+    cluster.run(3000)
+    cluster.isolate(7)
+    execute_command(cluster, 1, PUT, "a", "1")
+    cluster.run(100)
+    keep_only_links(cluster, both_ways([(1, 7)]))
+    assert cluster.run_until(lambda: next_height(cluster, 7) == 2, 8 * cluster.node(7).config.fetch_period_ms + 100)
 
 
 def test_nothing_is_passed_on_while_all_hear_each_other() -> None:

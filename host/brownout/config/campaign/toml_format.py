@@ -34,7 +34,9 @@ def format_campaign(campaign: Campaign, comment: str = "") -> str:
     sections += [format_table("[[fault]]", _fault_toml_values(fault)) for fault in campaign.faults]
     if campaign.nemesis is not None:
         sections.append(format_table("[nemesis]", vars(campaign.nemesis)))
-    check_limits = {key: value for key, value in vars(campaign.checks).items() if is_brownout_firmware and value != {}}
+    check_limits = {
+        key: value for key, value in vars(campaign.checks).items() if is_brownout_firmware and value not in ({}, "")
+    }
     if check_limits or campaign.checker:
         sections.append(format_table("[checks]", {**check_limits, "file": campaign.checker}))
     return "\n".join(section for section in sections if section)

@@ -58,6 +58,7 @@ class WorkloadPlan:
     deletes: the fraction of rumours that are deletes. operations: if there are any, clients do only these.
     odd: the fraction of operations that are done in unusual ways; see execution/edge_cases.py.
     full_s: how long the full load lasts (0: the whole run). After that, a trickle shows whether boards still work.
+    quiet_s: how long clients start nothing between the full load and the trickle.
     ebb: the fraction of each second in which clients mostly remove data.
     model: the data type that clients use, from consistency/workloads/; None for whatever the protocols serve.
     consistency: the model's consistency level that answers are checked against; None for its default.
@@ -80,6 +81,7 @@ class WorkloadPlan:
     consistency: str | None = None
     availability: float = 0.0
     spare_clients: int = 128
+    quiet_s: float = 0.0
 
     def operation_spec(self, operation: str) -> ClientOperation:
         return workloads.operation_definition(self.model, operation)
@@ -105,6 +107,7 @@ WORKLOAD_KEYS = TableKeys(CAMPAIGN_FILE, "[workload]",
     "deletes": Key(NUMBER, "the share of those that delete a key, 0 to 1", WorkloadPlan.deletes),
     "odd": Key(NUMBER, "the share of unusual operations: empty or longest values, new clients, old requests", 0),
     "full_s": Key(NUMBER, "after this time the load drops to a trickle, so that boards can recover; 0: never", 0),
+    "quiet_s": Key(NUMBER, "after `full_s`, clients start nothing for this long, so boards must catch up unasked", 0),
     "ebb": Key(NUMBER, "the share of the time in which clients mostly delete, so that stores run empty", 0),
     "operation_timeout_s": Key(NUMBER, "when a client gives an operation up", WorkloadPlan.operation_timeout_s),
     "model": Key(TEXT, "the [data type](../campaigns.md#models) of the boards; by default the protocols' own", None),
@@ -139,6 +142,7 @@ def read_workload(document: TomlTable, duration_s: float, protocols: tuple[str, 
         operation_timeout_s=table.get_seconds("operation_timeout_s", 0.1, 600, defaults.operation_timeout_s),
         odd=table.get_number("odd", 0, 1, defaults.odd, description="a share"),
         full_s=table.get_seconds("full_s", 0, 86400, defaults.full_s),
+        quiet_s=table.get_seconds("quiet_s", 0, 86400, defaults.quiet_s),
         ebb=table.get_number("ebb", 0, 1, defaults.ebb, description="a share"),
         operations=operations,
     )

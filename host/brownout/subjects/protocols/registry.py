@@ -34,6 +34,9 @@ from .digest_reports import with_digest_reports
 from .operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS, ClientOperation, numbered_keys
 
 DEFAULT_PROTOCOLS = ("membership", "gossip", "vote")
+# What a protocol may need for progress, the strongest promise first: one voter that reaches a majority, a majority
+# that is connected pair by pair, or all voters. See checkers/majority.py.
+PROGRESS_NEEDS = HUB, MAJORITY, ALL_VOTERS = ("hub", "majority", "all")
 SchemaRow = tuple[int, str, str]
 
 
@@ -72,6 +75,7 @@ class ProtocolInfo:
     restores: bool = False  # boards that restore a saved state lose their right to vote
     malice: bool = False  # boards that run it can turn malicious
     same: bool = False  # all boards converge on the same state, judged by their digests
+    progress_needs: str = ""  # one of PROGRESS_NEEDS; a user's protocol that does not say needs a majority
     # For searches.
     chance: bool = False  # the time to an answer depends on luck
     loud: bool = False  # it sends several times as much as other protocols
@@ -110,6 +114,7 @@ _DEFAULT_PROPERTIES: Mapping[str, Mapping[str, Any]] = {
             ("decided", votes.DECISION, "height", "round", "value_id"),
         ),
         "decides": True,
+        "progress_needs": HUB,
         "bounded": True,
     },
 }
@@ -193,6 +198,8 @@ def _register_protocol(name: str, module: ModuleType, file: str | None = None, s
     if not isinstance(declared_properties, dict) or not declared_properties.keys() <= set(ABOUT):
         raise UsageError(f"{location}:{line}: ABOUT: {declared_properties!r}; allowed: a table with {', '.join(ABOUT)}")
     properties = {**_DEFAULT_PROPERTIES.get(acts_as, {}), **declared_properties}
+    if (needs := properties.get("progress_needs", MAJORITY)) not in PROGRESS_NEEDS:
+        raise UsageError(f"{location}:{line}: ABOUT: progress_needs: {needs!r}; allowed: {', '.join(PROGRESS_NEEDS)}")
     if "VOTES" in host_tables:
         properties["votes"] = votes.validate_row_format(location, *host_tables["VOTES"])
     if source is not None and getattr(module, "VOTES", ()) != properties.get("votes", ()):
