@@ -13,6 +13,7 @@ from brownout.execution.session import RunSession
 from brownout.labs.simulated.board import SimBoard
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.labs.simulated.testbed import SimTestbed
+from brownout_node.core import schema
 from brownout_node.core.node import Node
 from sim_runner import SIM_RIG, parse_campaign_text
 
@@ -24,6 +25,7 @@ class BoardState(NamedTuple):
     next_height: int
     suspects: frozenset
     is_wiped: bool
+    dead: frozenset
 
 
 class Observation:
@@ -46,7 +48,8 @@ def read_state(node):
         if hasattr(protocol, "kept") and protocol.kept[1]:  # the protocol that `brownout new protocol` writes
             store = {"kept": (protocol.kept[1], protocol.kept[2], protocol.kept[0])}
     suspects = frozenset(number for number in node.config.names if membership and membership.state_of(number))
-    return BoardState(store, vote.register.next_height if vote else 1, suspects, False)
+    dead = frozenset(number for number in suspects if membership.state_of(number) == schema.DEAD)
+    return BoardState(store, vote.register.next_height if vote else 1, suspects, False, dead)
 
 
 class ObservedBoard(SimBoard):
@@ -60,6 +63,9 @@ class ObservedBoard(SimBoard):
 
     def work(self, *, tick=False):
         node, self._stores_in_step = self.node, []
+        if isinstance(node, Node) and self._observed_boot != node.boot and (gossip := node.protocol("gossip")):
+            purge_key = gossip._purge_key
+            gossip._purge_key = lambda key: (self.between_messages(), purge_key(key))
         super().work(tick=tick)
         if not isinstance(node, Node):
             return
@@ -76,6 +82,9 @@ class ObservedBoard(SimBoard):
                     observation.created_ns.setdefault((key, stamp, writer), now_ns)
                     if self.node is node:
                         observation.held.add((key, stamp, writer))
+        for store in self._stores_in_step if self.node is node else ():
+            if store.keys() - state.store.keys():  # a tombstone may come and go within one step
+                self._note(state._replace(store=store))
         self._note(state if self.node is node else None)
 
     def _drop_volatile_state(self):

@@ -79,41 +79,41 @@ def write_median(times):
 
 
 class Truth:
-    """shifts: board -> (how much later its changes are taken to be, how much later its stops).
-
-    shift_update: given its writer's shift, returns that of one update.
+    """shift_change, shift_update: given a board and the time of one of its changes or writes, how much later that is
+    taken to be. stop_shifts: board -> the same for its stops.
     """
 
-    def __init__(self, observation, shifts=None, shift_update=lambda shift: shift):
+    def __init__(self, observation, shift_change=lambda board, at: 0, shift_update=None, stop_shifts=None):
         self.history = history = observation.history
         self.zero, self.end = history.manifest["began_ns"], history.manifest["ended_ns"]
         self.numbers = {name: number for number, name, _ in history.manifest["roster"]}
         self.voters = {name for _, name, weight in history.manifest["roster"] if weight}
         self.protocols = history.manifest["protocols"]
-        shifts = shifts or dict.fromkeys(self.numbers, (0, 0))
-        self.event_times = {key: at + shifts[key[0]][0] for key, at in observation.event_times_ns.items()}
-        self.moments = self.replay(observation, shifts)
+        shift_update = shift_update or shift_change
+        self.event_times = {key: at + shift_change(key[0], at) for key, at in observation.event_times_ns.items()}
+        self.moments = self.replay(observation, shift_change, stop_shifts or {})
         self.starts = [moment.at for moment in self.moments]
         writers = {number: name for name, number in self.numbers.items()}
         self.updates = sorted(
-            (
-                observation.created_ns[key, stamp, writer] + shift_update(shifts[writers[writer]][0]),
-                key,
-                (stamp, writer),
-            )
+            (at + shift_update(writers[writer], at), key, (stamp, writer))
             for key, stamp, writer in sorted(observation.held)
+            for at in [observation.created_ns[key, stamp, writer]]
         )
         self.spreads = {share: [self.spread(*update, share) for update in self.updates] for share in (0.5, 0.9, 1)}
         self.requests = self.read_requests()
         self.faults = self.read_faults(observation)
-        self.suspicions = self.find_false_suspicions()
+        self.alarms = {
+            "false_suspicions": self.find_false_alarms("suspects"),
+            "false_deaths": self.find_false_alarms("dead"),
+        }
 
     # The world.
 
-    def replay(self, observation, shifts):
+    def replay(self, observation, shift_change, stop_shifts):
         changes, last_at = [], {}
         for at, board, state in observation.states:
-            last_at[board] = max(last_at.get(board, 0), at + shifts[board][state is None])
+            shift = stop_shifts.get(board, 0) if state is None else shift_change(board, at)
+            last_at[board] = max(last_at.get(board, 0), at + shift)
             changes.append((last_at[board], "state", board, state))
         changes.sort(key=lambda change: change[0])
         running, switches = set(), []
@@ -282,10 +282,10 @@ class Truth:
             is_linked(first, helper) and is_linked(helper, second) for helper in moment.running
         )
 
-    def suspects(self, moment, observer, subject):
-        return observer in moment.boards and self.numbers[subject] in moment.boards[observer].suspects
+    def suspects(self, moment, observer, subject, belief="suspects"):
+        return observer in moment.boards and self.numbers[subject] in getattr(moment.boards[observer], belief)
 
-    def find_false_suspicions(self):
+    def find_false_alarms(self, belief):
         period = self.history.plan["timing"].get("probe_period_ms", 500) * MS
         return [
             after.at
@@ -293,7 +293,7 @@ class Truth:
             for observer, state in after.boards.items()
             if state is not before.boards.get(observer)
             for subject in self.numbers
-            if self.suspects(after, observer, subject) and not self.suspects(before, observer, subject)
+            if self.suspects(after, observer, subject, belief) and not self.suspects(before, observer, subject, belief)
             if all(
                 self.can_talk(moment, observer, subject)
                 for moment in self.since(after.at - period)
@@ -419,18 +419,21 @@ class Truth:
         aimed = {fault["id"] for fault in self.history.plan["faults"] if fault["select"] == "proposer"}
         decided = self.steps("decided")
         firsts = {fields["height"]: (at, fields) for at, _, _, fields in reversed(decided) if not fields["caught_up"]}
+        openings = {(board, fields["height"]) for _, board, _, fields in self.steps("proposed") if not fields["round"]}
         commits, takeovers = [], []
         for fault in (fault for fault in self.faults if fault["id"] in aimed):
             height = max([0, *(fields["height"] for at, _, _, fields in decided if at < fault["begin"])])
             later = sorted(
                 (first for first in firsts.values() if first[0] >= fault["begin"]), key=lambda first: first[0]
             )
-            commits += [Time((at - fault["begin"]) / MS) for at, fields in later if fields["height"] > height][:1]
+            ends = [Time((at - fault["begin"]) / MS) for at, fields in later if fields["height"] > height]
+            commits += [*ends, Time((self.end - fault["begin"]) / MS, True)][:1]
             starts = [fault["begin"], *(at for at, _ in later)]
             takeovers += [
-                Time((at - start) / MS)
+                Time((at - start) / MS) if fields["round"] else Time((fault["end"] - start) / MS, True)
                 for start, (at, fields) in zip(starts, later, strict=False)
-                if fields["round"] and start < fault["end"]
+                if start < fault["end"]
+                if fields["round"] or (at >= fault["end"] and (fault["boards"][0], fields["height"]) in openings)
             ][:1]
         return commits, takeovers
 
@@ -439,7 +442,7 @@ class Truth:
     def period(self, begin, end):
         indexes = [index for index, update in enumerate(self.updates) if begin <= update[0] < end]
         updates = [self.updates[index] for index in indexes]
-        suspicion_count = sum(begin <= at < end for at in self.suspicions)
+        alarm_counts = {name: sum(begin <= at < end for at in times) for name, times in self.alarms.items()}
         return {
             "spread_ms": summarise([self.spreads[1][index] for index in indexes]),
             "staleness": {f"after_{ms}_ms": self.stale_range(updates, ms * MS) for ms in (10, 100, 1000)}
@@ -451,9 +454,12 @@ class Truth:
                 name: summarise(self.latencies(request for request in requests if begin <= request[0] < end))
                 for name, requests in self.requests.items()
             },
-            "false_suspicions": {"count": suspicion_count, "per_minute": suspicion_count * 60e9 / (end - begin)}
-            if "membership" in self.protocols and end > begin
-            else None,
+            **{
+                name: {"count": count, "per_minute": count * 60e9 / (end - begin)}
+                if "membership" in self.protocols and end > begin
+                else None
+                for name, count in alarm_counts.items()
+            },
         }
 
     def fault_row(self, fault):
@@ -593,7 +599,7 @@ class Truth:
             "faults": [row for row, _ in rows],
             "detection": {
                 "first_ms": write_median(samples["first_suspicion_ms"]),
-                "false_suspicions": len(self.suspicions) if "membership" in self.protocols else None,
+                "false_suspicions": len(self.alarms["false_suspicions"]) if "membership" in self.protocols else None,
             },
         }
         return {"metrics": metrics, "analysis": analysis}

@@ -25,7 +25,7 @@ from typing import Any
 from ...config.faults.kinds import kinds_where
 from ...history.types import BoardEvent, FaultRecord, FaultStage, History, Operation
 from ...subjects.protocols.operations import LOG_OPERATIONS
-from .distribution import summarise_distribution
+from .distribution import Duration, summarise_distribution, summarise_durations
 from .interval_index import IntervalIndex, RunningMaximum
 from .run_index import timing_setting
 
@@ -47,6 +47,24 @@ class FailOver:
     client_gap_ms: float | None  # the longest time between two answers from the log that overlaps the outage
     asking_ms: float | None  # the longest that a client waited until a running board accepted its command
     log_wait_ms: float | None  # the longest wait from then to the answer, for commands accepted during the outage
+    # If commit_ms or takeover_ms is None, the time that it would have exceeded:
+    ran_on_ms: float | None = None  # from the cut until the run ended
+    awaited_ms: float | None = None  # how long a height waited for the board, which came back and proposed it
+
+    @property
+    def commit(self) -> Duration | None:
+        return _duration_or_bound(self.commit_ms, self.ran_on_ms)
+
+    @property
+    def takeover(self) -> Duration | None:
+        """None if it was never the board's turn while it was off."""
+        return _duration_or_bound(self.takeover_ms, self.awaited_ms)
+
+
+def _duration_or_bound(measured_ms: float | None, bound_ms: float | None) -> Duration | None:
+    if measured_ms is not None:
+        return Duration(measured_ms)
+    return None if bound_ms is None else Duration(bound_ms, is_unfinished=True)
 
 
 def measure_failovers(history: History) -> list[FailOver]:
@@ -56,7 +74,7 @@ def measure_failovers(history: History) -> list[FailOver]:
     heights = _HeightIndex(history)
     waits = ClientWaitIndex(history.operations, history.received("submitted"))
     return [
-        _measure_failover(record, board, heights, answers_ns, waits, healed_ns)
+        _measure_failover(record, board, heights, answers_ns, waits, healed_ns, history.manifest.get("ended_ns"))
         for record, healed_ns in applied_faults_with_heal_times(history)
         if record.id in proposer_fault_ids and record.kind in FAILOVER_KINDS
         for board in record.boards
@@ -92,6 +110,7 @@ def _measure_failover(
     answers_ns: list[int],
     waits: ClientWaitIndex,
     healed_ns: int | None,
+    ended_ns: int | None,
 ) -> FailOver:
     cut_ns = int(record.evidence.get("asked_ns", record.at_ns))
     decided_height = heights.decided.highest_until(cut_ns - 1)
@@ -109,7 +128,17 @@ def _measure_failover(
     waits_ms = longest_gap_ms(answers_ns, cut_ns, healed_ns), *waits.longest_waits_ms(board, cut_ns, healed_ns)
     is_planned, had_proposal_in_flight = "handed_over" in record.evidence, proposed_height > decided_height
     return FailOver(
-        record.id, board, cut_ns, is_planned, had_proposal_in_flight, commit_ms, takeover_ms, takeover_round, *waits_ms
+        record.id,
+        board,
+        cut_ns,
+        is_planned,
+        had_proposal_in_flight,
+        commit_ms,
+        takeover_ms,
+        takeover_round,
+        *waits_ms,
+        ran_on_ms=None if ended_ns is None else max(0, ended_ns - cut_ns) / 1e6,
+        awaited_ms=None if healed_ns is None else heights.measure_wait_for_board_ms(board, cut_ns, healed_ns),
     )
 
 
@@ -120,12 +149,22 @@ class _HeightIndex:
         proposed: dict[str, list[tuple[int, int]]] = defaultdict(list)
         for event in history.received("proposed"):
             proposed[event.board].append((event.received_ns, int(event.fields["height"])))
+        self._openings = {
+            (event.board, event.fields["height"]) for event in history.received("proposed") if not event.fields["round"]
+        }
         self.proposed_by_board = {board: RunningMaximum(timed_heights) for board, timed_heights in proposed.items()}
         self.decided = RunningMaximum(
             (event.received_ns, int(event.fields["height"])) for event in history.received("decided")
         )
         self._first_decisions = first_decision_per_height(history)
         self._times_ns = [event.received_ns for event in self._first_decisions]
+
+    def measure_wait_for_board_ms(self, board: str, cut_ns: int, healed_ns: int) -> float | None:
+        """How long the height that was open at the heal had waited, if the board then proposed it in round 0."""
+        index = bisect_left(self._times_ns, healed_ns)
+        if index == len(self._times_ns) or (board, self._first_decisions[index].fields["height"]) not in self._openings:
+            return None
+        return (healed_ns - max([cut_ns, *self._times_ns[max(0, index - 1) : index]])) / 1e6
 
     def first_decisions_from(self, from_ns: int) -> Iterator[BoardEvent]:
         """The first decision received for each height, from `from_ns` on, in time order."""
@@ -218,18 +257,18 @@ def failover_metrics(history: History, failovers: list[FailOver] | None = None) 
 
 
 def _summarise_failovers(failovers: list[FailOver], timeout_ms: int) -> dict[str, Any]:
-    commits_ms = [failover.commit_ms for failover in failovers if failover.commit_ms is not None]
-    takeovers_ms = [failover.takeover_ms for failover in failovers if failover.takeover_ms is not None]
+    commits = [failover.commit for failover in failovers if failover.commit]
+    takeovers = [failover.takeover for failover in failovers if failover.takeover]
     return {
         "cuts": len(failovers),
         "in_flight": sum(failover.in_flight for failover in failovers),
-        "without_commit": len(failovers) - len(commits_ms),
-        "without_takeover": len(failovers) - len(takeovers_ms),
+        "without_commit": sum(failover.commit_ms is None for failover in failovers),
+        "without_takeover": sum(failover.takeover_ms is None for failover in failovers),
         "propose_timeout_ms": timeout_ms,
-        "commit_ms": summarise_distribution(commits_ms),
-        "commit_in_timeouts": summarise_distribution(value / timeout_ms for value in commits_ms),
-        "takeover_ms": summarise_distribution(takeovers_ms),
-        "takeover_in_timeouts": summarise_distribution(value / timeout_ms for value in takeovers_ms),
+        "commit_ms": summarise_durations(commits),
+        "commit_in_timeouts": summarise_durations(time._replace(ms=time.ms / timeout_ms) for time in commits),
+        "takeover_ms": summarise_durations(takeovers),
+        "takeover_in_timeouts": summarise_durations(time._replace(ms=time.ms / timeout_ms) for time in takeovers),
         "client_gap_ms": summarise_distribution(failover.client_gap_ms for failover in failovers),
         "asking_ms": summarise_distribution(failover.asking_ms for failover in failovers),
         "log_wait_ms": summarise_distribution(failover.log_wait_ms for failover in failovers),

@@ -25,7 +25,7 @@ from .gossip_spread import Spread
 from .holdings import LOG_KEY
 from .latency import DecisionTiming, measure_vote_delays_ms, time_decisions
 from .run import Run
-from .views import ViewChange
+from .views import Suspicion, ViewChange
 from .waiting import GOSSIP, LOG
 
 STALENESS_DELAYS_MS = (10, 100, 1000)
@@ -105,7 +105,8 @@ class RunFigures:
                 name: summarise_durations(request.latency for request in waits.planned_between(from_ns, until_ns))
                 for name, waits in run.waits.items()
             },
-            "false_suspicions": self._count_false_suspicions(from_ns, until_ns),
+            "false_suspicions": self._count_false_alarms("false_suspicions", from_ns, until_ns),
+            "false_deaths": self._count_false_alarms("false_deaths", from_ns, until_ns),
         }
 
     @cached_property
@@ -128,13 +129,12 @@ class RunFigures:
         share, longest = self.divergence.measure(from_ns, until_ns)
         return {"share": _round_share(share), "longest": longest.to_json()}
 
-    def _count_false_suspicions(self, from_ns: int, until_ns: int) -> dict[str, Any] | None:
+    def _count_false_alarms(self, name: str, from_ns: int, until_ns: int) -> dict[str, Any] | None:
         views = self.run.views
         if views is None or until_ns <= from_ns:
             return None
-        suspicions = views.false_suspicions[
-            bisect_left(views.false_suspicions, (from_ns,)) : bisect_left(views.false_suspicions, (until_ns,))
-        ]
+        alarms: list[Suspicion] = getattr(views, name)
+        suspicions = alarms[bisect_left(alarms, (from_ns,)) : bisect_left(alarms, (until_ns,))]
         count = sum(not suspicion.is_uncertain for suspicion in suspicions)
         return {
             "count": count,
@@ -250,13 +250,10 @@ class RunFigures:
         """Metric -> its values in this run. They are not independent, so only their median or their tail counts."""
         faults = self.run.outages
         catch_ups = self._catch_ups.values()
-        measured_ms: Mapping[str, Iterable[float | None]] = {
-            **measure_vote_delays_ms(self.run),
-            "failover_commit_ms": [failover.commit_ms for failover in self.failovers],
-            "failover_takeover_ms": [failover.takeover_ms for failover in self.failovers],
-        }
         durations: Mapping[str, Iterable[Duration | None]] = {
-            **{name: [Duration(ms) for ms in values if ms is not None] for name, values in measured_ms.items()},
+            **{name: map(Duration, values) for name, values in measure_vote_delays_ms(self.run).items()},
+            "failover_commit_ms": [failover.commit for failover in self.failovers],
+            "failover_takeover_ms": [failover.takeover for failover in self.failovers],
             **{f"operation_{name}_ms": latencies for name, latencies in self.latencies_by_operation().items()},
             "rumour_to_all_ms": [spread.all for spread in self.spreads],
             "fault_unavailable_ms": map(self._unavailable, faults),

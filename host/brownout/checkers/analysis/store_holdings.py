@@ -118,7 +118,7 @@ def _find_updates(
     updates: dict[Version, tuple[int, Item]] = {}
     for event in run.by_kind.get("written", ()):
         item = read_item(event.fields, ids.get(event.board, 0))
-        updates[item.version] = happened_ns(event), item
+        updates[item.version] = _date_write(connectivity, event.board, happened_ns(event)), item
         lineage, count = divmod(event.fields["number"], 1 << LINEAGE_SHIFT)
         numbers[item.version[1], lineage].add(count)
     first_merges: dict[Version, BoardEvent] = {}
@@ -149,6 +149,13 @@ def _find_updates(
             seen = {count for count in numbers[ids[board], lineage] if count > counts[0]}
             unreported_count += max([*counts, *seen]) - counts[0] - len(seen)
     return sorted(updates.values()), unreported_writes, unreported_count
+
+
+def _date_write(connectivity: Connectivity, board: str, estimate_ns: int) -> int:
+    """Commands that waited for a link arrive just after its heal; a clock's error must not date them before it."""
+    periods = connectivity.periods_between(estimate_ns, estimate_ns + CLOCK_SLACK_NS)
+    open_times_ns = (period.from_ns for period in periods if (HOST, board) not in period.cut_links)
+    return max(estimate_ns, next(open_times_ns, estimate_ns))
 
 
 def _boot_number_of_writes(uptime: Uptime) -> int:

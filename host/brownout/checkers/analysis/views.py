@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import cached_property
+from itertools import chain
 from typing import NamedTuple
 
 from brownout_node.core import schema
@@ -26,7 +27,7 @@ RESEND_NS = 3_500_000_000  # how long after its link is back a board may take to
 
 
 class Suspicion(NamedTuple):
-    """A board began to suspect one that was within reach. is_uncertain: a fault may have been in the way after all."""
+    """A board suspected one that was within reach, or declared it dead. is_uncertain: a fault may have been between."""
 
     at_ns: int
     is_uncertain: bool
@@ -46,7 +47,8 @@ class Views:
         names, happened_ns = run.history.board_names(), run.times.happened_ns
         # (observer, subject) -> the times at which the view changed; the first change is to suspicion
         self._changes_ns: dict[tuple[str, str], list[int]] = defaultdict(list)
-        blind_periods_ns = list(connectivity.unsure_periods_ns)
+        self._deaths_ns: dict[tuple[str, str], list[int]] = defaultdict(list)
+        blind_periods_ns: dict[str, list[tuple[int, int]]] = defaultdict(list)
         for observer, uptimes in connectivity.uptimes.items():
             suspects: set[str] = set()
             for uptime in uptimes:
@@ -58,8 +60,13 @@ class Views:
                     if subject != observer and (event.fields["state"] != schema.ALIVE) != (subject in suspects):
                         suspects ^= {subject}
                         self._changes_ns[observer, subject].append(happened_ns(event))
-                blind_periods_ns += self._iter_blind_periods(uptime)
-        self._blind_periods = IntervalIndex(blind_periods_ns, lambda period: period)
+                    if event.fields["state"] == schema.DEAD:
+                        self._deaths_ns[observer, subject].append(happened_ns(event))
+                blind_periods_ns[observer] += self._iter_blind_periods(uptime)
+        self._blind_periods_by_observer = blind_periods_ns
+        self._blind_periods = IntervalIndex(
+            list(chain(connectivity.unsure_periods_ns, *blind_periods_ns.values())), lambda period: period
+        )
 
     def _iter_blind_periods(self, uptime: Uptime) -> Iterator[tuple[int, int]]:
         """Yields the periods in which this boot's `member` events may be missing. They travel by MQTT."""
@@ -88,11 +95,18 @@ class Views:
 
     @cached_property
     def false_suspicions(self) -> list[Suspicion]:
+        return self._find_false_alarms({pair: changes_ns[::2] for pair, changes_ns in self._changes_ns.items()})
+
+    @cached_property
+    def false_deaths(self) -> list[Suspicion]:
+        return self._find_false_alarms(self._deaths_ns)
+
+    def _find_false_alarms(self, alarms_ns: Mapping[tuple[str, str], list[int]]) -> list[Suspicion]:
         """In order of time. A probe takes a period, so the suspect must have been within reach for that long."""
         probe_period_ns = self._run.setting("probe_period_ms") * 1_000_000
         suspicions = []
-        for (observer, subject), changes_ns in self._changes_ns.items():
-            for at_ns in changes_ns[::2]:
+        for (observer, subject), times_ns in alarms_ns.items():
+            for at_ns in times_ns:
                 periods = self._connectivity.periods_between(at_ns - probe_period_ns, at_ns)
                 if all(subject in period.contacts.get(observer, ()) for period in periods):
                     suspicions.append(Suspicion(at_ns, any(map(_has_doubtful_links, periods))))
@@ -121,11 +135,12 @@ class Views:
         return departures, returns
 
     def _time_until_right(self, observer: str, subject: str, from_ns: int, is_in_reach: bool) -> Duration | None:
-        """None if the view was right already. It is unfinished if the truth changed again first."""
+        """None if the view is known to have been right already. It is unfinished if the truth changed again first."""
         changes_ns = self._changes_ns.get((observer, subject), [])
         index = bisect_right(changes_ns, from_ns)
         if (index % 2 == 0) == is_in_reach:
-            return None
+            is_blind = any(start <= from_ns < end for start, end in self._blind_periods_by_observer[observer])
+            return Duration(0.0, is_unfinished=True, is_uncertain=True) if is_blind else None
         right_ns = changes_ns[index] if index < len(changes_ns) else NEVER_NS
         until_ns, is_uncertain = min(right_ns, max(from_ns, self._run.ended_ns)), False
         for period in self._connectivity.periods_between(from_ns, until_ns):

@@ -92,9 +92,9 @@ def test_only_proposer_cuts_count_as_failovers() -> None:
     assert compute_metrics(build_run_with_proposer_outage().history())["failover"]["commit_ms"] == {"count": 0}
 
 
-def test_cut_without_commit_is_counted_not_timed() -> None:
+def test_cut_without_commit_gives_a_lower_bound() -> None:
     metrics = failover_metrics(history_with_fault_selector(build_run_with_proposer_outage(rounds=(), waits_s=())))
-    assert (metrics["cuts"], metrics["without_commit"], metrics["commit_ms"]) == (1, 1, {"count": 0})
+    assert (metrics["cuts"], metrics["without_commit"], metrics["commit_ms"]["unfinished"]) == (1, 1, 1)
 
 
 def test_takeover_is_expressed_in_proposal_timeouts() -> None:

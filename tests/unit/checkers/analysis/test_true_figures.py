@@ -31,6 +31,9 @@ CAMPAIGN_COUNT = int(os.environ.get("BROWNOUT_CAMPAIGNS", quick_or_long(200, 100
 BATCH_SIZE = 25
 TOLERANCE_MS = 15
 SHIFT_TRIES = 60
+# Writes that waited for a stalled broker, a tombstone that lasts one step, stores that agree for half a millisecond,
+# and a suspicion whose event was wiped.
+HARD_SEEDS = (1116, 1268, 1036, 1776, 1694)
 
 
 def is_close(name, reported, true):
@@ -58,7 +61,7 @@ def compare(reported, true, path=()):
     elif isinstance(true, list) and true and isinstance(true[0], dict) and len(true) == len(reported):
         for index, value in enumerate(true):
             yield from compare(reported[index], value, (*path, index))
-    elif isinstance(reported, dict) and reported.get("uncertain"):
+    elif isinstance(reported, dict) and reported.get("last", reported).get("uncertain"):
         yield path, "uncertain", None, None
     else:
         name = "caught_up_s" if "caught_up_s" in path else path[-1]
@@ -69,26 +72,33 @@ def report_figures(figures):
     return json.loads(json.dumps({"metrics": build_metrics(figures), "analysis": analyse_figures(figures)}))
 
 
+def iter_shifted_truths(observation, run):
+    """First with each change as near to its reported time as the 5 ms allow, then with random shifts."""
+    errors = {}
+    for event in run.history.events:
+        true_ns = observation.event_times_ns[event.board, event.boot, event.sequence]
+        errors[event.board, true_ns] = max(-5 * MS, min(5 * MS, run.times.happened_ns(event) - true_ns))
+    for stop_shift in (0, 10 * MS):
+        yield Truth(observation, lambda *change: errors.get(change, 0), None, dict.fromkeys(run.boards, stop_shift))
+    random = Random(0)
+    for _ in range(SHIFT_TRIES):
+        common_stop = random.choice((0, 10 * MS, None))
+        stops = {board: random.randint(0, 10 * MS) if common_stop is None else common_stop for board in run.boards}
+        shifts = {board: random.choice((-5 * MS, 0, 5 * MS, random.randint(-5 * MS, 5 * MS))) for board in run.boards}
+        shift_update = random.choice((None, lambda *_: random.choice((-5 * MS, 0, 5 * MS))))
+        yield Truth(observation, lambda board, _, shifts=shifts: shifts[board], shift_update, stops)
+
+
 def judge_figures(observation, figures):
     """Path -> (outcome, reported, true). The outcome "jumps" is for a figure that is right only with shifted times."""
     reported = report_figures(figures)
     round_count = max([0, *(point["round"] + 1 for point in reported["analysis"]["rumours"]["curve"])])
     results = {path: result for path, *result in compare(reported, Truth(observation).figures(round_count))}
-    random = Random(0)
-    for _ in range(SHIFT_TRIES):
-        wrong = [path for path, result in results.items() if result[0] == "wrong"]
-        if not wrong:
-            break
-        common_stop = random.choice((0, 10 * MS, None))
-        shifts = {
-            board: (
-                random.choice((-5 * MS, 0, 5 * MS, random.randint(-5 * MS, 5 * MS))),
-                random.randint(0, 10 * MS) if common_stop is None else common_stop,
-            )
-            for board in figures.run.boards
-        }
-        shift_update = random.choice((lambda shift: shift, lambda _: random.choice((-5 * MS, 0, 5 * MS))))
-        shifted = list(compare(reported, Truth(observation, shifts, shift_update).figures(round_count)))
+    truths = iter_shifted_truths(observation, figures.run)
+    while (wrong := [path for path, result in results.items() if result[0] == "wrong"]) and (
+        truth := next(truths, None)
+    ):
+        shifted = list(compare(reported, truth.figures(round_count)))
         for path in wrong:
             outcomes = [
                 outcome for other, outcome, *_ in shifted if other[: len(path)] == path or path[: len(other)] == other
@@ -116,10 +126,14 @@ def find_misdated_events(observation, run):
     return misdated
 
 
-@pytest.mark.parametrize("first_seed", range(0, CAMPAIGN_COUNT, BATCH_SIZE))
-def test_figures_match_the_boards_real_state(first_seed):
+@pytest.mark.parametrize(
+    "seeds",
+    [*(range(first, first + BATCH_SIZE) for first in range(0, CAMPAIGN_COUNT, BATCH_SIZE)), HARD_SEEDS],
+    ids=lambda seeds: f"from-{seeds[0]}",
+)
+def test_figures_match_the_boards_real_state(seeds):
     outcomes, problems = Counter(), []
-    for seed in range(first_seed, first_seed + BATCH_SIZE):
+    for seed in seeds:
         observation = observe_run(generate_campaign(seed), seed)
         figures = measure_run(observation.history)
         results = judge_figures(observation, figures)
@@ -254,3 +268,15 @@ def test_blackout_lasts_as_long_as_planned(board_count):
         min(at_ns for at_ns, _, state in observation.states if state and at_ns > 1.5e9),
     )
     assert 1.15 <= (on_ns - off_ns) / 1e9 <= 1.2  # a simulated board takes 0.15 s to boot
+
+
+def test_takeover_that_the_proposers_return_ends_is_a_lower_bound():
+    text = '[campaign]\nname = "c"\nduration_s = 3\nprotocols = ["vote"]\n[timing]\npropose_timeout_ms = 3000\n'
+    text += '[workload]\noperations_per_s = 20\n[[fault]]\nkind = "cut"\nselect = "proposer"\nat_s = 0.5\nfor_s = 1.5'
+    observation = observe_run(parse_campaign_text(text), 1)
+    (takeover,), (true_takeover,) = (
+        measure_run(observation.history).samples["failover_takeover_ms"],
+        Truth(observation).failovers()[1],
+    )
+    assert takeover.is_unfinished and true_takeover.is_unfinished
+    assert takeover.ms == pytest.approx(true_takeover.ms, abs=TOLERANCE_MS) and takeover.ms > 1000
