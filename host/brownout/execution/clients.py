@@ -292,6 +292,7 @@ class Workload:
             pause_s = 0.0
         earliest_s = self._now_s() - (self.plan.operation_timeout_s if self.plan.spare_clients else 0.0)
         slot.due_s = self._load_pattern.align_to_beat(max(slot.due_s + pause_s, earliest_s))
+        slot.due_s += self._load_pattern.quiet_delay_s(slot.due_s - self._started_s)
         self._schedule_at(slot.due_s, lambda: self._on_operation_due(slot))
 
     def _on_operation_due(self, slot: ClientSlot) -> None:
@@ -456,6 +457,7 @@ class Workload:
         due_s = after_s + self._rumour_random.expovariate(
             self._load_pattern.request_rate(self.plan.rumours_per_s, self._elapsed_s())
         )
+        due_s += self._load_pattern.quiet_delay_s(due_s - self._started_s)
         self._schedule_at(due_s, lambda: self._start_rumour(due_s))
 
     def _start_rumour(self, due_s: float) -> None:

@@ -111,6 +111,7 @@ class CheckLimits:
     operations_at_least: int = 10  # a run with fewer operations is inconclusive
     ranges: Mapping[str, tuple[int, int]] = field(default_factory=dict)  # register key -> (minimum, maximum)
     reroute_within_s: float = 3.0  # from a broker's failure to the first message over another route
+    progress_needs: str = ""  # one of registry.PROGRESS_NEEDS; empty: what the protocols say
 
 
 @dataclass(frozen=True)
@@ -186,13 +187,16 @@ NEMESIS_KEYS = TableKeys(CAMPAIGN_FILE, "[nemesis]", "Random faults, drawn by th
     "for_s": Key(INTERVAL, "how long each lasts"),
 })  # fmt: skip
 CHECK_KEYS = TableKeys(CAMPAIGN_FILE, "[checks]", "Limits of the checks. With `[under_test]` it takes only `file`.", {
-    "progress_within_s": Key(NUMBER, "from the last heal to the first success", CheckLimits.progress_within_s),
+    "progress_within_s": Key(NUMBER, "from the last heal to the first success, and the longest stall of a majority",
+                             CheckLimits.progress_within_s),
     "converge_within_s": Key(NUMBER, "from the last heal until the boards agree", CheckLimits.converge_within_s),
     "operations_at_least": Key(INTEGER, "with fewer, the verdict is `unknown`", CheckLimits.operations_at_least),
     "file": Key(PATH, "a Python file with a check of your own", None),
     "ranges": Key(TABLE, "the allowed values of registers, as `key = [least, most]`", None),
     "reroute_within_s": Key(NUMBER, "from a broker's failure to a message by another route",
                             CheckLimits.reroute_within_s),
+    "progress_needs": Key(TEXT, "who must be connected for progress to be due: `hub`, `majority` or `all`;"
+                          " by default what the protocols promise, and `majority` for a program", None),
 })  # fmt: skip
 
 
@@ -513,6 +517,7 @@ def _parse_check_limits(table: TomlTable) -> CheckLimits:
         operations_at_least=table.get_integer("operations_at_least", 0, 1_000_000, CheckLimits.operations_at_least),
         ranges=_parse_register_ranges(table.get_table("ranges", {})),
         reroute_within_s=table.get_seconds("reroute_within_s", 0.1, 3600, CheckLimits.reroute_within_s),
+        progress_needs=table.get_choice("progress_needs", registry.PROGRESS_NEEDS, ""),
     )
 
 
