@@ -168,7 +168,13 @@ class TestCPrograms:
         compile_image("settings", tmp_path, "-DKIND=TORN")
         result = search_power_cuts(program_from_image(tmp_path / "settings.elf"), 5.0)
         assert result.broken
-        assert all("bits had fallen" in damaging_cut.told for damaging_cut in result.broken)
+        assert {"bits had fallen" in cut.told for cut in result.broken if cut.kind == "write"} == {True}
+
+    def test_finding_in_elf_file_has_its_stack(self, tmp_path: Path) -> None:
+        compile_image("settings", tmp_path, "-DKIND=PLAIN", "-DTIMES=2", "-g")
+        result = search_power_cuts(program_from_image(tmp_path / "settings.elf"), 5.0)
+        stack = next(cut.stack for cut in result.broken if cut.kind == "erase")
+        assert stack[-2:] == ("save at settings.c:23", "main at settings.c:43")
 
     def test_crash_is_not_treated_as_exit(self, tmp_path: Path) -> None:
         compile_image("settings", tmp_path, "-DKIND=PLAIN", "-DTRUSTS")
@@ -236,7 +242,7 @@ class TestCPrograms:
         output = capsys.readouterr().out
         assert len(output.splitlines()) < 24
         assert "the value was promised to be 1, and is " in output
-        (rerun_command,) = set(re.findall(r"brownout (power-cuts .*) --cut 4\.1$", output, re.MULTILINE))
+        (rerun_command,) = set(re.findall(r"brownout (power-cuts .*) --cut [\d.]+$", output, re.MULTILINE))
         assert main([*args, "--cut", "4.1"]) == 1
         assert rerun_command.startswith("power-cuts setting.uf2 --promised")
         assert capsys.readouterr().out.startswith("found number ")
@@ -343,7 +349,7 @@ class TestComparisonWithUncutBoots:
     @pytest.mark.parametrize(
         ("args", "exit_code", "expected_message"),
         [
-            (["--enter", "lf"], 0, "it survives each of them"),
+            (["--enter", "lf"], 0, "it survives each of these states"),
             (["--enter", "cr"], 3, "try --enter"),  # this program waits for LF
             (["--lasts", "100ms"], 3, "try a longer --lasts"),
         ],

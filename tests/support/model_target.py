@@ -28,7 +28,8 @@ def with_cell(cells: Cells, index: int, value: object) -> Cells:
 class ModelBoot:
     """A start, and its recording."""
 
-    incomplete_reasons = ()
+    incomplete_reasons = notes = ()
+    slept_s = starved_s = 0.0
 
     def __init__(self, target: ModelTarget, storage: Cells, record: bool) -> None:
         self.lines: list[str] = []
@@ -74,7 +75,10 @@ class ModelBoot:
     def cut_states(self, operation_index: int) -> list[CutState]:
         after = self._history[operation_index + 1]
         torn = with_cell(after, self.operations[operation_index].address // CELL_BYTES, TORN)
-        return [CutState(torn, "halfway", torn, is_torn=True), CutState(after, "when it was over", after)]
+        return [
+            CutState(torn, "halfway", torn, is_torn=True),
+            CutState(after, "when it was over", after, is_complete=True),
+        ]
 
     def storage_after(self, operation_count: int) -> Cells:
         return self._history[operation_count]
@@ -82,6 +86,7 @@ class ModelBoot:
 
 class ModelTarget:
     storage_name = "flash"
+    must_run_alone = False
 
     def __init__(self, program: Program, cell_count: int = 4) -> None:
         self.program, self.initial_storage = program, (None,) * cell_count
@@ -90,7 +95,7 @@ class ModelTarget:
         self.is_closed = False
         self._lock = threading.Lock()
 
-    def start(self, storage: Cells, *, record: bool) -> ModelBoot:
+    def start(self, storage: Cells, *, record: bool, **_hints: bool) -> ModelBoot:
         boot = ModelBoot(self, storage, record)
         with self._lock:
             self.running_boots.append(boot)

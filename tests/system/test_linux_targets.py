@@ -7,6 +7,7 @@ import random
 import shlex
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
@@ -15,6 +16,7 @@ from brownout.errors import UsageError
 from brownout.power_cuts.flash_file import FlashFileTarget
 from brownout.power_cuts.folder import FolderTarget
 from brownout.power_cuts.linux.folder_tree import FolderTree
+from brownout.power_cuts.linux.mounts import can_mount
 from brownout.power_cuts.target import CRASHED, FAILED, Recording
 from linux_targets import python_command, record_start, run_to_line
 from processes import wait_for_exit
@@ -273,6 +275,74 @@ def test_unseen_change_shows_although_program_is_stopped_while_writing() -> None
                 flash.write(b"x")
             recording = boot.stop()
             assert recording is not None and "cannot be followed" in recording.incomplete_reasons[0]
+
+
+def test_console_is_read_like_a_board() -> None:
+    program = r"os.write(1, b'\x1b[32mfound a 1\x1b[0m\r\nuart:~$ found b 2\rfound c \n\x1b[1mfound d \x1b[0m\n')"
+    with closing(FolderTarget(python_command(program, "{folder}"))) as target:
+        assert record_start(target)[1] == ["found a 1", "found b 2", "found c ", "found d "]
+
+
+@pytest.mark.needs("cc")
+def test_store_to_locked_flash_still_faults(tmp_path: Path) -> None:
+    source = """#include <fcntl.h>\n#include <sys/mman.h>\nint main(int count, char **words) {
+        volatile char *flash = mmap(0, 4096, PROT_READ | PROT_WRITE, MAP_SHARED, open(words[1], O_RDWR), 0);
+        flash[1] = 1, mprotect((void *)flash, 4096, PROT_READ), flash[2] = 2; }"""
+    subprocess.run(["cc", "-xc", "-o", tmp_path / "app", "-"], input=source.encode(), check=True)
+    with closing(FlashFileTarget("./app {flash}", size_bytes=4096, cwd=tmp_path)) as target:
+        boot = target.start(target.initial_storage, record=True)
+        run_to_line(boot)
+        boot.stop()
+    assert (len(boot.operations), boot.program_end_status()) == (1, (True, (CRASHED, "SIGSEGV")))
+
+
+def test_sed_and_cp_can_be_followed() -> None:
+    script = "cd $0; echo old > a; chmod 640 a; cp -p a b; sed -i s/old/new/ b"
+    with closing(FolderTarget(shlex.join(["sh", "-c", script, "{folder}"]))) as target:
+        assert final_states(record_start(target)[0])[0] == {"a": b"old\n", "b": b"new\n"}
+
+
+def test_inode_of_closed_scratch_file_can_be_used_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TMPDIR", str(tmp_path))  # a tmpfs never reuses one
+    program = "scratch = os.open(path, os.O_RDWR | os.O_TMPFILE); os.write(scratch, b'work'); os.close(scratch)\n"
+    assert final_states(record_folder(program + OPEN_FILE % ""))[0] == {"a": b""}
+
+
+def test_files_are_old_and_only_touched_ones_are_restored(tmp_path: Path) -> None:
+    for name in ("read", "written"):
+        (tmp_path / name).write_bytes(b"a" * (1 << 19))
+    program = "import time; os.chdir(path); names = sorted(os.listdir()); status = os.stat('read')\n"
+    program += "print(names, open('written').read(2), all(time.time() - os.stat(n).st_mtime > 60 for n in names))\n"
+    program += "print(status.st_ino); open('written', 'r+').write('b'); open('new', 'w')"
+    with closing(FolderTarget(python_command(program, "{folder}"), start_with=tmp_path)) as target:
+        first_lines, second_lines = record_start(target)[1], record_start(target)[1]
+    assert first_lines == second_lines and first_lines[0] == "['read', 'written'] aa True"
+
+
+@pytest.mark.skipif(not can_mount(), reason="needs mount namespaces")
+@pytest.mark.parametrize("fixed_name", [None, "there", "not/there"])
+def test_every_thread_has_its_own_folder_at_one_path(tmp_path: Path, fixed_name: str | None) -> None:
+    (tmp_path / "there").mkdir()
+    (tmp_path / "there/own").write_text("the user's")
+    program = "print(os.path.realpath(path), os.listdir(path)); open(path + '/a', 'w')"
+    fixed_path = tmp_path / fixed_name if fixed_name else None
+    target = FolderTarget(python_command(program, "{folder}"), fixed_path=fixed_path)
+    with closing(target), ThreadPoolExecutor(1) as one, ThreadPoolExecutor(1) as other:
+        starts = [thread.submit(record_start, target).result() for thread in (one, other)]
+    assert starts[0][1] == starts[1][1] and starts[0][1][0].endswith(f"{fixed_path or ''} []")
+    assert [final_states(recording)[0] for recording, _ in starts] == [{"a": b""}] * 2
+    assert sorted(path.name for path in tmp_path.rglob("*")) == ["own", "there"]
+
+
+@pytest.mark.skipif(os.uname().machine != "x86_64", reason="sleeps are skipped only there")
+def test_only_one_sleep_after_each_write_is_skipped() -> None:
+    program = OPEN_FLASH + "import time\nfor at in range(3): time.sleep(600); os.pwrite(flash, b'a', at)\n"
+    program += "time.sleep(600); began = time.monotonic(); time.sleep(0.02); print(time.monotonic() - began >= 0.02)"
+    with closing(FlashFileTarget(python_command(program, "{flash}"), size_bytes=4096)) as target:
+        boot = target.start(target.initial_storage, record=True, skips_sleeps=True)
+        run_to_line(boot)
+        boot.stop()
+    assert boot.lines == ["True"]
 
 
 def test_hole_in_flash_is_a_write() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import shlex
 import signal
@@ -68,6 +69,7 @@ def test_finding_is_printed_saved_and_repeatable(capsys: OutputCapture) -> None:
         (["--run", "true {flash}", "--flash", "4k", "--model", "posix"], "--model is only for --run with {folder}"),
         (["--run", "true {folder}", "--press", "1"], "--press is only for an image"),
         (["--run", "true {folder}", "--start-with", "careless.sh"], "is not a folder"),
+        (["--run", "true {flash}", "--folder", "/mnt"], "needs either {flash} or {folder}"),
         (["--run", "true {folder}", "--cut", "1"], "is not a cut"),
         (["--run", "./none {folder}"], "none"),
         (["--run", "false {folder}"], "fails even without a power cut"),
@@ -126,3 +128,16 @@ def test_python_without_pidfd_or_setsid_can_search() -> None:
     process = subprocess.run(args, capture_output=True, text=True, check=False, timeout=120)
     assert process.returncode == 1, process.stderr
     assert "INVALID" in process.stdout
+
+
+def test_storm_of_signals_ends_the_search() -> None:
+    Path("hanging.sh").write_text(HANGING_SCRIPT)
+    args = [sys.executable, "-m", "brownout", "power-cuts", "--run", "sh hanging.sh {folder}", "--lasts", "300s"]
+    with subprocess.Popen([*args, "--jobs", "2"], stdout=subprocess.DEVNULL, start_new_session=True) as process:
+        while not (Path("hanging").exists() and Path("hanging").read_text()):
+            assert process.poll() is None
+            time.sleep(0.01)
+        for _ in range(200):
+            os.killpg(process.pid, signal.SIGTERM)
+        assert process.wait(timeout=60) == 130
+    assert [pid for pid in Path("hanging").read_text().split() if is_running(pid)] == []

@@ -1,7 +1,8 @@
-"""Compares the model of ext4 with the kernel: whatever a power cut leaves on a real disk, the model has listed.
+"""Compares the model of ext4 with the kernel: whatever a power cut leaves on a real disk, the model has.
 
 Seeded programs run on a new ext4 in a loop device, which needs root. After each system call the device is copied; the
 copy holds what the kernel has really written, and mounting it replays the journal as the next boot would.
+BROWNOUT_EXT4_CUTS sets the number of cuts.
 """
 
 from __future__ import annotations
@@ -9,16 +10,19 @@ from __future__ import annotations
 import ctypes
 import os
 import random
+import re
 import shlex
 import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from itertools import groupby
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
 from brownout.power_cuts.folder import FolderTarget
+from brownout.power_cuts.linux.folder_model import MAX_EXHAUSTIVE_STATES, FolderRecording
 
 pytestmark = [
     pytest.mark.long,
@@ -28,31 +32,55 @@ pytestmark = [
 
 Contents = frozenset[tuple[str, bytes]]
 OLD_FILES = {"a": b"A" * 5000, "b": b"B" * 100}
-PREAMBLE = "from os import *; folder = open({!r}, O_RDONLY); here = dict(src_dir_fd=folder, dst_dir_fd=folder)"
-WRITE_AND_WAIT = 7  # the flags of sync_file_range
-
-
-def open_call(name: str, flags: str = "0") -> str:
-    return f"file = open({name!r}, O_WRONLY | O_CREAT | {flags}, dir_fd=folder)"
+PREAMBLE = (
+    "from os import *; import ctypes; folder = open({!r}, O_RDONLY); here = dict(src_dir_fd=folder, dst_dir_fd=folder)"
+    "; exchange = lambda one, other: ctypes.CDLL(None).renameat2(folder, one, folder, other, 2)"
+)
+WRITE_BACK, WRITE_AND_WAIT = 2, 7  # the flags of sync_file_range
+CUT_COUNT = int(os.environ.get("BROWNOUT_EXT4_CUTS", "400"))
+CALL_COUNT = 14
+MAX_STATES = 20_000
 
 
 def random_program(rng: random.Random) -> list[str]:
-    """Returns statements of one system call each: three saves, each with or without its syncs."""
-    calls = []
-    for step in range(3):
-        name, temporary = rng.choice("abc"), f"new{step}"
-        write = f"write(file, b'{step}' * {rng.choice((10, 4096, 6000))})"
-        save = [write, *rng.choice(([], [], ["fsync(file)"], ["fdatasync(file)"])), "close(file)"]
-        calls += rng.choice(
-            (
-                [open_call(name, rng.choice(("0", "O_TRUNC", "O_APPEND", "O_SYNC"))), *save],
-                [open_call(temporary), *save, f"rename({temporary!r}, {name!r}, **here)"],
-                [open_call(temporary), *save, f"link({temporary!r}, 'link{step}', **here)"],
-                [open_call(name), *save, f"unlink({name!r}, dir_fd=folder)"],
+    """Returns statements of one system call each. Any call can follow any other."""
+    calls, names, files = [], set(OLD_FILES), []
+    while len(calls) < CALL_COUNT:
+        name, other = rng.sample("abcd", 2)
+        file, size = rng.choice(files[-2:] or [""]), rng.choice((10, 300, 4096, 6000))
+        data = f"b'{chr(ord('e') + len(calls))}' * {size}"
+        kind = rng.choices(("open", "write", "resize", "sync", "name"), (3, 5, 1, 3, 4))[0]
+        if kind == "open" or not file:
+            flags = rng.choice(("0", "0", "O_TRUNC", "O_TRUNC", "O_APPEND", "O_APPEND", "O_SYNC", "O_DSYNC | O_APPEND"))
+            files.append(f"file{len(calls)}")
+            names.add(name)
+            calls.append(f"{files[-1]} = open({name!r}, O_WRONLY | O_CREAT | {flags}, dir_fd=folder)")
+        elif kind == "write":
+            offset = rng.choice((0, 50, 4000, 5000, 9000))
+            calls.append(rng.choice((f"write({file}, {data})",) * 2 + (f"pwrite({file}, {data}, {offset})",)))
+        elif kind == "resize":
+            calls.append(
+                rng.choice((f"ftruncate({file}, {rng.choice((0, size))})", f"posix_fallocate({file}, 0, {size})"))
             )
-        )
-        calls += rng.choice(([], [], ["fsync(folder)"]))
+        elif kind == "sync":
+            calls.append(rng.choice((f"fsync({file})", f"fdatasync({file})", "fsync(folder)", f"close({file})")))
+            files = [other for other in files if calls[-1] != f"close({other})"]
+        elif name in names:
+            calls.append(random_name_call(rng, name, other, names))
     return calls
+
+
+def random_name_call(rng: random.Random, name: str, other: str, names: set[str]) -> str:
+    action = rng.choice(("rename", "rename", "unlink", "exchange" if other in names else "link"))
+    if action == "exchange":
+        return f"exchange(b{name!r}, b{other!r})"
+    if action == "unlink":
+        names.remove(name)
+        return f"unlink({name!r}, dir_fd=folder)"
+    names.add(other)
+    if action == "rename":
+        names.remove(name)
+    return f"{action}({name!r}, {other!r}, **here)"
 
 
 def create_old_files(folder: Path) -> Path:
@@ -77,14 +105,22 @@ def mounted(image: Path) -> Iterator[Path]:
         subprocess.run(["umount", "--lazy", root], check=True)
 
 
+def copy_disk(image: Path, copy: Path) -> None:
+    """A copy during which the kernel writes would mix two moments."""
+    contents = image.read_bytes()
+    while contents != (contents := image.read_bytes()):
+        pass
+    copy.write_bytes(contents)
+
+
 def cut_real_disk(calls: list[str], rng: random.Random, work: Path) -> list[tuple[Contents, Contents]]:
     """Returns, for each call, what the program sees after it and what a cut then leaves.
 
-    In between, the kernel is made to do at random what it otherwise does by the clock: write a file back, or commit.
+    In between, the kernel is made to do at random what it otherwise does by the clock: write pages back, or commit.
     """
     image, copy, outcomes = work / "disk.img", work / "copy.img", []
     options = ["-q", "-b", "4096", "-E", "lazy_itable_init=0,lazy_journal_init=0"]
-    subprocess.run(["mkfs.ext4", *options, image, "12M"], check=True, capture_output=True)
+    subprocess.run(["mkfs.ext4", *options, image, "9M"], check=True, capture_output=True)
     sync_file_range = ctypes.CDLL(None).sync_file_range
     with mounted(image) as root, (root / "unrelated").open("wb", buffering=0) as unrelated:
         folder = create_old_files(root / "data")
@@ -95,20 +131,22 @@ def cut_real_disk(calls: list[str], rng: random.Random, work: Path) -> list[tupl
             exec(call, variables)
             for path in sorted(folder.iterdir()):
                 if rng.random() < 0.15:
+                    span = map(ctypes.c_int64, rng.choice(((0, 0), (0, 0), (0, 4096), (4096, 4096))))
                     with path.open("rb") as file:
-                        assert sync_file_range(file.fileno(), ctypes.c_int64(), ctypes.c_int64(), WRITE_AND_WAIT) == 0
+                        assert sync_file_range(file.fileno(), *span, rng.choice((WRITE_BACK, WRITE_AND_WAIT))) == 0
             if rng.random() < 0.3:
-                unrelated.write(b".")
+                os.fchmod(unrelated.fileno(), 0o600)
                 os.fsync(unrelated.fileno())
-            subprocess.run(["cp", "--sparse=always", "--remove-destination", image, copy], check=True)
+            copy_disk(image, copy)
             with mounted(copy) as copied_root:
                 outcomes.append((read_contents(folder), read_contents(copied_root / "data")))
-        os.close(variables["folder"])
+        for name, descriptor in variables.items():
+            if re.fullmatch(r"folder|file\d+", name) and f"close({name})" not in calls:
+                os.close(descriptor)
     return outcomes
 
 
-def list_modelled_states(calls: list[str], work: Path) -> list[set[Contents]]:
-    """Returns, for each call, the states that the model allows between it and the next."""
+def record_program(calls: list[str], work: Path) -> FolderRecording:
     script = work / "program.py"
     script.write_text(
         "import sys\n"
@@ -124,28 +162,32 @@ def list_modelled_states(calls: list[str], work: Path) -> list[set[Contents]]:
         finally:
             recording = boot.stop()
         assert list(boot.lines) == ["done"] * len(calls)
-        assert recording is not None and not recording.incomplete_reasons
-        states = [{frozenset(OLD_FILES.items())}] * len(calls)
-        for index, operation in enumerate(recording.operations):
-            listed = {
-                read_contents(target.save_storage(state.storage, work / "state"))
-                for state in recording.cut_states(index)
-            }
-            states[operation.line_count :] = [listed] * (len(calls) - operation.line_count)
-    return states
+    assert isinstance(recording, FolderRecording) and not recording.incomplete_reasons
+    return recording
 
 
-def test_model_lists_every_state_that_a_real_ext4_leaves() -> None:
-    state_count = lossy_count = 0
-    for seed in range(30):
+def list_states(recording: FolderRecording, call_count: int, max_states: int) -> set[Contents]:
+    """Returns those between this call and the next. With more than `max_states`, they are a sample."""
+    count = sum(operation.line_count < call_count for operation in recording.operations)
+    recording.max_exhaustive_states = max_states
+    trees = [state.storage for state in recording.cut_states(count - 1)] if count else [recording.storage_after(0)]
+    return {frozenset((path, node.image.read(0, node.image.size)) for path, _, node in tree.items) for tree in trees}
+
+
+def test_model_has_every_state_that_a_real_ext4_leaves() -> None:
+    cut_count = lossy_count = tried_count = 0
+    lacking = []
+    for seed in range(-(-CUT_COUNT // CALL_COUNT)):
         rng = random.Random(seed)
         calls = random_program(rng)
         with TemporaryDirectory(dir="/dev/shm") as name:  # on a disk, each sync would wait for that disk too
-            outcomes = zip(cut_real_disk(calls, rng, Path(name)), list_modelled_states(calls, Path(name)), strict=True)
-        for count, ((visible, left), modelled) in enumerate(outcomes, 1):
-            summary = sorted((name, len(data), data[:1], data[-1:]) for name, data in left)
-            is_listed = left in modelled
-            assert is_listed, f"seed {seed}: ext4 left {summary} after {calls[:count]}"
-            state_count += 1
-            lossy_count += left != visible
-    assert lossy_count > state_count // 5, "the copies must lack what was only in the kernel's cache"
+            outcomes, recording = cut_real_disk(calls, rng, Path(name)), record_program(calls, Path(name))
+        for count, (visible, left) in enumerate(outcomes, 1):
+            is_tried = left in list_states(recording, count, MAX_EXHAUSTIVE_STATES)
+            if not is_tried and left not in list_states(recording, count, MAX_STATES):
+                runs = {name: [(byte, len(list(run))) for byte, run in groupby(data.decode())] for name, data in left}
+                lacking.append(f"seed {seed}: ext4 left {runs} after {calls[:count]}")
+            cut_count, tried_count, lossy_count = cut_count + 1, tried_count + is_tried, lossy_count + (left != visible)
+    print(f"{cut_count} cuts, {lossy_count} lost something, {len(lacking)} not in the model, {tried_count} tried")
+    assert not lacking, "\n".join(lacking)
+    assert lossy_count > cut_count // 5, "the copies must lack what was only in the kernel's cache"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import subprocess
 from pathlib import Path
 
@@ -59,3 +60,31 @@ def test_folder_findings_name_missing_sync(program: Path, model: str) -> None:
     assert {cut.cause for cut in broken} == {"no fsync of the folder after the rename of `new` to `state`"}
     causes = {cut.cause for cut in search_folder(program, "rename+folder", model).broken if cut.what == FAILED}
     assert causes == {"rename before the data was synced: fsync `new` before renaming it"}
+
+
+def search_script(script: str) -> PowerCutResult:
+    return search_command(FolderTarget(shlex.join(["sh", "-c", script, "{folder}"])), Dialogue(), SearchOptions())
+
+
+def test_innocent_log_is_not_blamed() -> None:
+    script = """cd $0; n=0; if [ -e setting ]; then read -r n < setting || exit; echo found n $n; fi
+    echo saving >> log; rm -f setting; echo $((n + 1)) > setting; sync setting; echo promised n $((n + 1))"""
+    causes = {(cut.finding, cut.cause) for cut in search_script(script).broken}
+    assert causes == {(1, "`setting` is written in place: write a new file, fsync it, and rename it")}
+
+
+@pytest.mark.needs("cc")
+@pytest.mark.parametrize(("compacts_at", "verdict"), [(700, "invalid"), (0, "valid")])
+def test_late_compaction_is_cut(tmp_path: Path, compacts_at: int, verdict: str) -> None:
+    source = f"""#include <fcntl.h>\n#include <stdio.h>\n#include <unistd.h>\nint main(int count, char **words) {{
+        chdir(words[1]); int file = open("log", O_RDWR | O_CREAT | O_APPEND, 0600), n = 0, record;
+        while (read(file, &record, 4) == 4) n = record ? record : n;
+        if (n) printf("found n %d\\n", n);
+        for (int left = n ? 1 : 800; left; left--) {{
+            if (++n == {compacts_at}) ftruncate(file, 0);
+            write(file, &n, 4), fsync(file), printf("promised n %d\\n", n);
+        }} }}"""
+    subprocess.run(["cc", "-w", "-xc", "-o", tmp_path / "app", "-"], input=source.encode(), check=True)
+    result = search_command(FolderTarget(f"{tmp_path}/app {{folder}}"), Dialogue(), SearchOptions())
+    assert result.verdict == verdict
+    assert result.skipped_operations == sum(not operation.tried for operation in result.timeline) > 1000

@@ -1,8 +1,9 @@
-"""brownout new: creates a starter protocol, or a campaign for firmware that is already on boards."""
+"""brownout new: creates a starter protocol, a harness for a flash library, or a campaign for existing firmware."""
 
 from __future__ import annotations
 
 import shlex
+import shutil
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -17,7 +18,7 @@ LANGUAGES = ("micropython", "python", "javascript", "go", "rust", "c")
 
 @click.group()
 def new() -> None:
-    """Create a protocol or a campaign."""
+    """Create a protocol, a campaign or a harness."""
 
 
 @new.command()
@@ -54,6 +55,28 @@ def example(name: str, bug: str | None, folder: Path | None) -> int:
     from ..subjects.protocols.examples import create_example
 
     _print_written_paths(create_example(name, folder or Path(name), bug))
+    return 0
+
+
+@new.command("power-cuts")
+@click.argument("name", default="power-cuts")
+@click.option("--out", "folder", type=PATH, help="The new folder; by default NAME.")
+def power_cuts(name: str, folder: Path | None) -> int:
+    """Create a harness in C for a flash library.
+
+    It has a NOR flash driver and a workload for `brownout power-cuts`. Fill in the three functions of store.c.
+    """
+    from ..subjects.protocols.skeleton import create_new_folder
+
+    folder = folder or Path(name)
+    create_new_folder(folder)
+    sources = sorted((Path(__file__).parents[1] / "power_cuts" / "harness").glob("*.[ch]"))
+    _print_written_paths([Path(shutil.copyfile(source, folder / source.name)) for source in sources])
+    command = f"{shlex.quote(f'{folder}/app')} {{flash}}"
+    rich_console().print(f"build it  (cd {shlex.quote(str(folder))} && cc -g -o app harness.c store.c)")
+    rich_console().print(
+        f"search    {format_shell_command('power-cuts', '--run', command, '--flash', '1k', '--sector', 256)}"
+    )
     return 0
 
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from rich.text import Text
 
-from ..power_cuts.result import DamagingCut, PowerCutResult, first_cut_per_damage_kind
-from ..power_cuts.target import ERASE, FLASH, FORGOTTEN, WRITE
+from ..power_cuts.result import DamagingCut, PowerCutResult, describe_sampling, first_cut_per_damage_kind, format_stack
+from ..power_cuts.target import ENDING_KINDS, ERASE, FLASH, FORGOTTEN, WRITE
 from .printing import rich_console, styled_text
 
 LABEL_WIDTH = 9
@@ -40,7 +40,10 @@ def print_search_result(
     if report_path is not None:
         _print_line("report", str(report_path))
     if result.verdict == "valid":
-        _print_line("valid", "it survives each of them")
+        run_on_text = f", and after {result.run_on_cuts:,} of them its next erase or compaction" * bool(
+            result.run_on_cuts
+        )
+        _print_line("valid", f"it survives each of these states{run_on_text}")
     _print_line(result.verdict.upper(), _describe_coverage(result))
 
 
@@ -59,9 +62,13 @@ def _describe_evidence(
     lines = [f"power fails in the {cut.told}, at {cut.at_s:.3f} s{last_line_text}"]
     if cut.cause:
         lines.append(f"cause: {cut.cause}")
+    if cut.stack:
+        lines.append(f"written by {format_stack(cut.stack, cut.stack_hint)}")
     if shows_lines_after and cut.lines_after:
-        lines.append(f"then it prints {_quote_lines(cut.lines_after[-SHOWN_LINE_COUNT:])}")
-    rerun_label = f"{count:,} states end like this; repeat one" if count > 1 else "again"
+        has_last_words = cut.what in ENDING_KINDS and len(cut.lines_after) > SHOWN_LINE_COUNT
+        last_text = f", and at last {_quote_lines(cut.lines_after[-1:])}" if has_last_words else ""
+        lines.append(f"then it prints {_quote_lines(cut.lines_after[:SHOWN_LINE_COUNT])}{last_text}")
+    rerun_label = f"{count:,} states fail for this reason; repeat one" if count > 1 else "again"
     lines.append(f"{rerun_label}: {rerun_command} --cut {cut.cut}")
     if cut.saved_as:
         lines.append(f"that {storage} is saved as {cut.saved_as}")
@@ -78,4 +85,7 @@ def _describe_coverage(result: PowerCutResult) -> str:
     parts = [f"{count:,} {kind}{'' if count == 1 else 's'}" for kind, count in counts.items()]
     operations_text = f"{', '.join(parts[:-1])} and {parts[-1]}" if len(parts) > 1 else parts[0]
     seconds_text = f"{result.seconds:.{1 if result.seconds < 10 else 0}f} s"
-    return f"{result.states_tried:,} of {result.states:,} states, from {operations_text}, in {seconds_text}"
+    sampling_text = f" ({describe_sampling(result)})" if result.states else ""
+    return (
+        f"{result.states_tried:,} of {result.states:,} states, from {operations_text}{sampling_text}, in {seconds_text}"
+    )

@@ -35,7 +35,7 @@ SEARCH_ONLY_OPTIONS = {"depth", "cut_name", "time_limit", "jobs", "folder", "jun
 OPTIONS_BY_TARGET = {
     "an image for the Pico": {"image", "presses"},
     "--run with {flash}": {"flash", "sector", "page", "start_with"},
-    "--run with {folder}": {"model", "start_with"},
+    "--run with {folder}": {"model", "start_with", "fixed_path"},
 }
 
 
@@ -51,6 +51,10 @@ OPTIONS_BY_TARGET = {
 @click.option(
     "--model", type=click.Choice(["ext4", "posix"]),
     help="The file system of {folder}: ext4 with default options, which is the default, or the strict posix.",
+)  # fmt: skip
+@click.option(
+    "--folder", "fixed_path", type=click.Path(path_type=Path), metavar="PATH",
+    help="Let the command see its folder at this path, such as /var/lib/app. What is really there stays untouched.",
 )  # fmt: skip
 @click.option(
     "--start-with", type=click.Path(path_type=Path, exists=True),
@@ -112,7 +116,9 @@ OPTIONS_BY_TARGET = {
     help="Repeat only this cut, such as 14.5, and show the program's output after it.",
 )
 @click.option("--time-limit", help="Stop after this time: 90s, 20m.")
-@click.option("--jobs", type=click.IntRange(1, 1024), help="Starts at a time, by default one per core.")
+@click.option(
+    "--jobs", type=click.IntRange(1, 1024), help="Cores to use, by default all. With 1, no two starts run at once."
+)
 @out_option
 @click.option("--junit", type=NEW_FILE, help="Also write the result to this file, as JUnit XML.")
 @click.option("--has-to-end", is_flag=True, hidden=True)  # set by the former `explore --power-cuts`
@@ -165,19 +171,25 @@ def _prepare_search(
     """Checks the options that describe the program, and returns the search for it."""
     from ..power_cuts.dialogue import Dialogue
 
-    _check_target_options(files, command)
+    has_folder = command is not None and ("{folder}" in command or storage_options["fixed_path"] is not None)
+    _check_target_options(files, command, has_folder)
     patterns = {"promised": promised, "found": found, "saving": saving, "restart": restarts}
     dialogue_fields: dict[str, Any] = {
         f"{name}_pattern": _compile_pattern_option("--restarts" if name == "restart" else f"--{name}", text)
         for name, text in patterns.items()
         if text is not None
     }
-    line_ending = LINE_ENDINGS[enter or ("lf" if "{folder}" in (command or "") else "crlf")]
+    line_ending = LINE_ENDINGS[enter or ("lf" if has_folder else "crlf")]
     dialogue_fields |= {"typed_lines": asks, "setup_lines": setup, "line_ending": line_ending}
     if command is not None:
         require_linux("`--run`", "an image for the Pico runs anywhere")
         from ..power_cuts.command_runner import search_command
+        from ..power_cuts.linux.mounts import gain_right_to_mount
 
+        context = click.get_current_context()
+        needs_mounts = has_folder and (context.params["jobs"] != 1 or storage_options["fixed_path"] is not None)
+        if needs_mounts and context.obj is None:  # not if another program has called `main`
+            gain_right_to_mount()
         lasts_s = None if lasts is None else parse_positive_duration(lasts, "--lasts")
         return lambda options, first_start_operations: search_command(
             _open_target(command, **storage_options),
@@ -213,10 +225,10 @@ def _given_options() -> list[click.Parameter]:
     ]
 
 
-def _check_target_options(files: Sequence[Path], command: str | None) -> None:
+def _check_target_options(files: Sequence[Path], command: str | None, has_folder: bool) -> None:
     if (command is None) == (not files):
         raise UsageError("name either a PROGRAM for the Pico, or a command with --run")
-    if command is not None and ("{flash}" in command) == ("{folder}" in command):
+    if command is not None and ("{flash}" in command) == has_folder:
         raise UsageError("--run: the command needs either {flash} or {folder}, which stands for its storage")
     pico, flash, folder = OPTIONS_BY_TARGET
     target = pico if command is None else flash if "{flash}" in command else folder
@@ -227,14 +239,20 @@ def _check_target_options(files: Sequence[Path], command: str | None) -> None:
 
 
 def _open_target(
-    command: str, flash: str | None, sector: str | None, page: str | None, model: str | None, start_with: Path | None
+    command: str,
+    flash: str | None,
+    sector: str | None,
+    page: str | None,
+    model: str | None,
+    start_with: Path | None,
+    fixed_path: Path | None,
 ) -> Target:
-    if "{folder}" in command:
+    if "{flash}" not in command:
         from ..power_cuts.folder import FolderTarget
 
         if start_with is not None and not start_with.is_dir():
             raise UsageError(f"--start-with: {start_with} is not a folder")
-        return FolderTarget(command, model=model or "ext4", start_with=start_with)
+        return FolderTarget(command, model=model or "ext4", start_with=start_with, fixed_path=fixed_path)
     from ..power_cuts.flash_file import FlashFileTarget
 
     is_size = flash is not None and SIZE_PATTERN.fullmatch(flash) is not None

@@ -5,21 +5,24 @@ result = search_command(FolderTarget("./app {folder}", ...), Dialogue(), SearchO
 
 from __future__ import annotations
 
+import multiprocessing
 import sys
+from bisect import bisect_left
 from collections.abc import Sequence
-from contextlib import closing
 from dataclasses import dataclass
 from itertools import pairwise
+from multiprocessing.synchronize import Semaphore
 from pathlib import Path
 
 from .command_start import CommandStart
 from .dialogue import Dialogue
 from .engine import SearchOptions, search_states
 from .expected_values import FOUND, PROMISED, SAVING, ValueReport
+from .order import find_late_novelties
 from .result import PowerCutResult
-from .runner import RecordedStart, StartProgress
-from .target import ERASE, FLASH, FOLDER, WRITE, Operation, Storage, Target
-from .uncut_starts import MARGIN_S, SLOWDOWN_FACTOR
+from .runner import RecordedStart, StartMode, StartProgress
+from .target import ERASE, FLASH, FOLDER, WRITE, FlashCells, Operation, Storage, Target
+from .uncut_starts import MARGIN_S, MIN_SLEEP_S, SLOWDOWN_FACTOR
 
 DEFAULT_LASTS_S = {FLASH: 20.0, FOLDER: 5.0}  # a flash has to fill up before it is erased
 DEFAULT_MAX_OPERATIONS = {FLASH: 20_000, FOLDER: 300}  # without --lasts, for a program that writes without pause
@@ -31,6 +34,10 @@ FINISH_S = 1.0  # how long a program is given to end by itself, or to finish its
 REWRITE_COUNT = 2  # so that each of two sectors in turn is seen
 SECOND_START_PROMISES = 4
 GRANULE_BYTES = 64
+MAX_SURVEYED_OPERATIONS = 20_000  # a folder's first start runs on that far, for operations of a new sort
+MAX_CUT_OPERATIONS = 1000  # without --lasts, of a folder's start that ends by itself
+NEARBY_OPERATIONS = 16  # are cut on either side of a late one, within its save
+STARTS_PER_CORE, MAX_STARTS = 8, 64  # at a time, for a program that mostly sleeps
 
 
 @dataclass(frozen=True)
@@ -61,8 +68,9 @@ def search_command(
 
     first_start_operations: where the first start was stopped in the search whose cut is repeated.
     """
-    with closing(target):
-        return search_states(CommandRunner(target, dialogue, options, lasts_s, first_start_operations), options)
+    return search_states(
+        CommandRunner(target, dialogue, options, lasts_s, first_start_operations), options, target.close
+    )
 
 
 class CommandRunner:
@@ -80,6 +88,10 @@ class CommandRunner:
         self._max_operations = sys.maxsize if lasts_s else DEFAULT_MAX_OPERATIONS[self.storage_name]
         self._max_first_start_s = self.lasts_s if lasts_s or self.storage_name == FOLDER else MAX_FILLING_S
         self._first_start_operations = first_start_operations
+        self._samples_late_operations = not lasts_s and self.storage_name == FOLDER
+        self._is_serial = options.jobs == 1
+        self._cores: Semaphore | None = None
+        self.flash_cells = target if isinstance(target, FlashCells) else None
         self._wanted_operation = options.only_path[0][0] if options.only_path else 0
         # Where recent promises may be lost, only a start that found old data can show that this is destroyed.
         self._has_long_second_start = options.may_forget or self.storage_name == FOLDER
@@ -88,10 +100,8 @@ class CommandRunner:
         self, storage: Storage, first_start: RecordedStart | None, progress: StartProgress
     ) -> RecordedStart:
         is_long = first_start is None or self._has_long_second_start
-        start = CommandStart(
-            self._target, self.dialogue, storage, 1 if first_start is None else 2, record=True,
-            types_forever=is_long and self.storage_name == FLASH,
-        )  # fmt: skip
+        mode = StartMode(record=True, keeps_stacks=True, types_forever=is_long and self.storage_name == FLASH)
+        start = CommandStart(self._target, self.dialogue, storage, 1 if first_start is None else 2, mode)
         exact_count = self._first_start_operations if first_start is None else None
         try:
             if exact_count is None:
@@ -102,14 +112,37 @@ class CommandRunner:
         finally:
             recorded = start.stop()
         assert recorded is not None
+        last_operations = recorded.operations
+        if self._samples_late_operations and exact_count is None:
+            stop = self._choose_late_operations(recorded, stop, is_first_start=first_start is None)
         if stop.operation_count is not None:
             recorded.keep_operations(stop.operation_count)
         elif stop.report_count is not None:
             recorded.keep_reports(stop.report_count)
         recorded.was_cut_short = stop != _Stop()
         if first_start is None:
-            self._explain_first_start(recorded, stop.is_early)
+            self._explain_first_start(recorded, stop.is_early, last_operations)
         return recorded
+
+    def _choose_late_operations(self, start: RecordedStart, stop: _Stop, *, is_first_start: bool) -> _Stop:
+        """Past the usual end of a recording, only the saves with a new sort of operation are cut. Returns its end."""
+        counts, has_stopped = start.report_counts, stop.report_count is not None
+        if has_stopped and is_first_start:
+            early_count = bisect_left(counts, stop.report_count or 0)
+        elif not has_stopped and len(counts) > MAX_CUT_OPERATIONS and start.has_ended:
+            early_count = self._max_operations
+        else:
+            return stop
+        start.chosen_indexes = set(range(early_count))
+        for index in find_late_novelties(start.operations, early_count):
+            report_count = _count_reports_until_promise(start.reports, counts[index])
+            if report_count is None and has_stopped:
+                break
+            end = len(counts) if report_count is None else bisect_left(counts, report_count)
+            first = max(bisect_left(counts, counts[index]), index - NEARBY_OPERATIONS)
+            start.chosen_indexes.update(range(first, min(end, index + NEARBY_OPERATIONS)), [end - 1])
+            stop = _Stop(report_count, is_early=True) if has_stopped else stop
+        return stop
 
     def _run_long_enough(
         self, start: CommandStart, first_start: RecordedStart | None, is_long: bool, progress: StartProgress
@@ -119,11 +152,11 @@ class CommandRunner:
         short_lasts_s = lasts_s if first_start is None or is_long else _shorten_second_start(first_start, lasts_s)
         needs_report = first_start is not None and bool(first_start.promises)
         max_lasts_s = self._max_first_start_s if first_start is None else lasts_s
-        while stop is None and not start.has_timed_out(max_lasts_s) and self._run_briefly(start, progress):
+        while stop is None and start.running_s <= max_lasts_s and self._run_briefly(start, progress):
             if start.now_s > self._quiet_timeout_s and not start.lines and not start.operations:
                 return _Stop()
             if (check_s := start.now_s) >= next_check_s:
-                if start.has_timed_out(short_lasts_s) and not (
+                if start.running_s > short_lasts_s and not (
                     _awaits_first_erase(start, lasts_s) if first_start is None else needs_report and not start.reports
                 ):
                     break
@@ -132,8 +165,11 @@ class CommandRunner:
                     stop = None  # in the search whose cut is repeated, the program ended before it was stopped
                 next_check_s = start.now_s + max(POLL_S, 10 * (start.now_s - check_s))  # checks slow the tracer down
         if stop is not None:
-            finish_s = start.now_s + (FINISH_S if is_long else 0)
-            while start.now_s < finish_s and self._run_briefly(start, progress):
+            finish_s = start.running_s + (FINISH_S if is_long else 0)
+            surveys = first_start is None and self._samples_late_operations and not self._wanted_operation
+            while (start.running_s < finish_s or (surveys and self._is_surveying(start))) and self._run_briefly(
+                start, progress
+            ):
                 pass
             return _Stop() if is_long and start.program_end_status()[0] else stop
         if not is_long and first_start is not None and start.program_end_status() == (True, None):
@@ -146,6 +182,9 @@ class CommandRunner:
             if (report_count := _count_reports_until_promise(start.reports, position)) is not None:
                 return _Stop(report_count, is_early=True)
         return _Stop(is_early=not start.program_end_status()[0])
+
+    def _is_surveying(self, start: CommandStart) -> bool:
+        return start.running_s < self.lasts_s and len(start.operations) < MAX_SURVEYED_OPERATIONS
 
     def _find_stop(self, start: CommandStart, first_start: RecordedStart | None) -> _Stop | None:
         """Returns where the recording can end, if it has enough. first_start: given for a short second start."""
@@ -177,7 +216,7 @@ class CommandRunner:
             if not self._run_briefly(start, progress):
                 return
 
-    def _explain_first_start(self, start: RecordedStart, is_still_writing: bool) -> None:
+    def _explain_first_start(self, start: RecordedStart, is_still_writing: bool, seen: Sequence[Operation]) -> None:
         start.advice = f"; it has to store its data in {{{self.storage_name}}}"
         if not self.dialogue.typed_lines:
             start.advice += "; if it saves on request or late, name a line to type with --ask, or try a longer --lasts"
@@ -193,14 +232,25 @@ class CommandRunner:
                 f"the program was still writing after {recorded_text}, and had not yet erased what it wrote; "
                 "try a longer --lasts or a smaller --flash"
             )
+        elif start.chosen_indexes is not None:
+            start.notes.append(
+                f"the program was still writing after {seen[-1].at_s:.1f} s and {len(seen):,} operations; "
+                f"those after the first {len(start.operations):,} were of no new sort, and were not cut"
+            )
         else:
             start.notes.append(f"the program was still writing when the recording ended, after {recorded_text}")
 
-    def prepare_restarts(self, first_start: RecordedStart, second_start: RecordedStart) -> None:
-        """Each start is a new process, so there is nothing to prepare."""
+    def prepare_restarts(self, first_start: RecordedStart, second_start: RecordedStart, job_count: int) -> int:
+        if self._target.must_run_alone or self._is_serial:
+            return 1
+        busy_s = max((report.at_ns / 1e9 for report in first_start.reports[-1:]), default=0.0) - first_start.slept_s
+        if first_start.slept_s < max(busy_s, MIN_SLEEP_S):
+            return job_count
+        self._cores = multiprocessing.get_context("fork").Semaphore(max(job_count, 2))  # a trial may need two
+        return max(job_count, min(STARTS_PER_CORE * job_count, MAX_STARTS))
 
-    def restart(self, storage: Storage, boot_number: int, *, record: bool) -> CommandStart:
-        return CommandStart(self._target, self.dialogue, storage, boot_number, record=record)
+    def restart(self, storage: Storage, boot_number: int, mode: StartMode) -> CommandStart:
+        return CommandStart(self._target, self.dialogue, storage, boot_number, mode, self._cores)
 
     def is_blank(self, storage: Storage) -> bool:
         return self._target.is_blank(storage)

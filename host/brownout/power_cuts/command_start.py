@@ -6,16 +6,19 @@ import itertools
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from multiprocessing.synchronize import Semaphore
 
+from ..history.consoles.lines import PartialLine
 from .dialogue import Dialogue
 from .expected_values import FOUND, PROMISED, RESTART, SAVING, ValueReport
-from .runner import ENDLESS_RESTARTS, MAX_RESTARTS, RecordedStart
-from .target import CutState, Damage, Operation, Recording, Storage, Target
+from .runner import ENDLESS_RESTARTS, MAX_RESTARTS, RecordedStart, StartMode
+from .target import Boot, CutState, Damage, Operation, Recording, Storage, Target
 
 SETTLE_S = 0.1  # how long after its first line a program without promises is watched for failures
 SILENT_WATCH_S = 0.5  # the same for a program that prints nothing; also the wait before the first input
 ANSWERED_IDLE_S, IDLE_S, MAX_INPUT_WAIT_S = 0.02, 0.2, 0.6  # the pause before input: after a report, otherwise, at most
 INPUT_REPEAT_COUNT = 4
+MAX_PROMPT_SLEEP_S = 0.02
 COUNTS_PER_BOOT = 100  # so that {count} differs from that of earlier starts
 
 
@@ -25,11 +28,13 @@ class ChainedRecording:
     def __init__(self) -> None:
         self.operations: list[Operation] = []
         self.incomplete_reasons: list[str] = []
+        self.notes: list[str] = []
         self._recordings: list[Recording] = []
         self._first_indexes: list[int] = []
 
     def append(self, recording: Recording, earlier_line_count: int, earlier_s: float) -> None:
         self._recordings.append(recording)
+        self.notes += recording.notes
         self._first_indexes.append(len(self.operations))
         self.operations += shift_operations(recording.operations, earlier_line_count, earlier_s)
         self.incomplete_reasons += [
@@ -52,13 +57,16 @@ def shift_operations(operations: Sequence[Operation], line_count: int, seconds: 
 
 
 class CommandStart:
-    """types_forever: repeat the typed lines until the start is stopped, instead of a few times."""
+    """cores: one of them is taken until the program sleeps."""
 
     def __init__(
-        self, target: Target, dialogue: Dialogue, storage: Storage, boot_number: int, *, record: bool,
-        types_forever: bool = False,
+        self, target: Target, dialogue: Dialogue, storage: Storage, boot_number: int, mode: StartMode,
+        cores: Semaphore | None = None,
     ) -> None:  # fmt: skip
-        self._target, self._dialogue, self._storage, self._is_recorded = target, dialogue, storage, record
+        self._target, self._dialogue, self._storage, self._is_recorded = target, dialogue, storage, mode.record
+        self._mode, self._cores = mode, cores
+        self._slept_s = self._slept_until_found_s = 0.0
+        self._saves_at_once: bool | None = None
         self.lines: list[str] = []
         self.reports: list[ValueReport] = []
         self.restarted_s = 0.0  # when the running process began
@@ -70,10 +78,32 @@ class CommandStart:
         self._end_status: tuple[bool, Damage | None] = False, None
         self._first_line_s = self._last_line_s = self._last_input_s = 0.0
         self._has_answered = False
-        self._inputs = _typed_inputs(dialogue, boot_number, types_forever)
+        self._inputs = _typed_inputs(dialogue, boot_number, mode.types_forever)
         self._next_input = next(self._inputs, None)
         self._is_stopped = False
-        self._boot = target.start(storage, record=record)
+        if cores is not None:
+            cores.acquire()
+        try:
+            self._boot = self._start_process()
+        except BaseException:
+            self._release_core()
+            raise
+
+    def _start_process(self) -> Boot:
+        return self._target.start(
+            self._storage, record=self._is_recorded, keeps_stacks=self._mode.keeps_stacks,
+            skips_sleeps=self._mode.skips_sleeps,
+        )  # fmt: skip
+
+    def _release_core(self) -> None:
+        cores, self._cores = self._cores, None
+        if cores is not None:
+            cores.release()
+
+    @property
+    def running_s(self) -> float:
+        """The time of the running process, as it would be on an idle machine; at least a third of the real one."""
+        return max(self._boot.now_s - self._boot.starved_s, self._boot.now_s / 3)
 
     @property
     def text(self) -> str:
@@ -97,6 +127,12 @@ class CommandStart:
     def incomplete_reasons(self) -> list[str]:
         return self._recording.incomplete_reasons
 
+    def list_operations(self, first_index: int) -> list[tuple[Operation, int]]:
+        operations = (
+            operation for operation in self.operations[first_index:] if operation.line_count < len(self.lines)
+        )
+        return [(operation, self.count_reports_before(operation)) for operation in operations]
+
     def count_reports_before(self, operation: Operation) -> int:
         return bisect_left(self._report_line_indexes, operation.line_count)
 
@@ -115,6 +151,8 @@ class CommandStart:
                 self._next_input, self._last_input_s, self._has_answered = next(self._inputs, None), self.now_s, False
             until_s = min(until_s, self._next_input_s)
         self._boot.run_until(until_s - self.restarted_s)
+        if self._boot.slept_s:
+            self._release_core()
         end_status = self._boot.program_end_status()
         self._read_lines()
         if end_status[0] and self._has_announced_restart:
@@ -132,9 +170,10 @@ class CommandStart:
 
     def _read_lines(self) -> None:
         for line in self._boot.lines[len(self.lines) - self._earlier_line_count :]:
-            self._last_line_s = self.now_s
+            self._last_line_s, self._slept_s = self.now_s, self._boot.slept_s
             self._first_line_s = self._first_line_s or self._last_line_s
-            for report in self._dialogue.parse_reports(line, int(self._last_line_s * 1e9)):
+            at_ns = int(self._last_line_s * 1e9)
+            for report in () if isinstance(line, PartialLine) else self._dialogue.parse_reports(line, at_ns):
                 self._add_report(report)
             self.lines.append(line)
 
@@ -153,6 +192,10 @@ class CommandStart:
         self._append_report(report)
 
     def _append_report(self, report: ValueReport) -> None:
+        if report.kind == FOUND:
+            self._slept_until_found_s = self._slept_s
+        elif report.kind == PROMISED and self._saves_at_once is None:
+            self._saves_at_once = self._slept_s - self._slept_until_found_s < MAX_PROMPT_SLEEP_S
         self.reports.append(report)
         self._report_line_indexes.append(len(self.lines))
 
@@ -174,7 +217,7 @@ class CommandStart:
             self._storage = self._recording.storage_after(len(self._recording.operations))
         self._restart_count += 1
         self._earlier_line_count, self.restarted_s, self._is_recorded = len(self.lines), now_s, True
-        self._boot, self._is_stopped = self._target.start(self._storage, record=True), False
+        self._boot, self._is_stopped = self._start_process(), False
 
     def _stop_process(self) -> None:
         if not self._is_stopped:
@@ -185,7 +228,11 @@ class CommandStart:
 
     def stop(self) -> RecordedStart | None:
         now_s = self.now_s
+        self._release_core()
         self._stop_process()
+        if self._saves_at_once is None:
+            slept_s = self._boot.slept_s - self._slept_until_found_s
+            self._saves_at_once = self._end_status[0] and slept_s < MAX_PROMPT_SLEEP_S
         if not self._is_recorded:
             return None
         operations = self._recording.operations
@@ -203,6 +250,10 @@ class CommandStart:
             has_ended=self._end_status[0],
             damage=self._end_status[1],
             incomplete_reasons=list(self._recording.incomplete_reasons),
+            notes=list(self._recording.notes),
+            slept_s=self._slept_s,
+            says_promised=all(report.key in self._promised_keys for report in self.reports if report.kind == SAVING),
+            saves_at_once=self._saves_at_once and not (self._dialogue.typed_lines or self._dialogue.setup_lines),
         )
 
 

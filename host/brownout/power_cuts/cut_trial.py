@@ -8,29 +8,48 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from copy import copy
 from dataclasses import dataclass, field, replace
+from enum import IntEnum
 
-from .expected_values import PROMISED, RESTART, ExpectedValues
+from .expected_values import PROMISED, RESTART, SAVING, ExpectedValues
 from .judge import STEP_S, Recovery, RecoveryJudge, RecoveryRules
 from .planned_cuts import PlannedCut, StartToCut
-from .runner import ENDLESS_RESTARTS, MAX_RESTARTS, RecordedStart, Runner, Start
+from .run_on import Cleanings, RunOn
+from .runner import ENDLESS_RESTARTS, MAX_RESTARTS, RecordedStart, Runner, Start, StartMode
 from .target import DESTROYED, FOLDER, UNABLE_TO_STORE, Damage, Storage
+from .torn_overwrites import vary_healed_state
 from .uncut_starts import MARGIN_S, SLOWDOWN_FACTOR, UncutStarts
 
 MAX_UNPROMISED_STEP = 64  # how far a number may be ahead of its last promise, where no later promise is known
-STORED_AGAIN_PREFIX = "it recovers, but after the next start "
+RECOVERS_PREFIX = "it recovers, but "
+STORED_AGAIN_PREFIX = f"{RECOVERS_PREFIX}after the next start "
 PAIR_COUNT, MIN_FAILED_PAIRS = 6, 2  # of starts side by side, to show that the program cannot run twice at once
+
+
+class Effort(IntEnum):
+    """STORE: a further start has to find the program's next promise. RUN_ON: also those after its next compaction."""
+
+    RECOVER = 0
+    STORE = 1
+    RUN_ON = 2
 
 
 @dataclass
 class CutTrial:
-    """The outcome of a cut. recovery_start: what the program did after it, if that was recorded and went well."""
+    """The outcome of a cut. recovery_start: what the program did after it, if that was recorded and went well.
+
+    is_healed_by_luck: see torn_overwrites.py.
+    """
 
     recovery: Recovery
     output: str
     recovery_start: RecordedStart | None = None
     incomplete_reasons: list[str] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
     seconds: float = 0.0
+    has_run_on: bool = False
+    is_healed_by_luck: bool = False
 
     @property
     def damage(self) -> Damage | None:
@@ -38,10 +57,12 @@ class CutTrial:
 
 
 class CutTrialRunner:
-    """check_stop: called often during each start; raises to give up."""
+    """check_stop: called often during each start; raises to give up. keeps_stacks: the recoveries will be cut, too."""
 
-    def __init__(self, runner: Runner, starts: UncutStarts, check_stop: Callable[[], None]) -> None:
+    def __init__(self, runner: Runner, starts: UncutStarts, check_stop: Callable[[], None], keeps_stacks: bool) -> None:
         assert starts.second is not None
+        self._keeps_stacks, self._cleanings = keeps_stacks, Cleanings.learn((starts.first, starts.second))
+        self._says_promised = starts.first.says_promised
         self._runner, self._starts, self._check_stop = runner, starts, check_stop
         self._has_promises = starts.has_promises
         self.stores_in_each_start = bool(starts.second.promises and starts.required_keys)
@@ -53,61 +74,124 @@ class CutTrialRunner:
         self._found_without_cut: dict[tuple[StartToCut, int, str, str], bool] = {}
         self._has_seen_hang = False  # from then on no timeout is extended, since many states may hang
 
-    def run(self, cut: PlannedCut, rules: RecoveryRules, stores_again: bool) -> CutTrial:
-        """stores_again: record the start until its next promise, and check that a further start finds that value."""
+    def run(self, cut: PlannedCut, rules: RecoveryRules, effort: Effort) -> CutTrial:
         expected, boot_number, started_s = cut.expected, cut.origin.boot_number + 1, time.monotonic()
         while True:
-            trial = self._run_start(cut.state.storage, expected, rules, boot_number, record=stores_again)
+            can_run_on = effort == Effort.RUN_ON and self._must_store(expected) and not self.has_restarts
+            run_on = RunOn(self._cleanings, cut.operation) if can_run_on and self._cleanings.sorts else None
+            trial = self._run_start(cut.state.storage, expected, rules, boot_number, effort > Effort.RECOVER, run_on)
             unexpected = trial.recovery.unexpected
             if unexpected is None or not self._is_valid_without_promise(cut, expected, rules, *unexpected):
                 break
             expected = replace(expected, in_flight=expected.in_flight | {unexpected})
         if trial.damage is None and self.has_become_blank(cut):
             trial.recovery.damage = DESTROYED, f"the {self._runner.storage_name} is as blank as it was delivered"
-        if trial.damage is None and trial.recovery_start is not None:
+        if trial.damage is None and (whole_start := trial.recovery_start) is not None:
+            trial.recovery_start = _keep_first_promise(whole_start, trial.recovery)
             self._check_stored_value(trial, trial.recovery_start, expected, rules, boot_number + 1)
+            if trial.damage is None and run_on is not None:
+                self._check_later_values(trial, whole_start, expected, rules, boot_number + 1, run_on)
+            if trial.damage is None and self._runner.flash_cells is not None:
+                storage = vary_healed_state(self._runner.flash_cells, cut, trial.recovery_start)
+                trial.is_healed_by_luck = storage is not None and self._loses_next_value(storage, expected, rules)
+        trial.has_run_on = run_on is not None and run_on.promise_count > 0
         trial.seconds = time.monotonic() - started_s
         return trial
 
     def _run_start(
-        self,
-        storage: Storage,
-        expected: ExpectedValues,
-        rules: RecoveryRules,
-        boot_number: int,
-        *,
-        record: bool = False,
-    ) -> CutTrial:
+        self, storage: Storage, expected: ExpectedValues, rules: RecoveryRules, boot_number: int, record: bool = False,
+        run_on: RunOn | None = None,
+    ) -> CutTrial:  # fmt: skip
         self._check_stop()
-        start = self._runner.restart(storage, boot_number, record=record)
+        mode = StartMode(record, self._keeps_stacks, rules.skips_sleeps, types_forever=run_on is not None)
+        start = self._runner.restart(storage, boot_number, mode)
         try:
-            recovery = self._judge_start(start, expected, rules, until_promise=record)
-            is_late = recovery.has_timed_out and (
-                recovery.damage is not None or (record and self._must_store(expected))
-            )
-            if is_late and rules.extended_timeout_s and not self._has_seen_hang:
+            recovery = self._judge_start(start, expected, rules, record, run_on)
+            if recovery.has_timed_out and recovery.damage and rules.extended_timeout_s and not self._has_seen_hang:
                 extended_rules = replace(rules, timeout_s=rules.extended_timeout_s)
-                recovery = self._judge_start(start, expected, extended_rules, until_promise=record)
+                recovery = self._judge_start(start, expected, extended_rules, record, run_on)
                 recovery.has_hung = recovery.has_timed_out
                 self._has_seen_hang |= recovery.has_hung
             output = start.text
         finally:
             recorded = start.stop()
-        if recorded is None or not record or recovery.damage is not None:
-            return CutTrial(recovery, output, None, list(start.incomplete_reasons))
-        counts = [count for count, report in enumerate(recorded.reports, 1) if report.kind == PROMISED]
-        if counts:
-            recorded.keep_reports(next((count for count in counts if count >= recovery.report_count), counts[-1]))
-        return CutTrial(recovery, output, recorded, list(start.incomplete_reasons))
+        trial = CutTrial(recovery, output, None, list(start.incomplete_reasons), recorded.notes if recorded else [])
+        trial.recovery_start = recorded if record and recovery.damage is None else None
+        lacks_promise = (
+            recovery.damage and recovery.damage[0] == UNABLE_TO_STORE and not (run_on and run_on.promise_count)
+        )
+        if lacks_promise and recorded is not None and recorded.promises:  # an announced write that it has finished
+            recovery.damage, trial.recovery_start = None, recorded
+        return trial
 
     def _judge_start(
-        self, start: Start, expected: ExpectedValues, rules: RecoveryRules, *, until_promise: bool
+        self, start: Start, expected: ExpectedValues, rules: RecoveryRules, record: bool, run_on: RunOn | None
     ) -> Recovery:
         recovery = RecoveryJudge(start, expected, rules).run(self._check_stop)
-        if until_promise and recovery.damage is None:
-            timeout_s = max(self._store_timeout_s, 0 if expected.on_trial else rules.timeout_s)
-            self._run_until_promise(start, recovery, timeout_s)
+        if recovery.damage is not None or not (record or (rules.awaits_promise and not expected.on_trial)):
+            return recovery
+        timeout_s = max(self._store_timeout_s, 0 if expected.on_trial else rules.timeout_s)
+        has_promised = self._run_until_promise(start, recovery, timeout_s)
+        if has_promised and run_on is not None:
+            self._run_on(start, recovery, run_on, timeout_s + SLOWDOWN_FACTOR * self._cleanings.longest_pause_s)
+        is_announced = not record and any(report.kind == SAVING for report in start.reports) and not self._says_promised
+        if recovery.damage is None and not has_promised and not is_announced and self._must_store(expected):
+            recovery.damage = UNABLE_TO_STORE, f"it promises nothing after the cut; {_quote_last_line(start)}"
         return recovery
+
+    def _run_on(self, start: Start, recovery: Recovery, run_on: RunOn, timeout_s: float) -> None:
+        """Records in `recovery` if the program fails before the end of `run_on`. timeout_s: for each promise."""
+        promise_count, deadline_s = -1, 0.0
+        while True:
+            has_ended, damage = start.program_end_status()
+            run_on.follow(start.list_operations(run_on.operation_count), start.reports)
+            if run_on.promise_count > promise_count:
+                promise_count, deadline_s = run_on.promise_count, start.now_s + timeout_s
+            if run_on.is_over or has_ended or start.now_s >= deadline_s:
+                break
+            self._check_stop()
+            start.run_until(start.now_s + STEP_S)
+        if not run_on.is_over and not has_ended and self._cleanings.never_rests:
+            recovery.has_timed_out = True
+            damage = UNABLE_TO_STORE, f"it promises nothing more; {_quote_last_line(start)}"
+        if not run_on.is_over and damage is not None:
+            recovery.damage = damage[0], f"{RECOVERS_PREFIX}after {_count_saves(promise_count)}: {damage[1]}"
+
+    def _check_later_values(
+        self, trial: CutTrial, start: RecordedStart, before: ExpectedValues, rules: RecoveryRules, boot_number: int,
+        run_on: RunOn,
+    ) -> None:  # fmt: skip
+        """Checks the data at each checkpoint. A program that has ended too soon is started again."""
+        recovery, earlier_saves = trial.recovery, 0
+        while True:
+            for count in dict.fromkeys([*run_on.checkpoints, run_on.last_promise]):
+                part = copy(start)
+                part.keep_reports(count)
+                if (saves := earlier_saves + len(part.promises)) > 1:
+                    prefix = f"{RECOVERS_PREFIX}after {_count_saves(saves)} and another start "
+                    self._check_stored_value(trial, part, before, rules, boot_number, recovery, prefix)
+                if trial.damage is not None:
+                    return
+            if run_on.is_over or not start.has_ended or not run_on.last_promise:
+                return
+            index = self._starts.index_promises(start, expected_after_recovery(before, recovery))
+            before, earlier_saves, boot_number = index.expected_after(len(start.reports)), saves, boot_number + 1
+            run_on.begin_start()
+            later = self._run_start(
+                start.recording.storage_after(start.complete_count), before, rules, boot_number, True, run_on
+            )
+            if later.recovery_start is None:
+                if later.damage is not None and later.damage[1].startswith(RECOVERS_PREFIX):
+                    _adopt_damage(trial, later, "")
+                return
+            start, recovery = later.recovery_start, later.recovery
+
+    def _loses_next_value(self, storage: Storage, expected: ExpectedValues, rules: RecoveryRules) -> bool:
+        trial = self._run_start(storage, expected, rules, 2, True)
+        if trial.recovery_start is None:
+            return False
+        self._check_stored_value(trial, _keep_first_promise(trial.recovery_start, trial.recovery), expected, rules, 3)
+        return trial.damage is not None
 
     def _must_store(self, expected: ExpectedValues) -> bool:
         """Setup lines are not typed again, so a cut before the first promise may leave the program unprepared."""
@@ -120,7 +204,7 @@ class CutTrialRunner:
         rules, failed_count = replace(rules, extended_timeout_s=0.0), 0
         with ThreadPoolExecutor(1) as other_thread:  # each thread has its own copy of the storage
             for _ in range(PAIR_COUNT):
-                start = self._runner.restart(storage, 2, record=False)
+                start = self._runner.restart(storage, 2, StartMode())
                 try:
                     other_trial = other_thread.submit(self._run_start, storage, expected, rules, 2)
                     damage = RecoveryJudge(start, expected, rules).run(self._check_stop).damage
@@ -131,13 +215,13 @@ class CutTrialRunner:
                     return True
         return False
 
-    def _run_until_promise(self, start: Start, recovery: Recovery, timeout_s: float) -> None:
+    def _run_until_promise(self, start: Start, recovery: Recovery, timeout_s: float) -> bool:
         """Runs a recovered start on, through the restarts that it announces. Records in `recovery` how that fails."""
         restart_count, deadline_s = 0, start.now_s + timeout_s
         while True:
             kinds = [report.kind for report in start.reports[max(recovery.report_count - 1, 0) :]]
             if PROMISED in kinds:
-                return
+                return True
             if kinds.count(RESTART) > restart_count:
                 restart_count, deadline_s = kinds.count(RESTART), start.now_s + timeout_s
             has_ended, recovery.damage = start.program_end_status()
@@ -145,19 +229,18 @@ class CutTrialRunner:
                 recovery.damage = ENDLESS_RESTARTS
             recovery.has_timed_out = start.now_s >= deadline_s
             if has_ended or recovery.damage is not None or recovery.has_timed_out:
-                return
+                return False
             self._check_stop()
             start.run_until(start.now_s + STEP_S)
 
     def _check_stored_value(
-        self, trial: CutTrial, start: RecordedStart, before: ExpectedValues, rules: RecoveryRules, boot_number: int
-    ) -> None:
+        self, trial: CutTrial, start: RecordedStart, before: ExpectedValues, rules: RecoveryRules, boot_number: int,
+        recovery: Recovery | None = None, prefix: str = STORED_AGAIN_PREFIX,
+    ) -> None:  # fmt: skip
+        """Starts the program on what `start` has left. recovery: of `start`, if that is not the trial's first."""
         if not start.promises and not before.on_trial:
-            if self._must_store(before):
-                last_line = f"its last line is `{start.lines[-1]}`" if start.lines else "it says nothing"
-                trial.recovery.damage = UNABLE_TO_STORE, f"it promises nothing after the cut; {last_line}"
             return
-        index = self._starts.index_promises(start, expected_after_recovery(before, trial.recovery))
+        index = self._starts.index_promises(start, expected_after_recovery(before, recovery or trial.recovery))
         expected, storage = (
             index.expected_after(len(start.reports)),
             start.recording.storage_after(start.complete_count),
@@ -169,10 +252,7 @@ class CutTrialRunner:
             expected = replace(expected, in_flight=expected.in_flight | {(key, value)})
         trial.recovery.corrected_values |= later.recovery.corrected_values
         if later.damage is not None:
-            trial.recovery.damage = later.damage[0], STORED_AGAIN_PREFIX + later.damage[1]
-            trial.recovery.unexpected, trial.recovery.has_hung = later.recovery.unexpected, later.recovery.has_hung
-            trial.recovery.has_timed_out = later.recovery.has_timed_out
-            trial.output += f"\n(the next start)\n{later.output}"
+            _adopt_damage(trial, later, prefix)
 
     def _is_valid_without_promise(
         self, cut: PlannedCut, expected: ExpectedValues, rules: RecoveryRules, key: str, value: str
@@ -213,6 +293,29 @@ class CutTrialRunner:
         if self._runner.storage_name == FOLDER:  # only what it held at the start is sure to be durable
             before, after = 0, cut.origin.start.complete_count
         return before != after and not any(self._runner.is_blank(cut.origin.storage_after(n)) for n in (before, after))
+
+
+def _keep_first_promise(start: RecordedStart, recovery: Recovery) -> RecordedStart:
+    part, counts = copy(start), [count for count, report in enumerate(start.reports, 1) if report.kind == PROMISED]
+    if counts:
+        part.keep_reports(next((count for count in counts if count >= recovery.report_count), counts[-1]))
+    return part
+
+
+def _adopt_damage(trial: CutTrial, later: CutTrial, prefix: str) -> None:
+    assert later.damage is not None
+    trial.recovery.damage = later.damage[0], prefix + later.damage[1]
+    trial.recovery.unexpected, trial.recovery.has_hung = later.recovery.unexpected, later.recovery.has_hung
+    trial.recovery.has_timed_out = later.recovery.has_timed_out
+    trial.output += f"\n(the next start)\n{later.output}"
+
+
+def _quote_last_line(start: Start) -> str:
+    return f"its last line is `{start.lines[-1]}`" if start.lines else "it says nothing"
+
+
+def _count_saves(count: int) -> str:
+    return f"{count} more save{'s' * (count != 1)}"
 
 
 def expected_after_recovery(expected: ExpectedValues, recovery: Recovery) -> ExpectedValues:

@@ -12,26 +12,28 @@ import time
 from collections import deque
 from collections.abc import Callable, Hashable
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ..errors import UsageError
-from .cut_trial import CutTrial, CutTrialRunner, expected_after_recovery
+from .cut_trial import CutTrial, CutTrialRunner, Effort, expected_after_recovery
 from .findings import Findings
 from .judge import RecoveryRules, are_values_accepted
-from .order import prioritize_operations
+from .order import pick_varied_states, prioritize_operations
 from .planned_cuts import CutPath, PlannedCut, StartToCut
 from .result import DamagingCut, OperationCoverage, PowerCutResult
 from .runner import Runner, StartProgress
 from .target import ERASE, FLASH, GARBAGE
 from .uncut_starts import UncutStarts, record_uncut_starts
-from .workers import Batch, ForkedWorkers, ThreadWorkers
+from .workers import Batch, ForkedWorkers, ThreadWorkers, catch_stop_signals
 
 LAST_LINE_COUNT = 5
 QUEUED_BATCHES_PER_JOB = 3
 BATCH_S, MAX_BATCH_SIZE = 0.05, 32  # short starts are handed to a worker together
 COUNTING_TIMEOUT_S = 1.0  # for the states that were not reached; beyond it their number is estimated
 PATIENT_CORRECTION_TIMEOUT_S = 0.5
+RUN_ON_COUNT, MIN_RUN_ON_STATES = 60, 3  # the program runs on after that many cuts, or that many of each kind
 
 QueuedOperation = tuple[StartToCut, int]  # a start, and the index of one of its operations
 
@@ -40,7 +42,8 @@ QueuedOperation = tuple[StartToCut, int]  # a start, and the index of one of its
 class SearchOptions:
     """only_path: make just this cut, and keep the program's output. may_forget: accept the loss of recent promises.
 
-    jobs: how many starts run at once; by default one for each core. evidence_folder: where failing states are saved.
+    jobs: how many cores to use, by default all; with 1, no two starts run at once.
+    evidence_folder: where failing states are saved.
     time_after_finding_s: once a cut has broken something, look for further ones only this long.
     may_fork: the caller has no busy threads, so that the starts of a command can be spread over processes.
     """
@@ -75,8 +78,10 @@ def count_usable_cores() -> int:
     return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
 
 
-def search_states(runner: Runner, options: SearchOptions) -> PowerCutResult:
-    """Returns what was found so far also after Ctrl-C. By then, every start has been stopped."""
+def search_states(
+    runner: Runner, options: SearchOptions, clean_up: Callable[[], None] = lambda: None
+) -> PowerCutResult:
+    """Returns what was found so far also after Ctrl-C. clean_up: called once every start has been stopped."""
     started_s, is_over = time.monotonic(), mmap.mmap(-1, 1)  # a byte that forked workers see, too
     result, search = PowerCutResult(storage=runner.storage_name), None
 
@@ -88,17 +93,22 @@ def search_states(runner: Runner, options: SearchOptions) -> PowerCutResult:
         options.baseline_progress(done_ms, total_ms)
         check_stop()
 
+    def interrupt() -> None:
+        is_over[0] = 1
+
     job_count = options.jobs or count_usable_cores()
-    with ThreadPoolExecutor(job_count, "cuts") as pool:
+    with catch_stop_signals(interrupt), ExitStack() as stack:
+        stack.callback(clean_up)
+        pool = stack.enter_context(ThreadPoolExecutor(job_count, "cuts"))
         try:
             starts = pool.submit(record_uncut_starts, runner, options.may_forget, report_baseline_progress).result()
             _describe_uncut_starts(result, starts)
             if starts.second is not None and starts.second.damage is None:
-                runner.prepare_restarts(starts.first, starts.second)
-                search = _CutSearch(runner, starts, options, result, pool, job_count, check_stop)
+                start_count = runner.prepare_restarts(starts.first, starts.second, job_count)
+                search = _CutSearch(runner, starts, options, result, pool, start_count, check_stop)
                 search.run()
         except _SearchStoppedError:
-            result.ended = "time"
+            result.ended = "interrupted" if is_over[0] else "time"
         except KeyboardInterrupt:
             result.ended = "interrupted"
         finally:
@@ -149,11 +159,12 @@ def _list_uncut_origins(starts: UncutStarts) -> list[StartToCut]:
     ]
 
 
-def _order_operations(origins: list[StartToCut]) -> list[QueuedOperation]:
+def _order_operations(origins: list[StartToCut], takes_all: bool) -> list[QueuedOperation]:
     ranks = sorted(
         (priority, origin.boot_number, index)
         for origin in origins
         for index, priority in enumerate(prioritize_operations(origin.start, origin.boot_number == 1))
+        if takes_all or origin.start.chosen_indexes is None or index in origin.start.chosen_indexes
     )
     return [(origins[boot_number - 1], index) for _, boot_number, index in ranks]
 
@@ -161,16 +172,19 @@ def _order_operations(origins: list[StartToCut]) -> list[QueuedOperation]:
 class _CutSearch:
     def __init__(
         self, runner: Runner, starts: UncutStarts, options: SearchOptions, result: PowerCutResult,
-        pool: ThreadPoolExecutor, job_count: int, check_stop: Callable[[], None],
+        pool: ThreadPoolExecutor, start_count: int, check_stop: Callable[[], None],
     ) -> None:  # fmt: skip
         self._runner, self._starts, self._options, self._result = runner, starts, options, result
         self._pool, self._check_stop = pool, check_stop
         self._depth = len(options.only_path) if options.only_path else options.depth
-        self._max_pending = QUEUED_BATCHES_PER_JOB * job_count
-        self._trials = CutTrialRunner(runner, starts, check_stop)
+        self._max_pending = QUEUED_BATCHES_PER_JOB * start_count
+        self._trials = CutTrialRunner(runner, starts, check_stop, keeps_stacks=self._depth > 1)
         self._findings = Findings(runner, result)
         self._rules = starts.recovery_rules(has_setup=bool(runner.dialogue.setup_lines))
-        self._patient_rules = replace(self._rules, timeout_s=max(self._rules.timeout_s, runner.lasts_s))
+        self._rules = replace(self._rules, is_repeatable=runner.is_emulated)
+        self._patient_rules = replace(
+            self._rules, timeout_s=max(self._rules.timeout_s, runner.lasts_s), skips_sleeps=False
+        )
         if not runner.is_emulated:
             self._rules = replace(self._rules, extended_timeout_s=self._patient_rules.timeout_s)
             self._patient_rules = replace(self._patient_rules, correction_timeout_s=PATIENT_CORRECTION_TIMEOUT_S)
@@ -178,20 +192,26 @@ class _CutSearch:
             self._rules = self._patient_rules
         self._pending: deque[_PendingBatch] = deque()
         self._batch_size = 1
-        self._is_serial = job_count == 1
+        self._is_serial = start_count == 1
         self._fails_beside_copy = self._has_intermittent_failure = False
         origins = _list_uncut_origins(starts)
-        self._queue: deque[QueuedOperation] = deque(_order_operations(origins))
+        self._queue: deque[QueuedOperation] = deque(_order_operations(origins, options.only_path is not None))
+        result.skipped_operations = len(result.timeline) - len(self._queue)
+        kind_count = sum(len(origin.first_of_each_kind) for origin in origins)
+        self._run_on_count = max(MIN_RUN_ON_STATES, RUN_ON_COUNT // kind_count)  # of the states of one operation
+        self._run_on_numbers: set[int] = set()  # of the operation that was opened last
         self._opened_count = self._listed_state_count = 0  # operations whose states have been listed, and these states
-        self._thoroughness_by_case: dict[Hashable, tuple[int, bool]] = {}
+        self._thoroughness_by_case: dict[Hashable, tuple[int, int]] = {}
         self._found_values_by_state: dict[Hashable, dict[str, str]] = {}
-        self._stored_again_states: set[Hashable] = set()
+        self._effort_by_state: dict[Hashable, Effort] = {}
         self._has_cut_after_promise = False
         self._deadline_s = math.inf
         can_fork = options.may_fork and not runner.is_emulated and self._depth == 1 and not options.only_path
         self.workers: ThreadWorkers | ForkedWorkers = ThreadWorkers(pool, self._trials)
-        if can_fork and job_count > 1:
-            self.workers = ForkedWorkers(job_count, self._trials, origins)
+        if can_fork and start_count > 1:
+            self.workers = ForkedWorkers(start_count, self._trials, origins)
+        elif start_count > (options.jobs or count_usable_cores()):
+            self.workers = ThreadWorkers(ThreadPoolExecutor(start_count, "cuts"), self._trials)
 
     def run(self) -> None:
         while self._queue or self._pending:
@@ -199,7 +219,7 @@ class _CutSearch:
             if time.monotonic() >= self._deadline_s:
                 raise _SearchStoppedError
             cuts = self._open_next_operation() if self._queue else []
-            new_cuts = [(cut, stores_again) for cut in cuts if (stores_again := self._plan_trial(cut)) is not None]
+            new_cuts = [(cut, effort) for cut in cuts if (effort := self._plan_trial(cut)) is not None]
             while new_cuts:
                 batch, new_cuts = new_cuts[: self._batch_size], new_cuts[self._batch_size :]
                 future = self.workers.submit(batch, self._rules)
@@ -216,37 +236,44 @@ class _CutSearch:
         if only_path is not None and only_path[level][0] != origin.first_number + index:
             return []
         cuts = [cut for cut in origin.plan_cuts(index) if only_path is None or cut.path == only_path[: level + 1]]
+        is_first_of_kind = origin.earlier_cut is None and index in origin.first_of_each_kind
+        self._run_on_numbers = pick_varied_states([cut.state for cut in cuts], self._run_on_count * is_first_of_kind)
+        self._result.sampled_operations += any(cut.state.is_sampled for cut in cuts)
         self._opened_count += 1
         self._listed_state_count += len(cuts)
         return cuts
 
-    def _plan_trial(self, cut: PlannedCut) -> bool | None:
-        """Returns whether the program is to store again, or None if an equal state has had such a trial already."""
+    def _plan_trial(self, cut: PlannedCut) -> Effort | None:
+        """Returns None if an equal state has had such a trial already."""
         expected, key, cuts_left = cut.expected, cut.state.key, self._depth - len(cut.path)
         self._has_cut_after_promise |= bool(expected.on_trial)  # an update promises one of its two versions
         if expected.has_promise and not self._has_cut_after_promise:
             # A folder can lose a write after its promise. A flash cannot, so another operation has to follow.
             before = cut.origin.promises.expected_after(cut.origin.start.report_counts[cut.operation_index])
             self._has_cut_after_promise = before.has_promise or self._result.storage != FLASH
-        is_novel = cut.origin.earlier_cut is None and cut.operation_index in cut.origin.novel_indexes
-        is_sampled = self._options.only_path is not None or (is_novel and key not in self._stored_again_states)
-        stores_again = cuts_left > 0 or self._trials.has_restarts or (self._trials.stores_in_each_start and is_sampled)
+        effort = self._sample_effort(cut)
+        effort = effort if effort > self._effort_by_state.get(key, Effort.RECOVER) else Effort.RECOVER
+        effort = max(effort, Effort.STORE) if cuts_left > 0 or self._trials.has_restarts else effort
         has_become_blank = self._trials.has_become_blank(cut)
-        case = (
-            key,
-            has_become_blank,
-            hash((frozenset(expected.required.items()), expected.in_flight, expected.on_trial)),
-        )
-        found_values = None if stores_again or has_become_blank else self._found_values_by_state.get(key)
-        if self._thoroughness_by_case.get(case, (-1, False)) >= (cuts_left, stores_again) or (
+        case = cut.case, has_become_blank
+        found_values = None if effort or has_become_blank else self._found_values_by_state.get(key)
+        if self._thoroughness_by_case.get(case, (-1, 0)) >= (cuts_left, effort) or (
             found_values is not None and are_values_accepted(found_values, expected, self._options.may_forget)
         ):
             self._count_tried(cut)
             return None
-        self._thoroughness_by_case[case] = cuts_left, stores_again
-        if stores_again:
-            self._stored_again_states.add(key)
-        return stores_again
+        self._thoroughness_by_case[case] = cuts_left, effort
+        if effort and not self._options.only_path:
+            self._effort_by_state[key] = max(effort, self._effort_by_state.get(key, effort))
+        return effort
+
+    def _sample_effort(self, cut: PlannedCut) -> Effort:
+        if not self._trials.stores_in_each_start:
+            return Effort.RECOVER
+        if self._options.only_path is not None or cut.state_number in self._run_on_numbers:
+            return Effort.RUN_ON
+        is_novel = cut.origin.earlier_cut is None and cut.operation_index in cut.origin.novel_indexes
+        return Effort.STORE if is_novel else Effort.RECOVER
 
     def _collect_next_batch(self) -> None:
         pending = self._pending.popleft()
@@ -254,18 +281,19 @@ class _CutSearch:
         if not self._runner.is_emulated:
             trial_s = max(min(trial.seconds for trial in trials), BATCH_S / MAX_BATCH_SIZE)
             self._batch_size = max(int(BATCH_S / trial_s), 1)
-        for (cut, stores_again), trial in zip(pending.batch, trials, strict=True):
-            self._record_trial(cut, stores_again, trial, pending)
+        for (cut, effort), trial in zip(pending.batch, trials, strict=True):
+            self._record_trial(cut, effort, trial, pending)
 
-    def _record_trial(self, cut: PlannedCut, stores_again: bool, trial: CutTrial, pending: _PendingBatch) -> None:
+    def _record_trial(self, cut: PlannedCut, effort: Effort, trial: CutTrial, pending: _PendingBatch) -> None:
         is_certain = self._options.only_path is not None
         is_certain |= self._runner.is_emulated and not trial.recovery.has_timed_out
         if trial.damage is not None and not is_certain and not self._findings.has_certain_like(cut, trial.damage):
-            trial, is_certain = self._repeat_alone(cut, stores_again, trial, pending), True
+            trial, is_certain = self._repeat_alone(cut, effort, trial, pending), True
         self._result.cuts += 1
         self._count_tried(cut)
         if self._options.only_path is not None:
             self._result.text = trial.output
+        self._result.run_on_cuts += trial.has_run_on
         self._findings.add(cut, trial, is_certain)
         if is_certain and trial.damage is not None and trial.damage[0] != GARBAGE:  # which may turn out to be a default
             self._deadline_s = min(self._deadline_s, time.monotonic() + self._options.time_after_finding_s)
@@ -281,9 +309,7 @@ class _CutSearch:
             else:
                 self._queue.extend(operations)
 
-    def _repeat_alone(
-        self, cut: PlannedCut, stores_again: bool, failed_trial: CutTrial, origin: _PendingBatch
-    ) -> CutTrial:
+    def _repeat_alone(self, cut: PlannedCut, effort: Effort, failed_trial: CutTrial, origin: _PendingBatch) -> CutTrial:
         """Repeats a failed trial with no other start beside it and all the time it may take, so that a finding is real.
 
         If it passes now, the search goes on with longer waits, or with one start at a time. If neither is shown to be
@@ -294,11 +320,13 @@ class _CutSearch:
         failure, rules = failed_trial.recovery, self._patient_rules
         if failure.has_hung:  # it has had all that time once
             rules = replace(rules, timeout_s=self._rules.timeout_s)
-        trial = self.workers.submit([(cut, stores_again)], rules).result()[0]
+        trial = self.workers.submit([(cut, effort)], rules).result()[0]
         if trial.damage is not None:
             return trial
         was_hasty = failure.has_timed_out and not failure.has_hung
         was_hasty |= failure.unexpected in trial.recovery.corrected_values
+        if effort and origin.rules.skips_sleeps and not was_hasty:  # it may count on the time between its saves
+            was_hasty = self.workers.submit([(cut, effort)], origin.rules).result()[0].damage is not None
         if was_hasty and origin.rules != self._patient_rules:
             self._rules = self._patient_rules
         elif not self._has_intermittent_failure and (origin.runs_alone or not self._confirm_conflict()):

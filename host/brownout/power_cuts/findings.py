@@ -1,4 +1,4 @@
-"""Collects the cuts that break something, with their evidence, and saves a failing state of each kind."""
+"""Collects the cuts that break something, with their evidence, and saves a failing state for each cause."""
 
 from __future__ import annotations
 
@@ -6,74 +6,100 @@ import re
 from collections.abc import Hashable
 from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
-from .cut_trial import STORED_AGAIN_PREFIX, CutTrial
+from .causes import Blame, BlameFinder
+from .cut_trial import RECOVERS_PREFIX, CutTrial
 from .expected_values import format_key
-from .planned_cuts import CutPath, PlannedCut
-from .result import DamagingCut, PowerCutResult, damage_kind
+from .planned_cuts import PlannedCut
+from .result import DamagingCut, PowerCutResult, damage_kind, format_stack
 from .runner import Runner
-from .target import DESTROYED, FORGOTTEN, GARBAGE, Damage, Storage
+from .target import DESTROYED, ENDING_KINDS, FORGOTTEN, GARBAGE, Damage, Storage
 
-LINES_AFTER_COUNT = 20
+FIRST_LINE_COUNT, LAST_LINE_COUNT = 14, 5  # of the output after a cut
 ERASED_VALUE_PATTERN = re.compile(r"-1|255|65535|4294967295|18446744073709551615|(0x)?(ff)+|-?nan", re.IGNORECASE)
 
-Rank = tuple[bool, CutPath]  # certain findings come first, and then early ones
+
+class _Failure(NamedTuple):
+    cut: PlannedCut
+    damage: DamagingCut
 
 
 class Findings:
     def __init__(self, runner: Runner, result: PowerCutResult) -> None:
         self._runner, self._result = runner, result
-        self._ranked_cuts: list[tuple[Rank, DamagingCut]] = []
-        self._first_by_kind: dict[Hashable, tuple[Rank, Storage]] = {}
+        self._failures: list[_Failure] = []
+        self._certain_kinds: set[Hashable] = set()
         self._incomplete_reasons: dict[str, None] = {}
+        self._notes: dict[str, None] = {}
+        self._lucky_cuts: list[PlannedCut] = []
         self._early_values: dict[str, dict[str, set[str]]] = {}  # wrong ones before a promise: key -> value -> cuts
         self._defaults: dict[str, str] = {}  # what a start without a cut has found for these keys
 
     def has_certain_like(self, cut: PlannedCut, damage: Damage) -> bool:
         """Whether damage of this kind is already beyond doubt."""
-        first = self._first_by_kind.get(damage_kind(self._describe(cut, damage, "")))
-        return first is not None and not first[0][0]
+        return damage_kind(self._describe(cut, damage, "")) in self._certain_kinds
 
     def add(self, cut: PlannedCut, trial: CutTrial, is_certain: bool) -> None:
         """is_certain: neither a short wait nor a busy machine can have caused the damage."""
         self._incomplete_reasons |= dict.fromkeys(trial.incomplete_reasons)
+        self._notes |= dict.fromkeys(trial.notes)
+        if trial.is_healed_by_luck:
+            self._lucky_cuts.append(cut)
         if trial.damage is None:
             return
-        rank, damaging_cut = (not is_certain, cut.path), self._describe(cut, trial.damage, trial.output)
-        self._ranked_cuts.append((rank, damaging_cut))
+        damaging_cut = self._describe(cut, trial.damage, trial.output)
+        self._failures.append(_Failure(cut, damaging_cut))
+        if is_certain:
+            self._certain_kinds.add(damage_kind(damaging_cut))
         if damaging_cut.what == GARBAGE and trial.recovery.unexpected is not None:
             key, value = trial.recovery.unexpected
             self._early_values.setdefault(key, {}).setdefault(value, set()).add(cut.name)
             if key in cut.expected.required:
                 self._defaults[key] = cut.expected.required[key]
-        first = self._first_by_kind.get(damage_kind(damaging_cut))
-        if first is None or rank < first[0]:
-            self._first_by_kind[damage_kind(damaging_cut)] = rank, cut.state.storage
 
     def _describe(self, cut: PlannedCut, damage: Damage, output: str) -> DamagingCut:
         kind, detail = damage
-        had_promise = bool(cut.expected.required) or detail.startswith(STORED_AGAIN_PREFIX)
+        had_promise = bool(cut.expected.required) or detail.startswith(RECOVERS_PREFIX)
         if self._runner.is_emulated and kind == DESTROYED and had_promise:
             kind = FORGOTTEN  # the JSON of Pico searches has one name for every lost promise
-        operation = cut.operation
+        operation, lines = cut.operation, output.splitlines()
+        if len(lines) > FIRST_LINE_COUNT + LAST_LINE_COUNT + 1:  # the last ones say why it has ended
+            lines = lines[:FIRST_LINE_COUNT] + (["...", *lines[-LAST_LINE_COUNT:]] if kind in ENDING_KINDS else [])
         return DamagingCut(
             cut.path[-1][0], cut.state.changed_byte_count, operation.at_s, kind, detail, cut.description, cut.name,
             cut.expected.last_report, operation.kind, operation.address, operation.length, operation.path,
-            cut.state.cause, cut.lines_before, tuple(output.splitlines()[-LINES_AFTER_COUNT:]),
+            cut.state.cause, cut.lines_before, tuple(lines),
         )  # fmt: skip
 
     def complete_result(self, evidence_folder: Path | None, is_single_cut: bool) -> None:
-        ranked_cuts, result = sorted(self._ranked_cuts, key=lambda pair: pair[0]), self._result
-        excused_cuts = set() if is_single_cut else self._excuse_defaults()
-        for rank, cut in ranked_cuts:
-            if cut.cut in excused_cuts:
-                continue
-            first_rank, storage = self._first_by_kind[damage_kind(cut)]
-            if evidence_folder is not None and rank == first_rank:
-                cut = replace(cut, saved_as=self._save_storage(storage, evidence_folder / cut.cut.partition("/")[0]))
-            result.broken.append(cut)
-            result.timeline[rank[1][0][0] - 1].broken += 1
+        result, excused_cuts = self._result, set() if is_single_cut else self._excuse_defaults()
+        failures = [failure for failure in self._failures if failure.damage.cut not in excused_cuts]
+        for number, group in enumerate(self._group_by_cause(failures), 1):
+            for position, ((cut, damage), blame) in enumerate(group):
+                damage = replace(
+                    damage, finding=number, cause=blame.cause, stack=blame.stack.frames, stack_hint=blame.stack.hint
+                )
+                if evidence_folder is not None and not position:
+                    stem = evidence_folder / damage.cut.partition("/")[0]
+                    damage = replace(damage, saved_as=self._save_storage(cut.state.storage, stem))
+                result.broken.append(damage)
+                result.timeline[cut.path[0][0] - 1].broken += 1
         result.unsure += [f"after a cut {reason}" for reason in self._incomplete_reasons if reason not in result.unsure]
+        result.notes += [f"after a cut {note}" for note in self._notes if note not in result.notes]
+        if self._lucky_cuts:
+            result.unsure.append(_explain_luck(min(self._lucky_cuts, key=lambda cut: cut.path)))
+
+    def _group_by_cause(self, failures: list[_Failure]) -> list[list[tuple[_Failure, Blame]]]:
+        """Each group begins with the cut that shows its cause best: directly, with the worst damage, and early."""
+        finder = BlameFinder({failure.cut.case for failure in failures}, self._runner.storage_name)
+        groups: dict[Hashable, list[tuple[_Failure, Blame]]] = {}
+        for failure in sorted(failures, key=lambda failure: failure.cut.path):
+            blame = finder.blame(failure.cut, failure.damage.what)
+            groups.setdefault(blame.key, []).append((failure, blame))
+        for group in groups.values():
+            group.sort(key=lambda pair: (pair[0].damage.what in (FORGOTTEN, GARBAGE), not pair[1].is_direct))
+        return list(groups.values())
 
     def _excuse_defaults(self) -> set[str]:
         """Returns the cuts before the first promise whose wrong value may be a default for damaged storage.
@@ -100,3 +126,11 @@ class Findings:
         except OSError as error:
             self._result.notes.append(f"the state of cut {stem.name} could not be saved: {error.strerror}")
             return ""
+
+
+def _explain_luck(cut: PlannedCut) -> str:
+    frames = cut.operation.stack.describe().frames if cut.operation.stack else ()
+    return (
+        f"after cut {cut.name}, in the {cut.operation.description}{f' ({format_stack(frames)})' if frames else ''}, "
+        "it programs over the torn cells; that works only because it saves the same value again, and any other is lost"
+    )

@@ -12,11 +12,11 @@ from pathlib import Path
 
 from ..errors import UsageError
 from ..labs.virtual.command import MAX_FLASH_BYTES, QCOW_MAGIC
-from .linux.boots import CommandBoot, Moment
+from .linux.boots import CommandBoot
 from .linux.command import StorageCommand, remove_path
 from .linux.file_image import FileImage, read_file_image
 from .linux.flash_recording import ERASED, FlashRecording
-from .target import Operation
+from .target import Moment, Operation
 from .tracing.mapped_stores import MappedStoreWatcher
 from .tracing.syscalls import (
     COPY_CALLS,
@@ -36,6 +36,7 @@ class FlashFileTarget:
     """The flash begins with `image`, and is erased from there up to `size_bytes`."""
 
     storage_name = "flash"
+    must_run_alone = False
 
     def __init__(
         self,
@@ -51,13 +52,22 @@ class FlashFileTarget:
         self._sector_bytes, self._page_bytes = sector_bytes, page_bytes
         self.initial_storage = _read_initial_flash(size_bytes, image)
 
-    def start(self, storage: FileImage, *, record: bool) -> CommandBoot:
+    def start(
+        self, storage: FileImage, *, record: bool, keeps_stacks: bool = False, skips_sleeps: bool = False
+    ) -> CommandBoot:
         path = self._command.prepare_storage_path()
         if path.is_symlink() or not (path.is_file() and os.access(path, os.R_OK | os.W_OK)):
             remove_path(path)
         _write_flash(storage, path)
         recording = FlashRecording(storage, self._sector_bytes, self._page_bytes)
-        return self._command.start(path, partial(_FlashRecorder, path, recording) if record else None)
+        make_recorder = partial(_FlashRecorder, path, recording) if record else None
+        return self._command.start(path, make_recorder, keeps_stacks=keeps_stacks, skips_sleeps=skips_sleeps)
+
+    def read_cells(self, storage: FileImage, address: int, length: int) -> bytes:
+        return storage.read(address, length)
+
+    def write_cells(self, storage: FileImage, address: int, cells: bytes) -> FileImage:
+        return storage.with_write(address, cells)
 
     def is_blank(self, storage: FileImage) -> bool:
         return storage.key == self.initial_storage.key
@@ -103,9 +113,9 @@ class _FlashRecorder:
     """Passes each write to the flash file, and each store to a mapping of it, to the recording."""
 
     def __init__(
-        self, path: Path, recording: FlashRecording, tracer: Tracer, read_console: Callable[[], Moment]
+        self, path: Path, recording: FlashRecording, tracer: Tracer, read_moment: Callable[[], Moment]
     ) -> None:
-        self._path, self._recording, self._read_console = path, recording, read_console
+        self._path, self._recording, self._read_moment = path, recording, read_moment
         self._descriptor = os.open(path, os.O_RDWR)
         self._status = os.fstat(self._descriptor)
         self._stores = MappedStoreWatcher(tracer, str(path), self._descriptor)
@@ -160,7 +170,7 @@ class _FlashRecorder:
                 self._add_write(offset, len(block))
 
     def _add_write(self, offset: int, byte_count: int) -> None:
-        self._recording.add_write(offset, os.pread(self._descriptor, byte_count, offset), self._read_console())
+        self._recording.add_write(offset, os.pread(self._descriptor, byte_count, offset), self._read_moment())
 
     def _require_same_file(self) -> None:
         advice = "for a program that keeps files, use {folder}"
@@ -180,7 +190,7 @@ class _FlashRecorder:
             self._add_write(store.offset, store.byte_count)
         else:
             data = os.pread(self._descriptor, store.byte_count, store.offset)
-            self._recording.add_store(store.offset, data, self._read_console())
+            self._recording.add_store(store.offset, data, self._read_moment())
 
     def _add_reason(self, reason: str) -> None:
         if reason not in self._recording.incomplete_reasons:

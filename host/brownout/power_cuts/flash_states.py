@@ -6,12 +6,17 @@ states with torn cells, from the flash model that all rungs share. Must not know
 
 from __future__ import annotations
 
+import random
 from dataclasses import dataclass, replace
-from functools import lru_cache
+from functools import lru_cache, reduce
+from operator import and_
 
 from brownout_chip.torn import ERASE_PARTS, torn_cells
 
+from .call_stacks import CallStack
+
 MAX_CUTS_PER_PAGE = 32  # if more bytes of a page change, this many cuts are spread over them
+FIRST_WORDS, LAST_WORDS = 8, 4  # of an erase's words with data: in each, a single bit rises
 ERASE_PROGRESS_STEPS = (128, 160, 192, 224, 255, 255)  # from many unerased bits down to a single one
 
 
@@ -39,6 +44,7 @@ class RecordedFlashOperation:
     after: bytes
     report_count: int
     boot_number: int = 1
+    stack: CallStack | None = None
 
     def torn_states(self) -> tuple[TornState, ...]:
         """Returns the states that a cut can leave, except the unchanged one. The last is the finished operation."""
@@ -73,6 +79,39 @@ def _partial_erase_states(before: bytes) -> list[TornState]:
             TornState(cells, f"when all but {unerased_bits} bits had risen", progress * len(before) // ERASE_PARTS)
         )
     return states
+
+
+@lru_cache(maxsize=32)
+def begun_erase_states(before: bytes) -> tuple[TornState, ...]:
+    """Returns the states of an erase that has not got far. They are listed after those of `torn_states`.
+
+    Many chips first program the whole sector to zero. Then bits rise, and at first so few that a header survives.
+    """
+    size, half, ones = len(before), len(before) // 2, (1 << 8 * len(before)) - 1
+    bits = int.from_bytes(before, "little")
+    if bits == ones:
+        return ()
+    states = [
+        TornState(bytes(size), "when all its cells had been programmed to zero", 0),
+        TornState(bytes(half) + before[half:], "when its first half had been programmed to zero", 0),
+        TornState(before[:half] + bytes(size - half), "when its second half had been programmed to zero", 0),
+    ]
+    zero_bits, generator = ones & ~bits, random.Random(before)
+    words = [offset for offset in range(0, size, 4) if before[offset : offset + 4].strip(b"\xff")]
+    risen_sets = []
+    for offset in dict.fromkeys(words[:FIRST_WORDS] + words[-LAST_WORDS:]):  # where headers and trailers are
+        risen_sets.append(1 << (zero_bits >> 8 * offset & 0xFFFFFFFF).bit_length() - 1 + 8 * offset)
+    for rarity in (8, 4, 1):  # one in 256 has risen, one in 16, half
+        risen_sets.append(reduce(and_, (generator.getrandbits(8 * size) for _ in range(rarity)), zero_bits))
+    header_bits = 8 * min(4 * FIRST_WORDS, half)
+    risen_sets.append(risen_sets[-2] >> header_bits << header_bits)
+    for risen_bits in risen_sets:
+        count = risen_bits.bit_count()
+        offset = (risen_bits.bit_length() - 1) // 8
+        description = f"when one bit of byte {offset} had risen" if count == 1 else f"when {count} bits had risen"
+        states.append(TornState((bits | risen_bits).to_bytes(size, "little"), description, 0))
+    unique_states = {state.cells: state for state in states if state.cells not in (before, b"\xff" * size)}
+    return tuple(unique_states.values())
 
 
 def _partial_program_states(before: bytes, after: bytes, changed_offsets: list[int]) -> list[TornState]:

@@ -29,6 +29,9 @@ class RecoveryRules:
     life_signs: for a program without promises, the shapes of lines of which a start must print one.
     is_silent, ends_by_itself: without a cut it prints nothing, or comes to an end.
     extended_timeout_s: a start that would fail for its timeout runs on until this one.
+    awaits_promise: a start saves or ends right after its found values, so each is read that far.
+    skips_sleeps: a start that stores again need not sleep between its writes.
+    is_repeatable: starts run in emulated time, so what is seen of one does not depend on when the search looks.
     """
 
     timeout_s: float
@@ -41,6 +44,9 @@ class RecoveryRules:
     ends_by_itself: bool = False
     correction_timeout_s: float = CORRECTION_TIMEOUT_S
     extended_timeout_s: float = 0.0
+    awaits_promise: bool = False
+    skips_sleeps: bool = False
+    is_repeatable: bool = False
 
 
 @dataclass
@@ -100,7 +106,11 @@ class RecoveryJudge:
             start.run_until(start.now_s + (CORRECTION_TIMEOUT_S if self._doubtful_values else STEP_S))
             has_ended, damage = start.program_end_status()
             self._read_reports()
-            if damage is not None and not self._has_lost_data:
+            has_found_all = self._has_reported and not (self._missing_keys or self._doubtful_values)
+            is_read = bool(self._written_keys) or not self._rules.awaits_promise
+            # how a start ends after that is seen only by chance, and is left to those who wait for it
+            is_late = has_found_all and is_read and not (self._rules.is_repeatable or self._rules.life_signs)
+            if damage is not None and not self._has_lost_data and not is_late:
                 return Recovery(damage)
             if has_ended or start.now_s >= self._doubt_ends_s:
                 self._settle_doubts(list(self._doubtful_values))
@@ -108,9 +118,10 @@ class RecoveryJudge:
                 return recovery
             if self._doubtful_values:
                 continue
-            if not self._missing_keys and self._has_started(has_ended):
+            is_over = has_ended or start.has_timed_out(self._rules.timeout_s)
+            if not self._missing_keys and self._has_started(has_ended) and (is_read or is_over):
                 return recovery
-            if has_ended or start.has_timed_out(self._rules.timeout_s):
+            if is_over:
                 recovery.has_timed_out = not has_ended
                 self._conclude_without_answer(has_ended)
                 return recovery

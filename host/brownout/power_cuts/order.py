@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable
+from collections.abc import Hashable, Sequence
 
 from .expected_values import PROMISED
 from .judge import line_shape
 from .runner import RecordedStart
-from .target import ERASE, RENAME
+from .target import ERASE, RENAME, WRITE, CutState, Operation
 
 ERASE_OR_RENAME, NEARBY_OR_NOVEL, NEXT_TO_PROMISE, ORDINARY = range(4)
 FORMATTING = 4  # added to the priority of what the first start does before its first promise
 NEARBY_OPERATIONS = 2
 NOVEL_COUNT = 2  # this many operations of each sort are novel
+MAX_LATE_NOVELTIES = 8
 
 
-def _first_promise_position(start: RecordedStart) -> int:
+def find_first_promise(start: RecordedStart) -> int:
     return next((position for position, report in enumerate(start.reports) if report.kind == PROMISED), -1)
 
 
@@ -26,7 +27,7 @@ def find_novel_operations(start: RecordedStart) -> set[int]:
     Operations are of one sort if they agree in kind, rough length, file or erased sector, and their neighbours' kinds.
     """
     kinds = ["", *(operation.kind for operation in start.operations), ""]
-    first_promise, counts, novel_indexes = _first_promise_position(start), Counter[Hashable](), set()
+    first_promise, counts, novel_indexes = find_first_promise(start), Counter[Hashable](), set()
     for index, operation in enumerate(start.operations):
         place = operation.address if operation.kind == ERASE else line_shape(operation.path)
         sort = (
@@ -41,9 +42,50 @@ def find_novel_operations(start: RecordedStart) -> set[int]:
     return novel_indexes
 
 
+def find_first_of_each_kind(start: RecordedStart) -> set[int]:
+    """Returns the indexes of the first operations of each kind, which is coarser than a sort, and knows the caller."""
+    kinds, first_promise = ["", *(operation.kind for operation in start.operations), ""], find_first_promise(start)
+    indexes: dict[Hashable, int] = {}
+    for index, operation in enumerate(start.operations):
+        place = operation.stack.depth if operation.stack and not operation.path else None
+        look = place or (operation.length.bit_length(), line_shape(operation.path))
+        indexes.setdefault((*kinds[index : index + 3], look, start.report_counts[index] > first_promise), index)
+    return set(indexes.values())
+
+
+def pick_varied_states(states: Sequence[CutState], count: int) -> set[int]:
+    """Returns the numbers of that many, from 1. They are described as differently as possible, and torn ones lead."""
+    groups: dict[str, list[int]] = {}
+    for number, state in sorted(enumerate(states, 1), key=lambda pair: pair[1].is_complete):
+        groups.setdefault(line_shape(state.description), []).append(number)
+    ranks = []
+    for position, numbers in enumerate(groups.values()):
+        order = dict.fromkeys([numbers[len(numbers) // 2], numbers[0], numbers[-1], *numbers])
+        ranks += [(turn, position, number) for turn, number in enumerate(order)]
+    return {number for _, _, number in sorted(ranks)[:count]}
+
+
+def find_late_novelties(operations: Sequence[Operation], first_index: int) -> list[int]:
+    """Returns the indexes, from this one on, of operations that do to a file what no earlier one has done."""
+    previous_by_name: dict[str, Operation] = {}
+    sorts, indexes, last_addresses = set[Hashable](), [], dict[str, int]()
+    for index, operation in enumerate(operations):
+        name = line_shape(operation.path)
+        previous = previous_by_name.get(name, operation)
+        goes_back = operation.kind == WRITE and operation.address < last_addresses.get(name, 0)
+        sort = operation.kind, name, previous.kind, goes_back
+        if sort not in sorts and index >= first_index:
+            indexes.append(index)
+        sorts.add(sort)
+        previous_by_name[name] = operation
+        if operation.kind == WRITE:
+            last_addresses[name] = operation.address
+    return indexes[:MAX_LATE_NOVELTIES]
+
+
 def prioritize_operations(start: RecordedStart, is_first_start: bool) -> list[int]:
     """Returns each operation's priority. The lowest is cut first."""
-    first_promise, novel_indexes = _first_promise_position(start), find_novel_operations(start)
+    first_promise, novel_indexes = find_first_promise(start), find_novel_operations(start)
     is_key_step = [operation.kind in (ERASE, RENAME) for operation in start.operations]
     priorities = []
     for index, report_count in enumerate(start.report_counts):

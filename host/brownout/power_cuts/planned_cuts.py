@@ -8,12 +8,12 @@ first was stopped while it went on writing, their names say where: `123.2/120`.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
 
 from .expected_values import ExpectedValues, PromiseIndex
-from .order import find_novel_operations
+from .order import find_first_of_each_kind, find_novel_operations
 from .runner import RecordedStart
 from .target import ERASE, CutState, Operation, Storage
 
@@ -48,6 +48,10 @@ class StartToCut:
     def novel_indexes(self) -> set[int]:
         return find_novel_operations(self.start)
 
+    @cached_property
+    def first_of_each_kind(self) -> set[int]:
+        return find_first_of_each_kind(self.start)
+
     def plan_cuts(self, operation_index: int) -> Iterator[PlannedCut]:
         expected_by_count: dict[int, ExpectedValues] = {}
         for state_number, state in enumerate(self.start.recording.cut_states(operation_index), 1):
@@ -80,6 +84,12 @@ class PlannedCut:
     @property
     def operation(self) -> Operation:
         return self.origin.start.operations[self.operation_index]
+
+    @cached_property
+    def case(self) -> Hashable:
+        """Equal for cuts that leave the same state and the same promises."""
+        expected = self.expected
+        return self.state.key, hash((frozenset(expected.required.items()), expected.in_flight, expected.on_trial))
 
     @property
     def path(self) -> CutPath:

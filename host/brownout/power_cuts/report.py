@@ -15,7 +15,14 @@ from ..output.report.formats import format_junit_suite, report_to_github
 from ..output.report.templates import create_environment
 from ..util.atomic_write import write_text
 from .chart import STYLE_LABELS, draw_operations, operation_style
-from .result import DamagingCut, OperationCoverage, PowerCutResult, first_cut_per_damage_kind
+from .result import (
+    DamagingCut,
+    OperationCoverage,
+    PowerCutResult,
+    describe_sampling,
+    first_cut_per_damage_kind,
+    format_stack,
+)
 from .target import ERASE
 
 RESULT_FILE, JUNIT_FILE = "result.json", "junit.xml"
@@ -98,7 +105,11 @@ def describe_result(result: PowerCutResult) -> str:
     coverage = f"{result.states_tried:,} of {result.states:,} states were tried"
     if result.broken:
         return f"{result.broken[0].what}: {result.broken[0].detail}; {coverage}"
-    return f"{result.unsure[0]}; {coverage}" if result.unsure else f"it survives every cut; {coverage}"
+    return (
+        f"{result.unsure[0]}; {coverage}"
+        if result.unsure
+        else f"it survives every cut; {coverage}; {describe_sampling(result)}"
+    )
 
 
 def command_for_cut(cut: DamagingCut, command: str) -> str:
@@ -111,8 +122,9 @@ def _cut_facts(cut: DamagingCut, count: int) -> list[tuple[str, str]]:
     facts = [
         ("Cut", f"power fails in the {cut.told}, at {cut.at_s:.3f} s"),
         ("Cause", cut.cause),
+        ("Written by", format_stack(cut.stack, cut.stack_hint)),
         ("Last report", cut.heard),
-        ("States", f"{count:,} end like this" if count > 1 else ""),
+        ("States", f"{count:,} fail for this reason" if count > 1 else ""),
     ]
     return [(name, text) for name, text in facts if text]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from .target import ERASE
+from .target import ERASE, FLASH
 
 
 @dataclass(frozen=True)
@@ -15,7 +15,8 @@ class DamagingCut:
     byte: how many of the operation's bytes had changed. heard: the last value that the program reported.
     kind, address, length, path: of the operation. cause: the missing call, if the target can name it.
     lines_before: the last lines before the cut. lines_after: those of the start after it.
-    saved_as: the flash or folder that the cut left; saved for the first cut of each kind of damage.
+    saved_as: the flash or folder that the cut left; saved for the first cut of each finding.
+    finding: its number; cuts with one cause share it. stack: of the write that is to blame, the innermost call first.
     """
 
     operation: int
@@ -34,6 +35,9 @@ class DamagingCut:
     lines_before: tuple[str, ...] = ()
     lines_after: tuple[str, ...] = ()
     saved_as: str = field(default="", compare=False)
+    finding: int = field(default=0, compare=False)
+    stack: tuple[str, ...] = field(default=(), compare=False)
+    stack_hint: str = field(default="", compare=False)
 
 
 @dataclass
@@ -77,6 +81,9 @@ class PowerCutResult:
     states_tried: int = 0
     notes: list[str] = field(default_factory=list)  # remarks that do not change the verdict
     timeline: list[OperationCoverage] = field(default_factory=list)
+    sampled_operations: int = 0  # of a folder: those that can leave more states than were listed
+    skipped_operations: int = 0  # late ones like earlier ones, which were not cut
+    run_on_cuts: int = 0  # after these, the program ran on through an erase or a compaction
 
     @property
     def verdict(self) -> str:
@@ -84,14 +91,31 @@ class PowerCutResult:
         return "invalid" if self.broken else "unknown" if self.unsure else "valid"
 
 
+def format_stack(frames: Sequence[str], hint: str = "") -> str:
+    return " < ".join(frames) + (f" ({hint})" if hint else "")
+
+
+def describe_sampling(result: PowerCutResult) -> str:
+    """Says which states were enumerated, and which sampled."""
+    count = len(result.timeline) - result.skipped_operations
+    parts = [f"{count:,} of {len(result.timeline):,} operations were cut"] if result.skipped_operations else []
+    if result.storage == FLASH:
+        parts.append("torn bits are sampled")
+    elif result.sampled_operations:
+        parts.append(f"sampled at {result.sampled_operations:,} of them")
+    elif not parts:
+        parts.append("none sampled")
+    return ", ".join(parts)
+
+
 def damage_kind(cut: DamagingCut) -> tuple[str, bool, str]:
-    """Returns what the cuts have in common that are shown as one finding."""
+    """Returns what similar cuts have in common. Run folders without numbered findings are grouped by it."""
     return cut.what, cut.kind == ERASE, cut.cause
 
 
 def first_cut_per_damage_kind(cuts: Sequence[DamagingCut]) -> list[tuple[DamagingCut, int]]:
-    """Returns the first cut for each kind of damage, and how many cuts caused that kind."""
-    by_kind: dict[tuple[str, bool, str], list[DamagingCut]] = {}
+    """Returns the first cut of each finding, and how many cuts it has."""
+    by_kind: dict[object, list[DamagingCut]] = {}
     for cut in cuts:
-        by_kind.setdefault(damage_kind(cut), []).append(cut)
+        by_kind.setdefault(cut.finding or damage_kind(cut), []).append(cut)
     return [(group[0], len(group)) for group in by_kind.values()]

@@ -9,17 +9,26 @@ from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from .dialogue import Dialogue
 from .expected_values import PROMISED, ValueReport
-from .target import DEAD, Damage, Operation, Recording, Storage
+from .target import DEAD, Damage, FlashCells, Operation, Recording, Storage
 
 # Called often during a start, with its elapsed and longest milliseconds. May raise to end the start.
 StartProgress = Callable[[int, int], None]
 
 MAX_RESTARTS = 12  # announced ones in a row; a program that needs more never comes to rest
 ENDLESS_RESTARTS: Damage = DEAD, "it restarts again and again"
+
+
+class StartMode(NamedTuple):
+    """types_forever: repeat the typed lines until the start is stopped. For the others, see `Target.start`."""
+
+    record: bool = False
+    keeps_stacks: bool = False
+    skips_sleeps: bool = False
+    types_forever: bool = False
 
 
 @dataclass
@@ -30,6 +39,9 @@ class RecordedStart:
     complete_count: how many operations precede an unfinished last write. The next start begins from these.
     was_cut_short: it was stopped while it went on writing, so a repeat may record another number of operations.
     damage: how it ended, if badly. advice: for a program that wrote nothing.
+    chosen_indexes: the operations that are cut, if not all. slept_s: until its last line.
+    saves_at_once: after its found values it promises or ends, without sleeping first.
+    says_promised: each key is promised by a line, and none only by finishing an announced write.
     """
 
     recording: Recording
@@ -44,6 +56,10 @@ class RecordedStart:
     advice: str = ""
     incomplete_reasons: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
+    chosen_indexes: set[int] | None = None
+    slept_s: float = 0.0
+    saves_at_once: bool = False
+    says_promised: bool = True
 
     @property
     def promises(self) -> list[ValueReport]:
@@ -91,6 +107,9 @@ class Start(Protocol):
     def incomplete_reasons(self) -> Sequence[str]:
         """What the program did that could not be followed. Complete once the start is stopped."""
 
+    def list_operations(self, first_index: int) -> list[tuple[Operation, int]]:
+        """Returns those of a recorded start, from this one up to its last report, each with the reports before it."""
+
     def run_until(self, until_s: float) -> None:
         """Runs the program until this time. May return earlier."""
 
@@ -127,15 +146,18 @@ class Runner(Protocol):
     @property
     def needs_promises(self) -> bool: ...
 
+    @property
+    def flash_cells(self) -> FlashCells | None: ...
+
     def record_start(
         self, storage: Storage, first_start: RecordedStart | None, progress: StartProgress
     ) -> RecordedStart:
         """Runs the program without a cut: for the first time, or after `first_start`."""
 
-    def prepare_restarts(self, first_start: RecordedStart, second_start: RecordedStart) -> None:
-        """Called once, before the many calls of `restart`."""
+    def prepare_restarts(self, first_start: RecordedStart, second_start: RecordedStart, job_count: int) -> int:
+        """Called once, before the many calls of `restart`. Returns how many starts keep that many cores busy."""
 
-    def restart(self, storage: Storage, boot_number: int, *, record: bool) -> Start:
+    def restart(self, storage: Storage, boot_number: int, mode: StartMode) -> Start:
         """Starts the program after a cut. Called from several threads."""
 
     def is_blank(self, storage: Storage) -> bool: ...

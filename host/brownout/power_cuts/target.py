@@ -7,9 +7,11 @@ typed, which states are tried, and what the output means. A target must not inte
 from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol, runtime_checkable
+
+from .call_stacks import CallStack
 
 FLASH, FOLDER = "flash", "folder"
 
@@ -25,6 +27,7 @@ DESTROYED = "stored data is destroyed"
 FORGOTTEN = "a promise is forgotten"
 GARBAGE = "it finds what nobody stored"
 UNABLE_TO_STORE = "it cannot store any more"
+ENDING_KINDS = (CRASHED, FAILED)
 
 Damage = tuple[str, str]  # the kind of damage, and its details
 Storage = Any  # the contents of a flash or folder, in the target's own form; immutable, and cheap to keep
@@ -36,7 +39,7 @@ class Operation:
 
     description: completes "power fails in the ...", such as "erase of 4096 bytes at 0x3000".
     at_s: since this start. line_count: how many of this start's lines had been printed when the operation began.
-    path: of the file within a folder, to which `address` then refers.
+    path: of the file within a folder, to which `address` then refers. stack: of the thread that made it.
     """
 
     kind: str
@@ -46,6 +49,20 @@ class Operation:
     address: int = 0
     length: int = 0
     path: str = ""
+    stack: CallStack | None = field(default=None, compare=False, repr=False)
+
+
+class Moment(NamedTuple):
+    """When and where an operation begins; see `Operation`."""
+
+    at_s: float
+    line_count: int
+    stack: CallStack | None = None
+
+    def build_operation(
+        self, kind: str, description: str, address: int = 0, length: int = 0, path: str = ""
+    ) -> Operation:
+        return Operation(kind, description, self.at_s, self.line_count, address, length, path, self.stack)
 
 
 @dataclass(frozen=True)
@@ -57,6 +74,8 @@ class CutState:
     is_torn: it exists only during the operation. Any other state can be left until the next operation begins, and so
     must keep the promises that are made until then.
     cause: the mistake that makes this state possible, such as "rename before the data was synced".
+    missing_operations: the indexes of those that have not reached the disk, or not wholly.
+    is_sampled: the operation can leave further states, which are not listed. is_complete: nothing is missing.
     """
 
     storage: Storage
@@ -65,6 +84,9 @@ class CutState:
     is_torn: bool = False
     changed_byte_count: int = 0
     cause: str = ""
+    missing_operations: frozenset[int] = frozenset()
+    is_sampled: bool = False
+    is_complete: bool = False
 
 
 class Recording(Protocol):
@@ -76,6 +98,10 @@ class Recording(Protocol):
     @property
     def incomplete_reasons(self) -> Sequence[str]:
         """What the program did that could not be followed. Any reason keeps the verdict from being `valid`."""
+
+    @property
+    def notes(self) -> Sequence[str]:
+        """Remarks for the user that do not change the verdict."""
 
     def cut_states(self, operation_index: int) -> Sequence[CutState]:
         """Returns the states of one operation, always in the same order, since a cut is named by its position."""
@@ -99,6 +125,14 @@ class Boot(Protocol):
     def now_s(self) -> float:
         """The time since this start, on the program's clock."""
 
+    @property
+    def slept_s(self) -> float:
+        """Roughly how much of that time all its threads have slept."""
+
+    @property
+    def starved_s(self) -> float:
+        """Roughly how much of that time a recorded start has waited for a core."""
+
     def run_until(self, until_s: float) -> None:
         """Waits until `now_s` reaches `until_s`. Returns earlier once there are new lines or the program has ended."""
 
@@ -112,6 +146,15 @@ class Boot(Protocol):
         """Ends the program and all its processes at once. Returns the recording, if this start is recorded."""
 
 
+@runtime_checkable
+class FlashCells(Protocol):
+    """Access to the bytes of a storage that is NOR flash."""
+
+    def read_cells(self, storage: Storage, address: int, length: int) -> bytes: ...
+
+    def write_cells(self, storage: Storage, address: int, cells: bytes) -> Storage: ...
+
+
 class Target(Protocol):
     """A program and its kind of storage. Several threads start it at once, each on a private copy of the storage."""
 
@@ -123,8 +166,15 @@ class Target(Protocol):
     def initial_storage(self) -> Storage:
         """The storage before the first start."""
 
-    def start(self, storage: Storage, *, record: bool) -> Boot:
-        """Starts the program. Raises UsageError if it cannot be started at all."""
+    @property
+    def must_run_alone(self) -> bool:
+        """Whether the recorded starts have shown that there can be only one start at a time."""
+
+    def start(self, storage: Storage, *, record: bool, keeps_stacks: bool = False, skips_sleeps: bool = False) -> Boot:
+        """Starts the program. Raises UsageError if it cannot be started at all.
+
+        For a recorded start, keeps_stacks: of its operations. skips_sleeps: those between its writes, where it can.
+        """
 
     def is_blank(self, storage: Storage) -> bool:
         """Whether the storage holds nothing that the program wrote, as if it were new."""

@@ -25,13 +25,14 @@ from .expected_values import (
     last_found_value,
 )
 from .judge import STEP_S, RecoveryRules, line_shape
-from .runner import RecordedStart, Runner, StartProgress
+from .runner import RecordedStart, Runner, StartMode, StartProgress
 from .target import CRASHED, FOLDER, FORGOTTEN, Damage, Storage
 
 # What happens to a promise without any cut. COUNTED: the start reports the next number, as a boot counter does.
 KEPT, COUNTED, LOST, UNREPORTED, DIFFERENT = "kept", "counted", "lost", "unreported", "different"
 SLOWDOWN_FACTOR, MARGIN_S = 3, 2.0  # a start after a cut is first given three times as long as a normal one, plus this
 MAX_LISTED_KEYS = 5
+MIN_SLEEP_S = 0.05  # in a whole start
 MAX_EXTRA_STARTS = 6  # to tell why values are not found; a program may have thousands of keys
 
 
@@ -81,6 +82,8 @@ class UncutStarts:
             life_signs=frozenset() if self.has_promises or has_setup else _life_signs(self.first, self.second),
             is_silent=not self.second.lines,
             ends_by_itself=self.second.has_ended,
+            awaits_promise=self.second.saves_at_once and self.has_promises,
+            skips_sleeps=self.first.slept_s > MIN_SLEEP_S,
         )
 
 
@@ -160,7 +163,7 @@ def _explain_values_without_storage(
         return [f"it promises only what it also finds in a blank {name}, so no loss could show"]
     found_at_ns = {report.key: report.at_ns for report in reversed(second.reports) if report.kind == FOUND}
     timeout_s = 2 * max(found_at_ns.values(), default=0) / 1e9 + STEP_S
-    start = runner.restart(runner.initial_storage, 2, record=False)
+    start = runner.restart(runner.initial_storage, 2, StartMode())
     try:
         while not (start.program_end_status()[0] or start.has_timed_out(timeout_s)):
             if keys <= {report.key for report in start.reports}:

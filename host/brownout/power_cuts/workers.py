@@ -10,19 +10,33 @@ import os
 import signal
 import threading
 import warnings
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import lru_cache
 from multiprocessing.queues import SimpleQueue
 
-from .cut_trial import CutTrial, CutTrialRunner
+from .cut_trial import CutTrial, CutTrialRunner, Effort
 from .judge import RecoveryRules
 from .planned_cuts import PlannedCut, StartToCut
 
 STOP_SIGNALS = [number for number in signal.Signals if number.name in ("SIGINT", "SIGTERM", "SIGHUP")]
 
-Batch = Sequence[tuple[PlannedCut, bool]]  # cuts of one operation, each with whether the program is to store again
+Batch = Sequence[tuple[PlannedCut, Effort]]  # cuts of one operation
+
+
+@contextmanager
+def catch_stop_signals(on_signal: Callable[[], None]) -> Iterator[None]:
+    """An exception from a handler could strike while a pool holds a lock or shuts down, and hang it for good."""
+    is_main_thread = threading.current_thread() is threading.main_thread()
+    numbers = [number for number in STOP_SIGNALS if is_main_thread and callable(signal.getsignal(number))]
+    previous_handlers = {number: signal.signal(number, lambda *_: on_signal()) for number in numbers}
+    try:
+        yield
+    finally:
+        for number, handler in previous_handlers.items():
+            signal.signal(number, handler)
 
 
 class ThreadWorkers:
@@ -30,7 +44,7 @@ class ThreadWorkers:
         self._pool, self._trials = pool, trials
 
     def submit(self, batch: Batch, rules: RecoveryRules) -> Future[list[CutTrial]]:
-        return self._pool.submit(lambda: [self._trials.run(cut, rules, stores_again) for cut, stores_again in batch])
+        return self._pool.submit(lambda: [self._trials.run(cut, rules, effort) for cut, effort in batch])
 
     def close(self) -> None:
         self._pool.shutdown(cancel_futures=True)
@@ -55,7 +69,7 @@ class ForkedWorkers:
 
     def submit(self, batch: Batch, rules: RecoveryRules) -> Future[list[CutTrial]]:
         first_cut = batch[0][0]
-        states = [(cut.state_number, stores_again) for cut, stores_again in batch]
+        states = [(cut.state_number, effort) for cut, effort in batch]
         return self._pool.submit(
             _run_batch, self._origins.index(first_cut.origin), first_cut.operation_index, states, rules
         )
@@ -93,12 +107,12 @@ def _plan_cuts(origin_index: int, operation_index: int) -> list[PlannedCut]:
 
 
 def _run_batch(
-    origin_index: int, operation_index: int, states: Sequence[tuple[int, bool]], rules: RecoveryRules
+    origin_index: int, operation_index: int, states: Sequence[tuple[int, Effort]], rules: RecoveryRules
 ) -> list[CutTrial]:
     # Only short starts come in batches. They are faster if they stay on one core; a long one may need several.
     os.sched_setaffinity(0, _own_cores if len(states) > 1 else _all_cores)
     cuts = _plan_cuts(origin_index, operation_index)
     return [
-        replace(_trials.run(cuts[state_number - 1], rules, stores_again), recovery_start=None)
-        for state_number, stores_again in states
+        replace(_trials.run(cuts[state_number - 1], rules, effort), recovery_start=None)
+        for state_number, effort in states
     ]

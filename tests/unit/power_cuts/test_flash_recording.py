@@ -6,8 +6,9 @@ import random
 
 from brownout.power_cuts.linux.file_image import FileImage
 from brownout.power_cuts.linux.flash_recording import FlashRecording
+from brownout.power_cuts.target import Moment
 
-MOMENT = (0.0, 0)
+MOMENT = Moment(0.0, 0)
 
 
 def new_recording(contents: bytes = b"", sector_bytes: int = 512, page_bytes: int = 64) -> FlashRecording:
@@ -68,7 +69,7 @@ def test_torn_bits_move_only_one_way_within_operation() -> None:
         assert before & after == (before if operation.kind == "erase" else after)
         for state in recording.cut_states(index):
             cells = int.from_bytes(state.storage.read(0, 2048))
-            assert not (cells ^ before) & ~(before ^ after)
+            assert "programmed to zero" in state.description or not (cells ^ before) & ~(before ^ after)
             assert state.is_torn == (cells != after)
 
 
@@ -79,3 +80,23 @@ def test_first_write_can_be_cut_before_its_only_bit() -> None:
         (b"\xfe", False),
         (b"\xff", True),
     ]
+
+
+def test_erase_is_cut_when_zeroed_early_and_late() -> None:
+    old = random.Random(1).randbytes(512)
+    recording = new_recording(old)
+    recording.add_write(0, b"\xff" * 512, MOMENT)
+    states = recording.cut_states(0)
+    sectors = [state.storage.read(0, 512) for state in states]
+    zero_count = 8 * 512 - int.from_bytes(old).bit_count()
+    risen_shares = [(int.from_bytes(cells) & ~int.from_bytes(old)).bit_count() / zero_count for cells in sectors]
+    assert [state.is_complete for state in states].index(True) == 6  # stored names of cuts count on it
+    assert bytes(512) in sectors and 1 / zero_count in risen_shares and any(0.4 < share < 0.6 for share in risen_shares)
+    assert any(cells[:32] == old[:32] and share > 0.03 for cells, share in zip(sectors, risen_shares, strict=True))
+    assert not recording.notes
+
+
+def test_write_that_raises_bits_gets_note() -> None:
+    recording = new_recording(b"old")
+    recording.add_write(0, b"new", MOMENT)
+    assert "AND" in recording.notes[0]

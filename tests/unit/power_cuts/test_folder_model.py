@@ -1,4 +1,7 @@
-"""The folder model against a reference that tries every subset of the changes, and the causes that it names."""
+"""The folder model: its first states against a reference that tries every subset, its further ones, and its causes.
+
+tests/system/test_real_ext4.py compares it with the kernel.
+"""
 
 from __future__ import annotations
 
@@ -8,18 +11,12 @@ from itertools import combinations
 from typing import NamedTuple
 
 import pytest
-from brownout.power_cuts.linux.folder_model import (
-    ATOMIC_BYTES,
-    EXT4,
-    MAX_EXHAUSTIVE_STATES,
-    MAX_UNSYNCED_CHANGES,
-    POSIX,
-    FolderRecording,
-)
+from brownout.power_cuts.linux.disk_changes import ATOMIC_BYTES, EXT4, POSIX
+from brownout.power_cuts.linux.folder_model import MAX_ORDERED_STATES, FolderRecording
 from brownout.power_cuts.linux.folder_tree import ROOT, FolderTree, Node
-from brownout.power_cuts.target import RENAME, Operation
+from brownout.power_cuts.target import RENAME, Moment
 
-MOMENT = (0.0, 0)
+MOMENT = Moment(0.0, 0)
 Contents = frozenset[tuple[str, bytes]]
 
 
@@ -68,7 +65,9 @@ class Program:
         self.steps.append(Step("names", file, names=tuple(names.items()), replaces=replaces))
         self.files = {name: file for name, file in {**self.files, **names}.items() if file}
         entries = {(ROOT, name): file for name, file in names.items()}
-        self.recording.add_names(entries, Operation(kind, f"{kind} of `{[*names][-1]}`", *MOMENT))
+        self.recording.add_names(
+            entries, MOMENT.build_operation(kind, f"{kind} of `{[*names][-1]}`", path=[*names][-1])
+        )
 
     def create(self, name: str) -> None:
         file = self.recording.add_node(Node(stat.S_IFREG))
@@ -152,16 +151,18 @@ class Program:
 
 
 @pytest.mark.parametrize("model", [EXT4, POSIX])
-def test_states_match_reference(model: str) -> None:
+def test_first_states_match_reference(model: str) -> None:
+    """Stored names of cuts count these states, so no other may come before them."""
     counts = {"exhaustive": 0, "sampled": 0}
     for seed in range(40):
         program, generator = Program(model), random.Random(seed)
         while len(program.steps) < 25 and len(program.steps) - len(program.synced) < 9:
             program.do_random_call(generator)
-            states, expected = set(program.latest_causes()), program.reference_states()
-            is_exhaustive = len(expected) <= MAX_EXHAUSTIVE_STATES
+            states, expected = list(program.latest_causes()), program.reference_states()
+            is_exhaustive = len(expected) <= MAX_ORDERED_STATES
             counts["exhaustive" if is_exhaustive else "sampled"] += 1
-            assert states == set(expected) if is_exhaustive else {expected[0], expected[-1]} <= states <= set(expected)
+            assert {expected[0], expected[-1]} <= set(states)
+            assert not is_exhaustive or set(states[: len(set(expected))]) == set(expected)
     assert min(counts.values()) > 5
 
 
@@ -193,7 +194,7 @@ def test_data_of_replaced_file_is_no_cause() -> None:
         program.write("new", 0)
         program.rename("new", "state")
     for contents, cause in program.latest_causes().items():
-        assert cause.startswith("rename before") == (("state", b"") in contents)
+        assert cause.startswith("rename before") == (dict(contents).get("state") in (b"", b"\0"))
 
 
 def test_rewrite_in_place_is_named() -> None:
@@ -202,7 +203,7 @@ def test_rewrite_in_place_is_named() -> None:
     program.write("state", 0)
     program.sync("state")
     program.shrink("state", 0)
-    assert "`state` is emptied and written in place" in program.latest_causes()[frozenset({("state", b"")})]
+    assert "`state` is written in place" in program.latest_causes()[frozenset({("state", b"")})]
 
 
 def test_long_unsynced_log_has_bounded_states() -> None:
@@ -211,7 +212,7 @@ def test_long_unsynced_log_has_bounded_states() -> None:
     for unit in range(200):
         program.write("log", unit)
     lengths = {len(data) for contents in program.latest_causes() for _, data in contents}
-    assert len(lengths) < 20 and (min(lengths), max(lengths)) == (200 - 128, 200)
+    assert len(lengths) < 24 and (min(lengths), max(lengths)) == (0, 200)
 
 
 def test_append_within_last_page_may_leave_zeros() -> None:
@@ -232,11 +233,67 @@ def test_append_within_last_page_may_leave_zeros() -> None:
 
 
 @pytest.mark.parametrize("model", [EXT4, POSIX])
-def test_long_write_can_lose_only_its_last_pages(model: str) -> None:
+def test_long_write_can_be_lost_whole(model: str) -> None:
     recording = FolderRecording(model, {(ROOT, "a"): 1}, {ROOT: Node(stat.S_IFDIR), 1: Node(stat.S_IFREG)})
     data = random.Random(1).randbytes(300 * ATOMIC_BYTES[model])
     recording.add_write(1, "a", 0, data, MOMENT)
-    contents = [state.storage.items[0].node.image.read(0, len(data)) for state in recording.cut_states(0)]
-    written_bytes = len(data) - MAX_UNSYNCED_CHANGES * ATOMIC_BYTES[model]
-    assert contents[0] == data and data[:written_bytes].ljust(len(data), b"\0") in contents
-    assert {content[:written_bytes] for content in contents} == {data[:written_bytes]}
+    states = recording.cut_states(0)
+    contents = [(image := state.storage.items[0].node.image).read(0, image.size) for state in states]
+    assert contents[0] == data and {b"", bytes(len(data))} <= set(contents)
+    assert all(state.is_sampled for state in states)
+
+
+def test_file_renamed_over_another_may_be_zeros() -> None:
+    program = Program(EXT4)
+    for name in ("state", "new"):
+        program.create(name)
+        program.write(name, 0)
+    program.sync("state")
+    program.rename("new", "state")
+    program.sync(".")
+    assert {dict(contents)["state"] for contents in program.latest_causes()} == {b"\4", b"\0", b""}
+
+
+@pytest.mark.parametrize(("is_data_only", "names"), [(False, {"state"}), (True, {"state", "new"})])
+def test_fdatasync_saves_creation_but_no_rename(is_data_only: bool, names: set[str]) -> None:
+    program = Program(EXT4)
+    program.create("new")
+    program.write("new", 0)
+    program.rename("new", "state")
+    program.recording.add_sync(program.files["state"], "state", 3, MOMENT, is_data_only=is_data_only)
+    assert set(program.latest_causes()) == {frozenset({(name, b"\2")}) for name in names}
+
+
+@pytest.mark.parametrize("model", [EXT4, POSIX])
+@pytest.mark.parametrize("log_lines", [1, 200, 2000])
+def test_unsynced_write_is_never_taken_as_written(model: str, log_lines: int) -> None:
+    nodes = {ROOT: Node(stat.S_IFDIR), 1: Node(stat.S_IFREG), 2: Node(stat.S_IFREG)}
+    recording = FolderRecording(model, {(ROOT, "a"): 1, (ROOT, "log"): 2}, nodes)
+    recording.add_write(1, "a", 0, b"setting", MOMENT)
+    for line in range(log_lines):
+        recording.add_write(2, "log", line, b".", MOMENT)
+    recording.add_sync(2, "log", log_lines + 1, MOMENT)
+    images = [state.storage.items[0].node.image for state in recording.cut_states(log_lines + 1)]
+    assert {image.read(0, image.size) for image in images} == {b"setting", bytes(7), b""}
+
+
+@pytest.mark.parametrize("model", [EXT4, POSIX])
+def test_complete_state_equals_plain_bytes_whatever_is_synced(model: str) -> None:
+    for seed in range(60):
+        generator, contents = random.Random(seed), [bytearray(), bytearray()]
+        nodes = {ROOT: Node(stat.S_IFDIR), 1: Node(stat.S_IFREG), 2: Node(stat.S_IFREG)}
+        recording = FolderRecording(model, {(ROOT, "a"): 1, (ROOT, "b"): 2}, nodes)
+        for count in range(30):
+            file, offset, length = generator.randint(1, 2), generator.randrange(9000), generator.randint(1, 5000)
+            data, action = contents[file - 1], generator.randrange(4)
+            if action == 0:
+                recording.add_sync(file, "", count, MOMENT, generator.choice((None, range(offset, offset + length))))
+            elif action == 1:
+                data[:] = data[:offset].ljust(offset, b"\0")
+                recording.add_resize(file, "", offset, MOMENT)
+            else:
+                data[:] = data.ljust(offset, b"\0")
+                data[offset : offset + length] = bytes([count + 1]) * length
+                recording.add_write(file, "", offset, bytes([count + 1]) * length, MOMENT)
+            images = [item.node.image for item in recording.storage_after(count + 1).items]
+            assert [image.read(0, image.size) for image in images] == contents

@@ -218,7 +218,9 @@ def test_program_must_store_after_recovery() -> None:
 
     def store_in_vain(cells: list[object], typed: list[str]) -> Steps:
         yield from counter(0)(cells, typed)
-        yield from (f"promised count {newest_count(cells) + 1}", 1e6)
+        for _ in range(50):
+            yield from (f"promised count {newest_count(cells) + 1}", 0.01)
+        yield 1e6
 
     assert UNABLE_TO_STORE in damage_kinds(search(after_torn_cell(stop_storing)))
     result = search(after_torn_cell(store_in_vain))
@@ -453,3 +455,37 @@ def test_failure_without_cut_is_usage_error() -> None:
 def test_unknown_cut_is_usage_error(cut: str) -> None:
     with pytest.raises(UsageError, match="no such cut"):
         search(counter(), cut=cut)
+
+
+@pytest.mark.parametrize("jobs", [1, 3])
+@pytest.mark.parametrize("saves_per_start", [3, 40])
+@pytest.mark.parametrize(("harm", "kinds"), [("none", set()), ("loses", {FORGOTTEN, DESTROYED}), ("exits", {FAILED})])
+def test_harm_at_next_erase_is_found(harm: str, kinds: set[str], saves_per_start: int, jobs: int) -> None:
+    """The last cell holds a name. The counter goes round the others, and does harm when it erases a torn one."""
+
+    def program(cells: list[object], _typed: list[str]) -> Steps:
+        count = newest_count(cells)
+        yield from [f"found count {count}"] * bool(count) + ["found name meter"] * (cells[-1] == "meter")
+        if cells[-1] != "meter":
+            yield from ((-1 % len(cells), "meter"), "promised name meter")
+        cell = cells.index(count) if count else -1
+        for count in range(count + 1, count + 1 + saves_per_start):  # noqa: B020
+            cell = (cell + 1) % 4
+            if cells[cell] == TORN and cell % 2:
+                cell = (cell + 1) % 4
+            if not cell % 2 and cells[cell + 1] == TORN and harm != "none" and count > 6:
+                if harm == "exits":
+                    raise ValueError("exit code 1")
+                yield len(cells) - 1, None
+            yield from ((other, None) for other in (cell, cell + 1) if not cell % 2 and cells[other] is not None)
+            yield from ((cell, count), f"promised count {count}")
+
+    result = search(program, 5, jobs=jobs)
+    assert damage_kinds(result) <= kinds and result.verdict == ("invalid" if kinds else "valid")
+    assert any("more saves" in cut.detail for cut in result.broken) == bool(kinds)
+
+
+def test_failures_until_the_next_write_are_one_finding() -> None:
+    result = search(counter(6, {4: "erases all"}))
+    assert len({cut.operation for cut in result.broken}) > 1
+    assert {cut.finding for cut in result.broken} == {1} and result.broken[0].kind == "erase"

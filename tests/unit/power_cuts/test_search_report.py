@@ -40,7 +40,7 @@ def test_page_shows_the_evidence_of_a_finding(tmp_path: Path) -> None:
         "rename before the data was synced",
         "saving count 42",
         "<td>&lt;script&gt;",
-        "2 end like this",
+        "2 fail for this reason",
         '<a href="2.3.bin">',
         "--cut 2.3</code>",
         '<a href="#finding-1">',

@@ -8,6 +8,8 @@ After a boot, the board must find the last value of each key. Another value is c
 the power went off. That is known if the board announced it (`saving KEY VALUE`), if the host had asked for it, or if a
 counter has gone on counting. A board that tries updates may go back from an announced value to the old one, until it
 promises either. This module must not know where the events come from, or how a check uses the results.
+
+power_cuts/judge.py reads the same lines. Both pass the cases of tests/unit/power_cuts/test_promise_cases.py.
 """
 
 from __future__ import annotations
@@ -57,10 +59,10 @@ class ValueComparison:
 class StoredKeyState:
     """The tracked state of one key on one board.
 
-    last_event: the last value promised or found. expected_event: the same, while this boot has yet to find it.
+    last: the last value promised or found. expected_event: the same, while this boot has yet to find it.
     overdue_event: the sign of work by which the current boot should have found it.
-    earlier_values: from before this boot, back to the last loss. current_values: since this boot.
-    announced_values: writes announced since `last_event`. in_flight_values: the same when the power went off.
+    earlier_values: from before this boot, back to the last loss. current: since this boot.
+    announced_values: writes announced since `last`. in_flight: the same when the power went off.
     rewritten_ns_by_value: when this boot first announced or promised it, while `expected_event` was still open.
     torn_prefix: the start of the last promise, if a power cut tore that line.
     trial_values: the old and the new values of an update that is not confirmed yet.

@@ -16,10 +16,12 @@ from typing import Protocol
 
 from ...errors import UsageError
 from ...history.consoles.lines import LINE_ENDINGS, apply_escape_sequences, clean_raw_line
-from ..target import CRASHED, FAILED, Damage, Operation, Recording
+from ..target import CRASHED, FAILED, Damage, Moment, Operation, Recording
+from ..tracing.ptrace import skip_call
 from ..tracing.qemu_filter import QemuCallFilter
-from ..tracing.qemu_scheduler import POLL_S
-from ..tracing.syscalls import ARCHITECTURES, Syscall, read_syscall_stop
+from ..tracing.qemu_scheduler import POLL_S, read_proc_file
+from ..tracing.stack_copies import StackCopier
+from ..tracing.syscalls import ARCHITECTURES, I386, Syscall, read_syscall_stop
 from ..tracing.tracer import EVENT_EXEC, EVENT_SECCOMP, PTRACE_ADVICE, SYSCALL_STOP, Tracer
 from .processes import kill_by_pidfd, list_threads, open_pidfd, read_stat, spawn_on_terminal
 
@@ -29,7 +31,7 @@ MAX_READS = 64  # in one go, which is more than a terminal holds
 EXIT_TIMEOUT_MS = 2000
 GATE_NAME = "brownout-start"
 GATE_ARGV = ("/bin/sh", "-c", 'read -r _ && exec "$@"', GATE_NAME)  # waits until it is traced
-Moment = tuple[float, int]  # the time since the start, and the number of lines printed
+FIRST_WAIT_S, MAX_WAIT_S = 0.004, 0.05  # after each wait without output, it is checked whether the program sleeps
 
 
 class Recorder(Protocol):
@@ -67,8 +69,10 @@ class CommandBoot:
         tty.setraw(self._slave_fd)
         os.set_blocking(self._master_fd, False)
         self._started_s = time.monotonic()
+        self.slept_s = 0.0
         self._pid = 0
         self._wakeup_fd = -1  # readable once the program has ended
+        self._lines_fd = -1  # readable once another thread has read lines
 
     def launch(self) -> None:
         self._spawn(self._argv)
@@ -85,14 +89,16 @@ class CommandBoot:
     def now_s(self) -> float:
         return time.monotonic() - self._started_s
 
-    def read_console(self) -> Moment:
-        with self._console_lock:
-            with suppress(BlockingIOError):
-                for _ in range(MAX_READS):
-                    *lines, rest = LINE_ENDINGS.split(self._partial_line + os.read(self._master_fd, 1 << 16))
-                    self._partial_line = rest[-MAX_LINE_BYTES:]
-                    self.lines += [line for raw_line in lines for line in _clean_line(raw_line)]
-            return self.now_s, len(self.lines)
+    @property
+    def starved_s(self) -> float:
+        return 0.0
+
+    def read_console(self) -> None:
+        with self._console_lock, suppress(BlockingIOError):
+            for _ in range(MAX_READS):
+                *lines, rest = LINE_ENDINGS.split(self._partial_line + os.read(self._master_fd, 1 << 16))
+                self._partial_line = rest[-MAX_LINE_BYTES:]
+                self.lines += [line for raw_line in lines for line in _clean_line(raw_line)]
 
     def send_input(self, data: bytes) -> None:
         self._unsent_input += data
@@ -100,19 +106,26 @@ class CommandBoot:
             self._unsent_input = self._unsent_input[os.write(self._master_fd, self._unsent_input) :]
 
     def run_until(self, until_s: float) -> None:
-        line_count = len(self.lines)
+        line_count, wait_s = len(self.lines), FIRST_WAIT_S
         poller = select.poll()
-        for descriptor in (self._master_fd, self._wakeup_fd):
+        for descriptor in {self._master_fd, self._wakeup_fd, self._lines_fd} - {-1}:
             poller.register(descriptor, select.POLLIN)
         while not self._has_ended and len(self.lines) == line_count:
             if self._unsent_input:
                 self.send_input(b"")
-            ready = dict(poller.poll(math.ceil(1000 * min(max(0.0, until_s - self.now_s), 0.05))))
+            began_s = self.now_s
+            ready = dict(poller.poll(math.ceil(1000 * min(max(0.0, until_s - began_s), wait_s))))
+            if not ready and len(self.lines) == line_count and self._pid and _is_asleep(self._pid):
+                self.slept_s += min(self.now_s - began_s, wait_s)
+            wait_s = min(2 * wait_s, MAX_WAIT_S)
             if self._wakeup_fd in ready:
                 self._end_processes()
                 self.read_console()
                 self.lines += _clean_line(self._partial_line)
                 self._has_ended = True
+            elif self._lines_fd in ready:
+                os.eventfd_read(self._lines_fd)
+                break
             elif ready:
                 self.read_console()
             if self.now_s >= until_s:
@@ -150,7 +163,7 @@ class CommandBoot:
             self.read_console()
             os.close(self._slave_fd)
             _wait_for_event(self._master_fd, select.POLLHUP)  # until the group's orphans have died, too
-            for descriptor in {self._master_fd, self._wakeup_fd} - {-1}:
+            for descriptor in {self._master_fd, self._wakeup_fd, self._lines_fd} - {-1}:
                 os.close(descriptor)
         return None
 
@@ -159,6 +172,7 @@ class TracedCommandBoot(CommandBoot):
     """A start that a thread of its own traces. No process can escape, even if this process is killed.
 
     on_group_left: called if a process leaves its process group, so that it could outlive a bare start.
+    keeps_stacks, skips_sleeps: see `Target.start`.
     """
 
     def __init__(
@@ -167,11 +181,16 @@ class TracedCommandBoot(CommandBoot):
         environment: Mapping[str, str],
         make_recorder: RecorderFactory | None,
         on_group_left: Callable[[], None],
+        keeps_stacks: bool,
+        skips_sleeps: bool,
     ) -> None:
         super().__init__(argv, environment)
         self._tracer = Tracer(kills_on_exit=True, can_skip_calls=self._can_skip_calls)
         self._filter = QemuCallFilter(self._tracer)
-        self._recorder = make_recorder and make_recorder(self._tracer, self.read_console)
+        self._recorder = make_recorder and make_recorder(self._tracer, self._read_moment)
+        self._stacks, self._skips_sleeps = StackCopier() if keeps_stacks else None, skips_sleeps
+        self._stopped_thread = self._architecture = 0
+        self._skipped_at_count = -1  # how many operations there were when a sleep was last skipped
         self._recording: Recording | None = None
         self._on_group_left = on_group_left
         self._thread = threading.Thread(target=self._trace_command, name="tracer", daemon=True)
@@ -185,7 +204,7 @@ class TracedCommandBoot(CommandBoot):
         self._changing_threads: list[int] = []  # in calls that change the storage; all but the first are held
 
     def launch(self) -> None:
-        self._wakeup_fd = os.eventfd(0)
+        self._wakeup_fd, self._lines_fd = os.eventfd(0), os.eventfd(0)
         self._thread.start()
         self._is_launched.wait()
         self._raise_error()
@@ -198,6 +217,25 @@ class TracedCommandBoot(CommandBoot):
         super().run_until(until_s)
         if self._has_ended:
             self._raise_error()
+
+    @property
+    def starved_s(self) -> float:
+        threads = (self._pid, self._thread.native_id or 0)
+        return (
+            sum(int(wait_ns) for thread in threads for wait_ns in read_proc_file(thread, "schedstat").split()[1:2])
+            / 1e9
+        )
+
+    def _read_moment(self) -> Moment:
+        line_count = len(self.lines)
+        self.read_console()
+        if len(self.lines) > line_count and not self._stacks:  # the sooner a trial is judged, the less is traced
+            os.eventfd_write(self._lines_fd, 1)
+        is_stopped = threading.current_thread() is self._thread
+        stack = (
+            self._stacks.copy_stack(self._stopped_thread, self._architecture) if self._stacks and is_stopped else None
+        )
+        return Moment(self.now_s, len(self.lines), stack)
 
     def _raise_error(self) -> None:
         error, self._error = self._error, None
@@ -253,9 +291,12 @@ class TracedCommandBoot(CommandBoot):
     def _handle_stop(self, thread: int, stop_signal: int, event: int) -> bool:
         """Returns whether the thread is at a futex and has woken no other, so that it need not wait for its turn."""
         is_call_stop = stop_signal == SYSCALL_STOP or (event == EVENT_SECCOMP and thread not in self._calls)
+        self._stopped_thread = thread
         if event == EVENT_EXEC:
             self._calls.pop(thread, None)  # the new program has not made that call
             self._filter.on_exec(thread)
+            if self._stacks:
+                self._stacks.forget_code()
         elif stop_signal == signal.SIGSEGV and self._recorder:
             try:
                 self._recorder.handle_fault(thread)
@@ -275,13 +316,26 @@ class TracedCommandBoot(CommandBoot):
         return False
 
     def _enter_call(self, call: Syscall) -> None:
-        self._calls[call.thread] = call
+        self._calls[call.thread], self._architecture = call, call.architecture
         if call.name == "setsid":
             self._on_group_left()
+        elif call.name == "mmap" and self._stacks:
+            self._stacks.forget_code()
+        elif self._skips_sleeps and (call.name == "nanosleep" or (call.name == "select" and not call.args[0])):
+            self._skip_sleep(call)
         elif call.architecture not in ARCHITECTURES and not self._reasons:
             self._reasons.append("its system calls cannot be followed; only those of x86 and aarch64 can")
         if self._recorder and self._recorder.enter_call(call):
             self._changing_threads.append(call.thread)
+
+    def _skip_sleep(self, call: Syscall) -> None:
+        """Only one after each write, since a loop may wait for the clock; and only if no other thread could go on."""
+        other_calls = (self._calls.get(thread) for thread in self._tracer.threads - {call.thread})
+        if len(self.operations) > self._skipped_at_count and all(
+            other and other.name == "wait" for other in other_calls
+        ):
+            self._skipped_at_count = len(self.operations)
+            skip_call(call.thread, is_32_bit=call.architecture == I386)
 
     def _end_turn(self, thread: int) -> None:
         if thread in self._changing_threads:
@@ -359,6 +413,11 @@ def _clean_line(raw_line: bytes) -> list[str]:
     if lines and apply_escape_sequences(raw_line.decode(errors="replace")).endswith(" "):
         lines[-1] += " "
     return lines
+
+
+def _is_asleep(root_pid: int) -> bool:
+    threads = (thread for threads in list_threads(root_pid).values() for thread in threads)
+    return all(read_stat(thread)[:1] in ([b"S"], [b"Z"]) for thread in threads)
 
 
 def _wait_for_event(descriptor: int, event: int) -> None:

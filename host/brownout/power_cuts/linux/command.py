@@ -25,9 +25,11 @@ class StorageCommand:
     cwd: where the command runs, if not here.
     """
 
-    def __init__(self, text: str, placeholder: str, file_name: str, cwd: Path | None) -> None:
+    def __init__(
+        self, text: str, placeholder: str, file_name: str, cwd: Path | None, *, needs_placeholder: bool = True
+    ) -> None:
         self._argv = split_command(text, lambda problem, allowed: UsageError(f"--run: {problem}; give {allowed}"))
-        if placeholder not in text:
+        if needs_placeholder and placeholder not in text:
             raise UsageError(f"--run: the command must contain {placeholder}, which stands for the path of its storage")
         if problem := BoardCommand(self._argv, str(cwd or Path.cwd())).start_problem:
             raise UsageError(f"--run: {problem}")
@@ -53,11 +55,15 @@ class StorageCommand:
                 remove_path(sibling)
         return path
 
-    def start(self, path: Path, make_recorder: RecorderFactory | None) -> CommandBoot:
+    def start(
+        self, path: Path, make_recorder: RecorderFactory | None, *, keeps_stacks: bool, skips_sleeps: bool
+    ) -> CommandBoot:
         argv = [*self._prefix, *(argument.replace(self._placeholder, str(path)) for argument in self._argv)]
         is_traced = make_recorder is not None or self._leaves_group
         boot = (
-            TracedCommandBoot(argv, self._environment, make_recorder, self._trace_all_starts)
+            TracedCommandBoot(
+                argv, self._environment, make_recorder, self._trace_all_starts, keeps_stacks, skips_sleeps
+            )
             if is_traced
             else CommandBoot(argv, self._environment)
         )

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import errno
 import os
+import secrets
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cache, lru_cache
 
 BLOCK_BYTES = 32 << 10
 MAX_PATCHES = 32  # more are merged into the blocks
+MAX_DIGESTED_BYTES = 256 << 10
 DIGEST_MODULUS = 0xD6E8FEB86659FD93A5A5B3C19E3779BF  # a prime
 
 
@@ -58,7 +60,9 @@ class FileImage:
         return image
 
     def with_size(self, size: int) -> FileImage:
-        if size >= self.size:
+        if size == self.size:
+            return self
+        if size > self.size:
             return FileImage(size, self.fill, self.blocks, self.patches, self.digest)
         if not size:
             return FileImage(fill=self.fill)
@@ -93,15 +97,19 @@ class FileImage:
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
-def read_file_image(descriptor: int, fill: bytes = b"\0") -> FileImage:
+def read_file_image(descriptor: int, fill: bytes = b"\0", *, is_quick: bool = False) -> FileImage:
+    """is_quick: a large file gets a digest that takes far less time, but equals no other of the same contents."""
     size, blocks, digest = os.fstat(descriptor).st_size, {}, 0
     filled_block = _filled_block(fill)
-    fill_number = int.from_bytes(filled_block, "little")
     for index in _allocated_blocks(descriptor) if fill == b"\0" else range(-(-size // BLOCK_BYTES)):
         block = os.pread(descriptor, BLOCK_BYTES, index * BLOCK_BYTES).ljust(BLOCK_BYTES, fill)
         if block != filled_block:
             blocks[index] = block
-            digest += (int.from_bytes(block, "little") - fill_number) % DIGEST_MODULUS * _weight(index * BLOCK_BYTES)
+    if is_quick and size > MAX_DIGESTED_BYTES:
+        return FileImage(size, fill, blocks, (), secrets.randbelow(DIGEST_MODULUS))
+    fill_number = int.from_bytes(filled_block, "little")
+    for index, block in blocks.items():
+        digest += (int.from_bytes(block, "little") - fill_number) % DIGEST_MODULUS * _weight(index * BLOCK_BYTES)
     return FileImage(size, fill, blocks, (), digest % DIGEST_MODULUS)
 
 

@@ -11,13 +11,16 @@ from dataclasses import dataclass, field
 
 from brownout_chip.torn import has_rising_bits
 
-from ..flash_states import torn_states
-from ..target import ERASE, WRITE, CutState, Operation
-from .boots import Moment
+from ..flash_states import begun_erase_states, torn_states
+from ..target import ERASE, WRITE, CutState, Moment, Operation
 from .file_image import FileImage, split_range
 
 ERASED = b"\xff"
 BYTEWISE_PIECE_BYTES = 256
+RISING_BITS_NOTE = (
+    "a write raised bits without an erase, which NOR flash cannot do; "
+    "let the driver AND the new bytes with the old ones, or it hides writes over cells that are not erased"
+)
 
 
 @dataclass
@@ -36,6 +39,7 @@ class FlashRecording:
     def __init__(self, image: FileImage, sector_bytes: int, page_bytes: int) -> None:
         self.operations: list[Operation] = []
         self.incomplete_reasons: list[str] = []
+        self.notes: list[str] = []
         self._sector_bytes, self._page_bytes = sector_bytes, page_bytes if page_bytes > 1 else BYTEWISE_PIECE_BYTES
         self._tears_bytes = page_bytes > 1
         self._images = [image]  # before the first operation, and after each
@@ -58,6 +62,7 @@ class FlashRecording:
                 self._add_operation(ERASE, start, after, moment)
                 continue
             if has_rising_bits(before, after):
+                self.notes[:] = [RISING_BITS_NOTE]
                 erased = bytes(old if old == new else 0xFF for old, new in zip(before, after, strict=True))
                 self._add_operation(ERASE, start, erased, moment)
             for page_start, page_end in split_range(start, end, self._page_bytes):
@@ -110,7 +115,7 @@ class FlashRecording:
         if image.key != self._images[-1].key:
             self._images.append(image)
             description = f"{kind} of {len(cells)} byte{'s' * (len(cells) != 1)} at {address:#x}"
-            self.operations.append(Operation(kind, description, *moment, address, len(cells)))
+            self.operations.append(moment.build_operation(kind, description, address, len(cells)))
 
     def cut_states(self, operation_index: int) -> list[CutState]:
         operation, image = self.operations[operation_index], self._images[operation_index]
@@ -124,11 +129,22 @@ class FlashRecording:
         for state in torn_states(is_erase, before, after, self._tears_bytes):
             cells = bytes(map(min, state.cells, kept_cells)) if kept_cells else state.cells
             torn_image = image.with_write(operation.address, cells)
+            is_torn = state.cells != after
             states.append(
-                CutState(torn_image, state.description, torn_image.key, state.cells != after, state.changed_byte_count)
+                CutState(
+                    torn_image,
+                    state.description,
+                    torn_image.key,
+                    is_torn,
+                    state.changed_byte_count,
+                    is_complete=not is_torn,
+                )
             )
         if operation_index == 0 and len(states) == 1:  # no other state shows a promise that came before this write
             states.append(CutState(image, "before any bit had changed", image.key, is_torn=True))
+        for state in begun_erase_states(before) if is_erase and not kept_cells else ():
+            torn_image = image.with_write(operation.address, state.cells)
+            states.append(CutState(torn_image, state.description, torn_image.key, True, state.changed_byte_count))
         return states
 
     def storage_after(self, operation_count: int) -> FileImage:

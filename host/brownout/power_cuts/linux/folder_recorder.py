@@ -11,9 +11,10 @@ import os
 import stat
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 
-from ..target import RENAME, Operation
+from ..target import RENAME, Moment, Operation
 from ..tracing.syscalls import (
     COPY_CALLS,
     NAME_CALLS,
@@ -27,10 +28,10 @@ from ..tracing.syscalls import (
     stat_descriptor,
 )
 from ..tracing.tracer import Tracer
-from .boots import Moment
 from .file_image import split_range
+from .folder_copy import FolderCopy
 from .folder_model import FolderRecording
-from .folder_tree import ROOT, Entry, FolderTree, Node, read_tree, scan_folder
+from .folder_tree import ROOT, Entry, FolderTree, Node, scan_folder
 
 PAGE_BYTES = 4096
 MS_SYNC = 4
@@ -39,13 +40,28 @@ PATH_CALLS = (*NAME_CALLS, "truncate", "chmod")
 SYNC_CALLS = ("fsync", "fdatasync", "sync", "syncfs", "msync")
 
 
+@dataclass
+class FolderHabits:
+    """What the recorded starts have shown. mentions_path: the folder's own path is in a file or a link."""
+
+    mapped_paths: set[str] = field(default_factory=set)
+    mentions_path: bool = False
+
+
 class FolderRecorder:
-    """root: holds `tree`."""
+    """copy: holds `tree`."""
 
     def __init__(
-        self, root: Path, tree: FolderTree, model: str, _tracer: Tracer, read_console: Callable[[], Moment]
+        self,
+        copy: FolderCopy,
+        tree: FolderTree,
+        model: str,
+        habits: FolderHabits,
+        _tracer: Tracer,
+        read_moment: Callable[[], Moment],
     ) -> None:
-        self._root, self._read_console = root, read_console
+        self._copy, self._habits, self._read_moment = copy, habits, read_moment
+        root = self._root = copy.root
         root_status = root.stat()
         self._device = root_status.st_dev
         self._files_by_inode = {root_status.st_ino: ROOT}
@@ -98,6 +114,7 @@ class FolderRecorder:
             path = descriptor_path(call.thread, call.descriptor)
             if os.lstat(path).st_mode & stat.S_IWUSR:
                 self._mapped_fds[file] = os.open(path, os.O_RDONLY)
+                self._habits.mapped_paths.add(self._paths[file])
 
     def leave_call(self, call: Syscall, result: int) -> None:
         if call.name in ("io_submit", "io_uring_setup") and result >= 0:
@@ -111,7 +128,7 @@ class FolderRecorder:
             elif file is not None:
                 self._record_file_call(call, file, result)
             elif call.name in OPEN_CALLS:
-                self._record_open(call.thread, result)
+                self._record_open(call, result)
             elif call.name in NAME_CALLS:
                 self._record_names()
             else:
@@ -124,16 +141,17 @@ class FolderRecorder:
     def _record_sync(self, call: Syscall, file: int | None, operation_count: int) -> None:
         if call.name != "msync":
             file = None if call.name == "syncfs" else file
-            self._recording.add_sync(file, self._paths.get(file or ROOT, ""), operation_count, self._read_console())
+            path, is_data_only = self._paths.get(file or ROOT, ""), call.name == "fdatasync"
+            self._recording.add_sync(file, path, operation_count, self._read_moment(), is_data_only=is_data_only)
             return
         address, byte_count, flags = call.args[:3]
         for mapping in list_shared_mappings(call.thread) if flags & MS_SYNC else ():
             start, end = max(address, mapping.start), min(address + byte_count, mapping.end)
-            is_in_folder = mapping.path.startswith(f"{self._root}/")
+            is_in_folder = self._is_in_folder(call.thread, mapping.path)
             if start < end and is_in_folder and (file := self._files_by_inode.get(mapping.inode)) is not None:
                 shift = mapping.offset - mapping.start
                 span = range(start + shift, end + shift + -end % PAGE_BYTES)
-                self._recording.add_sync(file, self._paths[file], operation_count, self._read_console(), span)
+                self._recording.add_sync(file, self._paths[file], operation_count, self._read_moment(), span)
 
     def _record_file_call(self, call: Syscall, file: int, result: int) -> None:
         descriptor = os.open(descriptor_path(call.thread, call.descriptor), os.O_RDONLY)
@@ -142,8 +160,10 @@ class FolderRecorder:
                 self._record_differences(file, descriptor, has_new_data=call.name != "ftruncate")
             elif result:
                 offset, is_synced = locate_write(call, result)
-                path, moment = self._paths[file], self._read_console()
-                self._recording.add_write(file, path, offset, os.pread(descriptor, result, offset), moment)
+                path, moment = self._paths[file], self._read_moment()
+                data = os.pread(descriptor, result, offset)
+                self._habits.mentions_path |= bytes(self._root) in data
+                self._recording.add_write(file, path, offset, data, moment)
                 if is_synced:
                     self._recording.add_sync(file, path, len(self.operations), moment, range(offset, offset + result))
         finally:
@@ -152,11 +172,11 @@ class FolderRecorder:
     def _record_differences(self, file: int, descriptor: int, *, has_new_data: bool = True) -> None:
         """For changes whose place is not known: one write for each stretch of pages that differ."""
         for offset, data in list(self._differing_stretches(file, descriptor)) if has_new_data else ():
-            self._recording.add_write(file, self._paths[file], offset, data, self._read_console())
+            self._recording.add_write(file, self._paths[file], offset, data, self._read_moment())
         self._record_size(file, os.fstat(descriptor).st_size)
 
     def _differing_stretches(self, file: int, descriptor: int) -> Iterator[tuple[int, bytes]]:
-        image = self._recording.nodes[file].image.with_size(os.fstat(descriptor).st_size)
+        image = self._recording.node(file).image.with_size(os.fstat(descriptor).st_size)
         stretch_offset, stretch = 0, bytearray()
         for block_offset, old_block in image.differing_blocks(descriptor):
             new_block = os.pread(descriptor, len(old_block), block_offset)
@@ -172,28 +192,41 @@ class FolderRecorder:
             yield stretch_offset, bytes(stretch)
 
     def _record_size(self, file: int, size: int) -> None:
-        if size != self._recording.nodes[file].image.size:
-            self._recording.add_resize(file, self._paths[file], size, self._read_console())
+        if size != self._recording.node(file).image.size:
+            self._recording.add_resize(file, self._paths[file], size, self._read_moment())
 
-    def _record_open(self, thread: int, descriptor: int) -> None:
-        status = Path(descriptor_path(thread, descriptor)).stat()
+    def _record_open(self, call: Syscall, descriptor: int) -> None:
+        status = Path(descriptor_path(call.thread, descriptor)).stat()
         if status.st_dev != self._device or not stat.S_ISREG(status.st_mode):
             return
-        if (file := self._files_by_inode.get(status.st_ino)) is not None:
+        file = self._files_by_inode.get(status.st_ino)
+        if file in self._unnamed_files and (status.st_nlink or call.opens_unnamed_file):
+            self._forget_file(status.st_ino)  # it was closed, and this is a new file with its inode
+        elif file is not None:
             self._record_size(file, status.st_size)
-        elif Path(descriptor_path(thread, descriptor)).readlink().is_relative_to(self._root):
-            if status.st_nlink:
-                self._record_names()
-            else:
-                file = self._files_by_inode[status.st_ino] = self._recording.add_node(Node(status.st_mode))
-                self._paths[file] = "a file without a name"
-                self._unnamed_files.add(file)
+            return
+        if not self._is_in_folder(call.thread, Path(descriptor_path(call.thread, descriptor)).readlink()):
+            return
+        if status.st_nlink:
+            self._record_names()
+        else:
+            file = self._files_by_inode[status.st_ino] = self._recording.add_node(Node(status.st_mode))
+            self._paths[file] = "a file without a name"
+            self._unnamed_files.add(file)
+
+    def _is_in_folder(self, thread: int, path: Path | str) -> bool:
+        """path: as the thread sees it, which may be through a mount."""
+        try:
+            status = Path(f"/proc/{thread}/root{path}").parent.stat()
+        except OSError:
+            return False
+        return status.st_dev == self._device and status.st_ino in self._files_by_inode
 
     def _record_attributes(self) -> None:
         for file in set(self._recording.names.values()):
-            status, node = (self._root / self._paths[file]).lstat(), self._recording.nodes[file]
+            status, node = (self._root / self._paths[file]).lstat(), self._recording.node(file)
             if status.st_mode != node.mode:
-                self._recording.add_mode(file, self._paths[file], status.st_mode, self._read_console())
+                self._recording.add_mode(file, self._paths[file], status.st_mode, self._read_moment())
             if stat.S_ISREG(node.mode):
                 self._record_size(file, status.st_size)
 
@@ -204,6 +237,8 @@ class FolderRecorder:
             self._add_reason("it has removed or replaced the folder itself; keep its data in a folder below it")
             return
         for folder_inode, name, path, inode in scan_folder(self._root):
+            if self._files_by_inode.get(inode) in self._unnamed_files and not self._is_regular_file(path):
+                self._forget_file(inode)
             if inode not in self._files_by_inode:
                 self._files_by_inode[inode] = self._add_node(path)
             file = names[self._files_by_inode[folder_inode], name] = self._files_by_inode[inode]
@@ -216,17 +251,27 @@ class FolderRecorder:
         self._unnamed_files.difference_update(names.values())
         live_files = {ROOT, *names.values(), *self._unnamed_files}
         for inode, file in list(self._files_by_inode.items()):
-            if file not in live_files:  # its inode can be used again
-                del self._files_by_inode[inode], self._paths[file]
-                if file in self._mapped_fds:
-                    os.close(self._mapped_fds.pop(file))
-                self._open_calls = {thread: call for thread, call in self._open_calls.items() if call[0] != file}
+            if file not in live_files:
+                self._forget_file(inode)
+
+    def _forget_file(self, inode: int) -> None:
+        """Its inode can be used again."""
+        file = self._files_by_inode.pop(inode)
+        del self._paths[file]
+        self._unnamed_files.discard(file)
+        if file in self._mapped_fds:
+            os.close(self._mapped_fds.pop(file))
+        self._open_calls = {thread: call for thread, call in self._open_calls.items() if call[0] != file}
+
+    def _is_regular_file(self, path: str) -> bool:
+        return stat.S_ISREG((self._root / path).lstat().st_mode)
 
     def _add_node(self, path: str) -> int:
         status = (self._root / path).lstat()
         if stat.S_ISREG(status.st_mode) and status.st_size:
             self._add_reason(f"`{path}` was written outside the folder, so it is not known whether it was synced")
         link_target = str((self._root / path).readlink()) if stat.S_ISLNK(status.st_mode) else ""
+        self._habits.mentions_path |= str(self._root) in link_target
         return self._recording.add_node(Node(status.st_mode, link_target=link_target))
 
     def _describe_names(self, changes: dict[Entry, int | None], old_paths: dict[int, str]) -> Operation:
@@ -241,7 +286,7 @@ class FolderRecorder:
             kind, description = RENAME, f"rename of `{(removed or added)[-1]}` to `{added[0]}`"
         else:
             kind, description = "create", f"creation of `{added[0]}`"
-        return Operation(kind, description, *self._read_console(), path=(added or removed)[0])
+        return self._read_moment().build_operation(kind, description, path=(added or removed)[0])
 
     def handle_fault(self, thread: int) -> None:
         """No fault is of this recorder's making."""
@@ -260,12 +305,8 @@ class FolderRecorder:
             self._add_reason(
                 "it uses io_uring or AIO, whose writes cannot be followed (for Node.js: UV_USE_IO_URING=0)"
             )
-        elif not (is_interrupted or self._recording.incomplete_reasons or self._matches_folder()):
-            self._add_reason("it changed the folder in a way that cannot be followed")
+        elif not (is_interrupted or self._recording.incomplete_reasons):
+            path = self._copy.find_difference(self._recording.storage_after(len(self.operations)))
+            if path is not None:
+                self._add_reason(f"it changed `{path}` in a way that cannot be followed")
         return self._recording
-
-    def _matches_folder(self) -> bool:
-        try:
-            return read_tree(self._root).key == self._recording.storage_after(len(self.operations)).key
-        except OSError:
-            return False

@@ -1,4 +1,4 @@
-"""The contents of a folder as an immutable value, and as real files. Owners, times and special files are not kept."""
+"""The contents of a folder as an immutable value, and how it is read. Owners, times and special files are not kept."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def read_node(path: Path) -> Node:
     if not stat.S_ISREG(mode):
         return Node(mode, link_target=str(path.readlink()) if stat.S_ISLNK(mode) else "")
     with path.open("rb", buffering=0) as file:
-        return Node(mode, read_file_image(file.fileno()))
+        return Node(mode, read_file_image(file.fileno(), is_quick=True))
 
 
 def read_tree(root: Path) -> FolderTree:
@@ -86,25 +86,3 @@ def read_tree(root: Path) -> FolderTree:
         file = names[files_by_inode[folder_inode], name] = files_by_inode.setdefault(inode, len(files_by_inode))
         nodes[file] = read_node(root / path)
     return list_tree(names, nodes.__getitem__)
-
-
-def write_tree(tree: FolderTree, root: Path) -> None:
-    """Creates the folder, which must not exist."""
-    root.mkdir(0o700)
-    for path, first_path, node in tree.items:
-        if path != first_path:
-            os.link(root / first_path, root / path, follow_symlinks=False)
-        elif stat.S_ISDIR(node.mode):
-            (root / path).mkdir(0o700)
-        elif stat.S_ISLNK(node.mode):
-            (root / path).symlink_to(node.link_target)
-        else:
-            descriptor = os.open(root / path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
-            try:
-                node.image.write_to(descriptor)
-                os.fchmod(descriptor, stat.S_IMODE(node.mode))
-            finally:
-                os.close(descriptor)
-    for path, _, node in reversed(tree.items):
-        if stat.S_ISDIR(node.mode):
-            (root / path).chmod(stat.S_IMODE(node.mode))

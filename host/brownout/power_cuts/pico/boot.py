@@ -11,6 +11,7 @@ from typing import Any
 
 from ...history.consoles.lines import ConsoleLineReader, PartialLine
 from ...labs.emulated.image import FLASH_ADDRESS, FLASH_BYTES
+from ..call_stacks import CORTEX_M, CallStack, CodeRange, pack_memory
 from ..dialogue import crash_output
 from ..expected_values import FOUND, PROMISED, RESTART, SAVING, ValueReport
 from ..flash_states import RecordedFlashOperation
@@ -23,6 +24,7 @@ TRACEBACK = "Traceback (most recent call last):"
 BANNER_PREFIXES = ("MicroPython v", 'Type "help()"')
 UDF_UPPER_BYTE = b"\xde"  # the upper byte of the instruction UDF, which compilers emit for a trap
 PIO = "PIO"  # as the chip names it among what it lacks
+MAX_STACK_BYTES = 16 << 10
 STEP_NS = 50_000_000
 SETTLE_NS = 100_000_000  # how long after its first line a program without promises is watched for failures
 SILENT_WATCH_NS = 500_000_000  # how long a program that never prints is watched after a cut
@@ -216,6 +218,7 @@ class ChipBoot:
                     cells_before,
                     b"",
                     len(self.reports),
+                    stack=_copy_stack(chip, self.program.image_path),
                 )
             )
 
@@ -258,6 +261,17 @@ class ChipBoot:
         if chip.halted == HaltReason.BREAKPOINT:
             return True, None  # `main` has returned: pico-sdk's exit() ends there
         return True, (CRASHED, _describe_processor_fault(chip))
+
+
+def _copy_stack(chip: Any, image_path: str) -> CallStack | None:
+    if not image_path:
+        return None
+    registers, memory = chip.read_stack(MAX_STACK_BYTES)
+    # the functions of the emulated boot ROM use no stack, so the link register leads out of them
+    program_counter = registers[14 if registers[15] < FLASH_ADDRESS else 15]
+    named_registers = {f"r{number}": registers[number] for number in (7, 13, 14)}
+    code = CodeRange(FLASH_ADDRESS, 3 * FLASH_ADDRESS, image_path)  # the flash and the RAM
+    return CallStack(CORTEX_M, program_counter, named_registers, pack_memory(memory), (code,))
 
 
 def _first_traceback(lines: list[str]) -> str:

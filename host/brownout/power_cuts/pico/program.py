@@ -25,7 +25,7 @@ class ProgramUnderTest(Dialogue):
     is_silent: it prints nothing even without a cut.
     lasts_ns: how long it may take to recover. works_without_pio: it uses PIO, which the chip lacks, and goes on.
     listens_ns, input_port: from when, and on which port, it takes input; see user_input.py.
-    greeting: the last text that each start prints before it takes input.
+    greeting: the last text that each start prints before it takes input. image_path: for call stacks.
     """
 
     flash: bytes
@@ -38,6 +38,7 @@ class ProgramUnderTest(Dialogue):
     listens_ns: int = 0
     input_port: int | None = None
     greeting: str = ""
+    image_path: str = ""
 
     @property
     def takes_input(self) -> bool:
@@ -54,4 +55,4 @@ def build_micropython_program(image: ChipImage, files: Mapping[str, bytes]) -> P
 
 def program_from_image(path: Path) -> ProgramUnderTest:
     """Loads any RP2040 program: a UF2 file, an ELF file, or a raw flash image."""
-    return ProgramUnderTest(load_program_flash(path))
+    return ProgramUnderTest(load_program_flash(path), image_path=str(path.absolute()))

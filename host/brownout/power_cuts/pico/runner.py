@@ -9,9 +9,9 @@ from pathlib import Path
 
 from ...labs.emulated.image import FLASH_BYTES
 from ..expected_values import ValueReport
-from ..flash_states import RecordedFlashOperation
-from ..runner import RecordedStart, StartProgress
-from ..target import ERASE, FLASH, WRITE, CutState, Damage, Operation
+from ..flash_states import RecordedFlashOperation, begun_erase_states
+from ..runner import RecordedStart, StartMode, StartProgress
+from ..target import ERASE, FLASH, WRITE, CutState, Damage, Moment, Operation
 from .baseline import (
     count_complete_operations,
     explain_first_boot,
@@ -26,40 +26,66 @@ from .program import ProgramUnderTest
 from .trials import SECTOR_BYTES, ChangedSectors, ChipStarter
 
 
-class _ChipRecording:
+class _ChipCells:
     """The flash is kept as the sectors that differ from the delivered ones."""
 
-    incomplete_reasons = ()
+    def __init__(self, delivered: bytes) -> None:
+        self._delivered = delivered
+
+    def read_cells(self, storage: ChangedSectors, address: int, length: int) -> bytes:
+        addresses = range(address - address % SECTOR_BYTES, address + length, SECTOR_BYTES)
+        cells = b"".join(storage.get(start) or self._delivered[start : start + SECTOR_BYTES] for start in addresses)
+        return cells[address % SECTOR_BYTES :][:length]
+
+    def write_cells(self, storage: ChangedSectors, address: int, cells: bytes) -> ChangedSectors:
+        sectors, end = dict(storage), address + len(cells)
+        for start in range(address - address % SECTOR_BYTES, end, SECTOR_BYTES):
+            delivered = self._delivered[start : start + SECTOR_BYTES]
+            sector = bytearray(sectors.pop(start, delivered))
+            first, last = max(address, start), min(end, start + SECTOR_BYTES)
+            sector[first - start : last - start] = cells[first - address : last - address]
+            if sector != delivered:
+                sectors[start] = bytes(sector)
+        return sectors
+
+
+def _describe_operation(operation: RecordedFlashOperation, line_count: int) -> Operation:
+    return Moment(operation.at_ns / 1e9, line_count, operation.stack).build_operation(
+        ERASE if operation.is_erase else WRITE, operation.description, operation.address, len(operation.after)
+    )
+
+
+class _ChipRecording:
+    incomplete_reasons = notes = ()
 
     def __init__(self, boot: ChipBoot, sectors: ChangedSectors, line_counts: Sequence[int]) -> None:
-        self._delivered = boot.program.flash
+        self._cells = _ChipCells(boot.program.flash)
         self._flash_operations = boot.finished_flash_operations
         self.operations = [
-            Operation(ERASE if op.is_erase else WRITE, op.description, op.at_ns / 1e9, count, op.address, len(op.after))
-            for op, count in zip(self._flash_operations, line_counts, strict=False)
+            _describe_operation(*pair) for pair in zip(self._flash_operations, line_counts, strict=False)
         ]
         self._sectors_by_count = [sectors]
         for operation in self._flash_operations:
-            self._sectors_by_count.append(self._write_cells(self._sectors_by_count[-1], operation, operation.after))
-
-    def _write_cells(self, sectors: ChangedSectors, operation: RecordedFlashOperation, cells: bytes) -> ChangedSectors:
-        new_sectors, start, end = dict(sectors), operation.address, operation.address + len(cells)
-        for address in range(start - start % SECTOR_BYTES, end, SECTOR_BYTES):
-            delivered = self._delivered[address : address + SECTOR_BYTES]
-            sector = bytearray(new_sectors.pop(address, delivered))
-            first, last = max(start, address), min(end, address + SECTOR_BYTES)
-            sector[first - address : last - address] = cells[first - start : last - start]
-            if sector != delivered:
-                new_sectors[address] = bytes(sector)
-        return new_sectors
+            self._sectors_by_count.append(
+                self._cells.write_cells(self._sectors_by_count[-1], operation.address, operation.after)
+            )
 
     def cut_states(self, operation_index: int) -> list[CutState]:
         """All count as torn: lines reach the host late, so the time up to the next operation says little."""
         operation, states = self._flash_operations[operation_index], []
-        for state in operation.torn_states():
-            sectors = self._write_cells(self._sectors_by_count[operation_index], operation, state.cells)
+        for state in (*operation.torn_states(), *(begun_erase_states(operation.before) if operation.is_erase else ())):
+            sectors = self._cells.write_cells(self._sectors_by_count[operation_index], operation.address, state.cells)
             key = hash(frozenset(sectors.items()))
-            states.append(CutState(sectors, state.description, key, True, state.changed_byte_count))
+            states.append(
+                CutState(
+                    sectors,
+                    state.description,
+                    key,
+                    True,
+                    state.changed_byte_count,
+                    is_complete=state.cells == operation.after,
+                )
+            )
         return states
 
     def storage_after(self, operation_count: int) -> ChangedSectors:
@@ -105,6 +131,11 @@ class _ChipStart:
     def incomplete_reasons(self) -> list[str]:
         return format_missing_features(self._boot.missing_features)
 
+    def list_operations(self, first_index: int) -> list[tuple[Operation, int]]:
+        return [
+            (_describe_operation(op, 0), op.report_count) for op in self._boot.finished_flash_operations[first_index:]
+        ]
+
     def run_until(self, until_s: float) -> None:
         self._boot.run_until(round(until_s * 1e9))
 
@@ -129,6 +160,7 @@ class PicoRunner:
         self.dialogue = replace(program, lasts_ns=int(lasts_s * 1e9))
         self.initial_storage: Mapping[int, bytes] = {}
         self.lasts_s, self.needs_promises = lasts_s, not program.has_to_end
+        self.flash_cells = _ChipCells(program.flash)
         self._uncut_boots: list[ChipBoot] = []
         self._starter: ChipStarter | None = None
 
@@ -148,14 +180,15 @@ class PicoRunner:
             start.notes.append("the program uses PIO, which this chip lacks, and goes on working without it")
         return start
 
-    def prepare_restarts(self, first_start: RecordedStart, second_start: RecordedStart) -> None:
+    def prepare_restarts(self, first_start: RecordedStart, second_start: RecordedStart, job_count: int) -> int:
         operations = [*first_start.operations, *second_start.operations]
         start_address = min(operation.address for operation in operations) // SECTOR_BYTES * SECTOR_BYTES
         self._starter = ChipStarter(learn_from_boots(*self._uncut_boots[:2]), start_address, FLASH_BYTES)
+        return job_count
 
-    def restart(self, storage: ChangedSectors, boot_number: int, *, record: bool) -> _ChipStart:
+    def restart(self, storage: ChangedSectors, boot_number: int, mode: StartMode) -> _ChipStart:
         assert self._starter is not None
-        return _ChipStart(self._starter.start(storage, boot_number, record_writes=record), storage, record)
+        return _ChipStart(self._starter.start(storage, boot_number, record_writes=mode.record), storage, mode.record)
 
     def is_blank(self, storage: ChangedSectors) -> bool:
         return not storage

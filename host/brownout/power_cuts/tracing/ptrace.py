@@ -63,6 +63,12 @@ def restart_interrupted_call(thread: int) -> None:
         ptrace(POKE_USER, thread, -ERESTARTNOHAND, RAX)
 
 
+def skip_call(thread: int, *, is_32_bit: bool) -> None:
+    """Turns the call that a thread is entering into sched_yield, which returns 0. Does nothing on other processors."""
+    if CAN_RESTART_SYSCALLS:
+        ptrace(POKE_USER, thread, 158 if is_32_bit else 24, ORIG_RAX)
+
+
 def _read_register(thread: int, offset: int) -> int:
     """Returns its low 32 bits, signed; -1 on failure."""
     return int(libc.ptrace(PEEK_USER, thread, ctypes.c_void_p(offset), None))

@@ -30,7 +30,8 @@ NUMBERS_BY_NAME: dict[str, tuple[tuple[int, ...], ...]] = {
     "link": ((86, 88, 133, 259, 265, 266), (33, 36, 37), (9, 14, 83, 297, 303, 304)),  # and symlink, mknod
     "unlink": ((84, 87, 263), (35,), (10, 40, 301)),  # and rmdir
     "mkdir": ((83, 258), (34,), (39, 296)),
-    "chmod": ((90, 91, 268, 452), (52, 53, 452), (15, 94, 306, 452)),
+    # and setxattr, with which `sed -i` and `cp -p` set the mode
+    "chmod": ((90, 91, 188, 189, 190, 268, 452), (5, 6, 7, 52, 53, 452), (15, 94, 226, 227, 228, 306, 452)),
     "fsync": ((74,), (82,), (118,)),
     "fdatasync": ((75,), (83,), (148,)),
     "sync": ((162,), (81,), (36,)),
@@ -40,6 +41,9 @@ NUMBERS_BY_NAME: dict[str, tuple[tuple[int, ...], ...]] = {
     "msync": ((26,), (227,), (144,)),
     "io_submit": ((209,), (2,), (248,)),
     "io_uring_setup": ((425,), (425,), (425,)),
+    "nanosleep": ((35, 230), (101, 115), (162, 267, 407)),  # and clock_nanosleep
+    "select": ((23, 270), (72,), (142, 308, 413)),
+    "wait": ((61, 247), (95, 260), (7, 114, 284)),
     "futex": ((202,), (98,), (240,)),
     "setsid": ((109, 112), (154, 157), (57, 66)),  # and setpgid
 }
@@ -78,6 +82,11 @@ class Syscall(NamedTuple):
         """For one of OPEN_CALLS."""
         flags = self.args[2 if self.name == "openat" else 1]
         return self.name == "creat" or bool(flags & (os.O_CREAT | os.O_TRUNC | os.O_TMPFILE & ~os.O_DIRECTORY))
+
+    @property
+    def opens_unnamed_file(self) -> bool:
+        """For one of OPEN_CALLS."""
+        return self.name != "creat" and self.args[2 if self.name == "openat" else 1] & os.O_TMPFILE == os.O_TMPFILE
 
 
 class Mapping(NamedTuple):

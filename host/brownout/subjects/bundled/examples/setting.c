@@ -13,7 +13,8 @@ typedef struct {
 
 static uint32_t place(int sector) { return PICO_FLASH_SIZE_BYTES - (uint32_t)(sector + 1) * FLASH_SECTOR_SIZE; }
 static const Setting *kept(int sector) { return (const Setting *)(XIP_BASE + place(sector)); }
-static uint32_t check(uint32_t number) { return (number ^ 0x5bd1e995) * 2654435761u; }
+/* A cut moves bits in one direction only, so a number and its inverse never both change and still match. */
+static uint32_t check(uint32_t number) { return ~number; }
 static bool is_good(int sector) { return kept(sector)->check == check(kept(sector)->number); }
 
 static void save(int sector, uint32_t number) {

@@ -1,0 +1,74 @@
+"""Traces each failing cut back to the operation that is to blame, so that cuts with one cause become one finding.
+
+A program that erases its only copy fails at each cut until it has written the next: the erase is to blame for all of
+them. In a folder, a state that lacks several changes is blamed on the fewest of them whose loss also fails.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Hashable
+from functools import cache, lru_cache
+from typing import NamedTuple
+
+from .call_stacks import StackText
+from .judge import line_shape
+from .planned_cuts import PlannedCut, StartToCut
+from .target import FOLDER, Operation
+
+COMPARED_FRAMES = 5  # the innermost; the same write of a library is reached from many places
+
+
+class Blame(NamedTuple):
+    """key: equal for one cause. is_direct: the cut shows that cause and nothing else."""
+
+    key: Hashable
+    cause: str
+    stack: StackText
+    is_direct: bool
+
+
+class BlameFinder:
+    """failed_cases: see `PlannedCut.case`."""
+
+    def __init__(self, failed_cases: Container[Hashable], storage_name: str) -> None:
+        self._failed_cases, self._is_folder = failed_cases, storage_name == FOLDER
+        self._list_cuts = lru_cache(maxsize=64)(lambda origin, index: list(origin.plan_cuts(index)))
+        self._describe_stack = cache(lambda stack: stack.describe() if stack else StackText())
+        self._openers: dict[tuple[StartToCut, int], PlannedCut | None] = {}
+
+    def blame(self, cut: PlannedCut, damage_kind: str) -> Blame:
+        origin, culprit = cut.origin, self._find_smallest_failure(cut) if self._is_folder else cut
+        index = min(culprit.state.missing_operations, default=cut.operation_index)
+        culprit = self._find_opener(origin, index - 1) or culprit
+        operation: Operation = origin.start.operations[
+            min(culprit.state.missing_operations, default=culprit.operation_index)
+        ]
+        stack, cause = self._describe_stack(operation.stack), culprit.state.cause
+        key = line_shape(cause) or (operation.kind, stack.frames[:COMPARED_FRAMES] or damage_kind)
+        return Blame(key, cause, stack, is_direct=culprit.path == cut.path)
+
+    def _find_smallest_failure(self, cut: PlannedCut) -> PlannedCut:
+        cuts = self._list_cuts(cut.origin, cut.operation_index)
+        missing = cut.state.missing_operations
+        smaller = [
+            other for other in cuts if other.state.missing_operations < missing and other.case in self._failed_cases
+        ]
+        return min([cut, *smaller], key=lambda other: len(other.state.missing_operations))
+
+    def _find_opener(self, origin: StartToCut, index: int) -> PlannedCut | None:
+        """Returns the first of the complete states that fail without a break, up to that after this operation."""
+        failing_indexes, opener = [], None
+        while index >= 0 and (origin, index) not in self._openers:
+            complete = self._find_complete_cut(origin, index)
+            if complete is None or complete.case not in self._failed_cases:
+                self._openers[origin, index] = None
+                break
+            failing_indexes.append(index)
+            opener, index = complete, index - 1
+        opener = self._openers.get((origin, index)) or opener
+        self._openers.update({(origin, other): opener for other in failing_indexes})
+        return opener
+
+    def _find_complete_cut(self, origin: StartToCut, index: int) -> PlannedCut | None:
+        cuts: list[PlannedCut] = self._list_cuts(origin, index)
+        return next((cut for cut in cuts if cut.state.is_complete), None)
