@@ -174,7 +174,7 @@ class TestCPrograms:
         compile_image("settings", tmp_path, "-DKIND=PLAIN", "-DTIMES=2", "-g")
         result = search_power_cuts(program_from_image(tmp_path / "settings.elf"), 5.0)
         stack = next(cut.stack for cut in result.broken if cut.kind == "erase")
-        assert stack[-2:] == ("save at settings.c:23", "main at settings.c:43")
+        assert stack[-2:] == ("save at settings.c:22", "main at settings.c:43")
 
     def test_crash_is_not_treated_as_exit(self, tmp_path: Path) -> None:
         compile_image("settings", tmp_path, "-DKIND=PLAIN", "-DTRUSTS")

@@ -12,6 +12,7 @@ from brownout.power_cuts.dialogue import Dialogue
 from brownout.power_cuts.engine import SearchOptions
 from brownout.power_cuts.flash_file import FlashFileTarget
 from brownout.power_cuts.result import PowerCutResult, first_cut_per_damage_kind
+from brownout.power_cuts.target import REUSES_TORN_CELLS
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("cc", "addr2line", "readelf")]
 
@@ -33,11 +34,14 @@ int store_mount(void) {
         if (load(other).count == ~load(other).inverse && load(other).count > count) count = load(at = other).count;
     if (count) printf("found count %u\n", count), mark(at);
     for (int round = 0; round < 10; round++) {
+        if (VERIFIES && !round) count += 0x01020304;
         uint32_t words[2] = {count + 1, ~(count + 1)};
         printf("saving count %u\n", ++count);
-        do at = (at + 1) % 8; while (SKIPS_TORN && at % 4 && ~(load(at).count & load(at).inverse));
-        if (at % 4 == 0) flash_erase(16 * at, 64);
-        flash_program(16 * at, words, 8);
+        do {
+            do at = (at + 1) % 8; while (SKIPS_TORN && at % 4 && ~(load(at).count & load(at).inverse));
+            if (at % 4 == 0) flash_erase(16 * at, 64);
+            flash_program(16 * at, words, 8);
+        } while (VERIFIES && (load(at).count != count || load(at).inverse != ~count));
         mark(at);
         printf("promised count %u\n", count);
     }
@@ -100,6 +104,12 @@ def test_stack_without_debug_information_has_addresses_and_hint(folder: Path) ->
 @pytest.mark.parametrize(("skips_torn", "verdict"), [(0, "unknown"), (1, "valid")])
 def test_torn_cells_may_be_completed_but_not_reused(folder: Path, skips_torn: int, verdict: str) -> None:
     (folder / "store.c").write_text(COUNTER_SOURCE)
-    result = search(folder, f"-DSKIPS_TORN={skips_torn}")
+    result = search(folder, f"-DSKIPS_TORN={skips_torn}", "-DVERIFIES=0")
     assert result.verdict == verdict
     assert all("programs over the torn cells" in reason for reason in result.unsure)
+
+
+@pytest.mark.rest
+def test_reuse_of_torn_cells_is_invalid_without_a_loss(folder: Path) -> None:
+    (folder / "store.c").write_text(COUNTER_SOURCE)
+    assert REUSES_TORN_CELLS in {cut.what for cut in search(folder, "-DSKIPS_TORN=0", "-DVERIFIES=1").broken}

@@ -79,6 +79,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "chip pack": ("b1.littlefs --chip rp2040 --address 0x10100000 --out b1.uf2",),
     "new protocol": ("tally", "tally --language rust"),
     "new example": ("raft", "raft --bug votes-twice --out broken"),
+    "new power-cuts": ("", "--out harness"),
     "new outage": ("--rig rig.toml", '--rig rig.toml --works "^sent "'),
     "benchmark": ("", "journal replay"),
     "completion": ("", "zsh"),

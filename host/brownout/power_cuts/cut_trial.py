@@ -17,13 +17,14 @@ from .judge import STEP_S, Recovery, RecoveryJudge, RecoveryRules
 from .planned_cuts import PlannedCut, StartToCut
 from .run_on import Cleanings, RunOn
 from .runner import ENDLESS_RESTARTS, MAX_RESTARTS, RecordedStart, Runner, Start, StartMode
-from .target import DESTROYED, FOLDER, UNABLE_TO_STORE, Damage, Storage
-from .torn_overwrites import vary_healed_state
+from .target import DESTROYED, FOLDER, REUSES_TORN_CELLS, UNABLE_TO_STORE, Damage, FlashCells, Storage
+from .torn_overwrites import find_write_over_torn_cells, vary_healed_state
 from .uncut_starts import MARGIN_S, SLOWDOWN_FACTOR, UncutStarts
 
 MAX_UNPROMISED_STEP = 64  # how far a number may be ahead of its last promise, where no later promise is known
 RECOVERS_PREFIX = "it recovers, but "
 STORED_AGAIN_PREFIX = f"{RECOVERS_PREFIX}after the next start "
+NO_CLEANING_NOTE = "it did not get to another erase or compaction, so harm that shows only then was not looked for"
 PAIR_COUNT, MIN_FAILED_PAIRS = 6, 2  # of starts side by side, to show that the program cannot run twice at once
 
 
@@ -92,9 +93,10 @@ class CutTrialRunner:
             if trial.damage is None and run_on is not None:
                 self._check_later_values(trial, whole_start, expected, rules, boot_number + 1, run_on)
             if trial.damage is None and self._runner.flash_cells is not None:
-                storage = vary_healed_state(self._runner.flash_cells, cut, trial.recovery_start)
-                trial.is_healed_by_luck = storage is not None and self._loses_next_value(storage, expected, rules)
-        trial.has_run_on = run_on is not None and run_on.promise_count > 0
+                self._check_torn_cells(trial, self._runner.flash_cells, cut, expected, rules)
+        if run_on is not None and trial.damage is None:
+            trial.has_run_on = run_on.has_cleaned
+            trial.notes += [] if run_on.has_cleaned else [NO_CLEANING_NOTE]
         trial.seconds = time.monotonic() - started_s
         return trial
 
@@ -172,7 +174,7 @@ class CutTrialRunner:
                     self._check_stored_value(trial, part, before, rules, boot_number, recovery, prefix)
                 if trial.damage is not None:
                     return
-            if run_on.is_over or not start.has_ended or not run_on.last_promise:
+            if not (start.has_ended and run_on.needs_another_start):
                 return
             index = self._starts.index_promises(start, expected_after_recovery(before, recovery))
             before, earlier_saves, boot_number = index.expected_after(len(start.reports)), saves, boot_number + 1
@@ -185,6 +187,15 @@ class CutTrialRunner:
                     _adopt_damage(trial, later, "")
                 return
             start, recovery = later.recovery_start, later.recovery
+
+    def _check_torn_cells(
+        self, trial: CutTrial, flash: FlashCells, cut: PlannedCut, expected: ExpectedValues, rules: RecoveryRules
+    ) -> None:
+        assert trial.recovery_start is not None
+        if (write := find_write_over_torn_cells(flash, cut, trial.recovery_start)) is not None:
+            trial.recovery.damage = REUSES_TORN_CELLS, f"its {write.description} programs other data over them"
+        elif (storage := vary_healed_state(flash, cut, trial.recovery_start)) is not None:
+            trial.is_healed_by_luck = self._loses_next_value(storage, expected, rules)
 
     def _loses_next_value(self, storage: Storage, expected: ExpectedValues, rules: RecoveryRules) -> bool:
         trial = self._run_start(storage, expected, rules, 2, True)

@@ -16,6 +16,7 @@ from .target import ERASE, RENAME, Operation
 
 CLEANING_KINDS = (RENAME, "truncate", "unlink")  # of a folder
 OWN_ERASE = "the erase of the cells that the cut has hit"
+MAX_STARTS = 8  # after one cut, of a program that ends before it gets there
 MAX_CLEANING_SORTS = 8  # with more, the names are random, and only the kinds count
 
 
@@ -70,9 +71,15 @@ class RunOn:
         if any(_covers(erase, self._address) for erase in cleanings.erases):
             self._awaited.add(OWN_ERASE)
         self.promise_count, self.is_over, self._is_check_due = 0, False, False
+        self.has_cleaned, self._start_count = False, 0
         self.begin_start()
 
+    @property
+    def needs_another_start(self) -> bool:
+        return not self.is_over and self.last_promise > 0 and self._start_count < MAX_STARTS
+
     def begin_start(self) -> None:
+        self._start_count += 1
         self.checkpoints: list[int] = []
         self.last_promise = self.operation_count = self._report_count = 0
 
@@ -96,4 +103,5 @@ class RunOn:
                 self.is_over = not self._awaited or self.promise_count >= self._cleanings.max_promises
                 if self._is_check_due or self.is_over:
                     self.checkpoints.append(self._report_count)
+                self.has_cleaned |= self._is_check_due
                 self._is_check_due = False

@@ -27,6 +27,7 @@ DESTROYED = "stored data is destroyed"
 FORGOTTEN = "a promise is forgotten"
 GARBAGE = "it finds what nobody stored"
 UNABLE_TO_STORE = "it cannot store any more"
+REUSES_TORN_CELLS = "it takes torn cells for free space"
 ENDING_KINDS = (CRASHED, FAILED)
 
 Damage = tuple[str, str]  # the kind of damage, and its details

@@ -1,7 +1,9 @@
-"""Notices a store that takes torn cells for free space, and gets away with it because it saves the same value again.
+"""Notices a store that takes torn cells for free space, also if it loses nothing in the trial.
 
-The same bytes complete the torn ones. So the cut is tried once more, as if the interrupted save had had other bytes. A
-marker is the same in each save, so a store may complete one. Must not run a program.
+If it programs other data over them, it has at best read the mixture back and tried elsewhere. If it saves the same
+value again, that completes the torn bytes; so the cut is tried once more, as if the interrupted save had had other
+bytes. A store may complete a marker, which is the same in each save, set a flag, or zero the cells. Must not run a
+program.
 """
 
 from __future__ import annotations
@@ -12,6 +14,33 @@ from .target import ERASE, WRITE, FlashCells, Operation, Storage
 
 MAX_PEERS = 32
 MAX_SAVES_PER_PEER = 4  # a rarer write, as of a sector's header, does not hold the value
+MIN_DATA_BYTES = 4  # a write that changes fewer may be setting a flag
+
+
+def find_write_over_torn_cells(flash: FlashCells, cut: PlannedCut, recovery: RecordedStart) -> Operation | None:
+    """Returns the write of the recovery, if any, that puts other data into cells that were erased before the cut."""
+    operation = cut.operation
+    if operation.kind != WRITE or not cut.state.is_torn:
+        return None
+    place = operation.address, operation.length
+    before, after = (flash.read_cells(cut.origin.storage_after(cut.operation_index + n), *place) for n in (0, 1))
+    cells = flash.read_cells(cut.state.storage, *place)
+    torn_offsets = [at for at, old in enumerate(before) if old == 0xFF and cells[at] != old]
+    for count, other in enumerate(recovery.operations, 1):
+        if not _overlaps(operation, other):
+            continue
+        if other.kind == ERASE:
+            return None
+        old_cells, cells = cells, flash.read_cells(recovery.recording.storage_after(count), *place)
+        changed_offsets = [at for at, new in enumerate(cells) if new != old_cells[at]]
+        is_data = sum(cells[at] not in (0, after[at]) for at in changed_offsets) >= MIN_DATA_BYTES
+        if is_data and any(changed_offsets[0] <= at <= changed_offsets[-1] for at in torn_offsets):
+            return other
+    return None
+
+
+def _overlaps(one: Operation, other: Operation) -> bool:
+    return one.address < other.address + other.length and other.address < one.address + one.length
 
 
 def vary_healed_state(flash: FlashCells, cut: PlannedCut, recovery: RecordedStart) -> Storage | None:
@@ -40,10 +69,7 @@ def vary_healed_state(flash: FlashCells, cut: PlannedCut, recovery: RecordedStar
 
 
 def _is_saved_again(cut: PlannedCut, recovery: RecordedStart) -> bool:
-    start, end = cut.operation.address, cut.operation.address + cut.operation.length
-    is_erased = any(
-        op.kind == ERASE and op.address < end and start < op.address + op.length for op in recovery.operations
-    )
+    is_erased = any(op.kind == ERASE and _overlaps(cut.operation, op) for op in recovery.operations)
     return not is_erased and any(report.key_value in cut.expected.in_flight for report in recovery.promises)
 
 
