@@ -266,3 +266,9 @@ def time_out(self: ModelBoard, core: int, cuts: bool) -> tuple[InputOutcome, ...
 bed = accept_former_keywords(Workbench.get_testbed, {"boards": "board_count"})
 close_bed, make_bed = Workbench.close_testbed, Workbench.make_testbed
 firmware_with_nulls, run, script_command = measured.firmware_with_nulls, measured.run, measured.script_command
+
+
+AWAY_KINDS = frozenset(kinds_where(lambda kind: kind.power_effect or kind.separation == kinds.ISOLATES_BOARDS)) - {
+    kinds.PAUSE,
+    kinds.UPTIME,
+}

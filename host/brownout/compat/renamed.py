@@ -65,7 +65,6 @@ RENAMED = {
     " items_at=store_at_digest replay_updates_after_digest(held=initial_store)"
     " same_at_the_end=have_same_final_digest updates=iter_board_updates",
     "checkers.liveness": "BY_ONE_BOARD=SINGLE_BOARD_OPERATIONS",
-    "checkers.majority": "AWAY_KINDS=ISOLATING_KINDS",
     "checkers.membership": "SLACK_NS=PROBE_SLACK_NS bound_ns=detection_bound_ns two_laps_ns=max_probe_interval_ns",
     "checkers.promises": "ASKED_ONCE_NS=MAX_SINGLE_ATTEMPT_NS OFF_KINDS=CLEAN_POWER_OFF_KINDS"
     " ReportedDurableState(stamp_by=stamp_event) ReportedDurableState.stamp_by=stamp_event"
