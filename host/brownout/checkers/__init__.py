@@ -148,6 +148,8 @@ def _downgrade_if_nothing_tested(checks: list[Check]) -> list[Check]:
 def _run_applicable_checks(run: Run) -> list[Check]:
     history = run.history
     checks = _run_protocol_or_outage_checks(history, run)
+    if history.manifest.get("checks", {}).get("progress_needs") and not run.has_log:
+        checks.append(_import_check_module("majority").check(run))
     if history.plan.get("sites"):
         from . import sites
 

@@ -1,144 +1,251 @@
-"""Checks that a healthy majority keeps deciding, however long a minority stays unreachable.
+"""Checks that the boards make progress whenever enough voters are up and can reach each other, whatever the faults.
 
-It applies only while a single fault keeps a minority away for longer than the bound. A voter that has lost its journal
-counts as away until it may vote again. liveness.py checks the time after the last heal.
+Who is enough depends on what the protocol promises: a hub that reaches a majority, a majority that is connected pair by
+pair, or all voters. The same voters must stay so for the whole bound, and have work to do. A board counts only if it
+may vote and no fault affects it; a link only if no fault affects it in either direction. Progress is a decision of the
+log or, without a log, a client's operation that succeeds. Voters must also catch up with each other (lagging.py).
+liveness.py checks the time after the campaign.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from hashlib import sha256
 from itertools import pairwise
 
-from ..config.faults.kinds import ISOLATES_BOARDS, kinds_where
-from ..history.types import Check
+from brownout_node.core import codec, schema
+
+from ..history.types import Check, Operation, Outcome
 from ..subjects.protocols.operations import LOG_OPERATIONS
-from .analysis.boots import Outage
-from .analysis.interval_index import IntervalIndex
-from .analysis.run import Run, implied_next_height
-from .analysis.run_index import POWER_OFF_KINDS
+from ..subjects.protocols.registry import HUB, MAJORITY
+from .analysis.run import Run
+from .analysis.waiting import REFUSALS
 from .evidence import Findings
+from .lagging import report_lagging_voters
+from .liveness import SINGLE_BOARD_OPERATIONS
+from .quorums import QuorumTimeline
 
 WRONG = "nothing was decided within the deadline, although a majority of the voters was up and connected"
-ISOLATING_KINDS = POWER_OFF_KINDS | frozenset(kinds_where(lambda kind: kind.separation == ISOLATES_BOARDS))
-VotingLapses = Mapping[str, list[tuple[int, int]]]  # voter -> when it could not vote
+EMPTY_BATCH_ID = sha256(codec.pack(schema.BATCH, ([],))).digest()[:8].hex()
+MIN_REPORTED_STALL_NS = 1_000_000_000
+MAX_EVIDENCE_OPERATIONS = 4
+
+
+@dataclass(frozen=True)
+class Request:
+    """An operation that was waiting at a board from this time on. is_pooled: the board said that it had taken it."""
+
+    at_ns: int
+    board: str
+    operation: Operation
+    is_pooled: bool
+
+    def is_answered_by(self, at_ns: int) -> bool:
+        return self.operation.finished_ns is not None and self.operation.finished_ns < at_ns
 
 
 def check(run: Run) -> Check:
-    findings = Findings("majority")
-    checked_count = unobserved_count = 0
-    lapses = {board: _find_voting_lapses(run, board) for board in run.voters}
-    log_operations = (operation for operation in run.history.operations if operation.operation in LOG_OPERATIONS)
-    operations = IntervalIndex(log_operations, lambda operation: (operation.invoked_ns, operation.invoked_ns))
-    decisions = IntervalIndex(run.of("decided"), lambda event: (event.received_ns, event.received_ns))
-    for outage in run.outages:
-        window = _minority_outage_window(run, outage, lapses)
-        if window is None or window[1] - window[0] < run.progress_ns:
-            continue
-        if run.seen_ns(*window) < run.progress_ns:
-            unobserved_count += 1
-            continue
-        until_ns = window[1]
-        from_ns = until_ns - run.seen_ns(*window)
-        attempts = [
-            operation
-            for operation in operations.iter_overlapping(from_ns, until_ns - run.progress_ns // 2)
-            if operation.board not in outage.applied.boards and run.was_taken(operation)
+    return ProgressChecker(run).check()
+
+
+class ProgressChecker:
+    def __init__(self, run: Run) -> None:
+        self._run = run
+        self._needs = run.history.manifest.get("checks", {}).get("progress_needs") or MAJORITY  # in earlier releases
+        self._uses_log = run.has_log and any(entry.operation in LOG_OPERATIONS for entry in run.history.operations)
+        self._quorums = QuorumTimeline(run, self._needs)
+        self._requests = sorted(self._find_requests(), key=lambda request: request.at_ns)
+        self._request_times_ns = [request.at_ns for request in self._requests]
+        self._stall_words = "nothing was decided for" if self._uses_log else "no operation succeeded for"
+
+    def check(self) -> Check:
+        run, findings = self._run, Findings("majority")
+        stalls = list(self._find_stalls())
+        unseen_count = sum(
+            self._judge_stall(from_ns, until_ns, findings)
+            for from_ns, until_ns in stalls
+            if until_ns - from_ns >= run.progress_ns
+        )
+        if run.has_log:
+            report_lagging_voters(run, self._quorums, findings)
+        tested_count, unseen_fault_count = self._count_tested_faults()
+        from_ns, until_ns = max(stalls, key=lambda stall: stall[1] - stall[0], default=(0, 0))
+        findings.metrics |= {
+            "progress_needs": self._needs,
+            "outages_of_a_minority_checked": tested_count,
+            "longest_stall_s": round((until_ns - from_ns) / 1e9, 3) if self._requests else None,
+        }
+        findings.unseen(
+            max(unseen_count, unseen_fault_count), tested_count, "enough voters were connected to test their progress"
+        )
+        stall_text = ""
+        if until_ns - from_ns >= MIN_REPORTED_STALL_NS:
+            stall_text = f"; {self._stall_words} {self._describe_span(from_ns, until_ns)}"
+        if not tested_count:
+            return findings.not_tested(f"no fault left enough voters connected for {self._bound_text}{stall_text}")
+        return findings.check(f"progress went on during {tested_count} fault{'s' * (tested_count > 1)}{stall_text}")
+
+    @property
+    def _bound_text(self) -> str:
+        return f"{self._run.progress_ns / 1e9:g} s"
+
+    def _describe_span(self, from_ns: int, until_ns: int) -> str:
+        return f"{(until_ns - from_ns) / 1e9:.1f} s, from {self._run.moment(from_ns)}"
+
+    # What was asked, and what was done.
+
+    @cached_property
+    def _operations(self) -> list[Operation]:
+        """The operations that no board can answer by itself."""
+        operations = self._run.history.operations
+        if self._uses_log:
+            return [operation for operation in operations if operation.operation in LOG_OPERATIONS]
+        ignored = () if self._run.history.plan.get("workload", {}).get("model") else SINGLE_BOARD_OPERATIONS
+        return [operation for operation in operations if operation.operation not in ignored]
+
+    def _find_requests(self) -> Iterator[Request]:
+        """A log's boards say when they have taken an operation. Of others only the client's side is known."""
+        run = self._run
+        for operation in filter(run.was_taken, self._operations):
+            is_unserved = operation.finished_ns is None or operation.status in REFUSALS
+            if not self._uses_log or (is_unserved and (operation.client, operation.request) not in run.takers):
+                # a record without any such events has only the clients' word for it
+                yield Request(operation.invoked_ns, operation.board, operation, self._uses_log and not run.takers)
+        operations = {(operation.client, operation.request): operation for operation in self._operations}
+        for event in run.of("submitted") if self._uses_log else ():
+            if submitted := operations.get((event.fields["client"], event.fields["request"])):
+                yield Request(run.times.happened_ns(event), event.board, submitted, True)
+
+    def _find_progress_times_ns(self) -> list[int]:
+        run = self._run
+        times_ns: list[int] = []
+        if self._uses_log:
+            decided_ns: dict[int, int] = {}
+            for event in run.of("decided"):
+                if event.fields["value_id"] != EMPTY_BATCH_ID:
+                    height, at_ns = event.fields["height"], run.times.happened_ns(event)
+                    decided_ns[height] = min(at_ns, decided_ns.get(height, at_ns))
+            times_ns += decided_ns.values()
+        if not self._uses_log or run.gapped:
+            times_ns += [
+                operation.finished_ns
+                for operation in self._operations
+                if operation.finished_ns and (operation.outcome is Outcome.OK or operation.status == "mismatch")
+            ]
+        return sorted(times_ns)
+
+    def _requests_between(self, from_ns: int, until_ns: int) -> Sequence[Request]:
+        times_ns = self._request_times_ns
+        return self._requests[bisect_left(times_ns, from_ns) : bisect_right(times_ns, until_ns)]
+
+    def _find_stalls(self) -> Iterator[tuple[int, int]]:
+        """Yields each time (from, until) from a request to the next progress, or to the end of the campaign."""
+        run = self._run
+        end_ns = max(run.healed_ns, *(run.undone_ns(outage) for outage in run.outages), 0)
+        progress_ns = [at_ns for at_ns in self._find_progress_times_ns() if run.zero_ns < at_ns < end_ns]
+        for from_ns, until_ns in pairwise([run.zero_ns, *progress_ns, end_ns]):
+            requests = self._requests_between(from_ns, until_ns)
+            if first := next((request for request in requests if not self._was_decided(request, from_ns)), None):
+                yield first.at_ns, until_ns
+
+    def _was_decided(self, request: Request, by_ns: int) -> bool:
+        """Whether the board was only behind when it took the request: others had applied it already."""
+        applied_ns = self._applied_ns.get((request.operation.client, request.operation.request))
+        return applied_ns is not None and applied_ns <= by_ns + self._run.progress_ns // 100
+
+    @cached_property
+    def _applied_ns(self) -> Mapping[tuple[int, int], int]:
+        applied_ns: dict[tuple[int, int], int] = {}
+        for event in self._run.of("applied") if self._run.has_log else ():
+            key, at_ns = (event.fields["client"], event.fields["request"]), self._run.times.happened_ns(event)
+            applied_ns[key] = min(at_ns, applied_ns.get(key, at_ns))
+        return applied_ns
+
+    # Judging.
+
+    def _judge_stall(self, from_ns: int, until_ns: int, findings: Findings) -> bool:
+        """Reports the stall if progress was due in it. Returns whether only delays outside the boards excuse it."""
+        run, is_unseen = self._run, False
+        requests = [
+            request for request in self._requests_between(from_ns, until_ns) if not self._was_decided(request, from_ns)
         ]
-        if not attempts:
-            continue
-        checked_count += outage.fault in run.effective
-        # A few heights may still be decided before it is the turn of a proposer that is away.
-        decided_ns = sorted(event.received_ns for event in decisions.iter_overlapping(from_ns, until_ns))
-        from_ns, until_ns = max(pairwise([from_ns, *decided_ns, until_ns]), key=lambda gap: gap[1] - gap[0])
-        # If a decision ends the gap, an operation must have waited for the whole bound.
-        latest_ns = until_ns - run.progress_ns if until_ns in decided_ns else until_ns
-        attempts = [operation for operation in attempts if from_ns <= operation.invoked_ns <= latest_ns]
-        if attempts and until_ns - from_ns >= run.progress_ns:
-            absent_boards = ", ".join(sorted(outage.applied.boards))
-            detail = (
-                f"nothing was decided for {(until_ns - from_ns) / 1e9:.1f} s while only {absent_boards}, a minority,"
-            )
-            findings.wrong(
-                f"{detail} was away, and {len(attempts)} operations were tried", outage.applied, *attempts[:-5:-1]
-            )
-    findings.metrics["outages_of_a_minority_checked"] = checked_count
-    findings.unseen(unobserved_count, checked_count, "only a minority was down, for long enough to test progress")
-    if not checked_count:
-        return findings.not_tested("no outage of only a minority lasted long enough")
-    return findings.check(f"decisions continued during {checked_count} outages of a minority")
+        starts_ns = {*(request.at_ns for request in requests), *self._quorums.changes_between(from_ns, until_ns)}
+        starts_ns.add(until_ns - run.seen_ns(from_ns, until_ns))
+        for start_ns in sorted(starts_ns):
+            end_ns = start_ns + run.progress_ns
+            if end_ns > until_ns:
+                break
+            members = self._quorums.members(start_ns, end_ns)
+            waiting = self._find_waiting(requests, members, start_ns, until_ns) if members else []
+            if waiting and run.seen_ns(start_ns, end_ns) < run.progress_ns:
+                is_unseen = True
+            elif waiting:
+                operations = {id(request.operation): request.operation for request in waiting}.values()
+                findings.wrong(
+                    f"{self._stall_words} {self._describe_span(from_ns, until_ns)}, although"
+                    f" {self._describe_quorum(members)} from {run.moment(start_ns)}; the limit is {self._bound_text}",
+                    *(outage.applied for outage in run.outages_in(start_ns, end_ns)),
+                    *list(operations)[:MAX_EVIDENCE_OPERATIONS],
+                )
+                return False
+        return is_unseen
 
+    def _find_waiting(
+        self, requests: Sequence[Request], members: frozenset[str], start_ns: int, until_ns: int
+    ) -> list[Request]:
+        """The requests which show that these voters had work to do for a whole bound from `start_ns`, if any do."""
+        end_ns = start_ns + self._run.progress_ns
+        requests = [request for request in requests if request.board in members]
+        pooled = [  # a board keeps these until they are decided, or until it restarts
+            request
+            for request in requests
+            if request.is_pooled
+            and request.at_ns <= start_ns
+            and (not request.is_answered_by(end_ns) or request.operation.status in REFUSALS)
+            and self._quorums.boot_during(request.board, request.at_ns, end_ns)
+        ]
+        if pooled:
+            return pooled
+        # Any other request may be dropped, or refused on all boards but a leader. So clients must have gone on asking,
+        # and either got no answer or been refused everywhere.
+        requests = [
+            request
+            for request in requests
+            if request.at_ns >= start_ns and self._quorums.can_serve_clients(request.board, start_ns, end_ns)
+        ]
+        if not requests or requests[0].at_ns > start_ns or requests[-1].at_ns < (start_ns + end_ns) // 2:
+            return []
+        is_unanswered = any(not request.is_answered_by(until_ns) for request in requests)
+        return requests if is_unanswered or {request.board for request in requests} == members else []
 
-def _minority_outage_window(run: Run, outage: Outage, lapses: VotingLapses) -> tuple[int, int] | None:
-    """The period (from, until) in which this was the only active fault and kept a minority away, or None.
+    def _describe_quorum(self, members: frozenset[str]) -> str:
+        names = ", ".join(board for board in self._run.voters if board in members)
+        through = ", directly or through one of them," if self._needs == HUB else ""
+        return f"{names} were up and could reach each other{through}"
 
-    The absent boards are taken from the fault's `applied` record, because its proof also names the boards that they
-    could not reach. Weights are taken at the end of the fault: if nothing was decided, they have not changed.
-    """
-    if outage.kind not in ISOLATING_KINDS or outage.until_ns is None:
-        return None
-    weights = run.weights_at(max(1, run.highest(outage.until_ns)))
-    if weights is None:
-        return None
-    absent_weight = sum(weights.get(board, 0) for board in outage.applied.boards)
-    if not 0 < 2 * absent_weight < sum(weights.values()):
-        return None
-    from_ns = outage.from_ns
-    for other in run.outages_in(from_ns, outage.until_ns):
-        if other.fault != outage.fault:
-            if other.until_ns is None:
-                return None
-            from_ns = max(from_ns, other.until_ns)
-    from_ns = _eligible_majority_start_ns(run, outage, weights, lapses, from_ns)
-    return (from_ns, outage.until_ns) if from_ns < outage.until_ns else None
+    def _count_tested_faults(self) -> tuple[int, int]:
+        """Counts the faults during which progress was due for a whole bound: (observed, hidden by a slow host)."""
+        run, tested_count, unseen_count = self._run, 0, 0
+        for outage in run.outages:
+            last_start_ns = run.undone_ns(outage) - run.progress_ns
+            if last_start_ns < outage.from_ns:
+                continue
+            starts_ns = (outage.from_ns, *self._quorums.changes_between(outage.from_ns, last_start_ns), last_start_ns)
+            due_starts_ns = (start_ns for start_ns in starts_ns if self._was_progress_due(start_ns))
+            is_due = False
+            for start_ns in due_starts_ns:
+                is_due = True
+                if run.seen_ns(start_ns, start_ns + run.progress_ns) == run.progress_ns:
+                    tested_count += outage.fault in run.effective
+                    break
+            else:
+                unseen_count += is_due
+        return tested_count, unseen_count
 
-
-def _eligible_majority_start_ns(
-    run: Run, outage: Outage, weights: Mapping[str, int], lapses: VotingLapses, from_ns: int
-) -> int:
-    """The time in this outage from which the reachable boards that may vote are a majority.
-
-    A voter that has lost its journal may not vote until the others admit it, which itself takes a majority.
-    """
-    until_ns = outage.until_ns or run.ended_ns
-    absent_boards = outage.applied.boards
-    eligible_weight = sum(weights[board] for board in run.voters if board not in absent_boards)
-    readmissions = []
-    for board in run.voters:
-        board_lapses = [] if board in absent_boards else lapses[board]
-        lapse_ends_ns = [end_ns for start_ns, end_ns in board_lapses if start_ns < until_ns and end_ns > from_ns]
-        if lapse_ends_ns:
-            eligible_weight -= weights[board]
-            readmissions.append((max(lapse_ends_ns), weights[board]))
-    for end_ns, regained_weight in sorted(readmissions):
-        if 2 * eligible_weight > sum(weights.values()):
-            break
-        from_ns = max(from_ns, end_ns)
-        eligible_weight += regained_weight
-    return from_ns
-
-
-def _find_voting_lapses(run: Run, board: str) -> list[tuple[int, int]]:
-    """The times (from, until) in which this voter could not vote.
-
-    Each begins with its last event before it lost its journal. It ends when the voter reaches the height that its
-    admission names, or boots with the right to vote.
-    """
-    lapses = []
-    lapse_start_ns: int | None = None
-    last_received_ns = 0
-    for boot in run.boots.get(board, ()):
-        may_vote = boot.start is not None and bool(boot.start.fields["may_vote"])
-        if not may_vote and (boot.start is not None or boot.lost_journal):
-            lapse_start_ns = last_received_ns if lapse_start_ns is None else lapse_start_ns
-        elif may_vote and lapse_start_ns is not None:
-            lapses.append((lapse_start_ns, boot.events[0].received_ns))
-            lapse_start_ns = None
-        from_height: int | None = None
-        for event in boot.events:
-            last_received_ns = max(last_received_ns, event.received_ns)
-            if event.kind == "admitted" and run.is_own_admission(event):
-                from_height = event.fields["height"]
-            if lapse_start_ns is not None and from_height is not None and implied_next_height(event) >= from_height:
-                lapses.append((lapse_start_ns, event.received_ns))
-                lapse_start_ns = None
-    return lapses if lapse_start_ns is None else [*lapses, (lapse_start_ns, run.ended_ns)]
+    def _was_progress_due(self, start_ns: int) -> bool:
+        end_ns = start_ns + self._run.progress_ns
+        members = self._quorums.members(start_ns, end_ns)
+        return any(request.board in members for request in self._requests_between(start_ns, end_ns))

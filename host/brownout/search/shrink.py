@@ -417,7 +417,7 @@ class CampaignShrinker:
 
     def _shorten_check_limits(self) -> None:
         """Shortens the checks' time limits, and thus the runs, unless the violated check depends on them."""
-        if self.oracle.check not in END_OF_RUN_CHECKS:
+        if self.oracle.check not in (*END_OF_RUN_CHECKS, "majority"):
             self._accept_candidate_if_failing(replace(self.campaign, checks=SHORT_CHECK_LIMITS))
 
     def _trim_duration(self) -> None:

@@ -157,7 +157,7 @@ def test_explore_requires_simulated_rig() -> None:
 
 @pytest.mark.parametrize("kind", ["cut", "isolate"])
 def test_stalled_majority_is_detected(kind: str) -> None:
-    """The checker on a run whose decisions during the outage are left out of the record."""
+    """The checker on a run whose decisions and answers during the outage are taken out of the record."""
     text = "[campaign]\nname = 'core'\nduration_s = 8.0\nvoters = 3\n[[fault]]\nselect = ['b3']\n"
     text += f"kind = '{kind}'\nat_s = 1.0\nfor_s = 6.0\n[checks]\nprogress_within_s = 5.0\n"
     campaign = parse_campaign_text(text)
@@ -169,9 +169,13 @@ def test_stalled_majority_is_detected(kind: str) -> None:
     history.events = [
         event for event in history.events if event.kind != "decided" or not 1e9 < event.received_ns < until_ns
     ]
+    history.events = [event for event in history.events if event.kind != "applied" or event.received_ns < 1e9]
+    for operation in history.operations:
+        if operation.finished_ns and 1e9 < operation.finished_ns < until_ns:
+            operation.finished_ns = until_ns
     check = majority.check(Run(history))
     assert check.verdict is Verdict.INVALID
-    assert "while only b3, a minority, was away" in check.detail
+    assert "although b1, b2 were up and could reach each other" in check.detail
 
 
 # The command.

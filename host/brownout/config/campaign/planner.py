@@ -22,6 +22,7 @@ from ...subjects.programs.protocol import program_options, register_program_prot
 from ...subjects.protocols.registry import (
     PROTOCOLS,
     filter_protocols,
+    promised_progress,
     protocol_config_entries,
     protocol_operations,
     register_custom_protocol,
@@ -129,7 +130,7 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
         boards=boards,
         timing=dict(campaign.timing),
         workload=asdict(campaign.workload),
-        checks=asdict(campaign.checks),
+        checks=asdict(campaign.checks) | {"progress_needs": progress_needs(campaign)},
         faults=faults,
         **{name: getattr(campaign, name) for name in COPIED_FIELDS},
     )
@@ -138,6 +139,11 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
 def _skew_end_s(fault: PlannedFault) -> float:
     """When the clock runs again: it stands still for as long as it was ahead."""
     return round(fault.at_s + fault.for_s + int(fault.parameters["ms"]) / 1000, 3)
+
+
+def progress_needs(campaign: Campaign) -> str:
+    """Who must be connected for progress to be due; empty if nobody promises any. Its custom code must be loaded."""
+    return "" if campaign.under_test else campaign.checks.progress_needs or promised_progress(campaign.protocols)
 
 
 def load_custom_code(checker: str | None, sources: Mapping[str, str], program: Program | None = None) -> None:

@@ -251,6 +251,13 @@ def _read_host_tables(location: str, module: ModuleType, source: str | None) -> 
     return module_tables
 
 
+def promised_progress(names: Iterable[str]) -> str:
+    """The weakest of these protocols' promises, as one of PROGRESS_NEEDS; empty if none of them makes any."""
+    protocols = [PROTOCOLS[name] for name in names if name in PROTOCOLS]
+    promises = [protocol.progress_needs or (MAJORITY if protocol.source is not None else "") for protocol in protocols]
+    return max(filter(None, promises), key=PROGRESS_NEEDS.index, default="")
+
+
 def _register_firmware_protocols() -> None:
     _register_rows("schema.py", schema)
     _register_rows("transport/routes.py", routes)

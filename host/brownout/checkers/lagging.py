@@ -1,0 +1,49 @@
+"""Finds voters that stay behind although they belong to a quorum, even if no client asks for anything.
+
+It is part of the check `majority`. An idle voter polls rarely, so its bound is longer by one such period.
+"""
+
+from __future__ import annotations
+
+from .analysis.run import HEIGHT_KINDS, Run, implied_next_height
+from .evidence import Findings
+from .quorums import QuorumTimeline
+
+IDLE_POLL_FACTOR = 8  # times `fetch_period_ms`; see firmware/brownout_node/core/catchup.py
+STARTS_PER_BOUND = 20  # how finely time is sampled between two changes of the quorums
+
+
+def report_lagging_voters(run: Run, quorums: QuorumTimeline, findings: Findings) -> None:
+    """Reports each voter that lacked, for a whole bound, a decision that its neighbour in a quorum had."""
+    bound_ns = run.progress_ns + IDLE_POLL_FACTOR * run.setting("fetch_period_ms") * 1_000_000
+    last_ns = (run.ended_ns if run.finished else run.healed_ns) - bound_ns
+    samples_ns = range(run.zero_ns, last_ns, bound_ns // STARTS_PER_BOUND)
+    starts_ns = sorted({*samples_ns, *quorums.changes_between(run.zero_ns, last_ns)})
+    for board in run.voters:
+        for from_ns in starts_ns:
+            may_lag = run.reached(board, from_ns + bound_ns) < run.highest(from_ns)
+            if may_lag and _report_lag(run, quorums, findings, board, from_ns, from_ns + bound_ns):
+                break
+
+
+def _report_lag(run: Run, quorums: QuorumTimeline, findings: Findings, board: str, from_ns: int, until_ns: int) -> bool:
+    peers = quorums.peers(board, from_ns, until_ns)
+    if not peers or not quorums.can_serve_clients(board, from_ns, until_ns) or run.was_late(from_ns, until_ns):
+        return False
+
+    def height_at(name: str, at_ns: int) -> int:
+        boot = quorums.boot_during(name, from_ns, until_ns)
+        events = boot.of(HEIGHT_KINDS) if boot else ()
+        return max((implied_next_height(event) for event in events if run.times.happened_ns(event) <= at_ns), default=0)
+
+    boot, height = quorums.boot_during(board, from_ns, until_ns), height_at(board, until_ns)
+    peer_height, peer = max((height_at(peer, from_ns), peer) for peer in peers)
+    if boot is None or (board, boot.number) in run.gapped or height >= peer_height:
+        return False
+    findings.wrong(
+        f"{board} was still at height {height} at {run.moment(until_ns)}, although {peer} was at {peer_height} and"
+        f" within its reach from {run.moment(from_ns)}",
+        *[event for event in boot.of(HEIGHT_KINDS) if implied_next_height(event) == height][:1],
+        *(outage.applied for outage in run.outages_in(from_ns, until_ns)),
+    )
+    return True

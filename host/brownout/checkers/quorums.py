@@ -1,0 +1,152 @@
+"""Says which voters could have made progress together for a whole span of time. It reads connectivity.py's timeline.
+
+Gives no verdicts. Where the record leaves a doubt, a board or a link does not count.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Mapping
+from functools import cache
+
+from ..config.faults.kinds import kinds_where
+from ..subjects.protocols.registry import ALL_VOTERS, HUB
+from .analysis.boots import Boot
+from .analysis.connectivity import CUT, DOUBTFUL, HOST, NEVER_NS, SLOWED, Link
+from .analysis.interval_index import IntervalIndex
+from .analysis.run import Run, implied_next_height
+
+# A board that one of these affects may run, but is not expected to keep up. The other kinds show in the timeline.
+IMPAIRING_KINDS = frozenset(kinds_where(lambda kind: kind.group not in ("link", "broker", "message", "serial")))
+NOISE_KEYS = ("loss_percent", "late_percent", "lasting", "unheard_percent")
+Neighbours = Mapping[str, frozenset[str]]  # board -> itself, and those with which it has a link in both directions
+
+
+class QuorumTimeline:
+    """needs: one of PROGRESS_NEEDS."""
+
+    def __init__(self, run: Run, needs: str) -> None:
+        self._run, self._needs = run, needs
+        # (board, from, until)
+        absences = [
+            (board, outage.from_ns, run.undone_ns(outage))
+            for outage in run.outages
+            if outage.kind in IMPAIRING_KINDS
+            for board in outage.applied.boards
+        ]
+        absences += [(board, *lapse) for board in run.voters for lapse in _find_voting_lapses(run, board)]
+        if noise_end_ns := _find_noise_end_ns(run):
+            absences += [(board, 0, noise_end_ns) for board in run.voters]
+        self._absences = IntervalIndex(absences, lambda absence: absence[1:])
+        period_starts_ns = (period.from_ns for period in run.connectivity.periods)
+        self._changes_ns = sorted({*period_starts_ns, *(until_ns for _, _, until_ns in absences)})
+        self._find_members = cache(self._find_members_uncached)
+
+    def changes_between(self, from_ns: int, until_ns: int) -> list[int]:
+        """The times in that span at which a quorum may have formed."""
+        return self._changes_ns[bisect_left(self._changes_ns, from_ns) : bisect_right(self._changes_ns, until_ns)]
+
+    def members(self, from_ns: int, until_ns: int) -> frozenset[str]:
+        """The voters that belonged to a quorum that lasted for this whole span; empty if there was none."""
+        run = self._run
+        weights = run.weights_at(max(1, run.highest(from_ns)))
+        if weights is None:
+            return frozenset()
+        periods = run.connectivity.periods_between(from_ns, until_ns - 1)
+        absent = {board for board, *span in self._absences.iter_overlapping(from_ns, until_ns - 1) if span[1] > from_ns}
+        boards = frozenset(weights).intersection(*(period.running for period in periods)) - absent
+        return self._find_members(boards, self._faulty_links(from_ns, until_ns), tuple(weights.items()))
+
+    def peers(self, board: str, from_ns: int, until_ns: int) -> list[str]:
+        """The other members with which a member had a link in both directions for this whole span."""
+        members, faulty_links = self.members(from_ns, until_ns), self._faulty_links(from_ns, until_ns)
+        others = members - {board} if board in members else ()
+        return [other for other in others if faulty_links.isdisjoint(((board, other), (other, board)))]
+
+    def boot_during(self, board: str, from_ns: int, until_ns: int) -> Boot | None:
+        """The boot that ran for this whole span, if there is one."""
+        uptimes = self._run.connectivity.uptimes[board]
+        return next((up.boot for up in uptimes if up.from_ns <= from_ns and until_ns <= up.until_ns), None)
+
+    def can_serve_clients(self, board: str, from_ns: int, until_ns: int) -> bool:
+        return self._faulty_links(from_ns, until_ns).isdisjoint(((HOST, board), (board, HOST)))
+
+    def _faulty_links(self, from_ns: int, until_ns: int) -> frozenset[Link]:
+        periods = self._run.connectivity.periods_between(from_ns, until_ns - 1)
+        return frozenset().union(*(period.links_with(CUT, DOUBTFUL, SLOWED) for period in periods))
+
+    def _find_members_uncached(
+        self, boards: frozenset[str], faulty_links: frozenset[Link], weight_rows: tuple[tuple[str, int], ...]
+    ) -> frozenset[str]:
+        neighbours = {
+            board: frozenset(other for other in boards if faulty_links.isdisjoint(((board, other), (other, board))))
+            for board in boards
+        }
+        return find_quorum_members(neighbours, dict(weight_rows), self._needs)
+
+
+def find_quorum_members(neighbours: Neighbours, weights: Mapping[str, int], needs: str) -> frozenset[str]:
+    """The boards that belong to any quorum of this graph."""
+    total_weight = sum(weights.values())
+    min_weight = total_weight if needs == ALL_VOTERS else total_weight // 2 + 1
+
+    def has_weight(boards: frozenset[str]) -> bool:
+        return sum(weights[board] for board in boards) >= min_weight
+
+    def find_clique(boards: frozenset[str]) -> frozenset[str]:
+        # Either the board with the fewest links is in it, which rules out all that it lacks a link to, or it is not.
+        while has_weight(boards):
+            loneliest = min(sorted(boards), key=lambda board: len(neighbours[board] & boards))
+            if boards <= neighbours[loneliest]:
+                return boards
+            if clique := find_clique(neighbours[loneliest] & boards):
+                return clique
+            boards -= {loneliest}
+        return frozenset()
+
+    if needs == HUB:
+        return frozenset().union(*filter(has_weight, neighbours.values()))
+    members: frozenset[str] = frozenset()
+    for board, near in neighbours.items():
+        if board not in members and (clique := find_clique(near)):
+            members |= clique | {board}
+    return members
+
+
+def _find_noise_end_ns(run: Run) -> int:
+    """When the simulated network's random losses and delays were over; 0 if it had none."""
+    noise = run.history.manifest.get("weather") or {}
+    if not any(noise.get(key) for key in NOISE_KEYS):
+        return 0
+    late_s = noise["late_ms"] / 1e3 if noise.get("late_percent") else 0.0
+    return NEVER_NS if noise["until_s"] is None else int((noise["until_s"] + late_s) * 1e9)
+
+
+def _find_voting_lapses(run: Run, board: str) -> list[tuple[int, int]]:
+    """The times (from, until) in which this voter could not vote.
+
+    Each begins with its last event before it lost its journal. It ends when the voter reaches the height that its
+    admission names, or boots with the right to vote. Of other protocols it is unknown when they trust such a board.
+    """
+    if not run.has_log:
+        boots = run.boots.get(board, ())
+        return [(boot.began_ns, run.ended_ns) for boot in boots if boot.lost_journal and boot.order][:1]
+    lapses = []
+    lapse_start_ns: int | None = None
+    last_received_ns = 0
+    for boot in run.boots.get(board, ()):
+        may_vote = boot.start is not None and bool(boot.start.fields["may_vote"])
+        if not may_vote and (boot.start is not None or boot.lost_journal):
+            lapse_start_ns = last_received_ns if lapse_start_ns is None else lapse_start_ns
+        elif may_vote and lapse_start_ns is not None:
+            lapses.append((lapse_start_ns, boot.events[0].received_ns))
+            lapse_start_ns = None
+        from_height: int | None = None
+        for event in boot.events:
+            last_received_ns = max(last_received_ns, event.received_ns)
+            if event.kind == "admitted" and run.is_own_admission(event):
+                from_height = event.fields["height"]
+            if lapse_start_ns is not None and from_height is not None and implied_next_height(event) >= from_height:
+                lapses.append((lapse_start_ns, event.received_ns))
+                lapse_start_ns = None
+    return lapses if lapse_start_ns is None else [*lapses, (lapse_start_ns, run.ended_ns)]
