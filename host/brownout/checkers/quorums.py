@@ -55,7 +55,10 @@ class QuorumTimeline:
         periods = run.connectivity.periods_between(from_ns, until_ns - 1)
         absent = {board for board, *span in self._absences.iter_overlapping(from_ns, until_ns - 1) if span[1] > from_ns}
         boards = frozenset(weights).intersection(*(period.running for period in periods)) - absent
-        return self._find_members(boards, self._faulty_links(from_ns, until_ns), tuple(weights.items()))
+        members = self._find_members(boards, self._faulty_links(from_ns, until_ns), tuple(weights.items()))
+        # Boards that gained their weight while they were cut off cannot know that they are a quorum.
+        is_aware = any(run.weights_at(max(1, run.reached(board, from_ns))) == weights for board in members)
+        return members if is_aware else frozenset()
 
     def peers(self, board: str, from_ns: int, until_ns: int) -> list[str]:
         """The other members with which a member had a link in both directions for this whole span."""

@@ -180,6 +180,15 @@ def test_firmware_keeps_its_promise_in_each_shape(shape: str) -> None:
     assert during >= before / 2 > 0
 
 
+@pytest.mark.parametrize(("changed_s", "expected"), [(0.8, {"b1"}), (3.0, set())])
+def test_weight_counts_only_if_its_owner_can_know_of_it(changed_s: float, expected: set[str]) -> None:
+    faults = [{"kind": "split", "groups": [["b1"], ["b2", "b3"]], "at_s": 1.0, "for_s": 4.0}]
+    run = Run(run_on_sim(parse_campaign_text(campaign_text(3, 5.0, faults, rate=20.0))).history)
+    first_height = run.highest(run.zero_ns + int(changed_s * 1e9))
+    run.weights_at = lambda height: {"b1": 9 if height >= first_height else 1, "b2": 1, "b3": 1}
+    assert QuorumTimeline(run, "hub").members(run.zero_ns + 4 * 10**9, run.zero_ns + 45 * 10**8) == expected
+
+
 # Users' protocols are judged by their clients' operations.
 
 ROLL_CALL = """
