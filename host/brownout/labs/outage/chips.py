@@ -23,7 +23,7 @@ from ..emulated import ChipSpec
 from ..emulated.board import ChipBoard
 from ..emulated.image import FILE_SYSTEM_BYTES, ChipImage, load_program_flash, read_image
 from ..emulated.lockstep import LockstepScheduler
-from ..simulated.conditions import SimConditions
+from ..simulated.conditions import PauseAndUptime
 from ..simulated.engine import SimEngine
 from ..simulated.supply import SimSupply
 from ..simulated.testbed import SimCableSwitch, SimPowerSwitch, SimSwitchContext, VirtualTimeTestbed
@@ -119,7 +119,7 @@ class BlackBoxChipTestbed(HealthCheckMixin, VirtualTimeTestbed):
             self.power,
             self.names,
         )
-        self.conditions = SimConditions(self.boards)  # type: ignore[arg-type]
+        self.conditions = PauseAndUptime(self.boards)
         self.cable = SimCableSwitch(switch_context)
         self.link, self.broker = NoLinks(), NoBroker()
 

@@ -86,6 +86,9 @@ class PoweredBoard:
         self.is_paused = False
         self.next_uptime_us = 0  # where its clock begins at the next power-on; only a chip has such a counter
 
+    def set_paused(self, is_paused: bool) -> None:
+        self.is_paused = is_paused and self.on
+
     def read_uptime_us(self) -> int:
         return 0
 

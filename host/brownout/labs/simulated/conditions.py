@@ -5,21 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from random import Random
 
-from .board import SimBoard
+from .board import PoweredBoard, SimBoard
 from .flash import BLOCK_BYTES
 
 MAX_ALLOCATIONS = 64  # under memory pressure, one of the next this many allocations fails
 
 
-class SimConditions:
-    """Implements contracts.Conditions."""
+class PauseAndUptime:
+    """The conditions that need nothing of a board's firmware."""
 
-    def __init__(self, boards: Mapping[str, SimBoard]) -> None:
+    def __init__(self, boards: Mapping[str, PoweredBoard]) -> None:
         self._boards = boards
-
-    def clock(self, boards: Sequence[str], *, ppm: int, ms: int) -> None:
-        for board in boards:
-            self._boards[board].adjust_clock(ppm, ms)
 
     def pause(self, boards: Sequence[str], *, paused: bool) -> None:
         for board in boards:
@@ -34,6 +30,21 @@ class SimConditions:
 
     def uptimes_us(self, boards: Sequence[str]) -> dict[str, int]:
         return {board: self._boards[board].read_uptime_us() for board in boards}
+
+    def heal(self) -> list[str]:
+        paused = [name for name, board in self._boards.items() if board.is_paused]
+        self.pause(paused, paused=False)
+        return [f"runs again: {name}" for name in paused]
+
+
+class SimConditions(PauseAndUptime):
+    """Implements contracts.Conditions."""
+
+    _boards: Mapping[str, SimBoard]
+
+    def clock(self, boards: Sequence[str], *, ppm: int, ms: int) -> None:
+        for board in boards:
+            self._boards[board].adjust_clock(ppm, ms)
 
     def headers(self, board: str) -> list[bytes]:
         data = self._boards[board].flash.data
@@ -65,11 +76,8 @@ class SimConditions:
         return {board: self._boards[board].failed_allocations for board in boards}
 
     def heal(self) -> list[str]:
-        repairs = []
+        repairs = super().heal()
         for name, board in self._boards.items():
-            if board.is_paused:
-                board.set_paused(False)
-                repairs.append(f"runs again: {name}")
             if board.flash.failure_mode:
                 board.flash.fail_operations("", frozenset(), 0)
                 repairs.append(f"flash works again: {name}")
