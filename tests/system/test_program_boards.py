@@ -43,7 +43,7 @@ def error_of(function, *arguments):
 """
 # Every module of the stock images that is not micropython-lib's: ports/*/boards/manifest.py, and docs/library.
 STOCK_MODULES = """apa106 array asyncio binascii bluetooth cmath collections cryptolib deflate dht ds18x20 errno esp
-esp32 espnow framebuf gc hashlib heapq io json machine math micropython mip neopixel network onewire os platform
+esp32 espnow framebuf gc hashlib heapq io json lwip machine math micropython mip neopixel network onewire os platform
 random re requests rp2 select socket ssl struct sys time tls uasyncio ubinascii uctypes ujson umachine uos urequests
 usocket ussl utime vfs webrepl"""
 
@@ -107,6 +107,9 @@ def test_timers_interrupt_sleeps_and_reads_and_outlive_main(tmp_path):
         machine.Timer(0).init(period=10, callback=lambda timer: ticks.append(1))
         time.sleep(0.3)
         say(len(ticks) > 1)
+        import micropython, select
+        micropython.alloc_emergency_exception_buf(100)
+        assert select.select([link], [link], [link], 1) == ([], [link], [])
         machine.Timer(0).init(period=50, mode=machine.Timer.ONE_SHOT, callback=lambda timer: link.write(b"\\xc0\\0"))
         say(link.read(2).hex())
         machine.Timer(1, period=50, callback=lambda timer: say("after main"))
@@ -120,8 +123,8 @@ def test_sockets_need_the_radio_and_are_few(tmp_path):
         wlan.active(True)
         time.sleep(1)
         say(wlan.isconnected())
-        join()
-        link = log_in()
+        wlan.connect("home", "example")
+        link = log_in()  # which waits for the first try to join
         wlan.active(False)
         say(error_of(link.write, b"\\xc0\\0"), error_of(log_in), error_of(log_in, "192.0.2.9"))
         wlan.active(True)

@@ -43,6 +43,9 @@ def lightsleep(time_ms=0):
     clock.sleep_ms(time_ms)
 
 
+sleep = lightsleep
+
+
 def unique_id():
     return binascii.unhexlify(settings["unique_id"])
 

@@ -56,10 +56,11 @@ class Inert:
 def _replace_modules():
     import asyncio  # noqa: F401 - first, since its C part needs the interpreter's own clock
 
-    from . import clock, sockets, system, system_os
+    from . import clock, interpreter, polling, sockets, system, system_os
 
-    for name, module in (("time", clock), ("socket", sockets), ("os", system_os), ("sys", system)):
+    for name, module in (("time", clock), ("socket", sockets), ("os", system_os), ("sys", system), ("select", polling)):
         sys.modules[name] = sys.modules["u" + name] = module
+    sys.modules["micropython"], sys.modules["lwip"] = interpreter, sockets
     if not settings["has_tls"]:
         from . import plain_tls
 

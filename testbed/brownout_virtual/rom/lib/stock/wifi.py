@@ -71,6 +71,8 @@ class Station:
         if self.state == IDLE and not (settings.get("calls_connect") or self._was_switched_off):
             self.is_active, self.state, self._since_ms = True, JOINING, host_time.ticks_ms() - JOIN_MS
             self._is_rejoining = True
+        if self.update() == JOINING and not self.has_failed:  # a program that does not wait still gets started
+            host_time.sleep_ms(max(0, self._since_ms + JOIN_MS - host_time.ticks_ms()))
         return self.link if self.update() == JOINED else 0
 
 
