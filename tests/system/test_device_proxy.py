@@ -118,9 +118,9 @@ def test_parts_of_mqtt_5_that_iotcore_lacks_are_named(tmp_path, broker):
     with start_device_lab(tmp_path, broker=broker) as lab, socket.create_connection(("127.0.0.1", lab.port)) as client:
         client.sendall(mqtt_packets.build_packet(0x10, b"\0\4MQTT\5\2\0\x1e" + properties + b"\0\1s"))
         assert client.recv(100)[3] == 0
-        client.sendall(mqtt_packets.build_packet(0x30, b"\0\1t\3\x23\0\1x"))
-        client.sendall(mqtt_packets.build_packet(0x30, b"\0\0\3\x23\0\1x"))
-        client.sendall(mqtt_packets.build_packet(0x82, b"\0\1\0\0\1t\4"))
+        packets = ((0x30, b"\0\1t\3\x23\0\1x"), (0x30, b"\0\0\3\x23\0\1x"), (0x82, b"\0\1\0\0\1t\4"))
+        # In one piece, since a broker may close the connection at the first that it does not support.
+        client.sendall(b"".join(mqtt_packets.build_packet(*packet) for packet in packets))
         wait_until(lambda: lab.list_events("mqtt_subscribe"), "the proxy has read everything")
         features = [event["fields"]["feature"] for event in lab.list_events("mqtt_broker_lacks")]
     assert features == (["session expiry", "topic aliases", "No Local"] if broker == "iotcore" else [])
