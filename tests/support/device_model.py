@@ -1,7 +1,8 @@
 """A device with somebody's firmware, in simulated time, that knows the truth about itself.
 
-It may be given one bug. `has_shown_bug` says, from the device's own log, whether a careful observer could have noticed
-it. Nothing here imports the checks or the observer, and the limits are those that docs/own-firmware.md states.
+It may be given one bug. `has_misbehaved` says whether that ever made it act unlike sound firmware, and `has_shown_bug`
+whether a careful observer could have noticed. Nothing here imports the checks or the observer, and the limits are
+those that docs/own-firmware.md states.
 """
 
 from __future__ import annotations
@@ -118,6 +119,7 @@ class DeviceModel:
         self._is_writing = self._is_reloading = False
         self._previous_values = {}
         # The truth.
+        self.has_misbehaved = self._was_failing_before_fault = False
         self.heartbeats_s, self.local_heartbeats_s = [], []
         self.disruptions = []  # [from_s, until_s, kind]: "power", "network", "bad network", "cable", "dead", "command"
         self.reboots_s = []
@@ -140,7 +142,7 @@ class DeviceModel:
         )
 
     def has_disruption(self, kind):
-        return any(disruption[1] > self.rig.now_s and disruption[2] == kind for disruption in self.disruptions)
+        return any(other == kind and until_s > self.rig.now_s for _, until_s, other in self.disruptions)
 
     def power_off(self):
         if self.has_power:
@@ -169,6 +171,11 @@ class DeviceModel:
 
     # The firmware.
 
+    def strikes(self, *bugs):
+        """Whether it has one of these bugs. Ask only where sound firmware would act otherwise."""
+        self.has_misbehaved |= self.firmware.bug in bugs
+        return self.firmware.bug in bugs
+
     def restart(self):
         """Restarts, unless a write is under way. Returns whether it did."""
         can_restart = not self._is_writing
@@ -195,7 +202,7 @@ class DeviceModel:
         if self.firmware.has_banner:
             code = {"POWERON_RESET": "0x1", "SW_CPU_RESET": "0xc"}[reason]
             self.call_later(0.05, self.console.print, f"rst:{code} ({reason}),boot:0x13 (SPI_FAST_FLASH_BOOT)")
-        is_late = self.firmware.bug == "recovers late" and self.boot_number >= max(1, self.firmware.bug_boot)
+        is_late = self.boot_number >= max(1, self.firmware.bug_boot) and self.strikes("recovers late")
         self.call_later(
             self.firmware.back_within_s + 7 if is_late else self.firmware.boot_s, self._start_firmware, self.rig.now_s
         )
@@ -217,6 +224,7 @@ class DeviceModel:
         bug, keys = self.firmware.bug, self.firmware.keys
         if bug not in STORAGE_BUGS or self.boot_number < max(1, self.firmware.bug_boot):
             return
+        intact = dict(self.flash)
         if bug == "resets on flicker" and self._quick_cycle_count >= 3:
             self.flash = {}
         if bug == "loses the last write":
@@ -224,6 +232,7 @@ class DeviceModel:
         for key in {"forgets one key": keys[-1:], "returns to defaults": keys}.get(bug, ()):
             self.flash.pop(key, None)
         self._previous_values = {}
+        self.has_misbehaved |= self.flash != intact
 
     def _load_value(self, key, powered_s):
         value = self.values[key] = self.flash.get(key, DEFAULT_VALUES[key])
@@ -231,7 +240,7 @@ class DeviceModel:
         if key not in self.flash and self.firmware.writes_defaults:
             self.flash[key] = value
             self.console.print(f"promised {key} {value}")
-        is_silent = key not in self.flash and self.firmware.bug == "forgets one key" and self.boot_number > 0
+        is_silent = key not in self.flash and self.boot_number > 0 and self.strikes("forgets one key")
         if not is_silent:
             self.console.print(f"found {key} {value}")
         if 0 < arrival_s < powered_s and not any(
@@ -242,7 +251,7 @@ class DeviceModel:
             self._value_lost_at_s = self._value_lost_at_s or self.rig.now_s
 
     def _trigger_bug(self):
-        bug = self.firmware.bug
+        bug, self.has_misbehaved = self.firmware.bug, True
         if bug == "pauses":
             self._resume_at_s = self.rig.now_s + 2 * self.firmware.every_s + 1 + 3 * MARGIN_S
         elif bug == "reboots":
@@ -270,7 +279,7 @@ class DeviceModel:
         if now_s < self._resume_at_s:
             return
         self.session.tick()
-        if not self.is_running or (firmware.bug == "stops without a network" and self.has_disruption("network")):
+        if not self.is_running or (self.has_disruption("network") and self.strikes("stops without a network")):
             return
         if firmware.has_local_work:
             self.console.print("measured 21 degrees")
@@ -301,7 +310,7 @@ class DeviceModel:
                 heartbeat_s for heartbeat_s in self.heartbeats_s if heartbeat_s >= self._value_lost_at_s
             )
             self._has_shown_loss |= since_first_heartbeat_s > 2 + MARGIN_S
-        if self.firmware.bug == "works once" and self.boot_number >= self.firmware.bug_boot:
+        if self.boot_number >= self.firmware.bug_boot and self.strikes("works once"):
             self._halt()
 
     def _change_random_value(self):
@@ -350,9 +359,16 @@ class DeviceModel:
 
     # The truth.
 
+    def note_fault_after_calm(self):
+        """A fault waits for a board that is still recovering, so it must not be what cures one."""
+        is_dead = (
+            self.dead_since_s is not None and self.rig.now_s - self.dead_since_s > self.firmware.every_s + MARGIN_S
+        )
+        self._was_failing_before_fault |= is_dead or self.session.has_shown_bug()
+
     def has_shown_bug(self, start_s, healed_s, ended_s):
         firmware = self.firmware
-        if not firmware.bug:
+        if not self.has_misbehaved:
             return False
         if firmware.bug == "hangs" and firmware.bug_at_s <= 1:
             return True  # however close together the faults are
@@ -361,6 +377,7 @@ class DeviceModel:
         return (
             any(at_s < ended_s for at_s in self.crashes_s)
             or self._has_shown_loss
+            or self._was_failing_before_fault
             or self.session.has_shown_bug()
             or any(start_s < at_s < ended_s - MARGIN_S and self._is_undisturbed(at_s) for at_s in self.reboots_s)
             or self._was_silent_too_long(start_s, ended_s)

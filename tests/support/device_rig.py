@@ -71,6 +71,7 @@ class ModelPowerSwitch:
         self.rig = rig
 
     def off(self, boards):
+        self.rig.has_failed |= bool(boards) and self.rig.defect == "stuck switch"
         for board in boards if self.rig.defect != "stuck switch" else ():
             self.rig.devices[board].power_off()
         self.rig.wait_for_switch()
@@ -101,6 +102,7 @@ class ModelLinks:
         self.rig, self.rules = rig, {}
 
     def apply(self, rules):
+        self.rig.has_failed |= self.rig.defect == "leaky link"
         for rule in rules:
             boards = [name for name in self.rig.names if name in rule.sources and self.rig.defect != "leaky link"]
             kind = "network" if rule.action in ("reset", "mute") else "bad network"
@@ -209,8 +211,10 @@ class DeviceRig(HealthCheckMixin, VirtualTimeTestbed):
     def __init__(self, run_plan, firmwares, random, defect):
         super().__init__(run_plan, load_virtual_rig(), SimEngine())
         self.under_test, self.defect = run_plan.under_test, defect
+        self.has_failed = False  # its defect has kept a fault from the boards
         self.progress = lambda *_: None
         self.switch_delay_s = random.choice((0.0, 0.0, 0.1, 0.5))
+        self.closes_sockets = random.random() < 0.5  # of firmware that stops, as the host of a virtual board does
         self.lag_s = 1.0 + 3 * self.switch_delay_s
         self.observer = self.telemetry = BoardObserver(self.names, self.under_test, self.now_ns)
         self.observer.subscribe(self.cluster_state.on_events)
@@ -319,6 +323,23 @@ class DeviceRig(HealthCheckMixin, VirtualTimeTestbed):
         return self.broker.state()["running"] == answers
 
 
+class FaultAnnouncingRecorder(InMemoryRunRecorder):
+    """Tells the devices when a fault begins that was planned to come alone."""
+
+    def __init__(self, rig):
+        super().__init__(rig.plan)
+        self.rig, self._active_ids = rig, set()
+
+    def append_fault(self, record):
+        super().append_fault(record)
+        if record.stage == "planned":
+            for board in () if self._active_ids else record.boards or self.rig.names:
+                self.rig.devices[board].note_fault_after_calm()
+            self._active_ids.add(record.id)
+        elif record.stage == "healed":
+            self._active_ids.discard(record.id)
+
+
 @cache
 def load_virtual_rig():
     return load_rig("virtual")
@@ -358,6 +379,7 @@ def generate_firmware(random):
         has_will=random.random() < 0.5,
         answer=random.choice(("", "", *ANSWERS)),
         session=random.choice(("", "", "two", "configures", "renews")),
+        logs_tracebacks=random.random() < 0.15,
         backs_off=random.random() < 0.15,
     )
 
@@ -437,7 +459,8 @@ class OutageCase:
     history: object
     checks: list
     verdict: str
-    bug: str
+    bug: str  # empty if it has none, or if that never struck
+    planted_bug: str
     has_shown_bug: bool
 
 
@@ -447,7 +470,7 @@ def has_shown_lockstep(rig, history):
     return (
         devices[0].firmware.bug == "retries in lockstep"
         and not devices[0].firmware.restarts_to_reconnect
-        and history.faults[0].kind == "broker_kill"
+        and [record.kind for record in history.faults[:1]] == ["broker_kill"]
         and history.faults[0].at_ns > 5e9
         and all(
             len(device.session.attempts_s) > 4 and device.disruptions[0][1] - device.disruptions[0][0] > 3.5
@@ -484,14 +507,18 @@ def run_outage_case(seed):
     )
     defect = random.choice(("lossy console", "lossy console", "leaky link", "stuck switch", *[""] * 16))
     run_plan = plan(generate_campaign(random, under_test, boards, faulty_firmware.bug), load_virtual_rig(), seed)
-    rig, record = DeviceRig(run_plan, firmwares, random, defect), InMemoryRunRecorder(run_plan)
-    OutageSession(run_plan, rig.rig, record, rig).run()
+    return judge_outage_run(seed, DeviceRig(run_plan, firmwares, random, defect))
+
+
+def judge_outage_run(seed, rig):
+    record, devices = FaultAnnouncingRecorder(rig), rig.devices.values()
+    OutageSession(rig.plan, rig.rig, record, rig).run()
     history = record.history()
     times_s = [history.manifest[name] / 1e9 for name in ("began_ns", "healed_ns", "ended_ns")]
-    has_shown_bug = any(device.has_shown_bug(*times_s) for device in rig.devices.values()) or has_shown_lockstep(
-        rig, history
-    )
+    has_shown_bug = any(device.has_shown_bug(*times_s) for device in devices) or has_shown_lockstep(rig, history)
     checks = checkers.run_checks(history)
+    planted_bug = max(device.firmware.bug for device in devices)
+    bug = planted_bug if any(device.has_misbehaved for device in devices) else ""
     return OutageCase(
-        seed, rig, history, checks, str(checkers.overall_verdict(checks)), faulty_firmware.bug, has_shown_bug
+        seed, rig, history, checks, str(checkers.overall_verdict(checks)), bug, planted_bug, has_shown_bug
     )

@@ -52,10 +52,7 @@ class SessionModel:
             held_count = self._connection_count * (now_s - self._renewed_s >= 2)
             self._report("mqtt_cut", for_good=is_silent, keep_alive_s=keep_alive_s, connections=held_count)
             self._lacks_connection |= held_count > 1
-            is_first_outage = not any(
-                kind == "network" and end_s <= now_s for _, end_s, kind in self.device.disruptions
-            )
-            self._has_held_connection |= is_first_outage and now_s - self._renewed_s > 2 * RENEWAL_S
+            self._note_held_connection()
             self._renewal_count = 0
             self._was_listening = self._answers_in_a_row >= STEADY_ANSWER_COUNT and now_s - self._last_answer_s < 2
             self._answers_in_a_row = 0
@@ -66,9 +63,15 @@ class SessionModel:
         self._is_known_to_broker &= fires_will
         self._fire_will()
         self.is_connected, self.is_dead, self._has_lost_network = False, False, True
-        if self.firmware.bug == "retries in lockstep":
+        if self.device.strikes("retries in lockstep"):
             self.device.call_later(1.0, self._retry_each_second)
         self._stagger_retry()
+
+    def _note_held_connection(self):
+        now_s = self.rig.now_s
+        has_had_outage = any(kind == "network" and end_s <= now_s for _, end_s, kind in self.device.disruptions)
+        is_long = self.is_connected and not self.is_dead and now_s - self._renewed_s > 2 * RENEWAL_S
+        self._has_held_connection |= is_long and not has_had_outage
 
     def lose_retained_messages(self):
         self._lacks_configuration = self._has_configured
@@ -77,7 +80,10 @@ class SessionModel:
         """The firmware stops, with or without its power."""
         if not self.is_dead:
             self._fire_will()
+        if self.is_connected and not self.is_dead and self.rig.closes_sockets:
+            self._report("mqtt_closed", age_s=self.rig.now_s - self._renewed_s)
         if not self.device.has_power:
+            self._note_held_connection()
             self._end_dead_period()
             self._retained_restart_count = 0
         self.is_connected = self.is_dead = self._has_lost_network = self._has_given_up = False
@@ -90,7 +96,7 @@ class SessionModel:
         if not self._can_receive():
             return
         self._report("mqtt_delivery", topic=topic, retained=False)
-        if not (self.firmware.bug == "stops answering" and self._login_count > 1):
+        if not (self._login_count > 1 and self.device.strikes("stops answering")):
             self.device.call_later(self.device.random.uniform(0.01, 0.1), self._answer, text)
 
     def receive_command(self, topic, *, is_retained):
@@ -98,7 +104,7 @@ class SessionModel:
         if not self._can_receive():
             return
         self._report("mqtt_delivery", topic=topic, retained=is_retained)
-        if self.firmware.has_banner and (not is_retained or self.firmware.bug == "obeys retained commands"):
+        if self.firmware.has_banner and (not is_retained or self.device.strikes("obeys retained commands")):
             self.device.call_later(0.2, self._obey_command, is_retained)
 
     # The firmware.
@@ -131,12 +137,13 @@ class SessionModel:
 
     def tick(self):
         firmware, now_s = self.firmware, self.rig.now_s
-        if self.is_dead and now_s >= self._notice_at_s and firmware.bug != "never pings":
+        if self.is_dead and now_s >= self._notice_at_s and not self.device.strikes("never pings"):
             self.is_connected, self.is_dead, self._has_lost_network = False, False, True
-            self._is_restless = firmware.bug == "keeps reconnecting"
+            self._is_restless = self.device.strikes("keeps reconnecting")
         if self.is_connected or now_s < self._retry_at_s or self._has_given_up:
             return
-        if self._has_lost_network and firmware.bug == "never reconnects":
+        if self._has_lost_network and self.device.strikes("never reconnects"):
+            self._has_given_up = True
             return
         if self._has_lost_network and firmware.restarts_to_reconnect and self.device.restart():
             return
@@ -144,7 +151,7 @@ class SessionModel:
 
     def _stagger_retry(self):
         """The ticks of a fleet coincide, so a sound one retries by a timer with a random delay."""
-        if len(self.rig.devices) > 2 and not self.firmware.bug:
+        if len(self.rig.devices) > 2 and not self.device.strikes("retries in lockstep"):
             delay_s = MIN_RETRY_S + self.firmware.retry_s * self.device.random.random()
             self._retry_at_s = self.rig.now_s + delay_s
             self.device.call_later(delay_s + 1e-6, self.tick)
@@ -157,11 +164,11 @@ class SessionModel:
 
     def _connect(self):
         firmware, is_network_up = self.firmware, not self.device.has_disruption("network")
-        if firmware.bug == "leaks with each reconnect" and self._login_count >= MAX_LOGINS:
+        if self._login_count >= MAX_LOGINS and self.device.strikes("leaks with each reconnect"):
             self._has_given_up = True
             return
         self._record_attempt()
-        for attempt_index in range(1, 12 if firmware.bug == "floods the broker" and not is_network_up else 1):
+        for attempt_index in range(1, 12 if not is_network_up and self.device.strikes("floods the broker") else 1):
             self.device.call_later(attempt_index / 20, self._record_attempt)
         self._retry_at_s = self.rig.now_s + firmware.retry_s * self.device.random.uniform(0.5, 1)
         if is_network_up:
@@ -176,6 +183,7 @@ class SessionModel:
             "connects only at boot": not self._login_count,
             "counts its tries": self._failure_count >= MAX_TRIES,
         }.get(firmware.bug, False)
+        self.device.has_misbehaved |= self._has_given_up
         if refusal == "no answer":
             self._wait_for_connack()
         elif firmware.logs_tracebacks:
@@ -228,21 +236,24 @@ class SessionModel:
         self._login_count += 1
         self._failure_count = 0
         self._report_login()
-        if firmware.session == "two" and (firmware.bug != "opens one connection again" or self._login_count == 1):
+        if firmware.session == "two" and not self._omits("opens one connection again"):
             self._lacks_connection = False
             self._report_login(2)
-        if firmware.session == "configures" and (firmware.bug != "configures once" or self._login_count == 1):
+        if firmware.session == "configures" and not self._omits("configures once"):
             self._has_configured, self._lacks_configuration = True, False
             self._report("mqtt_publish", topic=f"home/sensor/{self.device.name}/config", retained=True)
         if firmware.session == "renews" or self._is_restless:
             self.device.call_later(RENEWAL_S, self._renew_connection, self._login_count)
-        if firmware.has_will and (firmware.bug != "says online once" or self._login_count == 1):
+        if firmware.has_will and not self._omits("says online once"):
             self._is_offline = False
             self._publish("status", "online")
-        self._is_subscribed = bool(firmware.answer) and (firmware.bug != "subscribes once" or self._login_count == 1)
+        self._is_subscribed = bool(firmware.answer) and not self._omits("subscribes once")
         self._is_deaf |= self._was_listening and firmware.bug in ("subscribes once", "stops answering")
         if topic := self.rig.broker_model.retained_commands.get(self.device.name):
             self.receive_command(topic, is_retained=True)
+
+    def _omits(self, bug):
+        return self._login_count > 1 and self.device.strikes(bug)
 
     def _fire_will(self):
         if self._is_known_to_broker and self.firmware.has_will:

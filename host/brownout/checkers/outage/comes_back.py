@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import cached_property
 from itertools import pairwise
 
 from ...config.campaign.under_test import LINE
-from ...history.types import BoardEvent, Check, MqttEventKind
+from ...history.types import DEAD_CONNECTION, BoardEvent, Check, MqttEventKind
 from ..analysis.boots import Outage
 from ..analysis.interval_index import duration_excluding_ns
 from ..analysis.run import Run
@@ -27,7 +27,7 @@ from ..analysis.uptime import (
     sorted_board_events,
     under_test_config,
 )
-from ..analysis.work_timeline import BAD_NETWORK, OutageRecovery, WorkSilence, WorkTimeline
+from ..analysis.work_timeline import BAD_NETWORK, OutagePeriod, OutageRecovery, WorkSilence, WorkTimeline
 from ..evidence import EvidenceSource, Findings
 from .causes import describe_unnoticed_dead_connection, explain_outage, find_fault_kinds
 from .retained_commands import RESTART_WINDOW_NS
@@ -37,7 +37,6 @@ from .wraps import explain_by_wrap, report_rushes
 WRONG = "a board did not work again in time after an outage, or stopped working without one"
 CAUSE_LABELS = {POWER: "power cut", NETWORK: "network outage", BAD_NETWORK: "bad network"}
 MAX_EVIDENCE_LINES = 3
-STEADY_NETWORK_KINDS = ("isolate", "roaming", "broker_kill", "broker_stall", "broker_off", "broker_refuse")
 
 
 def check(run: Run) -> Check:
@@ -68,9 +67,9 @@ def _report_limits(run: Run, timelines: dict[str, WorkTimeline], findings: Findi
     """Says how far the network faults went, since firmware may give up or run out of memory just beyond that."""
     longest_ns = most_reconnects = 0
     for board, timeline in timelines.items():
-        for fault in timeline.faults:
-            if fault.kind in STEADY_NETWORK_KINDS and fault.fault in run.effective and fault.until_ns is not None:
-                longest_ns = max(longest_ns, _longest_powered_ns(timeline, fault.from_ns, fault.until_ns))
+        for period in _find_powered_network_outages(run, board):
+            if timeline.is_outage_proven(period, NETWORK):
+                longest_ns = max(longest_ns, period.until_ns - period.from_ns)
         count, is_cut = 0, False
         events = sorted_board_events(run, board, MqttEventKind.CUT, MqttEventKind.LOGIN, POWER)
         for event in sorted(events, key=event_time_ns):
@@ -88,10 +87,20 @@ def _report_limits(run: Run, timelines: dict[str, WorkTimeline], findings: Findi
     return f"; tried up to {' and '.join(limits)}" if limits else ""
 
 
-def _longest_powered_ns(timeline: WorkTimeline, from_ns: int, until_ns: int) -> int:
-    cuts = [cut for cut in timeline.power_cuts if cut.from_ns < until_ns and cut.until_ns > from_ns]
-    edges_ns = [from_ns, *(at_ns for cut in cuts for at_ns in (cut.from_ns, cut.until_ns)), until_ns]
-    return max(end_ns - start_ns for start_ns, end_ns in zip(edges_ns[::2], edges_ns[1::2], strict=True))
+def _find_powered_network_outages(run: Run, board: str) -> Iterator[OutagePeriod]:
+    """A dead connection is left out: the board could have opened another."""
+    missing: set[str] = set()
+    since_ns = 0
+    for event in sorted_board_events(run, board, POWER, NETWORK):
+        supply, is_power = event.fields["why"], event.kind == POWER
+        if missing and POWER not in missing:
+            yield OutagePeriod(since_ns, event.received_ns)
+        if is_power or not missing:
+            since_ns = event.received_ns
+        if event.fields["there"] or supply in (DEAD_CONNECTION, "reset"):
+            missing.discard(POWER if is_power else supply)
+        else:
+            missing.add(POWER if is_power else supply)
 
 
 def _report_recovery_coverage(run: Run, recoveries: Sequence[OutageRecovery], findings: Findings) -> str:

@@ -50,17 +50,14 @@ def count_retries(run: Run, attempts_by_board: Mapping[str, Sequence[int]]) -> R
     for outage in run.outages:
         if outage.kind not in FLEET_WIDE_KINDS or outage.fault not in run.effective or outage.until_ns is None:
             continue
-        rebooted_boards = {
-            board
-            for fault in run.outages_in(outage.from_ns, outage.until_ns)
-            if fault.kind in POWER_FAULTS
-            for board in fault.boards
-        }
         retries_by_board = [
             retries_ns
             for board, attempts_ns in attempts_by_board.items()
-            if board not in rebooted_boards
-            and (retries_ns := _find_retries(outage, attempts_ns, logins_by_board[board]))
+            if (retries_ns := _find_retries(outage, attempts_ns, logins_by_board[board]))
+            and not any(  # a power cut before its login starts its timer anew
+                fault.kind in POWER_FAULTS and board in fault.boards
+                for fault in run.outages_in(outage.from_ns, min(outage.until_ns, retries_ns[-1]))
+            )
         ]
         if len(retries_by_board) >= MIN_BOARDS:
             counts.total += sum(map(len, retries_by_board))

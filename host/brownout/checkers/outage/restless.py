@@ -5,7 +5,7 @@ A board that connects for each report does that all the time, and is not meant.
 
 from __future__ import annotations
 
-from itertools import groupby
+from itertools import groupby, pairwise
 
 from ...history.types import BoardEvent, MqttEventKind
 from ..analysis.run import Run
@@ -14,13 +14,16 @@ from ..evidence import Findings
 
 MIN_CLOSES_IN_A_ROW = 3
 HELD_FACTOR = 1.5  # before the outage it held a connection at least this much longer
+MIN_HELD_S = 3.0  # a shorter connection may be that of one slow report
+MAX_SWITCH_DELAY_NS = 2_000_000_000  # a power cut closes the connection before the switch reports it
 
 
 def report_restless_connections(run: Run, board: str, findings: Findings) -> None:
     kinds = (MqttEventKind.LOGIN, MqttEventKind.CLOSED, MqttEventKind.CUT, NETWORK, POWER)
     held_s, login_ns, has_had_outage = 0.0, None, False
+    events = sorted(sorted_board_events(run, board, *kinds), key=event_time_ns)
     calm_periods: list[list[BoardEvent]] = [[]]  # the closes in each; it ends with the event that ended it, if any
-    for event in sorted(sorted_board_events(run, board, *kinds), key=event_time_ns):
+    for event, next_event in pairwise([*events, *events[-1:]]):
         at_ns = event_time_ns(event)
         if event.kind == MqttEventKind.LOGIN:
             login_ns = at_ns if event.fields["accepted"] else login_ns
@@ -34,7 +37,10 @@ def report_restless_connections(run: Run, board: str, findings: Findings) -> Non
             calm_periods[-1].append(event)
         else:
             login_ns = None
-    for period in calm_periods:
+            is_cut = next_event.kind == POWER and event_time_ns(next_event) - at_ns < MAX_SWITCH_DELAY_NS
+            if is_cut and not has_had_outage:
+                held_s = max(held_s, event.fields["age_s"])
+    for period in calm_periods if held_s >= MIN_HELD_S else ():
         ended_ns = event_time_ns(period.pop()) if period and period[-1].kind != MqttEventKind.CLOSED else run.ended_ns
         runs = groupby(reversed(period), key=lambda close: HELD_FACTOR * close.fields["age_s"] < held_s)
         is_short, last_closes = next(runs, (False, iter(())))

@@ -31,7 +31,7 @@ PERIOD_MARGIN_FACTOR = 3.0  # the time between two signs may be this many times 
 STEADY_PERIOD_S = 5.0  # a longer period is the program's own, and varies little
 MAX_STRETCH_FACTOR = 8.0  # how far the bundled outages may be stretched for boards that rarely show signs of work
 BACKOFF_S = 120.0
-MAX_MISSES = 3  # each takes its `back_within_s` and more, so slow boards get only one
+MAX_MISSES = 2  # each takes its `back_within_s` and more, so slow boards get only one
 # The kinds of each outage of the bundled campaign -> its worth.
 BUNDLED_WORTHS = {"cycle": IMPORTANT, "isolate": IMPORTANT, "broker_kill": ALWAYS, "cut_mid_write": USEFUL}
 MAX_TIME_S = 3600.0  # the limit of the times in [under_test]

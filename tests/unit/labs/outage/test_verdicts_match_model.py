@@ -20,6 +20,7 @@ from device_rig import (
     HEALTH_CHECKS,
     DeviceRig,
     generate_firmware,
+    judge_outage_run,
     load_bundled_campaign,
     load_virtual_rig,
     run_outage_case,
@@ -32,41 +33,58 @@ CASE_COUNT = quick_or_long(2000, 20_000)  # 100,000 take 45 CPU minutes
 RARE_SEEDS = (6849, 10580, 18094, 24318, 25418, 25566, 50186, 54972, 55933, 57739, 60038, 71600, 72056)
 
 
-def overlaps_other_fault(unproven_record, records):
+def overlaps_other_fault(fault_record, records):
     """Whether another fault was in place at some time while this one was."""
     spans = {}
     for record in records:
         spans[record.id] = (spans.get(record.id, (record.at_ns,))[0], record.at_ns)
-    from_ns, until_ns = spans.pop(unproven_record.id)
+    from_ns, until_ns = spans.pop(fault_record.id)
     return any(span[0] <= until_ns and span[1] >= from_ns for span in spans.values())
 
 
-def lacks_evidence(case):
-    """Whether the rig or the plan left even a perfect observer unable to tell that a sound device is sound."""
-    devices = case.rig.devices.values()
-    if case.rig.defect in ("leaky link", "stuck switch") or any(device.console.has_lost_lines for device in devices):
-        return True
-    if any(
-        record.stage == "unproven" and overlaps_other_fault(record, case.history.faults)
-        for record in case.history.faults
-    ):
-        return True  # such as a reset of a board that another fault keeps off
-    only_remembers_failed = [check.name for check in case.checks if check.verdict != "valid"] == ["remembers"]
-    has_no_comparison = not any(device.has_reloaded for device in devices)
-    return only_remembers_failed and (has_no_comparison or any(device.has_unobserved_write for device in devices))
+def find_checks_without_evidence(case):
+    """The checks that even a perfect observer could not pass for a sound device, given this rig and this plan."""
+    devices, records, names = case.rig.devices.values(), case.history.faults, set()
+    if case.rig.has_failed or any(
+        record.stage == "unproven" and overlaps_other_fault(record, records) for record in records
+    ):  # such as a reset of a board that another fault keeps off
+        names |= {"faults", "comes back", "remembers"}
+    if any(device.console.has_lost_lines for device in devices):
+        names |= {"telemetry", "remembers", "comes back", "works alone", "still listens"}
+        names |= {"faults"} if case.rig.has_missed_too_often else set()  # a lost sign of work looks like a miss
+    if not any(device.has_reloaded for device in devices) or any(device.has_unobserved_write for device in devices):
+        names.add("remembers")
+    return names
 
 
 def describe_verdict_error(case):
     if case.has_shown_bug and case.verdict == "valid":
         return f"a device that {case.bug} is valid"
-    if not case.bug and (case.verdict == "invalid" or (case.verdict == "unknown" and not lacks_evidence(case))):
-        return (
-            f"a sound device is {case.verdict}: {[check.detail for check in case.checks if check.verdict != 'valid']}"
-        )
-    recovery = next(check for check in case.checks if check.name == "comes back")
-    outage_kinds = {kind for device in case.rig.devices.values() for _, _, kind in device.disruptions}
-    return next((f"counts a {kind} outage that never happened" for kind in ("power", "network")
-                 if recovery.metrics[kind] and kind not in outage_kinds), None)  # fmt: skip
+    records = case.history.faults  # a power_flap is proven by a boot, which may be that of another fault
+    may_pass = any(record.kind == "power_flap" and overlaps_other_fault(record, records) for record in records)
+    if case.rig.has_failed and case.verdict == "valid" and not may_pass:
+        return f"a run with a {case.rig.defect} is valid"
+    excused = find_checks_without_evidence(case)
+    for check in () if case.bug else case.checks:
+        if check.verdict == "invalid" or (check.verdict == "unknown" and check.name not in excused):
+            return f"a sound device is {check.verdict} in `{check.name}`: {check.detail}"
+    metrics = next(check for check in case.checks if check.name == "comes back").metrics
+    disruptions = [disruption for device in case.rig.devices.values() for disruption in device.disruptions]
+    for kind in {"power", "network"} - {kind for _, _, kind in disruptions}:
+        if metrics[kind]:
+            return f"counts a {kind} outage that never happened"
+    if metrics["longest_outage_s"] > max(map(find_longest_outage_s, case.rig.devices.values())) + 0.1:
+        return f"no outage lasted {metrics['longest_outage_s']} s"
+    return None
+
+
+def find_longest_outage_s(device):
+    longest_s = from_s = until_s = 0.0
+    for start_s, end_s, kind in sorted(device.disruptions):
+        if kind == "network":
+            from_s, until_s = start_s if start_s > until_s else from_s, max(until_s, end_s)
+            longest_s = max(longest_s, until_s - from_s)
+    return longest_s
 
 
 @pytest.mark.timeout(3600)
@@ -90,6 +108,21 @@ def test_verdicts_match_ground_truth(shard):
 @pytest.mark.parametrize("seed", RARE_SEEDS)
 def test_rare_cases_match_ground_truth(seed):
     assert describe_verdict_error(run_outage_case(seed)) is None
+
+
+def test_power_cut_after_the_logins_does_not_hide_lockstep():
+    """The end of the stall starts the broker, so the cut falls into the killed broker's time, but after the outage."""
+    firmware = replace(generate_firmware(Random(1)), bug="retries in lockstep", session="", backs_off=False)
+    under_test = UnderTest(HEALTH_CHECKS[firmware.health_check], every_s=firmware.every_s, staggered=True)
+    faults = (
+        FaultSpec("fault", "broker_kill", 11.0, 30.0),
+        FaultSpec("fault", "broker_stall", 13.7, 5.0),
+        FaultSpec("fault", "blackout", 30.0, 1.0, select="all"),
+    )
+    campaign = replace(load_bundled_campaign(), voters=4, under_test=under_test, faults=faults, duration_s=42)
+    case = judge_outage_run(1, DeviceRig(plan(campaign, load_virtual_rig(), 1), [firmware] * 4, Random(1), ""))
+    assert describe_verdict_error(case) is None
+    assert [check.name for check in case.checks if check.verdict == "invalid"] == ["reconnects"]
 
 
 def test_slow_switch_does_not_shorten_boot_without_broker():
