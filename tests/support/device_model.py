@@ -287,7 +287,9 @@ class DeviceModel:
         is_sent = self.session.is_connected and not (self.has_disruption("bad network") and self.random.random() < 0.8)
         if is_sent and firmware.health_check == "sent line":  # it says so even if its connection is dead
             self.console.print("sent 21")
-        if is_sent and not self.session.is_dead:
+        if is_sent and self.session.attempts_s[-1] == now_s:  # no message arrives in the instant of its connection
+            self.call_later(1e-6, self.rig.transmit, self)
+        elif is_sent and not self.session.is_dead:
             self.rig.transmit(self)
         if firmware.health_check == "line" or (
             is_sent and (firmware.health_check == "sent line" or not self.session.is_dead)

@@ -149,10 +149,10 @@ class SessionModel:
             return
         self._connect()
 
-    def _stagger_retry(self):
+    def _stagger_retry(self, after_s=0.0):
         """The ticks of a fleet coincide, so a sound one retries by a timer with a random delay."""
         if len(self.rig.devices) > 2 and not self.device.strikes("retries in lockstep"):
-            delay_s = MIN_RETRY_S + self.firmware.retry_s * self.device.random.random()
+            delay_s = after_s + MIN_RETRY_S + self.firmware.retry_s * self.device.random.random()
             self._retry_at_s = self.rig.now_s + delay_s
             self.device.call_later(delay_s + 1e-6, self.tick)
 
@@ -201,6 +201,7 @@ class SessionModel:
         self._report("mqtt_cut", for_good=True, keep_alive_s=keep_alive_s, at_login=True)
         self._begin_dead_period(keep_alive_s + 1 if keep_alive_s else 60)
         self._retry_at_s = max(self._retry_at_s, now_s + self.firmware.notice_s / 2)
+        self._stagger_retry(self.firmware.notice_s / 2)
 
     def _begin_dead_period(self, for_s):
         self._dead_period = [self.rig.now_s, self.rig.now_s + for_s, "dead"]

@@ -30,7 +30,7 @@ from thoroughness import quick_or_long
 SHARD_COUNT = 4  # so that several workers share the cases
 CASE_COUNT = quick_or_long(2000, 20_000)  # 100,000 take 45 CPU minutes
 # Combinations that the first 2,000 lack.
-RARE_SEEDS = (6849, 10580, 18094, 24318, 25418, 25566, 50186, 54972, 55933, 57739, 60038, 71600, 72056)
+RARE_SEEDS = (2678, 50705, 52177, 53088, 53585)
 
 
 def overlaps_other_fault(fault_record, records):
