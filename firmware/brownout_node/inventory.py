@@ -58,16 +58,13 @@ def _collect_module_paths(folder, paths):
             paths.append(path)
 
 
-def _hash_files_and_unload(between_files=None):
-    # Returns each file's (name, hash) and the frozen firmware's hash (b"" if not frozen), and unloads this module.
-    frozen_hash = __import__("brownout_frozen").HASH if _is_loaded_from(".frozen") else b""
-    hashes = []
-    for name in files():
-        if between_files is not None:
-            between_files()
-        hashes.append((name, _file_hash(name)))
+def _frozen_hash():
+    # b"" if the firmware is not frozen.
+    return __import__("brownout_frozen").HASH if _is_loaded_from(".frozen") else b""
+
+
+def _unload():
     del sys.modules["brownout_node"].inventory, sys.modules["brownout_node.inventory"]
-    return hashes, frozen_hash
 
 
 def firmware_hash():
@@ -75,7 +72,8 @@ def firmware_hash():
 
     Frozen firmware returns its built-in hash, combined with those of the extra files if there are any.
     """
-    hashes, frozen_hash = _hash_files_and_unload()
+    hashes, frozen_hash = [(name, _file_hash(name)) for name in files()], _frozen_hash()
+    _unload()
     if frozen_hash and not hashes:
         return frozen_hash
     hasher = sha256(frozen_hash)
@@ -84,14 +82,21 @@ def firmware_hash():
     return hasher.digest()[:8]
 
 
-def describe(node, request, between_files=None):
-    """Emits a FILE event for each file, then a DESCRIBED event that completes the answer to `request`.
+def describe(node, request):
+    """Emits the FILE event of one file, or after the last one the DESCRIBED event that completes the answer.
 
-    between_files(): called before each file is read, since hashing them all can take seconds.
+    request: the request's number at first, and then what the last call returned; 0 at the end. All files in one step
+    would take seconds, and come near the watchdog's limit.
     """
-    hashes, frozen_hash = _hash_files_and_unload(between_files)
-    if frozen_hash:
-        hashes.append((".frozen/brownout_node", frozen_hash))
-    for name, file_hash in hashes:
-        node.emit(schema.FILE, (name[-64:], file_hash))
-    node.emit(schema.DESCRIBED, (request, len(hashes)))
+    if isinstance(request, int):
+        request = request, files(), 0
+    request, paths, count = request
+    if count < len(paths):
+        node.emit(schema.FILE, (paths[count][-64:], _file_hash(paths[count])))
+        return request, paths, count + 1
+    if _frozen_hash():
+        node.emit(schema.FILE, (".frozen/brownout_node", _frozen_hash()))
+        count += 1
+    node.emit(schema.DESCRIBED, (request, count))
+    _unload()
+    return 0
