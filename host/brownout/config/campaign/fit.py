@@ -1,10 +1,10 @@
 """Adapts a campaign to the available boards, which may be fewer, slower, or unable to do some of its faults.
 
-    fit_campaign_to_rig(campaign, rig)  ->  (the adapted campaign, a note for each change of boards, faults or times)
+    fit_campaign_to_rig(campaign, rig)  ->  (the adapted campaign, a note for each change; that of the times is last)
 
-A campaign that already fits is returned unchanged. The number of boards is reduced only on a desk rig; elsewhere too
-few boards are an error. The campaign itself names the substitute for a fault (`instead`). Must not make random choices:
-the planner makes those, from the seed.
+A campaign that already fits is returned unchanged. The number of boards is reduced only on a desk rig, or a bench with
+`fit_campaigns`; elsewhere too few boards are an error. The campaign itself names the substitute for a fault
+(`instead`). Must not make random choices: the planner makes those, from the seed.
 """
 
 from __future__ import annotations
@@ -36,18 +36,20 @@ def fit_campaign_to_rig(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[s
     campaign = _substitute_unsupported_faults(campaign, rig, notes)
     if rig.place.fits_campaigns:
         campaign = _reduce_to_available_boards(campaign, rig, notes)
+    campaign = _fit_load_to_heap(campaign, rig, notes)
     reason, slowdown = rig.pace
     has_custom_timing = campaign.timing or campaign.under_test  # its times already suit its boards
     if slowdown > 1 and not has_custom_timing:
         campaign = slow_down_campaign(campaign, slowdown)
         notes.append(f"{slowdown:g} times as slow: {reason}")
-    return _fit_load_to_heap(campaign, rig), tuple(dict.fromkeys(notes))
+    return campaign, tuple(dict.fromkeys(notes))
 
 
-def _fit_load_to_heap(campaign: Campaign, rig: Rig) -> Campaign:
+def _fit_load_to_heap(campaign: Campaign, rig: Rig, notes: list[str]) -> Campaign:
     """Leaves out the default spare clients on ESP32s, where their waiting requests would take WiFi's memory."""
     is_default = campaign.workload.spare_clients == WorkloadPlan.spare_clients
     if is_default and campaign.under_test is None and any(model.platform == "esp32" for model in rig.board_models):
+        notes.append("no spare clients, for which an ESP32 has no memory: the load drops while clients wait")
         return replace(campaign, workload=replace(campaign.workload, spare_clients=0))
     return campaign
 

@@ -131,7 +131,7 @@ def test_slow_boards_stretch_campaign_timing(tmp_path: Path) -> None:
     fitted, notes = fit_campaign_to_rig(campaign, rig)
     without_spare_clients = replace(campaign, workload=replace(campaign.workload, spare_clients=0))
     assert fitted == slow_down_campaign(without_spare_clients, 2.5)
-    assert notes == ("2.5 times as slow: b2 takes 47 ms",)
+    assert notes[1:] == ("2.5 times as slow: b2 takes 47 ms",)
     custom_timing = replace(without_spare_clients, timing={"tick_ms": 40})
     assert fit_campaign_to_rig(custom_timing, rig) == (custom_timing, ())
     chip = load_rig("chip")
@@ -162,4 +162,6 @@ def test_esp32_gets_spare_clients_only_on_request(tmp_path: Path, model: str, as
     campaign = load_campaign("demo")
     campaign = replace(campaign, workload=replace(campaign.workload, spare_clients=asked))
     rig = write_desk_rig(tmp_path, [model] * 3, "serial" if model == "pico" else "mqtt")
-    assert fit_campaign_to_rig(campaign, rig)[0].workload.spare_clients == expected
+    fitted, notes = fit_campaign_to_rig(campaign, rig)
+    assert fitted.workload.spare_clients == expected
+    assert any(note.startswith("no spare clients") for note in notes) == (expected != asked)
