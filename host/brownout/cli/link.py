@@ -1,10 +1,13 @@
-"""brownout link: cuts or degrades the links between boards by hand. Rules stay in effect until `link clear`."""
+"""brownout link: cuts or degrades the links between boards by hand."""
 
 from __future__ import annotations
 
 import copy
+import math
+import sys
+import time
 from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -20,24 +23,62 @@ from .common import (
 )
 from .printing import echo_line, print_result
 
+if TYPE_CHECKING:
+    from ..contracts import Link, LinkCount
+
+WAIT_STEP_S = 1.0  # how often a held fault is checked
+for_option = click.option(
+    "--for", "for_s", type=TimeParamType(0.1, 86_400), help="Hold the fault this long, such as 30s, and then undo it."
+)
+
 
 @click.group()
 def link() -> None:
     """Cut or degrade the links between boards.
 
-    Rules stay in force until `link clear`.
+    With --for, a fault lasts that long. Without it, a virtual lab keeps the fault until `link clear`; on a bench it
+    lasts while the command runs, because gateways undo what the host does not renew.
     """
 
 
 def _apply_link_fault(
-    rig_name: str, as_json: bool, kind: str, boards: Sequence[str], parameters: dict[str, Any]
+    rig_name: str, as_json: bool, for_s: float | None, kind: str, boards: Sequence[str], parameters: dict[str, Any]
 ) -> None:
     """Sets the rules for one kind of fault, as a campaign would, replacing those of that kind on the same boards."""
     from ..labs.open_rig import apply_link_fault
 
     with open_rig_for_command(rig_name) as open_rig:
         rules = apply_link_fault(open_rig, kind, boards, parameters)
-    print_result(as_json, rules, lambda: echo_line(f"in effect until `brownout link clear`: {', '.join(rules)}"))
+        is_held = for_s is not None or open_rig.lab.is_remote
+        try:
+            duration = f"for {for_s:g} s" if for_s else "until Ctrl-C" if is_held else "until `brownout link clear`"
+            print_result(as_json, rules, lambda: echo_line(f"in effect {duration}: {', '.join(rules)}"))
+            sys.stdout.flush()
+            if is_held:
+                _hold_rules(open_rig.link, rules, for_s)
+        finally:
+            if is_held:
+                open_rig.link.clear(rules)
+                echo_line("cleared", err=True)
+
+
+def _hold_rules(link: Link, rules: Sequence[str], for_s: float | None) -> None:
+    """Waits, and then shows what the rules matched. Raises RigError if a gateway has ended one early."""
+    end_s = time.monotonic() + (for_s or math.inf)
+    counts = link.counts(rules)
+    try:
+        while (remaining_s := end_s - time.monotonic()) > 0:
+            time.sleep(min(remaining_s, WAIT_STEP_S))
+            counts = link.counts(rules)
+    except KeyboardInterrupt:
+        if for_s is not None:  # otherwise this is how the command is meant to end
+            raise
+    for count in counts:
+        echo_line(_format_count(count), err=True)
+
+
+def _format_count(count: LinkCount) -> str:
+    return f"{count.rule:24} {count.source:>8} -> {count.target:8} matched {count.matched:6}  passed {count.passed:6}"
 
 
 def _selected_boards(rig_name: str, boards: tuple[str, ...], where: str | None) -> list[str]:
@@ -48,28 +89,31 @@ def _selected_boards(rig_name: str, boards: tuple[str, ...], where: str | None) 
     return select_boards(rig, boards, where, [board.name for board in rig.boards])
 
 
-@boards_command_decorator(link)
-def isolate(boards: tuple[str, ...], rig_name: str, as_json: bool, where: str | None = None) -> None:
+@boards_command_decorator(link, for_option)
+def isolate(
+    boards: tuple[str, ...], rig_name: str, as_json: bool, where: str | None = None, for_s: float | None = None
+) -> None:
     """Isolate BOARDS from the network.
 
     All messages to and from them are dropped, including those between them and to the host.
     """
-    _apply_link_fault(rig_name, as_json, "isolate", _selected_boards(rig_name, boards, where), {})
+    _apply_link_fault(rig_name, as_json, for_s, "isolate", _selected_boards(rig_name, boards, where), {})
 
 
 @link.command()
 @click.argument("groups", nargs=-1, required=True, metavar="GROUP GROUP...")
 @rig_option("lab")
 @json_option
-def split(groups: tuple[str, ...], rig_name: str, as_json: bool) -> None:
+@for_option
+def split(groups: tuple[str, ...], rig_name: str, as_json: bool, for_s: float | None = None) -> None:
     """Partition the boards into GROUPs.
 
     The groups cannot reach each other. A group is a list of names separated by commas: b1,b2 b3,b4,b5.
     """
-    _partition_boards(groups, rig_name, as_json)
+    _partition_boards(groups, rig_name, as_json, for_s)
 
 
-def _partition_boards(groups: Sequence[str], rig_name: str, as_json: bool) -> None:
+def _partition_boards(groups: Sequence[str], rig_name: str, as_json: bool, for_s: float | None) -> None:
     from ..config.faults.partitions import cuts_between_groups
 
     board_groups = [tuple(group.split(",")) for group in groups]
@@ -79,7 +123,7 @@ def _partition_boards(groups: Sequence[str], rig_name: str, as_json: bool) -> No
             f"link split: {' '.join(groups)}; allowed: two or more groups, no board twice, as in b1,b2 b3,b4"
         )
     cuts = [[list(sources), list(targets)] for sources, targets in cuts_between_groups(board_groups)]
-    _apply_link_fault(rig_name, as_json, "split", all_boards, {"cuts": cuts})
+    _apply_link_fault(rig_name, as_json, for_s, "split", all_boards, {"cuts": cuts})
 
 
 partition = copy.copy(split)  # an alias
@@ -87,17 +131,24 @@ partition.name, partition.hidden = "partition", True
 link.add_command(partition)
 
 
-@boards_command_decorator(link)
-def cut(boards: tuple[str, ...], rig_name: str, as_json: bool, where: str | None = None) -> None:
+@boards_command_decorator(link, for_option)
+def cut(
+    boards: tuple[str, ...], rig_name: str, as_json: bool, where: str | None = None, for_s: float | None = None
+) -> None:
     """Cut the links among BOARDS, or all of one.
 
     The boards can still talk to all others and to the host. A single BOARD is cut off from all other boards.
     """
-    groups = boards if boards and where is None else _selected_boards(rig_name, boards, where)
+    from ..config.rig.file import load_rig
+
+    has_groups = where is None and any("," in name for name in boards)
+    groups = list(boards) if has_groups else _selected_boards(rig_name, boards, where)
     if len(groups) == 1:
-        _apply_link_fault(rig_name, as_json, "isolate", groups, {})
-    else:
-        _partition_boards(groups, rig_name, as_json)
+        names = groups[0].split(",")
+        groups.append(",".join(board.name for board in load_rig(rig_name).boards if board.name not in names))
+        if not groups[1]:
+            raise UsageError(f"link cut: there is no board besides {groups[0]}; `link isolate` cuts off the host too")
+    _partition_boards(groups, rig_name, as_json, for_s)
 
 
 @link.command("one-way")
@@ -105,28 +156,46 @@ def cut(boards: tuple[str, ...], rig_name: str, as_json: bool, where: str | None
 @click.option("--to", "targets", required=True, help="The boards that no longer receive their messages.")
 @rig_option("lab")
 @json_option
-def one_way(sources: str, targets: str, rig_name: str, as_json: bool) -> None:
+@for_option
+def one_way(sources: str, targets: str, rig_name: str, as_json: bool, for_s: float | None = None) -> None:
     """Drop messages in one direction only."""
-    _apply_link_fault(rig_name, as_json, "one_way", (), {"from": sources.split(","), "to": targets.split(",")})
-
-
-@boards_command_decorator(
-    link, click.option("--percent", type=click.FloatRange(0.1, 100), required=True, help="The share to drop.")
-)
-def loss(boards: tuple[str, ...], percent: float, rig_name: str, as_json: bool, where: str | None = None) -> None:
-    """Drop a percentage of the messages of BOARDS."""
-    _apply_link_fault(rig_name, as_json, "loss", _selected_boards(rig_name, boards, where), {"percent": percent})
+    _apply_link_fault(rig_name, as_json, for_s, "one_way", (), {"from": sources.split(","), "to": targets.split(",")})
 
 
 @boards_command_decorator(
     link,
+    for_option,
+    click.option("--percent", type=click.FloatRange(0.1, 100), required=True, help="The share to drop."),
+)
+def loss(
+    boards: tuple[str, ...],
+    percent: float,
+    rig_name: str,
+    as_json: bool,
+    where: str | None = None,
+    for_s: float | None = None,
+) -> None:
+    """Drop a percentage of the messages of BOARDS."""
+    _apply_link_fault(rig_name, as_json, for_s, "loss", _selected_boards(rig_name, boards, where), {"percent": percent})
+
+
+@boards_command_decorator(
+    link,
+    for_option,
     click.option(
         "--ms", type=TimeParamType(1, 60_000, "ms"), required=True, help="The delay, in milliseconds or with a unit."
     ),
 )
-def delay(boards: tuple[str, ...], ms: float, rig_name: str, as_json: bool, where: str | None = None) -> None:
+def delay(
+    boards: tuple[str, ...],
+    ms: float,
+    rig_name: str,
+    as_json: bool,
+    where: str | None = None,
+    for_s: float | None = None,
+) -> None:
     """Delay the messages of BOARDS."""
-    _apply_link_fault(rig_name, as_json, "delay", _selected_boards(rig_name, boards, where), {"ms": ms})
+    _apply_link_fault(rig_name, as_json, for_s, "delay", _selected_boards(rig_name, boards, where), {"ms": ms})
 
 
 @link.command()
@@ -148,8 +217,5 @@ def counts(rig_name: str, as_json: bool) -> None:
 
     with open_rig_for_command(rig_name, read_only=True) as open_rig:
         rule_counts = open_rig.link.counts()
-    rows = (
-        f"{count.rule:24} {count.source:>8} -> {count.target:8} matched {count.matched:6}  passed {count.passed:6}"
-        for count in rule_counts
-    )
+    rows = map(_format_count, rule_counts)
     print_result(as_json, [asdict(count) for count in rule_counts], rows)
