@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from .common import complete_campaigns, json_option
+from .common import complete_campaigns, json_option, rig_option
 from .printing import print_json, print_result, rich_console
 
 if TYPE_CHECKING:
@@ -19,9 +19,13 @@ def campaign() -> None:
 
 
 @campaign.command("list")
+@rig_option("")
 @json_option
-def list_campaigns(as_json: bool) -> None:
-    """List the shipped campaigns."""
+def list_campaigns(as_json: bool, rig_name: str = "") -> None:
+    """List the shipped campaigns.
+
+    With a rig, shows which of them it can run, and what it lacks for each of the others.
+    """
     from ..config.campaign.file import load_campaign
     from ..util import resources
 
@@ -29,11 +33,28 @@ def list_campaigns(as_json: bool) -> None:
         load_campaign(name) for name in (*resources.bundled_campaigns(), *resources.bundled_outage_campaigns())
     ]
     name_width = max(len(entry.name) for entry in campaigns)
-    rows = (
-        f"{entry.name:{name_width}} {entry.boards:3} boards {entry.duration_s:5g} s  {entry.description}"
-        for entry in campaigns
-    )
-    print_result(as_json, [_campaign_summary(entry) for entry in campaigns], rows)
+    summaries = [_campaign_summary(entry) for entry in campaigns]
+    if not rig_name:
+        rows = [
+            f"{entry.name:{name_width}} {entry.boards:3} boards {entry.duration_s:5g} s  {entry.description}"
+            for entry in campaigns
+        ]
+        print_result(as_json, summaries, rows)
+        return
+    from ..config.rig.file import load_rig
+    from ..labs.campaign_support import find_what_rig_lacks
+
+    rig, rows = load_rig(rig_name), []
+    findings = [find_what_rig_lacks(entry, rig) for entry in campaigns]
+    changes = [notes for lacks, notes in findings if not lacks]
+    common_notes = [note for note in (changes or [()])[0] if all(note in notes for notes in changes)]
+    for entry, summary, (lacks, notes) in zip(campaigns, summaries, findings, strict=True):
+        summary |= {"runs": not lacks, "lacks": lacks, "changes": list(notes)}
+        own_notes = [note for note in notes if note not in common_notes]
+        status = f"lacks  {'; '.join(lacks)}" if lacks else f"runs   {'; '.join(own_notes)}"
+        rows.append(f"{entry.name:{name_width}} {status}".rstrip())
+    total = f"{rig.source} runs {sum(summary['runs'] for summary in summaries)} of {len(summaries)} campaigns"
+    print_result(as_json, summaries, [*rows, "; ".join([total, *common_notes])])
 
 
 @campaign.command()

@@ -159,9 +159,33 @@ _rig_option = partial(click.option, "--rig", "rig_name", shell_complete=complete
 
 
 def rig_option(default: str) -> Callable[[CommandFunction], CommandFunction]:
-    """The --rig option. `default` is the rig that the command is most often used with."""
+    """The --rig option. default: the rig if the current folder has no rig file with real boards."""
     help_text = "A shipped rig's name, or a rig file."
-    return _rig_option(default=default, show_default=True, callback=_resolve_rig_name, help=help_text)
+    if default == "sim":  # the command is about simulated boards
+        return _rig_option(default=default, show_default=True, callback=_resolve_rig_name, help=help_text)
+
+    def resolve_rig(context: click.Context, parameter: click.Parameter, option_value: str) -> str | None:
+        is_default = context.get_parameter_source(str(parameter.name)) is click.core.ParameterSource.DEFAULT
+        if is_default and context.meta.get(RIG_META_KEY) is None and not context.resilient_parsing:
+            return _choose_local_rig(default)
+        return _resolve_rig_name(context, parameter, option_value)
+
+    help_text += " By default the rig file with real boards in this folder, if there is one."
+    return _rig_option(default=default, show_default=bool(default), callback=resolve_rig, help=help_text)
+
+
+def _choose_local_rig(default: str) -> str:
+    """Returns the folder's only rig file, or else `default`, and says which. A lab that is running comes first."""
+    rig_files = find_local_rig_files()
+    if not rig_files:
+        return default
+    from ..labs.kept import default_lab_directory
+
+    if len(rig_files) > 1 or (default == "lab" and (default_lab_directory() / "lab.json").exists()):
+        echo_line(f"rig       {default or 'none'}; for real boards, add --rig {' or '.join(rig_files)}", err=True)
+        return default
+    echo_line(f"rig       {rig_files[0]}, in this folder", err=True)
+    return rig_files[0]
 
 
 where_option = click.option(
@@ -236,7 +260,7 @@ def find_local_rig_files() -> list[str]:
     rig_files = []
     for path in sorted(Path().glob("*.toml")):
         with suppress(UsageError):
-            if "board" in read_toml(path):
+            if isinstance(read_toml(path).get("board"), list):
                 rig_files.append(str(path))
     return rig_files
 
@@ -251,6 +275,18 @@ def require_single_rig_file() -> str:
     if rig_files:
         raise UsageError(f"--rig: this folder has {', '.join(rig_files)}; choose one")
     raise UsageError("--rig: this folder has no rig file; create one with `brownout rig new`, or name another")
+
+
+def load_hardware_rig(rig_name: str) -> Rig:
+    from ..config.rig.file import load_rig
+    from ..errors import UsageError
+
+    loaded_rig = load_rig(rig_name)
+    if loaded_rig.rung != "bench":
+        raise UsageError(
+            f"--rig: {rig_name} has no real boards; `brownout rig new` writes a rig file for those on your ports"
+        )
+    return loaded_rig
 
 
 def current_command_name() -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 from collections.abc import Mapping
 from functools import partial
@@ -58,6 +59,11 @@ def lab() -> None:
     help="Build a bench from network namespaces, with sshd, a TLS broker and nftables. Needs root.",
 )
 @click.option(
+    "--bare",
+    is_flag=True,
+    help="With --bench: the tutorial's bench, with nothing set up yet, and boards that have an ESP32's memory.",
+)
+@click.option(
     "--gateways", type=click.IntRange(1, 4), default=2, show_default=True, help="With --bench: the number of gateways."
 )
 @click.option(
@@ -84,18 +90,24 @@ def up(
     weak_hub: str | None,
     directory: Path | None,
     as_json: bool,
+    bare: bool = False,
 ) -> None:
     """Start a lab and leave it running."""
     from ..labs import cluster_file
 
+    if bare and (not bench or computers or weak_hub):
+        raise UsageError("--bare needs --bench, and goes with neither --pi nor --weak-hub")
     if bench:
-        features = {
+        features: dict[str, Any] = {
             "computers": split_names(computers),
             "liar": liar,
             "weak_hub": weak_hub,
             "real_timings": real_timings,
         }
-        _start_bench(_parse_boards_option(boards), gateways, features, _lab_directory(directory), as_json)
+        features |= {"bare": True, "heap": "esp32"} if bare else {}
+        _start_bench(
+            _parse_boards_option(boards), 1 if bare else gateways, features, _lab_directory(directory), as_json
+        )
         return
     from ..config.rig.file import load_rig
     from ..labs.virtual.lab import LabOptions
@@ -132,6 +144,8 @@ def _start_bench(
     document = start_lab(directory, options, partial(echo_line, err=True))
     program = f"sudo {sys.argv[0]}" if "SUDO_USER" in os.environ else "brownout"
     next_command = f"{program} run demo --rig {document['rig']}"
+    if options.bare:
+        next_command = f"in a shell of root, . {shlex.quote(document['env'])}"
     print_result(as_json, document, [f"the bench runs in {document['directory']}; next: {next_command}"])
 
 

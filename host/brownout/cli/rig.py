@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from contextlib import ExitStack, closing
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
@@ -16,6 +15,7 @@ from .common import (
     bench_rig_option,
     force_option,
     json_option,
+    load_hardware_rig,
     plain_option,
     rig_argument,
     rig_option,
@@ -24,11 +24,10 @@ from .common import (
 from .printing import echo_line, print_result
 from .progress import LiveProgress
 from .rig_new import new
+from .rig_setup import setup, setup_gateway
 
 if TYPE_CHECKING:
-    from ..config.rig.file import Rig
     from ..config.rig.ledger import WearLedger
-    from ..labs.bench import BenchSpec
 
 
 @click.group()
@@ -39,7 +38,8 @@ def rig() -> None:
     """
 
 
-rig.add_command(new)
+for command in (new, setup, setup_gateway):
+    rig.add_command(command)
 
 
 @rig.command("list")
@@ -69,6 +69,7 @@ def show(rig_name: str, as_json: bool, where: str | None = None) -> None:
     """
     from ..config.rig.file import load_rig
     from ..config.rig.tags import board_tags
+    from ..config.rig.wired import describe_missing_wifi
 
     loaded_rig = load_rig(rig_name) if where is None else load_rig(rig_name).where(where)
     tags_by_board = {board.name: board_tags(board) for board in loaded_rig.for_campaigns}
@@ -86,6 +87,8 @@ def show(rig_name: str, as_json: bool, where: str | None = None) -> None:
     lines = [f"{loaded_rig.name} ({loaded_rig.source}), rung {loaded_rig.rung}, up to {loaded_rig.capacity} boards"]
     for board in loaded_rig.for_campaigns:
         lines.append(f"  board {board.name:12} {board.mesh:8} {board.port}  {', '.join(tags_by_board[board.name])}")
+    if missing_wifi := describe_missing_wifi(loaded_rig):
+        echo_line(f"note      {missing_wifi}", err=True)
     lines += [f"  fault {kind:16} {support}" for kind, support in loaded_rig.support.items()]
     print_result(as_json, document, lines)
 
@@ -146,7 +149,7 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
     from ..labs.kinds import lab_kind_for
     from ..labs.speed import benchmark_boards
 
-    loaded_rig = _load_hardware_rig(rig_name).forced(force)
+    loaded_rig = load_hardware_rig(rig_name).forced(force)
     if loaded_rig.safety is None:
         raise UsageError(f"{loaded_rig.source}: {NO_POWER_SWITCH_MESSAGE}")
     with lab_kind_for(loaded_rig).open_lab("rig qualify") as lab, LiveProgress() as progress:
@@ -196,29 +199,6 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
         )
 
 
-def _load_hardware_rig(rig_name: str) -> Rig:
-    from ..config.rig.file import load_rig
-
-    loaded_rig = load_rig(rig_name)
-    if loaded_rig.rung != "bench":
-        raise UsageError(
-            f"--rig: {rig_name} has no real boards; `brownout rig new` writes a rig file for those on your ports"
-        )
-    return loaded_rig
-
-
-def _load_shared_bench(rig_name: str) -> tuple[Rig, BenchSpec]:
-    from ..labs.bench import BenchSpec
-
-    loaded_rig = _load_hardware_rig(rig_name)
-    if not isinstance(loaded_rig.place, BenchSpec):
-        raise UsageError(
-            f"{loaded_rig.source} needs no setup: each run starts its own broker and links, with passwords. "
-            "A shared bench has both on a gateway, as set in [links]: docs/bench.md"
-        )
-    return loaded_rig, loaded_rig.place
-
-
 @rig.command()
 @rig_argument
 @bench_rig_option()
@@ -243,83 +223,6 @@ def discover(rig_name: str) -> None:
     echo_line(format_board_tables(discovered).rstrip("\n") or "no serial port with a stable name on any gateway")
 
 
-@rig.command("setup-gateway")
-@bench_rig_option()
-@click.option("--dry-run", is_flag=True, help="Show what would be installed and started, without changing anything.")
-@click.argument("names", nargs=-1)
-def setup_gateway(rig_name: str, dry_run: bool, names: tuple[str, ...]) -> None:
-    """Install software on gateways NAMES, or all.
-
-    Also starts the link proxy. Anything that is already installed is left alone. Raspberry Pis that serve as boards
-    count as gateways here, and get the systemd unit that runs them as boards.
-    """
-    from ..config.rig.file import load_rig
-    from ..hardware.gateway.computers import setup_computer
-    from ..hardware.gateway.connection import open_gateway
-    from ..hardware.gateway.setup import missing_netem_warning
-    from ..hardware.gateway.setup import setup_gateway as install_gateway_tools
-    from ..labs.bench import BenchSpec, gateways_needing_netem
-    from ..labs.bench.links_service import install_link_proxy
-
-    loaded_rig = load_rig(rig_name)
-    if not loaded_rig.gateways:
-        raise UsageError(f"{loaded_rig.source} has no [gateway], so there is nothing to install")
-    if unknown_names := set(names) - set(loaded_rig.gateways):
-        raise UsageError(
-            f"no gateway {', '.join(sorted(unknown_names))}; {rig_name} has: {', '.join(loaded_rig.gateways)}"
-        )
-    actions = []
-    for name in names or tuple(loaded_rig.gateways):
-        with closing(open_gateway(loaded_rig.gateways[name])) as gateway:
-            if name in loaded_rig.computers:
-                actions += setup_computer(gateway, loaded_rig.gateways[name].tools, dry_run=dry_run)
-                continue
-            actions += install_gateway_tools(gateway, loaded_rig.gateways[name].tools, dry_run=dry_run)
-            if isinstance(loaded_rig.place, BenchSpec) and loaded_rig.place.links.gateway == name:
-                actions += install_link_proxy(gateway, loaded_rig, dry_run=dry_run)
-            if (
-                name in gateways_needing_netem(loaded_rig)
-                and not dry_run
-                and (netem_warning := missing_netem_warning(gateway, loaded_rig.gateways[name].tools))
-            ):
-                actions.append(netem_warning)
-    echo_line("\n".join(actions) if actions else "everything is already set up")
-
-
-@rig.command()
-@rig_argument
-@bench_rig_option()
-def setup(rig_name: str) -> None:
-    """Create certificates and passwords.
-
-    Creates the certificate authority, the broker's certificate, and a password for each board.
-    """
-    from ..hardware.gateway import certificates
-    from ..labs.bench.owner_script import write_owner_scripts
-
-    loaded_rig, bench = _load_shared_bench(rig_name)
-    assert loaded_rig.broker is not None
-    folder = Path(bench.broker.ca).parent
-    actions = []
-    if certificates.ensure_authority_certificate(folder):
-        actions.append(f"certificate authority: {folder / 'ca.pem'}")
-    if certificates.ensure_server_certificate(folder, [loaded_rig.broker.host]):
-        actions.append(f"certificate of the broker: {folder / 'server.pem'}; brownout rig setup-gateway installs it")
-    boards = [board.name for board in loaded_rig.boards]
-    new_users = certificates.add_missing_passwords(folder, ["host", *boards])
-    if new_users:
-        actions.append(f"passwords for {', '.join(new_users)}: {folder / 'passwords.json'}")
-    access_list_path = folder / "acl"
-    access_list = certificates.format_access_list(loaded_rig.bed, boards)
-    if not access_list_path.exists() or access_list_path.read_text(encoding="utf-8") != access_list:
-        certificates.write_private_file(access_list_path, access_list.encode())
-        actions.append(f"access list for mosquitto: {access_list_path}")
-    if certificates.write_password_file(folder):
-        actions.append(f"password file for mosquitto: {folder / 'users'}")
-    actions += write_owner_scripts(loaded_rig, folder)
-    echo_line("\n".join(actions) if actions else "everything is already set up")
-
-
 @rig.command()
 @rig_argument
 @bench_rig_option()
@@ -339,7 +242,7 @@ def lock(rig_name: str, purpose: str, hours: float, wait: bool = False) -> None:
     """
     from ..config.rig.lock import acquire_lock, describe_lock, wait_for_lock
 
-    source = _load_hardware_rig(rig_name).source
+    source = load_hardware_rig(rig_name).source
     if wait:
         reservation = wait_for_lock(source, purpose, hours * 3600, report_status=partial(echo_line, err=True))
     else:
@@ -354,7 +257,7 @@ def unlock(rig_name: str) -> None:
     """Release the bench, whoever has it."""
     from ..config.rig.lock import release_lock
 
-    echo_line("free now" if release_lock(_load_hardware_rig(rig_name).source) else "it was not reserved")
+    echo_line("free now" if release_lock(load_hardware_rig(rig_name).source) else "it was not reserved")
 
 
 @rig.command()
@@ -364,7 +267,7 @@ def who(rig_name: str) -> None:
     """Show who uses the bench and who is waiting."""
     from ..config.rig.lock import current_locks, describe_lock, describe_queue
 
-    source = _load_hardware_rig(rig_name).source
+    source = load_hardware_rig(rig_name).source
     holder_lines = [describe_lock(lock) for lock in current_locks(source)]
     echo_line("\n".join((*(holder_lines or ["nobody"]), *describe_queue(source))))
 
@@ -397,6 +300,6 @@ def take_back(board: str, rig_name: str) -> None:
 def _open_ledger_for_board(rig_name: str, board: str) -> WearLedger:
     from ..config.rig.ledger import SafetySpec, WearLedger
 
-    loaded_rig = _load_hardware_rig(rig_name)
+    loaded_rig = load_hardware_rig(rig_name)
     loaded_rig.board(board)
     return WearLedger(loaded_rig.source, SafetySpec())

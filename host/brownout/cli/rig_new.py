@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping, Sequence
+from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -14,8 +17,11 @@ from .printing import echo_line, format_shell_command
 
 if TYPE_CHECKING:
     from ..config.rig.boards import GatewaySpec
+    from ..labs.bench.new_rig import GatewayFacts
+    from ..labs.desk.ports import PortIdentity
 
 WIFI_PASSWORD_VARIABLE = "BROWNOUT_WIFI_PASSWORD"  # environment variable that replaces the password prompt
+BENCH_GATEWAY_NAME = "pi"
 SSH_KEY_NAMES = ("id_ed25519", "id_ecdsa", "id_rsa")
 NO_PORTS_MESSAGE = "no USB serial port found; is a board plugged in, with a cable that carries data?"
 NO_BOARDS_MESSAGE = "no port has a board that can be used"
@@ -40,6 +46,14 @@ UNKNOWN_MODEL_MESSAGE = "MicroPython answered, but not on a board that Brownout 
 @click.option(
     "--out", "path", type=NEW_FILE, default=Path("rig.toml"), show_default=True, help="The rig file to write."
 )
+@click.option(
+    "--bench",
+    is_flag=True,
+    help="With --gateway: make that machine a bench, with its own broker, and find the hub that switches its boards.",
+)
+@click.option(
+    "--yes", "assume_yes", is_flag=True, help="With --bench: agree to switching the boards' ports, and to plain MQTT."
+)
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
 def new(
     ssid: str | None,
@@ -50,22 +64,33 @@ def new(
     path: Path,
     force: bool,
     ask: bool = False,
+    bench: bool = False,
+    assume_yes: bool = False,
 ) -> None:
     """Write a rig file for this machine's boards.
 
     If other firmware is printing on a port, the command only listens. It sends Ctrl-C to all other ports to detect
-    MicroPython. Afterwards, try `brownout run demo --rig rig.toml`.
+    MicroPython. Afterwards, try `brownout run demo`.
+
+    With --bench it interrupts every board, and asks for the Wi-Fi network. After asking, it switches off and on each
+    hub port that has a board on it, and no other. docs/bench-tutorial.md has all steps.
     """
     from ..config.campaign.fit import MIN_VOTERS
+    from ..config.rig.file import parse_rig
     from ..hardware.flashing.install_advice import describe_drives_awaiting_image
     from ..labs.desk import ports
     from ..util.atomic_write import write_bytes
+    from ..util.toml_reader import TomlTable, parse_toml
 
     if path.exists() and not force:
         raise UsageError(f"--out: {path} already exists; allowed: another name, or --force")
     require_writable_file(path)
     gateway = None if where is None else _parse_ssh_gateway(where, key, known_hosts)
-    identify_port = ports.identify_by_prompt if ask or ssid is not None else ports.identify_by_listening
+    if bench:
+        if gateway is None:
+            raise UsageError("--bench needs --gateway USER@HOST, the machine that has the boards")
+        gateway, gateway_facts = _prepare_bench_gateway(gateway)
+    identify_port = ports.identify_by_prompt if ask or bench or ssid is not None else ports.identify_by_listening
     identities = (
         ports.identify_ports(ports.list_ports(places), identify_port)
         if gateway is None
@@ -97,6 +122,9 @@ def new(
             else NO_PORTS_MESSAGE
         )
     wifi = None
+    if bench and ssid is None and any(board.has_radio for board in boards):
+        prompt = "Wi-Fi network for the boards (2.4 GHz; none: press Enter)"
+        ssid = click.prompt(prompt, default="", show_default=False, err=True) or None
     if ssid is not None and any(board.has_radio for board in boards):
         password = os.environ.get(WIFI_PASSWORD_VARIABLE)
         if password is None:
@@ -105,8 +133,17 @@ def new(
         wifi = {"ssid": ssid, "password": password}
     elif ssid is not None:
         echo_line(f"no board here has Wi-Fi, so the file leaves out {ssid}", err=True)
-    write_bytes(path, ports.format_rig_file(boards, wifi, gateway).encode(), private=True)
+    if bench:
+        assert gateway is not None
+        text = _interview_for_bench(gateway, gateway_facts, boards, wifi, assume_yes)
+    else:
+        text = ports.format_rig_file(boards, wifi, gateway)
+    parse_rig(TomlTable(parse_toml(text.encode(), str(path)), str(path)))  # refuses a name that is too long
+    write_bytes(path, text.encode(), private=True)
     echo_line(f"written   {path}: {len(boards)} board{'s' if len(boards) > 1 else ''}")
+    if bench:
+        echo_line(f"next      {format_shell_command('rig', 'setup', '--install', '--rig', path)}")
+        return
     if len(supported_boards) >= MIN_VOTERS:
         echo_line(f"next      {format_shell_command('run', 'demo', '--rig', path)}")
         return
@@ -126,6 +163,34 @@ def new(
     echo_line(f"          your own firmware needs only one: {format_shell_command('new', 'outage', '--rig', path)}")
 
 
+def _prepare_bench_gateway(spec: GatewaySpec) -> tuple[GatewaySpec, GatewayFacts]:
+    from ..hardware.gateway.connection import open_gateway
+    from ..labs.bench.new_rig import read_gateway_facts
+
+    spec = replace(spec, name=BENCH_GATEWAY_NAME)
+    with closing(open_gateway(spec)) as gateway:
+        facts = read_gateway_facts(gateway)
+    return replace(spec, tools=f"{facts.home}/{spec.tools}"), facts
+
+
+def _interview_for_bench(
+    spec: GatewaySpec,
+    facts: GatewayFacts,
+    identities: Sequence[PortIdentity],
+    wifi: Mapping[str, str] | None,
+    assume_yes: bool,
+) -> str:
+    """Returns the text of the rig file."""
+    from ..hardware.gateway.connection import open_gateway
+    from ..labs.bench.new_rig import format_bench_rig_file
+    from .rig_new_bench import choose_connections, find_hub_ports
+
+    boards = choose_connections(identities, wifi, assume_yes=assume_yes)
+    with closing(open_gateway(spec)) as gateway:
+        hub_ports = find_hub_ports(gateway, spec, boards, assume_yes=assume_yes)
+    return format_bench_rig_file(spec, facts, boards, hub_ports, wifi)
+
+
 def _parse_ssh_gateway(destination: str, key: Path | None, known_hosts: Path) -> GatewaySpec:
     """Parses USER@HOST:PORT. Without `key`, uses the first key found in ~/.ssh."""
     from ..config.rig.boards import GatewaySpec
@@ -138,4 +203,16 @@ def _parse_ssh_gateway(destination: str, key: Path | None, known_hosts: Path) ->
     if key is None and not default_keys:
         raise UsageError("--key: ~/.ssh has no key; create one with ssh-keygen, and install it with ssh-copy-id")
     key_path, known_hosts_path = (str(file.expanduser().absolute()) for file in (key or default_keys[0], known_hosts))
-    return GatewaySpec("there", "ssh", host, int(port or 22), user, key_path, known_hosts_path, ".brownout/bin")
+    spec = GatewaySpec("there", "ssh", host, int(port or 22), user, key_path, known_hosts_path, ".brownout/bin")
+    return replace(spec, agent=_has_passphrase(Path(key_path)))
+
+
+def _has_passphrase(key: Path) -> bool:
+    """Such a key can be used only through ssh-agent."""
+    from cryptography.hazmat.primitives.serialization import load_ssh_private_key
+
+    try:
+        load_ssh_private_key(key.read_bytes(), None)
+    except (OSError, ValueError, TypeError) as error:
+        return "password" in str(error).lower()
+    return False

@@ -6,6 +6,7 @@ Must not change anything, and must not keep a port or a connection open.
 from __future__ import annotations
 
 import importlib.util
+import json
 import os
 import shutil
 import socket
@@ -18,6 +19,7 @@ from typing import cast
 from ..config.rig.boards import RFC2217_PREFIX, BoardSpec, GatewaySpec
 from ..config.rig.file import Rig
 from ..config.rig.outlets import OutletsSpec, open_outlets
+from ..config.rig.wired import describe_missing_wifi
 from ..contracts import Adjustable
 from ..errors import RigError, extra_install_command, micropython_install_advice
 from ..hardware.flashing.build import compiler_version
@@ -25,7 +27,8 @@ from ..hardware.gateway.computers import find_remote_micropython
 from ..hardware.gateway.connection import LocalGateway, open_gateway
 from ..hardware.gateway.setup import LEASE_TOOL, SERIAL_TOOL, missing_netem_warning
 from ..hardware.transport.cable import open_port
-from .bench import AccessPointSpec
+from .bench import AccessPointSpec, BenchSpec
+from .bench.owner_script import network_tools_used
 from .bench.power import PowerSwitch
 from .bench.qualify import qualification_path, unproven_outlets
 from .bench.supply import TOLERANCE_V
@@ -34,6 +37,7 @@ from .virtual.switches import lab_gateway_spec
 
 SYSTEM_PATH = os.pathsep.join([os.environ.get("PATH", os.defpath), "/usr/sbin", "/sbin"])
 ANSWER_TIMEOUT_S = 10.0
+OUTLET_STATES = {True: "on", False: "off", None: "unknown"}
 
 
 def check_compiler() -> str:
@@ -100,6 +104,10 @@ def check_port_at_gateway(rig: Rig, board: BoardSpec) -> str:
             raise RigError(
                 f"no serial port {board.port} on gateway {board.gateway}; is {board.name} powered and plugged in?"
             )
+        elif connection.run(["test", "-w", board.port], check=False).exit_code:
+            raise RigError(
+                f"no permission for {board.port} on gateway {board.gateway}; brownout rig setup --install grants it"
+            )
     return f"{board.port} on {board.gateway}"
 
 
@@ -120,6 +128,48 @@ def check_qualification(rig: Rig) -> str:
     if not qualification_path(rig.source).exists():
         raise RigError("its switches have not been verified: brownout rig qualify")
     return str(qualification_path(rig.source))
+
+
+def check_wifi(rig: Rig) -> str:
+    """Checks that boards that need Wi-Fi are given a network."""
+    if problem := describe_missing_wifi(rig):
+        raise RigError(problem)
+    return "no board needs it" if rig.wifi is None else f"boards join {rig.wifi['ssid']}"
+
+
+def check_link_proxy(rig: Rig) -> str:
+    """Checks that a bench's proxy runs, and tells which boards are logged in through it."""
+    links = cast("BenchSpec", rig.place).links
+    with closing(open_gateway(rig.gateways[links.gateway])) as connection:
+        result = connection.run([links.control, "link", "state"], check=False)
+    if result.exit_code:
+        raise RigError(f"{result.stderr.strip()[-200:]}; brownout rig setup --install installs and starts it")
+    connected = [board for board, is_connected in json.loads(result.stdout)["connected"].items() if is_connected]
+    return f"logged in: {', '.join(connected) or 'no board'}"
+
+
+def check_nftables(rig: Rig) -> str:
+    """Checks that the gateways' users may run nft."""
+    names = [name for name in rig.gateways if "nft" in network_tools_used(rig, name)]
+    for name in names:
+        with closing(open_gateway(rig.gateways[name])) as connection:
+            result = connection.run(["nft", "list tables"], check=False)
+        if result.exit_code:
+            raise RigError(
+                f"{name}: {result.stderr.strip()[-200:]}; install nftables, then brownout rig setup --install"
+            )
+    return f"may be used on {', '.join(names)}"
+
+
+def check_switch(rig: Rig, spec: OutletsSpec) -> str:
+    """Checks that a switch answers, and tells how its boards' outlets are set."""
+    feeds = [(board.name, *board.outlet.rpartition("/")[::2]) for board in rig.boards]
+    numbers = {name: int(number) for name, switch, number in feeds if switch == spec.name}
+    if not numbers:
+        return "it feeds no board"
+    with closing(open_gateway(rig.gateways[spec.gateway]) if spec.gateway else LocalGateway()) as gateway:
+        states = PowerSwitch(gateway, open_outlets(spec)).read_outlets(list(numbers.values()))
+    return ", ".join(f"{name} {OUTLET_STATES[states[number]]}" for name, number in numbers.items())
 
 
 def check_gateway(spec: GatewaySpec) -> str:

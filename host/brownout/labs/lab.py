@@ -98,9 +98,12 @@ class Lab:
         """The MQTT settings of a board besides the broker's address, such as its password."""
         return {}
 
-    def extra_board_files(self) -> list[FirmwareFile]:
-        """Files that boards need besides the firmware, such as a CA certificate."""
+    def extra_board_files(self, board: str = "") -> list[FirmwareFile]:
+        """Files that a board needs besides the firmware, such as a CA certificate."""
         return []
+
+    def prepare_for_replicas(self) -> None:
+        """Called before Brownout's firmware is flashed. Raises RigError if the boards could not connect."""
 
     def gateways_for_board(self, board: str) -> tuple[str, ...]:
         """The gateways that a board and its switch are connected to; empty if one machine has all boards."""
@@ -117,6 +120,9 @@ class Lab:
     def infrastructure_failures(self) -> list[InfrastructureFailure]:
         """Outages and stalls of lab parts that the host cannot watch, timed by the host's monotonic clock."""
         return []
+
+    def discard_console_output(self) -> None:
+        """Forgets what the boards have printed so far, such as the prompt that follows flashing."""
 
     def set_serial_hub(self, hub: SerialHub) -> None:
         """Tells the lab which hub has the serial ports open, so that it can borrow a port for a reset."""

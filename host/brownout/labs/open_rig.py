@@ -15,7 +15,7 @@ from typing import Any, Self
 
 from ..config.faults.kinds import HOST
 from ..config.faults.planned import PlannedFault, link_rules
-from ..config.rig.boards import SMALL_HEAP_FETCH_BYTES, SMALL_HEAP_PLATFORM, load_board_model
+from ..config.rig.boards import SMALL_HEAP_FETCH_BYTES, SMALL_HEAP_PLATFORM, BoardModel, load_board_model
 from ..config.rig.file import PlannedBoard, Rig, choose_boards
 from ..config.rig.ledger import read_set_aside_boards
 from ..contracts import Progress, Support, quiet
@@ -25,6 +25,7 @@ from ..hardware.flashing.flash import flash_boards, raise_if_flash_failed, resto
 from ..hardware.flashing.heap_needs import required_heap_kib
 from ..hardware.flashing.install_advice import format_install_advice
 from ..hardware.flashing.session import FlashResult, FlashTarget
+from ..on_gateway.serial_agent import GatewayPort
 from ..subjects.protocols.registry import DEFAULT_PROTOCOLS
 from . import cluster_file
 from .bench import budgets
@@ -33,6 +34,7 @@ from .kinds import lab_kind_for
 from .lab import Lab, LabSetup
 
 MAX_VOTERS = 7  # among boards that `brownout flash` flashes
+NATIVE_USB_NAME = "/usb-Espressif_"  # in the by-id name of an ESP32's own USB port
 
 
 @dataclass(frozen=True)
@@ -121,6 +123,7 @@ class OpenRig:
 
     def write_flash_targets(self, targets: Sequence[FlashTarget], **options: Any) -> list[FlashResult]:
         """Calls `flash_boards` within a bench's erase budget. RigError names every board that could not be flashed."""
+        self.lab.prepare_for_replicas()
         ledger = self.lab.ledger
         if ledger is not None:
             budgets.require_erase_budget(ledger, targets)
@@ -191,13 +194,26 @@ class OpenRig:
             FlashTarget(
                 board=board.name,
                 port=self.endpoints[board.name].serial_port,
-                model=models[board.model],
-                firmware=self._firmware_with_extra_files(firmware_by_model[board.model]),
+                model=self._model_at_its_port(models[board.model], board.name),
+                firmware=self._firmware_with_extra_files(firmware_by_model[board.model], board.name),
                 config=config_for_board(board),
                 no_prompt_advice=format_install_advice(models[board.model], board.name, self._local_port(board.name)),
             )
             for board in boards
         ]
+
+    def _model_at_its_port(self, model: BoardModel, board: str) -> BoardModel:
+        """Returns the model with a UART's small window, unless the port is known to be the chip's own USB.
+
+        Every ESP32 may be plugged in by an adapter, and then loses what its buffer cannot hold during a flash write.
+        """
+        if model.platform != SMALL_HEAP_PLATFORM or not self.rig.boards:
+            return model
+        local_port = self._local_port(board)
+        if NATIVE_USB_NAME in self.rig.board(board).port or (local_port and GatewayPort(local_port).has_native_usb()):
+            return model
+        uart_model = load_board_model(SMALL_HEAP_PLATFORM)
+        return replace(model, block_bytes=uart_model.block_bytes, window_bytes=uart_model.window_bytes)
 
     def _local_port(self, board: str) -> str:
         """The board's serial port on this machine; empty if it is connected to another one."""
@@ -206,9 +222,9 @@ class OpenRig:
             "" if gateway_spec is not None and gateway_spec.transport != "local" else self.endpoints[board].serial_port
         )
 
-    def _firmware_with_extra_files(self, firmware: Firmware) -> Firmware:
+    def _firmware_with_extra_files(self, firmware: Firmware, board: str) -> Firmware:
         """Adds the files that this lab's boards need, such as a bench's CA certificate."""
-        extra_files = self.lab.extra_board_files()
+        extra_files = self.lab.extra_board_files(board)
         if not extra_files:
             return firmware
         files = sorted([*firmware.files, *extra_files], key=lambda file: file.path)
@@ -242,6 +258,8 @@ class OpenRig:
             }
             if self.rig.wifi is not None and board.name not in self.rig.computers:
                 config["wifi"] = {key: value for key, value in self.rig.wifi.items() if value}  # if open, no password
+                if self.rig.boards and (dbm := self.rig.board(board.name).txpower_dbm):
+                    config["wifi"]["txpower"] = dbm
         return config
 
     def wait_for_powered_ports(self, boards: Sequence[str]) -> None:

@@ -103,6 +103,7 @@ class Testbed(WatchedRig):
         self._must_restore_power = lab.restores_power_on_failure
         self.power.off(self.names)
         still_powered = [name for name, state in self.power.state(self.names).items() if state.on]
+        lab.discard_console_output()
         self.start_telemetry()
         self.power.on(self.names)
         # their switches do not cut power, so they are reset instead; power cuts on them will be unproven

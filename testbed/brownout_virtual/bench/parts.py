@@ -7,13 +7,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from ..broker import Broker
 from ..chip import Chip
 from ..directory import Paths
 from .air import Air
 from .computer import Computer
 from .namespaces import Network, Node
 from .physics import Supply
-from .servers import FIRST_LINK_PORT, BenchBroker, GatewaySshd
+from .servers import FIRST_LINK_PORT, GatewaySshd
 from .settings import Settings
 from .units import Units
 
@@ -31,7 +32,7 @@ class BenchComponents:
         self.computers: dict[str, Computer] = {}
         self.supplies: dict[str, Supply] = {}
         self.sshd: dict[str, GatewaySshd] = {}
-        self.broker: BenchBroker | None = None
+        self.broker: Broker | None = None
         self.units: dict[str, Units] = {}
         self.access_points: dict[str, Air] = {}
         self.pin_holder_pids: set[int] = set()  # processes on gateways that hold pins

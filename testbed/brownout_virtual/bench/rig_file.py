@@ -8,6 +8,8 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from brownout.config.faults.kinds import DEVICE_KINDS
+
 from ..process import LabError
 from .air import DEVICE
 from .parts import BenchComponents
@@ -98,6 +100,6 @@ def write_rig(bench: BenchComponents) -> None:
             cable_keys = {"gateway": node.gateway, "device": node.device, "port": bench.serial_port_path(name)}
             radio_keys = {"access_point": node.gateway, "station": node.station}
             lines += _toml_table_lines("[[board]]", **board_keys, model="virtual", **cable_keys, **radio_keys)
-    faults = dict.fromkeys(PHYSICAL, "physical") | dict.fromkeys(INJECTED, "injected")
+    faults = dict.fromkeys(PHYSICAL, "physical") | dict.fromkeys((*INJECTED, *DEVICE_KINDS), "injected")
     lines += _toml_table_lines("[faults]", **faults)
     (root / "rig.toml").write_text("\n".join(lines) + "\n", encoding="utf-8")

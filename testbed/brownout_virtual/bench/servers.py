@@ -49,7 +49,10 @@ def program(name: str) -> str:
 class GatewaySshd:
     """A real sshd in a gateway's namespace."""
 
-    def __init__(self, node: Node, directory: Path, user: str, user_key: Path, log: BoundedLog) -> None:
+    def __init__(
+        self, node: Node, directory: Path, user: str, user_key: Path, log: BoundedLog, prefix: tuple[str, ...] = ()
+    ) -> None:
+        self._prefix = prefix
         self._node = node
         self._directory = directory
         self._log = log
@@ -63,6 +66,7 @@ class GatewaySshd:
         make_key(self._directory / "host_key", "brownout bench gateway")
         # An ordinary user's PATH, which lacks nft and everything else that Debian puts in sbin.
         variables = (f"PATH={self._directory / 'bin'}:/usr/local/bin:/usr/bin:/bin", *self._node.environment)
+        variables += (f"ROOT={self._directory / 'root'}",)  # a setup script must not change this machine's /etc
         host_key = write_sshd_files(
             self._directory,
             SSHD,
@@ -75,7 +79,15 @@ class GatewaySshd:
         return f"{self._node.address} {host_key}\n"
 
     def start(self) -> None:
-        command = [*self._node.inside, program("sshd"), "-D", "-e", "-f", str(self._directory / "sshd_config")]
+        command = [
+            *self._node.inside,
+            *self._prefix,
+            program("sshd"),
+            "-D",
+            "-e",
+            "-f",
+            str(self._directory / "sshd_config"),
+        ]
         self._process = self._log.spawn(command)
 
     def stop(self) -> None:

@@ -27,6 +27,7 @@ class Settings:
     port_bytes_per_s: int | None
     serial_only: tuple[str, ...]
     computers: tuple[str, ...]
+    bare: bool = False  # see bare.py
 
     @property
     def boards(self) -> tuple[str, ...]:

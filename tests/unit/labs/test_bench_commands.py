@@ -37,7 +37,7 @@ FEW_EXAMPLES = settings(max_examples=quick_or_long(10, 25), deadline=None)
 def argv_after_shell_parsing(argv: list[str], folder: Path) -> list[str]:
     """The arguments that a program would get, when the far side's shell has read the line."""
     tokens = shlex.split(shell_line_with_timeout(argv, 5.0))  # what is meant; the shell itself is asked next
-    assert tokens[0] == "PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin"
+    assert tokens[0] == "PATH=/usr/local/lib/brownout:$PATH:/usr/local/sbin:/usr/sbin:/sbin"
     assert tokens[1:5] == ["timeout", "-k", "1", "5"]
     script = shell_line_with_timeout(["printf", "%s\\0", *argv], 5.0)
     result = subprocess.run(["/bin/sh", "-c", script], capture_output=True, cwd=folder, check=True)

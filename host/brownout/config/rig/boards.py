@@ -37,6 +37,7 @@ SMALL_HEAP_PLATFORM = "esp32"  # the platform with no heap to spare, where the f
 # Its `fetch_bytes` over Wi-Fi: about three decisions. With eight, a step takes half a second and 5 KB of heap.
 SMALL_HEAP_FETCH_BYTES = 96
 CLOCK_RANGE_MHZ = (48, 200)
+TXPOWER_RANGE_DBM = (2, 31)
 
 
 @dataclass(frozen=True)
@@ -104,6 +105,8 @@ class BoardSpec:
     flight: bool = True  # whether it records its inputs for replay
     baud_rate: int = 0  # of the console, if it keeps its own firmware; 0 uses its model's rate
     overrides: BoardOverrides = BoardOverrides()  # noqa: RUF009 - it is frozen
+    tls: bool = True  # whether it uses TLS on a bench
+    txpower_dbm: float | None = None  # None: as in [wifi]
 
     @property
     def console_baud_rate(self) -> int:
@@ -129,8 +132,10 @@ BOARD_KEYS = TableKeys(RIG_FILE, "[[board]]", "One real board. With `[links]` th
     "port": Key(TEXT, "its serial port, under /dev/serial/by-id or by-path, or `rfc2217://HOST:PORT`"),
     "gateway": Key(TEXT, "the gateway that its cable is plugged into; by default this machine", None),
     "mesh": Key(MESHES, "how it reaches the other boards: over its network, or over its cable", "mqtt"),
+    "tls": Key(BOOLEAN, "on a bench, false lets it use plain MQTT, as a stock ESP32 has to; see security.md", True),
     "mqtt_port": Key(INTEGER, "its port on the link proxy; on a bench by default 9001 and up, in file order", None),
     "outlet": Key(TEXT, "`NAME/NUMBER`: the outlet of `[power.NAME]` that powers this board alone", None),
+    "txpower": Key(NUMBER, "its radio's transmit power, instead of `txpower` in `[wifi]`", None, "dBm"),
     "device": Key(TEXT, "the gateway's network interface that leads only to this board, for tc", None),
     "ssh": Key(TABLE, "for a Raspberry Pi: `[board.ssh]`, instead of `port` and `gateway`", None),
     "access_point": Key(TEXT, "the `[access_point.NAME]` that it joins; goes with `station`", None),
@@ -151,8 +156,8 @@ MODEL_KEYS = TableKeys(MODEL_FILE, "[model]", "A board model, one file each.", {
     "ports": Key(TEXTS, "further modules of that folder that it needs", None),
     "architecture": Key(TEXT, "`-march` of mpy-cross, for native code", None),
     "baud_rate": Key(INTEGER, "of its console", 115_200, "bit/s"),
-    "block_bytes": Key(INTEGER, "how much of a file is written at a time", 96),
-    "window_bytes": Key(INTEGER, "how much is sent before an answer is awaited", 200),
+    "block_bytes": Key(INTEGER, "how much of a file is written at a time over native USB", 96),
+    "window_bytes": Key(INTEGER, "how much is sent over native USB before an answer is awaited", 200),
     "erase_cycles": Key(INTEGER, "erases that each block of its flash survives", 100_000),
     "boots_within_s": Key(NUMBER, "the longest time from power to its boot event", BoardModel.boots_within_s),
     "image": Key(TEXT, "its name at micropython.org/download", None),
@@ -253,6 +258,8 @@ def read_boards(
             flight=table.get_boolean("flight", load_board_model(model).platform != SMALL_HEAP_PLATFORM),
             baud_rate=table.get_integer("baud_rate", 300, 10_000_000, 0),
             overrides=overrides,
+            tls=table.get_boolean("tls", True),
+            txpower_dbm=read_txpower_dbm(table),
         )
         if board.name in RESERVED_NAMES or board.name in [other.name for other in boards]:
             raise table.make_error("name", repr(board.name), f"each name once, and none of {', '.join(RESERVED_NAMES)}")
@@ -322,6 +329,11 @@ def read_network_device_name(table: TomlTable) -> str:
     if text and not _DEVICE_PATTERN.fullmatch(text):
         raise table.make_error("device", repr(text), "the name of a network device such as lan3")
     return text
+
+
+def read_txpower_dbm(table: TomlTable) -> float | None:
+    dbm: float | None = table.get_number("txpower", *TXPOWER_RANGE_DBM, None, description="dBm")
+    return dbm
 
 
 def _read_tags(table: TomlTable) -> tuple[str, ...]:

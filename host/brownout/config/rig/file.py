@@ -18,7 +18,7 @@ from typing import Any, ClassVar
 from ...contracts import Support
 from ...errors import UsageError
 from ...util import resources
-from ...util.toml_keys import RIG_FILE, TEXT, Key, TableKeys
+from ...util.toml_keys import BOOLEAN, RIG_FILE, TEXT, Key, TableKeys
 from ...util.toml_reader import TomlTable, spelling_hint
 from ..faults.kinds import KINDS
 from .boards import BoardModel, BoardSpec, GatewaySpec, load_board_model
@@ -31,6 +31,7 @@ RIG_KEYS = TableKeys(RIG_FILE, "[rig]", "The rig's name and kind.", {
     "description": Key(TEXT, "one line for `brownout rig list`", None),
     "rung": Key(("sim", "virtual", "chip", "bench"), "the kind of rig; `bench` for all real boards, at a desk too"),
     "bed": Key(TEXT, "the first level of all MQTT topics of Brownout's firmware", "bed"),
+    "fit_campaigns": Key(BOOLEAN, "a bench runs a campaign with fewer boards than it names, as a desk does", False),
 })  # fmt: skip
 FAULT_SUPPORT_KEYS = TableKeys(RIG_FILE, "[faults]",
     "How the rig causes each kind of fault. A desk without this table gets what its wiring allows.", {

@@ -15,7 +15,7 @@ from ...drivers.command import find_unknown_placeholder
 from ...util.toml_keys import INTEGER, NUMBER, PATH, RIG_FILE, TEXT, TEXTS, Key, TableKeys
 from ...util.toml_reader import TomlTable
 from ..faults.kinds import CHIP_ONLY_KINDS, CONDITION, DESK_KINDS, KINDS, SITES, SUPPLY, SUPPLY_KINDS
-from .boards import BoardSpec, read_boards, read_computer_gateways, read_gateway
+from .boards import BoardSpec, load_board_model, read_boards, read_computer_gateways, read_gateway, read_txpower_dbm
 from .file import BrokerSpec, LabConfig, Rig
 from .ledger import SafetySpec
 from .outlets import MAX_VOLTS, MIN_VOLTS, OutletsSpec
@@ -40,6 +40,7 @@ UNSUPPORTED_HINT = "it is not possible on real boards; use --rig virtual"
 WIFI_KEYS = TableKeys(RIG_FILE, "[wifi]", "The network that real boards join. `flash` and `run` write it to them.", {
     "ssid": Key(TEXT, "the network's name; it must offer 2.4 GHz"),
     "password": Key(TEXT, "its password; empty for an open network"),
+    "txpower": Key(NUMBER, "transmit power, by default the chip's; many small ESP32-C3 boards need 8.5", None, "dBm"),
 })  # fmt: skip
 BROKER_KEYS = TableKeys(RIG_FILE, "[broker]", "A bench's mosquitto. At a desk only `host` counts.", {
     "host": Key(TEXT, "the address at which boards and host reach it; at a desk, this machine's"),
@@ -88,6 +89,17 @@ def describe_missing_wiring(
     if missing_commands := [f"`{command}`" for command in JIG_COMMANDS_BY_FAULT.get(kind, ()) if command not in jig]:
         missing.append(f"[jig] needs {' and '.join(missing_commands)}")
     return ", and ".join(missing)
+
+
+def describe_missing_wifi(rig: Rig) -> str:
+    """Names the boards that would be flashed for Wi-Fi, but given no network; empty if there are none."""
+    names = [board.name for board in rig.boards if board.mesh == "mqtt" and load_board_model(board.model).chip]
+    if rig.wifi is not None or not names:
+        return ""
+    return (
+        f"{', '.join(names)} would use Wi-Fi, but {rig.source} has no [wifi]; add it, with `ssid` and `password`,"
+        ' or set mesh = "serial" for those boards'
+    )
 
 
 def find_board_voltage_supply(board: BoardSpec, outlets: Mapping[str, OutletsSpec]) -> OutletsSpec | None:
@@ -171,10 +183,11 @@ def _read_broker(table: TomlTable) -> BrokerSpec:
 
 def _read_wifi(table: TomlTable) -> dict[str, Any]:
     table.reject_unknown_keys(*WIFI_KEYS)
-    return {
+    wifi = {
         "ssid": table.get_text("ssid", max_length=32),
         "password": table.get_text("password", min_length=0, max_length=64),
     }
+    return wifi | ({"txpower": read_txpower_dbm(table)} if "txpower" in table else {})
 
 
 def read_safety_limits(document: TomlTable) -> SafetySpec:

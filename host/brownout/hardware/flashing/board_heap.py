@@ -66,6 +66,9 @@ class BoardHeap:
         return free_bytes // 1024
 
 
+STOCK_ESP32_HEAP = BoardHeap(114_688, 32, ((100_000, 57_344),))
+
+
 def require_enough_heap(
     board: str,
     heap: BoardHeap,
@@ -106,6 +109,8 @@ def require_enough_heap(
     remedies = ["fewer protocols", "another board"]
     if shares_system_memory:
         remedies.insert(1, 'its cable instead of Wi-Fi (mesh = "serial")')
+    if tls_kib:
+        remedies.insert(0, "`tls = false` in its [[board]] (docs/security.md)")
     if not frozen and has_enough_memory(True):
         remedies.insert(
             0, f"an image with this firmware frozen in, which needs {required_kib(True)} KiB (docs/bench.md, Images)"

@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from threading import Event
@@ -27,7 +28,7 @@ from .prompt import (
     UnresponsiveError,
     interrupt_during_boot,
 )
-from .session import FlashResult, FlashSession, FlashTarget
+from .session import FlashResult, FlashSession, FlashTarget, HeapHeldError
 
 MAX_PARALLEL_BOARDS = 32  # boards flashed in parallel; with a real cable, a worker spends most of its time waiting
 MAX_ATTEMPTS = 3
@@ -159,6 +160,10 @@ def _run_session_with_retries(
         result, error = _attempt_session(target, action, stop_event, step_reporter)
         if error is None or not retries_remaining or stop_event.is_set():
             break
+        if isinstance(error, HeapHeldError):
+            interrupt_during_boot(target.port, target.model.baud_rate, lambda: None, target.model.boots_within_s)
+            target = replace(target, is_freshly_reset=True)
+            continue
         try:
             if not _recover_for_retry(
                 target, error, rescue, progress, is_first_attempt=retries_remaining == MAX_ATTEMPTS - 1

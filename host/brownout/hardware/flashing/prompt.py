@@ -46,6 +46,7 @@ RESET_PULSE_S = 0.1  # how long the reset pin is pulled low
 INTERRUPTS_PER_BURST, BURST_INTERVAL_S = (200, 0.001)
 RECENT_OUTPUT_BYTES = 1000  # bytes of recent output that are kept, to quote in errors and to recognise MicroPython
 INTERRUPT_RESPONSE = re.compile(rb"KeyboardInterrupt|MPY: |MicroPython v\d|raw REPL")
+ESP32_BOOT_END = re.compile(rb"entry 0x[0-9a-f]+\s*$")  # the boot ROM's last line; MicroPython then starts in silence
 EXIT_RAW_REPL = b"\x02"  # a board that an earlier session left at the raw prompt does not respond to Ctrl-C
 CTRL_D = b"\x04"
 
@@ -70,7 +71,9 @@ class BoardBusyError(InterruptIgnoredError):
     """MicroPython is running, but gave no prompt in time. Nothing is wrong with the board's image."""
 
 
-def interrupt_during_boot(path: str, baud_rate: int, restart: Callable[[], None]) -> None:
+def interrupt_during_boot(
+    path: str, baud_rate: int, restart: Callable[[], None], timeout_s: float = BOOT_DURATION_S
+) -> None:
     """Restarts a board while sending Ctrl-C continuously, to reach the prompt before its program can disable Ctrl-C.
 
     restart: restarts the board. DTR and RTS are toggled too, for boards that have them wired to the reset pin.
@@ -95,7 +98,7 @@ def interrupt_during_boot(path: str, baud_rate: int, restart: Callable[[], None]
     thread.start()
     try:
         restart()
-        finished.wait(BOOT_DURATION_S)
+        finished.wait(timeout_s)
     finally:
         finished.set()
         thread.join()
@@ -227,7 +230,7 @@ class BoardPrompt(SerialTransport):
         self._skipped_output = b""
         while (
             remaining_s := start_s
-            + (SLOW_PROMPT_TIMEOUT_S if self._has_acknowledged_interrupt() else timeout_s)
+            + (SLOW_PROMPT_TIMEOUT_S if self._is_prompt_likely() else timeout_s)
             - time.monotonic()
         ) > 0:
             self.serial.write(next(interrupts, b"") or self._send_interrupt_burst())
@@ -235,7 +238,7 @@ class BoardPrompt(SerialTransport):
                 yield attempt_s
             elif (
                 self._recent_output()
-                and not self._has_acknowledged_interrupt()
+                and not self._is_prompt_likely()
                 and time.monotonic() - start_s > OUTPUT_ONLY_TIMEOUT_S
             ):
                 break
@@ -244,6 +247,9 @@ class BoardPrompt(SerialTransport):
 
     def _recent_output(self) -> bytes:
         return self._skipped_output + bytes(self.serial.buffer)
+
+    def _is_prompt_likely(self) -> bool:
+        return self._has_acknowledged_interrupt() or ESP32_BOOT_END.search(self._recent_output()) is not None
 
     def _has_acknowledged_interrupt(self) -> bool:
         """True if the board has responded to an interrupt like MicroPython. A slow board's prompt may come later."""

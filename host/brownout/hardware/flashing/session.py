@@ -63,7 +63,10 @@ BLOCK_ANSWER, LINE_ANSWER = ".", "line"  # kinds of answers
 
 @dataclass(frozen=True)
 class FlashTarget:
-    """A board to flash. config: its config.json. no_prompt_advice: shown if it has no MicroPython."""
+    """A board to flash. config: its config.json. no_prompt_advice: shown if it has no MicroPython.
+
+    is_freshly_reset: its chip was reset, and no program has run since.
+    """
 
     board: str
     port: str
@@ -71,6 +74,11 @@ class FlashTarget:
     firmware: Firmware
     config: Mapping[str, Any]
     no_prompt_advice: str = ""
+    is_freshly_reset: bool = False
+
+
+class HeapHeldError(UnresponsiveError):
+    """An ESP32 has too little heap, but the radio of its last program may hold some. It has been told to restart."""
 
 
 @dataclass
@@ -305,7 +313,10 @@ class FlashSession:
                 (self.result.frozen, self.target.firmware.release),
                 config.get("mqtt"),
             )
-        except RigError:
+        except RigError as error:
+            if self.heap.system_regions and not self.target.is_freshly_reset:
+                self._end_flash_program(reset=True)  # a soft reset frees only Python's memory
+                raise HeapHeldError(str(error)) from error
             self._end_flash_program(reset)  # the board keeps its old firmware
             raise
 

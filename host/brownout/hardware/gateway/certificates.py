@@ -25,6 +25,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from ...errors import UsageError
+from ...on_gateway.links.server import DEVICE_USER_SUFFIX
 from ...util.atomic_write import write_bytes
 
 # Boards check validity dates, and without a battery they boot in 2000 (ESP32), 2021 (Pico) or 1970 (some computers).
@@ -175,6 +176,7 @@ def write_password_file(folder: Path) -> bool:
     """Writes `users`, mosquitto's password_file, from passwords.json. Returns True if the file changed."""
     path = folder / "users"
     passwords: dict[str, str] = json.loads((folder / "passwords.json").read_text(encoding="utf-8"))
+    passwords |= {user + DEVICE_USER_SUFFIX: password for user, password in passwords.items() if user != "host"}
     lines = path.read_text(encoding="utf-8").splitlines() if path.exists() else []
     stored_hashes = dict(line.partition(":")[::2] for line in lines)
     password_hashes = {
@@ -192,8 +194,11 @@ def write_password_file(folder: Path) -> bool:
 
 
 def format_access_list(topic_prefix: str, boards: Iterable[str]) -> str:
-    """Returns mosquitto's acl_file. A board publishes only as itself and reads only its topics; the host reads all."""
-    lines = ["user host", f"topic readwrite {topic_prefix}/#", "topic read $SYS/#"]
+    """Returns mosquitto's acl_file. A board publishes only as itself and reads only its topics; the host reads all.
+
+    Under its second name, a board may use any topic except those of Brownout's firmware.
+    """
+    lines = ["user host", "topic readwrite #", "topic read $SYS/#"]
     for board in boards:
         lines += ["", f"user {board}"]
         lines += [
@@ -202,4 +207,5 @@ def format_access_list(topic_prefix: str, boards: Iterable[str]) -> str:
         lines += [
             f"topic read {topic_prefix}/{topic}" for topic in (f"g/+/{board}", "g/+/all", "g/+/voters", f"cmd/{board}")
         ]
+        lines += ["", f"user {board}{DEVICE_USER_SUFFIX}", f"topic deny {topic_prefix}/#", "topic readwrite #"]
     return "\n".join(lines) + "\n"

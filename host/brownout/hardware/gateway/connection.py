@@ -47,7 +47,8 @@ MIN_BACKOFF_S, MAX_BACKOFF_S = 1.0, 8.0
 TIMEOUT_EXIT_CODES = (124, 137)
 MAX_ARGUMENT_CHARACTERS = 60  # characters of each argument shown in an error; a driver's arguments may be whole scripts
 # Debian installs uhubctl, nft and hostapd_cli in folders that are not on an ordinary user's PATH.
-PATH_ASSIGNMENT = 'PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"'
+GRANTS_FOLDER = "/usr/local/lib/brownout"  # where the setup script puts an nft and a tc that this user may run
+PATH_ASSIGNMENT = f'PATH="{GRANTS_FOLDER}:$PATH:/usr/local/sbin:/usr/sbin:/sbin"'
 _READER_CHECK_INTERVAL_S = 0.5  # between checks whether a thread that reads the command's output has failed
 _POLL_S = 0.001  # by default, invoke polls for the end of a command every 10 ms
 RUN_OPTIONS = {"hide": True, "warn": True, "echo": False, "in_stream": False, "encoding": "utf-8"}  # how commands run

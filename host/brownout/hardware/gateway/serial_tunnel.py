@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import os
 import selectors
+import termios
 import threading
 import time
 from collections.abc import Mapping, Sequence
@@ -48,6 +49,10 @@ class _LocalPort:
         self.symlink_path.unlink(missing_ok=True)
         if is_present and self.is_plugged:
             self.symlink_path.symlink_to(os.ttyname(self._slave))
+
+    def discard_unread_output(self) -> None:
+        self.pending_bytes.clear()
+        termios.tcflush(self._slave, termios.TCIFLUSH)
 
     def write(self, data: bytes) -> None:
         if not self.is_plugged:
@@ -121,6 +126,12 @@ class SerialTunnel:
             if not missing or time.monotonic() > deadline_s:
                 return missing
             self._port_changed.wait(0.05)
+
+    def discard_unread_output(self) -> None:
+        """A real port forgets it when its board loses power; the local end outlives that."""
+        with self._lock:
+            for terminal in self._local_ports:
+                terminal.discard_unread_output()
 
     def set_plugged(self, board: str, plugged: bool) -> None:
         """Emulates unplugging or plugging in a board's cable: its local port disappears or comes back."""

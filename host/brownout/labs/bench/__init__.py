@@ -15,14 +15,14 @@ from ...config.rig.wired import WiredLabConfig, read_jig_commands, read_safety_l
 from ...util.toml_keys import INTEGER, NUMBER, RIG_FILE, TEXT, Key, TableKeys
 from ...util.toml_reader import TomlTable
 
-ISOLATION_METHODS = ("proxy", "nftables", "hostapd")
+ISOLATION_METHODS = ("proxy", "nftables", "nftables-port", "hostapd")
 TC_FAULT_KINDS = ("bandwidth", "delay", "loss")  # keys of [links] that take "proxy" or "tc"
 _UNIT_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.@-]*", re.ASCII)
 LINK_KEYS = TableKeys(RIG_FILE, "[links]",
     "The link proxy in front of a bench's broker, and what else may cut links.", {
     "gateway": Key(TEXT, "the gateway that runs the proxy: the broker's"),
     "control": Key(TEXT, "`FOLDER/bin/linkctl`, with the absolute folder there into which the proxy is installed"),
-    "isolate": Key(ISOLATION_METHODS, "what cuts a board off; `proxy` works behind any router", "proxy"),
+    "isolate": Key(ISOLATION_METHODS, "what cuts a board off; see [links](../bench.md#links)", "proxy"),
     **{
         kind: Key(("proxy", "tc"), f"what causes the fault `{kind}`; tc needs each board's `device`", "proxy")
         for kind in TC_FAULT_KINDS
@@ -79,6 +79,7 @@ class BenchSpec(WiredLabConfig):
     links: LinksSpec
     broker: BrokerUnit
     access_points: Mapping[str, AccessPointSpec] = field(default_factory=dict)
+    fits_campaigns: bool = False
 
     @classmethod
     def is_selected_by(cls, document: TomlTable) -> bool:
@@ -112,6 +113,7 @@ class BenchSpec(WiredLabConfig):
                 passwords=str(folder / Path(broker.get_text("passwords", max_length=1024)).expanduser()),
             ),
             jig=read_jig_commands(document),
+            fits_campaigns=document.get_table("rig", {}).get_boolean("fit_campaigns", False),
             safety=read_safety_limits(document),
             access_points={
                 name: _read_access_point(table, gateways)

@@ -18,11 +18,13 @@ from ..speed import rig_with_slowest_pace
 from . import gateways_needing_netem
 from .lab import BenchLab
 from .plan_validation import validate_bench_plan
+from .power import PowerFeed
 from .qualify import saved_benchmark_times
 
 
 class BenchKind(FlashedLabKind):
     def validate_plan(self, plan: Plan, *, trust_switches: bool) -> None:
+        PowerFeed.for_boards(self.rig.boards)  # every run begins with a power cycle
         validate_bench_plan(plan, self.rig, trust_switches=trust_switches)
 
     def rig_with_measured_speed(self, boards: Sequence[str]) -> Rig:
@@ -38,6 +40,8 @@ class BenchKind(FlashedLabKind):
     def open_lab(self, holder: str, setup: LabSetup | None = None, *, read_only: bool = False) -> Iterator[Lab]:
         """Locks the bench even if `read_only` is set, because its serial ports are opened."""
         with self.lock_boards(holder), closing(BenchLab(self.rig)) as lab:
+            if setup is not None and setup.under_test is not None:
+                lab.prepare_for_devices()
             yield lab
 
     @contextmanager
@@ -62,6 +66,9 @@ class BenchKind(FlashedLabKind):
         from .. import doctor
 
         yield from super().doctor_checks()
+        yield "link proxy", partial(doctor.check_link_proxy, self.rig)
+        if self.spec.links.isolate.startswith("nftables"):
+            yield "nftables", partial(doctor.check_nftables, self.rig)
         yield "qualified", partial(doctor.check_qualification, self.rig)
         for name in gateways_needing_netem(self.rig):
             yield f"netem {name}", partial(doctor.check_netem, self.rig, name)

@@ -11,7 +11,7 @@ import json
 import tempfile
 import time
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -31,19 +31,24 @@ from ...hardware.gateway.setup import LEASE_TOOL, SERIAL_TOOL
 from ...hardware.transport import broker_keys
 from ...hardware.transport.broker_keys import BrokerCredentials
 from ...history.types import InfrastructureFailure
+from ...on_gateway.links.server import DEVICES, REPLICAS
 from ..lab import Lab
 from ..virtual.switches import LabControlClient
 from . import BenchSpec
 from .access_points import AccessPointControl, Station
 from .broker import BenchBroker
+from .devices import DeviceBroker, DeviceEvents, is_device_login_refused
 from .jig import Jig, JigCable, JigStorage
-from .links import PROXY_TIMEOUT_S, BenchLink, LeaseHolder, LinkMechanism, NftablesIsolation
+from .links import BY_PORT, PROXY_TIMEOUT_S, BenchLink, LeaseHolder, LinkMechanism, NftablesIsolation
+from .links_service import plain_board_names
 from .power import PowerFeed
 from .qualify import boards_with_self_powered_ports
 from .supply import AdjustablePower
 from .traffic_shaping import TrafficShaper
 
 PROXY_LABEL = "links' proxy"
+SETUP_ADVICE = "`brownout rig setup --install` brings the gateways up to date"
+UNKNOWN_COMMAND = 2  # linkctl's exit code
 CA_ON_BOARD = "broker_ca.der"  # not in brownout_node/: a folder of that name would hide an image's frozen modules
 
 
@@ -77,6 +82,8 @@ class BenchLab(Lab):
 
     is_remote = ports_appear_late = restores_power_on_failure = was_already_running = True
     ledger: WearLedger
+    device_events: DeviceEvents | None = None  # set while the proxy serves users' own firmware
+    _counts_syns = False
 
     def __init__(self, rig: Rig) -> None:
         if not isinstance(rig.place, BenchSpec) or rig.broker is None:
@@ -94,6 +101,7 @@ class BenchLab(Lab):
         networked_boards = [board for board in rig.boards if board.mesh == "mqtt" and not board.computer]
         self._addresses = {board.name: board.address for board in networked_boards if board.address}
         self._network_devices = {board.name: board.device for board in networked_boards if board.device}
+        self._proxy_ports = {board.name: str(board.mqtt_port) for board in networked_boards}
         self._stations = self._find_stations()
         self.directory = Path(self._exit_stack.enter_context(tempfile.TemporaryDirectory(prefix="brownout-bench-")))
         try:
@@ -161,7 +169,12 @@ class BenchLab(Lab):
         assert self.rig.broker is not None
         return {
             "boards": {name: {} for name in self._board_names()},
-            "mqtt": {"broker": "mosquitto", "version": self.spec.broker.unit, "port": self.rig.broker.port},
+            "mqtt": {
+                "broker": "mosquitto",
+                "version": self.spec.broker.unit,
+                "port": self.rig.broker.port,
+                "counts_syns": self._counts_syns,
+            },
             "pid": None,
             "started": None,
         }
@@ -175,14 +188,47 @@ class BenchLab(Lab):
         return self.rig.broker.host, port
 
     def mqtt_options(self, board: str) -> dict[str, Any]:
-        return {
-            "user": board,
-            "password": self._passwords[board],
-            "tls": {"ca": CA_ON_BOARD, "server_name": SERVER_NAME},
-        }
+        tls = {"tls": {"ca": CA_ON_BOARD, "server_name": SERVER_NAME}} if self.rig.board(board).tls else {}
+        return {"user": board, "password": self._passwords[board], **tls}
 
-    def extra_board_files(self) -> list[FirmwareFile]:
+    def extra_board_files(self, board: str = "") -> list[FirmwareFile]:
+        if board and not self.rig.board(board).tls:
+            return []
         return [FirmwareFile(CA_ON_BOARD, self._ca_certificate, hashlib.sha256(self._ca_certificate).hexdigest())]
+
+    def prepare_for_replicas(self) -> None:
+        self._choose_proxy(REPLICAS)
+
+    def prepare_for_devices(self) -> DeviceEvents:
+        """Gives the boards' ports to the proxy for users' own firmware. Must come before `open_switches`."""
+        assert self.rig.broker is not None
+        for board in self._board_names():
+            if is_device_login_refused(self.broker_address(), self.spec.broker.ca, board, self._passwords[board]):
+                raise RigError(f"the broker does not let {board} use topics of its own; {SETUP_ADVICE}")
+        self._counts_syns = self._choose_proxy(DEVICES).get("counts_syns", False)
+        gateway = self._exit_stack.enter_context(closing(open_gateway(self.rig.gateways[self.spec.links.gateway])))
+        self.device_events = DeviceEvents(gateway, self.spec.links.control)
+        return self.device_events
+
+    def _choose_proxy(self, subject: str) -> dict[str, Any]:
+        """Returns the proxy's settings. Raises RigError if they are not those of the rig file."""
+        links, plain_boards = self.spec.links, plain_board_names(self.rig)
+        gateway = self._gateways[links.gateway]
+        result = gateway.run([links.control, "serve", subject], timeout_s=PROXY_TIMEOUT_S, check=False)
+        if result.exit_code == UNKNOWN_COMMAND and subject == REPLICAS and not plain_boards:
+            return {}  # installed by an earlier release
+        if result.exit_code:
+            reason = "it is of an earlier release" if result.exit_code == UNKNOWN_COMMAND else result.stderr.strip()
+            raise RigError(f"the link proxy on gateway {gateway.name}: {reason}; {SETUP_ADVICE}")
+        settings: dict[str, Any] = json.loads(result.stdout)
+        for board in self.rig.boards:
+            is_installed = settings["ports"].get(board.name) == board.mqtt_port
+            if board.mesh == "mqtt" and not (is_installed and board.tls != (board.name in settings["plain"])):
+                raise RigError(
+                    f"the link proxy on gateway {gateway.name} has another `mqtt_port` or `tls` for {board.name} than"
+                    f" {self.rig.source}; {SETUP_ADVICE}"
+                )
+        return settings
 
     def is_enumerated(self, board: str) -> bool:
         return (self.directory / "serial" / board).is_symlink()
@@ -195,6 +241,10 @@ class BenchLab(Lab):
         unreachable = self.computers.set_up_boards(boards)
         reachable = [name for name in boards if name not in unreachable]
         return [*unreachable, *(name for tunnel in self._tunnels for name in tunnel.wait_for_ports(reachable))]
+
+    def discard_console_output(self) -> None:
+        for tunnel in self._tunnels:
+            tunnel.discard_unread_output()
 
     def explain_missing_ports(self, boards: Sequence[str]) -> str:
         return self.computers.explain_missing_ports(boards)
@@ -231,11 +281,13 @@ class BenchLab(Lab):
         links = self.spec.links
         link = BenchLink(self._gateways[links.gateway], links.control, links.lease_s, mechanisms, lease_holders)
         self._exit_stack.callback(link.close)
+        broker = BenchBroker(self._gateways[self.spec.broker.gateway], self.spec.broker.unit)
+        control = LabControlClient(self._gateways[links.gateway], links.control, PROXY_TIMEOUT_S)
         return Switches(
             gateway=GatewayGroup(self._gateways),
             power=power,
             link=link,
-            broker=BenchBroker(self._gateways[self.spec.broker.gateway], self.spec.broker.unit),
+            broker=broker if self.device_events is None else DeviceBroker(broker, control),
             cable=JigCable(jig, emulated_cables=self._emulated_cables),
             storage=JigStorage(
                 jig,
@@ -255,6 +307,11 @@ class BenchLab(Lab):
         lease_holders: list[LeaseHolder] = []
         if links.isolate == "nftables":
             isolation = NftablesIsolation(self._addresses, board_gateways, links.lease_s)
+            mechanisms.append(isolation)
+            lease_holders.append(isolation)
+        elif links.isolate == "nftables-port":
+            proxy_gateways = dict.fromkeys(self._proxy_ports, self._gateways[links.gateway])
+            isolation = NftablesIsolation(self._proxy_ports, proxy_gateways, links.lease_s, BY_PORT)
             mechanisms.append(isolation)
             lease_holders.append(isolation)
         shaping_gateways = {board: board_gateways[board].name for board in self._network_devices if links.by_tc}
@@ -292,6 +349,7 @@ class BenchLab(Lab):
         """These boards run without their network, so their gateways cannot apply link faults to them."""
         for board in boards:
             self._addresses.pop(board, None)
+            self._proxy_ports.pop(board, None)
             self._network_devices.pop(board, None)
             self._stations.pop(board, None)
 

@@ -13,6 +13,7 @@ import ipaddress
 import json
 import threading
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Protocol
 
@@ -25,55 +26,80 @@ from ..virtual.switches import LabControlClient, VirtualLinkSwitch
 
 HOST = "host"
 PROXY_TIMEOUT_S = 10.0
-NFT_TABLE_SETUP = """\
-add table inet brownout
-add set inet brownout up { type ipv4_addr; flags timeout; counter; }
-add set inet brownout down { type ipv4_addr; flags timeout; counter; }
-flush table inet brownout
-"""
-_NFT_CHAINS = "".join(
-    f"add chain inet brownout {hook} {{ type filter hook {hook} priority 0; }}\n"
-    + "".join(
-        f"add rule inet brownout {hook} {address_match} @{set_name} meta l4proto tcp reject with tcp reset\n"
-        f"add rule inet brownout {hook} {address_match} @{set_name} drop\n"
-        for address_match, set_name in (("ip saddr", "up"), ("ip daddr", "down"))
-        if not (hook == "input" and set_name == "down") and not (hook == "output" and set_name == "up")
-    )
-    for hook in ("input", "forward", "output")
+
+
+@dataclass(frozen=True)
+class NftTable:
+    """A table whose sets `up` and `down` hold what identifies the isolated boards, and the commands for it.
+
+    up_match, down_match: the field of a packet from a board, or to it, that is looked up. parse: validates an element.
+    """
+
+    name: str
+    element_type: str
+    up_match: str
+    down_match: str
+    hooks: tuple[str, ...]
+    parse: Callable[[str], object]
+
+    @property
+    def ruleset(self) -> str:
+        lines = [f"add table inet {self.name}"]
+        lines += [
+            f"add set inet {self.name} {set_name} {{ type {self.element_type}; flags timeout; counter; }}"
+            for set_name in ("up", "down")
+        ]
+        lines.append(f"flush table inet {self.name}")
+        for hook in self.hooks:
+            lines.append(f"add chain inet {self.name} {hook} {{ type filter hook {hook} priority 0; }}")
+            for match, set_name, other_hook in ((self.up_match, "up", "output"), (self.down_match, "down", "input")):
+                if hook != other_hook:
+                    rule = f"add rule inet {self.name} {hook} {match} @{set_name}"
+                    lines += [f"{rule} meta l4proto tcp reject with tcp reset", f"{rule} drop"]
+        return "\n".join(lines) + "\n"
+
+
+BY_ADDRESS = NftTable(
+    "brownout", "ipv4_addr", "ip saddr", "ip daddr", ("input", "forward", "output"), ipaddress.IPv4Address
 )
-NFT_RULESET = NFT_TABLE_SETUP + _NFT_CHAINS
+# A board's port on the proxy identifies it behind any router, and whatever address it was given.
+BY_PORT = NftTable("brownout_ports", "inet_service", "tcp dport", "tcp sport", ("input", "output"), int)
+NFT_RULESET = BY_ADDRESS.ruleset
+NFT_TABLE_SETUP = NFT_RULESET.partition("add chain")[0]  # both are names of earlier releases
 
 
-def nft_add_command(set_name: str, addresses: Sequence[str], lease_s: float) -> list[str]:
+def nft_add_command(set_name: str, addresses: Sequence[str], lease_s: float, table: NftTable = BY_ADDRESS) -> list[str]:
     """The command that isolates these addresses for `lease_s`. Those already isolated keep their old timeout."""
-    elements = ", ".join(f"{ipaddress.IPv4Address(address)} timeout {max(1, round(lease_s))}s" for address in addresses)
-    return ["nft", f"add element inet brownout {set_name} {{ {elements} }}"]
+    elements = ", ".join(f"{table.parse(address)} timeout {max(1, round(lease_s))}s" for address in addresses)
+    return ["nft", f"add element inet {table.name} {set_name} {{ {elements} }}"]
 
 
-def nft_renew_command(set_name: str, packet_counts: Mapping[str, int], lease_s: float) -> list[str]:
+def nft_renew_command(
+    set_name: str, packet_counts: Mapping[str, int], lease_s: float, table: NftTable = BY_ADDRESS
+) -> list[str]:
     """The command that renews these addresses and keeps their packet counts. It fails if one has already expired.
 
     Each element is deleted and added in one transaction, because adding it again would keep the old timeout.
     """
     timeout = f"timeout {max(1, round(lease_s))}s"
     renewed_elements = [
-        f"{ipaddress.IPv4Address(address)} counter packets {packet_count} bytes 0 {timeout}"
+        f"{table.parse(address)} counter packets {packet_count} bytes 0 {timeout}"
         for address, packet_count in packet_counts.items()
     ]
     lines = (
-        f"delete element inet brownout {set_name} {{ {', '.join(packet_counts)} }}",
-        f"add element inet brownout {set_name} {{ {', '.join(renewed_elements)} }}",
+        f"delete element inet {table.name} {set_name} {{ {', '.join(packet_counts)} }}",
+        f"add element inet {table.name} {set_name} {{ {', '.join(renewed_elements)} }}",
     )
     return ["nft", "; ".join(lines)]
 
 
-def nft_remove_command(set_name: str, addresses: Sequence[str]) -> list[str]:
+def nft_remove_command(set_name: str, addresses: Sequence[str], table: NftTable = BY_ADDRESS) -> list[str]:
     """The command that ends the isolation of these addresses. It succeeds even if they have already expired."""
-    bare_elements = ", ".join(str(ipaddress.IPv4Address(address)) for address in addresses)
-    expiring_elements = ", ".join(f"{ipaddress.IPv4Address(address)} timeout 1s" for address in addresses)
+    bare_elements = ", ".join(str(table.parse(address)) for address in addresses)
+    expiring_elements = ", ".join(f"{table.parse(address)} timeout 1s" for address in addresses)
     lines = (
-        f"add element inet brownout {set_name} {{ {expiring_elements} }}",
-        f"delete element inet brownout {set_name} {{ {bare_elements} }}",
+        f"add element inet {table.name} {set_name} {{ {expiring_elements} }}",
+        f"delete element inet {table.name} {set_name} {{ {bare_elements} }}",
     )
     return ["nft", "; ".join(lines)]
 
@@ -83,7 +109,7 @@ def parse_nft_elements(text: str) -> dict[str, int]:
     try:
         entries = [entry["set"] for entry in json.loads(text)["nftables"] if "set" in entry]
         elements = [element["elem"] for entry in entries for element in entry.get("elem", [])]
-        return {element["val"]: int(element["counter"]["packets"]) for element in elements}
+        return {str(element["val"]): int(element["counter"]["packets"]) for element in elements}
     except (ValueError, KeyError, TypeError) as error:
         raise RigError(f"nft answered {text[:100]!r}", definite=False) from error
 
@@ -143,14 +169,21 @@ def isolation_set_and_boards(rule: LinkRule) -> tuple[str, tuple[str, ...]]:
 class NftablesIsolation(LinkMechanism):
     """Uses nftables to cut whole boards off from all others, in one direction or the other.
 
-    It only sees packets that the gateway routes. If the access point is bridged to the broker's network, packets bypass
-    it unless the kernel has br_netfilter, and the board stays connected.
+    addresses: board -> its element of `table`. A gateway sees only packets that it routes or receives. If the access
+    point is bridged to another machine's broker, they bypass it unless the kernel has br_netfilter.
     """
 
     silences = True
 
-    def __init__(self, addresses: Mapping[str, str], board_gateways: Mapping[str, Gateway], lease_s: float) -> None:
+    def __init__(
+        self,
+        addresses: Mapping[str, str],
+        board_gateways: Mapping[str, Gateway],
+        lease_s: float,
+        table: NftTable = BY_ADDRESS,
+    ) -> None:
         super().__init__()
+        self._table = table
         self._addresses = addresses
         self._board_gateways = board_gateways
         self._lease_s = lease_s
@@ -173,9 +206,9 @@ class NftablesIsolation(LinkMechanism):
         for gateway, addresses in self._addresses_by_gateway(boards):
             with self._gateway_locks[gateway.name]:
                 if gateway.name not in self._prepared_gateways:
-                    gateway.run(["nft", NFT_RULESET])
+                    gateway.run(["nft", self._table.ruleset])
                     self._prepared_gateways.add(gateway.name)
-                gateway.run(nft_add_command(set_name, addresses, self._lease_s))
+                gateway.run(nft_add_command(set_name, addresses, self._lease_s, self._table))
                 self._addresses_to_renew.setdefault((gateway.name, set_name), set()).update(addresses)
 
     def _addresses_by_gateway(self, boards: Sequence[str]) -> list[tuple[Gateway, list[str]]]:
@@ -207,7 +240,7 @@ class NftablesIsolation(LinkMechanism):
                 return
             # Stop renewing first, so that the lease expires if the removal fails.
             self._addresses_to_renew.get((gateway.name, set_name), set()).difference_update(addresses)
-            result = gateway.run(nft_remove_command(set_name, addresses), check=False)
+            result = gateway.run(nft_remove_command(set_name, addresses, self._table), check=False)
             if result.exit_code and self._probe_nft_table(gateway):
                 raise RigError(f"gateway {gateway.name}: nft: {result.stderr.strip()[-300:]}", definite=False)
 
@@ -227,19 +260,18 @@ class NftablesIsolation(LinkMechanism):
             if not self._probe_nft_table(gateway):
                 return 0
             isolated_count = sum(len(self._read_packet_counts(gateway, set_name)) for set_name in ("up", "down"))
-            gateway.run(["nft", "delete table inet brownout"])
+            gateway.run(["nft", f"delete table inet {self._table.name}"])
             return isolated_count
 
     def _probe_nft_table(self, gateway: Gateway) -> bool:
-        """Whether the gateway has the `brownout` table, which a restart of the gateway removes."""
-        exists = gateway.run(["nft", "list table inet brownout"], check=False).exit_code == 0
+        """Whether the gateway has the table, which a restart of the gateway removes."""
+        exists = gateway.run(["nft", f"list table inet {self._table.name}"], check=False).exit_code == 0
         if not exists:
             self._prepared_gateways.discard(gateway.name)
         return exists
 
-    @staticmethod
-    def _read_packet_counts(gateway: Gateway, set_name: str) -> dict[str, int]:
-        return parse_nft_elements(gateway.run(["nft", "-j", f"list set inet brownout {set_name}"]).stdout)
+    def _read_packet_counts(self, gateway: Gateway, set_name: str) -> dict[str, int]:
+        return parse_nft_elements(gateway.run(["nft", "-j", f"list set inet {self._table.name} {set_name}"]).stdout)
 
     def renewals(self) -> list[LeaseRenewal]:
         gateways = {gateway.name: gateway for gateway in self._board_gateways.values()}
@@ -257,7 +289,7 @@ class NftablesIsolation(LinkMechanism):
         packet_counts = self._read_packet_counts(gateway, set_name)
         unexpired = {address: packet_counts[address] for address in sorted(addresses) if address in packet_counts}
         if unexpired:
-            gateway.run(nft_renew_command(set_name, unexpired, self._lease_s))
+            gateway.run(nft_renew_command(set_name, unexpired, self._lease_s, self._table))
         if len(unexpired) < len(addresses):
             expired = ", ".join(sorted(addresses - set(unexpired)))
             raise RigError(f"gateway {gateway.name}: {expired}: {_lease_expired_message()}", definite=False)

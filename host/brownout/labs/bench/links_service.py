@@ -13,7 +13,8 @@ import io
 import json
 import posixpath
 import zipfile
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from importlib import resources
 from pathlib import Path
 from typing import Any
 
@@ -28,37 +29,45 @@ from . import BenchSpec
 SERVICE_NAME = "brownout-links"
 ARCHIVE_FILE = f"{SERVICE_NAME}.pyz"
 PACKAGE_FOLDER = Path(__file__).parents[2]
-PROXY_MODULES = (  # the files of this package that the proxy imports
-    "on_gateway/__init__.py", "on_gateway/mqtt_packets.py",
-    "on_gateway/links/__init__.py", "on_gateway/links/rule.py", "on_gateway/links/rules.py",
-    "on_gateway/links/proxy.py", "on_gateway/links/server.py",
-    "on_gateway/links/session.py", "on_gateway/links/stream.py",
-)  # fmt: skip
+# the files of this package that the proxy imports
+PROXY_MODULES = (
+    "on_gateway/__init__.py",
+    "on_gateway/mqtt_packets.py",
+    "on_gateway/links/*.py",
+    "on_gateway/devices/*.py",
+)
+PROXY_LIBRARIES = ("wsproto", "h11")  # pure Python; imported only for a client that speaks WebSocket
 ENTRY_SCRIPT = "import sys\nfrom brownout.on_gateway.links.server import main\nsys.exit(main())\n"
 FIXED_ZIP_DATE = (1980, 1, 1, 0, 0, 0)  # a fixed date for every part, so that the same files give the same archive
 
 
 def build_proxy_archive() -> bytes:
-    """The proxy as one zip file that Python can run. The bytes are the same on every machine."""
+    """The proxy as one zip file that Python can run. The same files give the same bytes."""
     buffer = io.BytesIO()
     with zipfile.ZipFile(buffer, "w", zipfile.ZIP_STORED) as archive:
-        for module_path in PROXY_MODULES:
-            archive.writestr(
-                zipfile.ZipInfo(f"brownout/{module_path}", FIXED_ZIP_DATE), (PACKAGE_FOLDER / module_path).read_bytes()
-            )
+        folders = [(PACKAGE_FOLDER, pattern) for pattern in PROXY_MODULES]
+        folders += [(Path(str(resources.files(library))), "*.py") for library in PROXY_LIBRARIES]
+        for folder, pattern in folders:
+            for path in sorted(folder.glob(pattern)):
+                archive.writestr(
+                    zipfile.ZipInfo(path.relative_to(folder.parent).as_posix(), FIXED_ZIP_DATE), path.read_bytes()
+                )
         # the proxy needs none of its names
         archive.writestr(zipfile.ZipInfo("brownout/__init__.py", FIXED_ZIP_DATE), b"")
         archive.writestr(zipfile.ZipInfo("__main__.py", FIXED_ZIP_DATE), ENTRY_SCRIPT)
     return buffer.getvalue()
 
 
-def proxy_settings(topic_prefix: str, ports: Mapping[str, int], listen: str, plain_port: int) -> dict[str, Any]:
-    """The proxy's settings.json. ports: board -> its port on the proxy."""
+def proxy_settings(
+    topic_prefix: str, ports: Mapping[str, int], listen: str, plain_port: int, plain_boards: Sequence[str] = ()
+) -> dict[str, Any]:
+    """The proxy's settings.json. ports: board -> its port on the proxy. plain_boards: those without TLS."""
     PROTOCOLS.load_all()  # the proxy is permanent, so it must know every protocol that boards may load
     return {
         "bed": topic_prefix,
         "boards": list(ports),
         "ports": dict(ports),
+        "plain": list(plain_boards),
         "listen": listen,
         "broker": ["127.0.0.1", plain_port],
         "certificate": "server.pem",
@@ -66,6 +75,10 @@ def proxy_settings(topic_prefix: str, ports: Mapping[str, int], listen: str, pla
         "seed": 0,
         "messages": [list(row) for row in MESSAGES.values()],
     }
+
+
+def plain_board_names(rig: Rig) -> list[str]:
+    return [board.name for board in rig.boards if not board.tls]
 
 
 def proxy_files(folder: str, configuration: Mapping[str, Any], secrets_folder: Path) -> list[GatewayFile]:
@@ -111,7 +124,9 @@ def install_link_proxy(gateway: Gateway, rig: Rig, *, dry_run: bool = False) -> 
     ports = {board.name: board.mqtt_port for board in rig.boards}
     if len(set(ports.values())) < len(ports):
         raise UsageError(f"{rig.source}: board.mqtt_port: each board needs a port of its own on the links' proxy")
-    configuration = proxy_settings(rig.bed, ports, links.listen or rig.broker.host, links.plain_port)
+    configuration = proxy_settings(
+        rig.bed, ports, links.listen or rig.broker.host, links.plain_port, plain_board_names(rig)
+    )
     secrets_folder = Path(rig.place.broker.ca).parent
     changes = install_files(gateway, proxy_files(folder, configuration, secrets_folder), dry_run=dry_run)
     changes += start_service(

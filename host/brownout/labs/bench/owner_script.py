@@ -2,10 +2,10 @@
 
     sudo sh owner-east.sh
 
-The script gives the SSH user access to the switches and serial ports, with the udev rules of the power drivers. On the
-broker's gateway it also installs mosquitto's listeners, certificate, passwords and access list, and lets that user kill
-and start the broker. Each script contains everything that it installs, including secrets. Running it again changes
-nothing. This module must not connect to a gateway.
+The script gives the SSH user access to the switches and serial ports, with the udev rules of the power drivers, and to
+nft, tc and hostapd where the rig uses them. On the broker's gateway it installs mosquitto's listeners, certificate,
+passwords and access list, and lets that user kill and start the broker. Each script contains everything that it
+installs, including secrets. Running it again changes nothing. This module must not connect to a gateway.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from ... import drivers
 from ...config.rig.file import Rig
 from ...config.rig.outlets import DRIVERS
 from ...hardware.gateway.certificates import write_private_file
+from ...hardware.gateway.connection import GRANTS_FOLDER
 from . import BenchSpec
 
 SERIAL_GROUP = "dialout"  # Debian's group for serial ports
@@ -51,6 +52,33 @@ if [ -z "$ROOT" ]; then
     if [ -n "$changed" ]; then
         udevadm control --reload
         udevadm trigger --subsystem-match=usb --subsystem-match=hidraw --subsystem-match=gpio
+    fi
+fi
+"""
+# A file capability would serve every user, and be lost with the next update of the package.
+NET_ADMIN_TEMPLATE = """\
+put "$ROOT{folder}/{tool}" <<'END'
+#!/bin/sh
+# Runs {tool} as the calling user, with CAP_NET_ADMIN and no other right of root.
+[ "$(id -u)" = 0 ] || ! command -v sudo >/dev/null || exec sudo -n "$0" "$@"
+[ "$(id -u)" = 0 ] && [ -n "${{SUDO_UID-}}" ] || exec /usr/sbin/{tool} "$@"
+exec setpriv --reuid="$SUDO_UID" --regid="$SUDO_GID" --clear-groups \\
+    --inh-caps=+net_admin --ambient-caps=+net_admin /usr/sbin/{tool} "$@"
+END
+chmod 755 "$ROOT{folder}/{tool}"
+[ -z "$user" ] || put "$ROOT/etc/sudoers.d/brownout-{tool}" <<END
+"$user" ALL=(root) NOPASSWD: {folder}/{tool}
+END
+[ -z "$user" ] || chmod 440 "$ROOT/etc/sudoers.d/brownout-{tool}"
+[ -n "$ROOT" ] || command -v sudo >/dev/null || echo "install sudo, too: without it campaigns may not use {tool}"
+"""
+HOSTAPD_GRANT = """\
+if [ -z "$ROOT" ] && [ -n "$user" ]; then
+    group=$(stat -c %G /var/run/hostapd 2>/dev/null || echo root)
+    if [ "$group" = root ]; then
+        echo "set ctrl_interface=/var/run/hostapd and ctrl_interface_group=dialout in hostapd.conf, and restart hostapd"
+    else
+        usermod -a -G "$group" "$user"
     fi
 fi
 """
@@ -109,6 +137,19 @@ def udev_rules(driver_names: Sequence[str]) -> list[str]:
     return [rule for module in modules for rule in getattr(module, "UDEV", ())]
 
 
+def network_tools_used(rig: Rig, gateway_name: str) -> list[str]:
+    """The programs that need CAP_NET_ADMIN, and that this rig runs on that gateway."""
+    assert isinstance(rig.place, BenchSpec)
+    links = rig.place.links
+    boards = [board for board in rig.boards if board.gateway == gateway_name and not board.computer]
+    is_used = {
+        "nft": (links.isolate == "nftables" and boards)
+        or (links.isolate == "nftables-port" and links.gateway == gateway_name),
+        "tc": links.by_tc and any(board.device for board in boards),
+    }
+    return [tool for tool in is_used if is_used[tool]]
+
+
 def build_owner_script(rig: Rig, gateway_name: str, secrets_folder: Path) -> str:
     """The script for one gateway. secrets_folder: where `brownout rig setup` keeps what mosquitto needs."""
     assert isinstance(rig.place, BenchSpec)
@@ -116,6 +157,10 @@ def build_owner_script(rig: Rig, gateway_name: str, secrets_folder: Path) -> str
     text = HEADER_TEMPLATE.format(name=gateway_name, user=shlex.quote(rig.gateways[gateway_name].user))
     used_drivers = sorted({outlets.driver for outlets in rig.place.outlets.values() if outlets.gateway == gateway_name})
     text += PERMISSIONS_TEMPLATE.format(file=RULES_FILE, rules="\n".join(udev_rules(used_drivers)), group=SERIAL_GROUP)
+    for tool in network_tools_used(rig, gateway_name):
+        text += NET_ADMIN_TEMPLATE.format(folder=GRANTS_FOLDER, tool=tool)
+    if any(access_point.gateway == gateway_name for access_point in rig.place.access_points.values()):
+        text += HOSTAPD_GRANT
     if rig.place.links.gateway == gateway_name:
         text += ENABLE_LINGER
     if rig.place.broker.gateway == gateway_name:
@@ -132,13 +177,17 @@ def build_owner_script(rig: Rig, gateway_name: str, secrets_folder: Path) -> str
     return text
 
 
+def owner_script_path(secrets_folder: Path, gateway_name: str) -> Path:
+    return secrets_folder / f"owner-{gateway_name}.sh"
+
+
 def write_owner_scripts(rig: Rig, secrets_folder: Path) -> list[str]:
     """Writes owner-<gateway>.sh beside the secrets. Returns a sentence for each script that is new or changed."""
     changes = []
     for name in rig.gateways:
         if name in rig.computers:
             continue
-        path = secrets_folder / f"owner-{name}.sh"
+        path = owner_script_path(secrets_folder, name)
         text = build_owner_script(rig, name, secrets_folder).encode()
         if not path.exists() or path.read_bytes() != text:
             write_private_file(path, text)

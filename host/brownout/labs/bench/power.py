@@ -18,7 +18,7 @@ from typing import TypeVar
 from ...config.rig.boards import BoardSpec
 from ...config.rig.ledger import WearLedger
 from ...contracts import CommandResult, Gateway, Outlets, PowerState
-from ...errors import GatewayToolError, RigError, run_all_collecting_errors
+from ...errors import GatewayToolError, RigError, UsageError, run_all_collecting_errors
 from ..lab import wait_until
 from .jig import Jig
 
@@ -39,8 +39,13 @@ class PowerFeed:
 
     @classmethod
     def for_boards(cls, boards: Iterable[BoardSpec]) -> dict[str, PowerFeed]:
-        """The feed of each board, by name. All of the boards must have an outlet."""
+        """The feed of each board, by name. Raises UsageError if one has no outlet."""
         split_outlets = {board.name: board.outlet.rpartition("/") for board in boards}
+        if unswitched := [name for name, (switch, _, _) in split_outlets.items() if not switch]:
+            raise UsageError(
+                f"nothing switches the power of {', '.join(unswitched)}: on a bench, each board needs an `outlet` of a"
+                " [power.NAME] (docs/troubleshooting.md)"
+            )
         return {name: cls(name, switch, int(number)) for name, (switch, _, number) in split_outlets.items()}
 
 

@@ -7,6 +7,7 @@ no model. Must not change a board's files.
 from __future__ import annotations
 
 import json
+import math
 import re
 import threading
 from collections import Counter
@@ -57,6 +58,11 @@ try:
 except ImportError:
     pass
 try:
+    import esp32
+    said["ram"] = sum(region[0] for region in esp32.idf_heap_info(esp32.HEAP_DATA))
+except ImportError:
+    pass
+try:
     import brownout_rom
     said["platform"] = "virtual"
 except ImportError:
@@ -70,6 +76,7 @@ name = "desk"
 rung = "bench"
 description = "boards at this machine"
 """
+EXTERNAL_RAM_BYTES = 1 << 20  # an original ESP32 with less has no PSRAM, and so no room for TLS
 LISTEN_S = 1.5  # how long to listen to a port before sending anything
 # MicroPython's machine name -> model; the first match wins. An S2 is treated as a single-core ESP32. Other chips of the
 # family (C2, C5, H2, P4) need other images, and are recognised by the letter and number after "ESP32".
@@ -96,6 +103,7 @@ class PortIdentity:
     problem: str = ""
     console_line: str = ""  # a line that the user's own firmware printed
     is_foreign: bool = False  # it keeps its own firmware
+    has_room_for_tls: bool = True
 
 
 def list_ports(paths: Sequence[str] = (), gateway: Gateway | None = None) -> list[str]:
@@ -161,7 +169,13 @@ def identify_by_prompt(port: str, *, try_boot_loader: bool = True) -> PortIdenti
     model = "virtual" if description["platform"] == "virtual" else model_for_machine(description["machine"])
     problem = "" if model else f"port {port}: {description['machine']} is not a board that Brownout knows"
     return PortIdentity(
-        port, model, bool(description["radio"]), str(description.get("id", "")), str(description["version"]), problem
+        port,
+        model,
+        bool(description["radio"]),
+        str(description.get("id", "")),
+        str(description["version"]),
+        problem,
+        has_room_for_tls=model not in ("esp32", "virtual") or description.get("ram", math.inf) > EXTERNAL_RAM_BYTES,
     )
 
 
@@ -286,7 +300,8 @@ def format_rig_file(
         sections.append(format_table("[wifi]", wifi))
     if gateway is not None:
         keys = ("transport", "host", "port", "user", "key", "known_hosts")
-        sections.append(format_table(f"[gateway.{gateway.name}]", {key: getattr(gateway, key) for key in keys}))
+        settings = {key: getattr(gateway, key) for key in keys} | {"agent": gateway.agent or None}
+        sections.append(format_table(f"[gateway.{gateway.name}]", settings))
     for number, identity in enumerate(identities, 1):
         board_keys = {
             "name": f"b{number}",

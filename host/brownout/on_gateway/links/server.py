@@ -2,10 +2,15 @@
 
     python3 brownout-links.pyz DIRECTORY
 
-Boards connect with TLS, and the broker is reached over loopback. DIRECTORY/settings.json holds the addresses, and the
-messages that rules may name. Rules last only while the host renews them, so a vanished host leaves no partition behind.
-`linkctl` sends commands through DIRECTORY/control.sock: link apply JSON [LEASE_S], link clear [ID...], link counts,
-link renew LEASE_S, link state. Must not know why a rule was set, and must not write files.
+Boards connect with TLS unless listed as plain, and the broker is reached over loopback. DIRECTORY/settings.json
+holds the addresses, and the messages that rules may name. Rules last only while the host renews them, so a vanished
+host leaves no partition behind. `linkctl` sends commands through DIRECTORY/control.sock:
+
+    link apply JSON [LEASE_S], link clear [ID...], link counts, link renew LEASE_S, link state
+    serve replicas|devices        which proxy has the boards' ports: this folder's, or the one for users' own firmware
+    devices events|probe|drop     devices mode MODE       for the latter; see on_gateway/devices/proxy.py
+
+Must not know why a rule was set, and must not write files.
 """
 
 from __future__ import annotations
@@ -20,9 +25,14 @@ import sys
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
+from ..devices.packets import LOGIN_FAULTS
+from ..devices.port import ACCEPTS, REFUSES, SILENT
+from ..devices.proxy import DeviceProxy
+from ..devices.socket_filters import can_count_syns
 from .proxy import LinkProxy
 
 DEFAULT_LEASE_S = 15.0
@@ -32,6 +42,9 @@ REQUEST_TIMEOUT_S = 5.0
 STALL_CHECK_INTERVAL_S = 0.5
 STALL_THRESHOLD_S = 2.0  # a longer gap between checks means that this process was stalled, and relayed nothing
 MAX_RECORDED_STALLS = 1000
+REPLICAS, DEVICES = "replicas", "devices"
+# Users' own firmware logs in with its board's name. With this added, the broker lets it use topics of its own.
+DEVICE_USER_SUFFIX = "@device"
 
 
 class CommandError(Exception):
@@ -52,7 +65,7 @@ class LinkController:
     """Executes `link` commands and keeps the lease. Everything runs in the event loop's thread."""
 
     def __init__(self, proxy: LinkProxy) -> None:
-        self._proxy = proxy
+        self.proxy = proxy
         self._expiry_timer: asyncio.TimerHandle | None = None
         self.expired_count = 0
         self._started_s = time.monotonic()
@@ -74,23 +87,25 @@ class LinkController:
                 raise CommandError("link apply takes a JSON list of rules, and a lease in seconds")
             lease_s = _parse_lease_seconds(args[1]) if len(args) == 2 else DEFAULT_LEASE_S
             try:
-                self._proxy.apply(json.loads(args[0]))
+                self.proxy.apply(json.loads(args[0]))
             except (ValueError, TypeError) as error:
                 raise CommandError(f"link apply: {error}") from error
             self._renew_lease(lease_s)
         elif action == "clear":
-            self._proxy.clear(args or None)
+            self.proxy.clear(args or None)
+            if not args and isinstance(self.proxy, DeviceProxy):
+                self.proxy.set_broker_mode(ACCEPTS)
         elif action == "renew":
             self._renew_lease(_parse_lease_seconds(args[0] if args else str(DEFAULT_LEASE_S)))
         elif action == "state":
             return {
-                "connected": self._proxy.connection_states(),
-                "rules": sorted(self._proxy.rules.rule_ids()),
+                "connected": self.proxy.connection_states(),
+                "rules": sorted(self.proxy.rules.rule_ids()),
                 "expired": self.expired_count,
                 "up_s": time.monotonic() - self._started_s,
                 "standstills": list(self._stalls),
             }
-        return self._proxy.counts()
+        return self.proxy.counts()
 
     def _renew_lease(self, lease_s: float) -> None:
         if self._expiry_timer is not None:
@@ -98,10 +113,10 @@ class LinkController:
         self._expiry_timer = asyncio.get_running_loop().call_later(lease_s, self._expire_lease)
 
     def _expire_lease(self) -> None:
-        if self._proxy.rules.rule_ids():
+        if self.proxy.rules.rule_ids():
             self.expired_count += 1
             print("the host did not renew its rules: all are lifted", file=sys.stderr, flush=True)
-        self._proxy.clear()
+        self.proxy.clear()
 
 
 async def serve_command(
@@ -123,19 +138,50 @@ async def serve_command(
 
 
 class ControlServer:
-    """Answers linkctl with JSON."""
+    """Answers linkctl with JSON, and exchanges the controller's proxy when the boards get other firmware."""
 
-    def __init__(self, controller: LinkController) -> None:
+    def __init__(self, controller: LinkController, settings: dict[str, Any] | None = None) -> None:
         self._controller = controller
+        self._settings = settings or {}
+        self._exchange_lock = asyncio.Lock()
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await serve_command(self._answer_command, reader, writer)
 
     async def _answer_command(self, argv: list[str]) -> tuple[int, str]:
         try:
+            if argv[0] == "serve":
+                return 0, json.dumps(await self._choose_proxy(argv[1:]))
+            if argv[0] == DEVICES:
+                return 0, json.dumps(await self._run_device_command(argv[1:]))
             return 0, json.dumps(self._controller.run_command(argv))
         except CommandError as error:
             return 2, f"linkctl: {error}"
+
+    async def _choose_proxy(self, args: list[str]) -> dict[str, Any]:
+        """Returns the settings that the host has to agree with."""
+        if args not in ([REPLICAS], [DEVICES]):
+            raise CommandError(f"serve takes one of: {REPLICAS}, {DEVICES}")
+        async with self._exchange_lock:
+            # A run of devices always gets a new proxy, which knows nothing of earlier connections.
+            if args == [DEVICES] or isinstance(self._controller.proxy, DeviceProxy):
+                await self._controller.proxy.stop()
+                self._controller.proxy = await start_proxy(self._settings, for_devices=args == [DEVICES])
+        return {"ports": self._settings["ports"], "plain": self._settings["plain"], "counts_syns": can_count_syns()}
+
+    async def _run_device_command(self, args: list[str]) -> Any:
+        proxy = self._controller.proxy
+        if not isinstance(proxy, DeviceProxy):
+            raise CommandError("the proxy serves Brownout's firmware; was it restarted?")
+        if args == ["events"]:
+            return proxy.pop_events()
+        if args == ["drop"]:
+            proxy.drop_connections()
+        elif len(args) == 2 and args[0] == "mode" and args[1] in (ACCEPTS, REFUSES, SILENT, *LOGIN_FAULTS):
+            proxy.set_broker_mode(args[1])
+        elif args != ["probe"]:
+            raise CommandError("devices takes one of: events, probe, drop, mode MODE")
+        return await proxy.probe_broker_ports() if args == ["probe"] else {}
 
 
 def notify_systemd_ready() -> None:
@@ -152,10 +198,13 @@ def message_rows_by_kind(table: list[list[Any]]) -> dict[int, tuple[int, str, st
     return {kind: (kind, name, fields) for kind, name, fields in table}
 
 
-async def _serve_links(settings: dict[str, Any]) -> None:
+async def start_proxy(settings: dict[str, Any], *, for_devices: bool = False) -> LinkProxy:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(settings["certificate"], settings["key"])
-    proxy = LinkProxy(
+    create_proxy: Callable[..., LinkProxy] = LinkProxy
+    if for_devices:
+        create_proxy = partial(DeviceProxy, user_suffix=DEVICE_USER_SUFFIX)
+    proxy = create_proxy(
         settings["bed"],
         settings["boards"],
         settings["broker"][0],
@@ -164,11 +213,17 @@ async def _serve_links(settings: dict[str, Any]) -> None:
         seed=settings["seed"],
         listen=settings["listen"],
         tls=context,
+        plain_boards=settings["plain"],
     )
     await proxy.start(settings["ports"])
-    controller = LinkController(proxy)
+    return proxy
+
+
+async def _serve_links(settings: dict[str, Any]) -> None:
+    controller = LinkController(await start_proxy(settings))
     controller.watch_for_stalls()
-    server = await asyncio.start_unix_server(ControlServer(controller).serve, "control.sock", limit=MAX_REQUEST_BYTES)
+    control = ControlServer(controller, settings)
+    server = await asyncio.start_unix_server(control.serve, "control.sock", limit=MAX_REQUEST_BYTES)
     async with server:
         notify_systemd_ready()
         await server.serve_forever()

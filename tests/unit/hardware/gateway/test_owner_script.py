@@ -126,8 +126,9 @@ def test_adding_board_keeps_existing_passwords(bench: ConfiguredBench, capsys: p
     assert "password file for mosquitto" in output
     assert "sudo sh owner-east.sh" in output
     assert "owner-west.sh" not in output
-    assert users.read_text().startswith(before)
-    assert [line.partition(":")[0] for line in users.read_text().splitlines()] == ["host", "b1", "b2"]
+    assert set(before.splitlines()) < set(users.read_text().splitlines())
+    names = [line.partition(":")[0] for line in users.read_text().splitlines()]
+    assert names == ["host", "b1", "b2", "b1@device", "b2@device"]
     assert main(["rig", "setup", "--rig", str(bench.rig_file)]) == 0
     assert "everything is already set up" in capsys.readouterr().out
 

@@ -1,0 +1,158 @@
+"""brownout rig setup and setup-gateway: make a bench's secrets, and install what its gateways need."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from ..errors import RigError, UsageError
+from .common import bench_rig_option, load_hardware_rig, rig_argument
+from .printing import echo_line, format_shell_command
+
+if TYPE_CHECKING:
+    from ..config.rig.file import Rig
+    from ..labs.bench import BenchSpec
+
+NOTHING_TO_DO = "everything is already set up"
+
+
+def _load_shared_bench(rig_name: str) -> tuple[Rig, BenchSpec]:
+    from ..labs.bench import BenchSpec
+
+    loaded_rig = load_hardware_rig(rig_name)
+    if not isinstance(loaded_rig.place, BenchSpec):
+        raise UsageError(
+            f"{loaded_rig.source} needs no setup: each run starts its own broker and links, with passwords. "
+            "A shared bench has both on a gateway, as set in [links]: docs/bench.md"
+        )
+    return loaded_rig, loaded_rig.place
+
+
+@click.command("setup-gateway")
+@bench_rig_option()
+@click.option("--dry-run", is_flag=True, help="Show what would be installed and started, without changing anything.")
+@click.argument("names", nargs=-1)
+def setup_gateway(rig_name: str, dry_run: bool, names: tuple[str, ...]) -> None:
+    """Install software on gateways NAMES, or all.
+
+    Also starts the link proxy. Anything that is already installed is left alone. Raspberry Pis that serve as boards
+    count as gateways here, and get the systemd unit that runs them as boards.
+    """
+    from ..config.rig.file import load_rig
+
+    echo_line("\n".join(_install_programs(load_rig(rig_name), names, dry_run=dry_run)) or NOTHING_TO_DO)
+
+
+def _install_programs(loaded_rig: Rig, names: tuple[str, ...] = (), *, dry_run: bool = False) -> list[str]:
+    """Returns a sentence for each change."""
+    from ..hardware.gateway.computers import setup_computer
+    from ..hardware.gateway.connection import open_gateway
+    from ..hardware.gateway.setup import missing_netem_warning
+    from ..hardware.gateway.setup import setup_gateway as install_gateway_tools
+    from ..labs.bench import BenchSpec, gateways_needing_netem
+    from ..labs.bench.links_service import install_link_proxy
+
+    if not loaded_rig.gateways:
+        raise UsageError(f"{loaded_rig.source} has no [gateway], so there is nothing to install")
+    if unknown_names := set(names) - set(loaded_rig.gateways):
+        raise UsageError(
+            f"no gateway {', '.join(sorted(unknown_names))}; {loaded_rig.source} has: {', '.join(loaded_rig.gateways)}"
+        )
+    actions = []
+    for name in names or tuple(loaded_rig.gateways):
+        with closing(open_gateway(loaded_rig.gateways[name])) as gateway:
+            if name in loaded_rig.computers:
+                actions += setup_computer(gateway, loaded_rig.gateways[name].tools, dry_run=dry_run)
+                continue
+            actions += install_gateway_tools(gateway, loaded_rig.gateways[name].tools, dry_run=dry_run)
+            if isinstance(loaded_rig.place, BenchSpec) and loaded_rig.place.links.gateway == name:
+                actions += install_link_proxy(gateway, loaded_rig, dry_run=dry_run)
+            if (
+                name in gateways_needing_netem(loaded_rig)
+                and not dry_run
+                and (netem_warning := missing_netem_warning(gateway, loaded_rig.gateways[name].tools))
+            ):
+                actions.append(netem_warning)
+    return actions
+
+
+@click.command()
+@rig_argument
+@bench_rig_option()
+@click.option(
+    "--install",
+    is_flag=True,
+    help="Also run each gateway's setup script there with sudo, and then do what `rig setup-gateway` does.",
+)
+def setup(rig_name: str, install: bool = False) -> None:
+    """Create certificates and passwords.
+
+    Creates the certificate authority, the broker's certificate, a password for each board, and a script for each
+    gateway that grants what the rig needs there.
+    """
+    from ..hardware.gateway import certificates
+    from ..labs.bench.owner_script import write_owner_scripts
+
+    loaded_rig, bench = _load_shared_bench(rig_name)
+    assert loaded_rig.broker is not None
+    folder = Path(bench.broker.ca).parent
+    actions = []
+    if certificates.ensure_authority_certificate(folder):
+        actions.append(f"certificate authority: {folder / 'ca.pem'}")
+    if certificates.ensure_server_certificate(folder, [loaded_rig.broker.host]):
+        actions.append(f"certificate of the broker: {folder / 'server.pem'}; brownout rig setup-gateway installs it")
+    boards = [board.name for board in loaded_rig.boards]
+    new_users = certificates.add_missing_passwords(folder, ["host", *boards])
+    if new_users:
+        actions.append(f"passwords for {', '.join(new_users)}: {folder / 'passwords.json'}")
+    access_list_path = folder / "acl"
+    access_list = certificates.format_access_list(loaded_rig.bed, boards)
+    if not access_list_path.exists() or access_list_path.read_text(encoding="utf-8") != access_list:
+        certificates.write_private_file(access_list_path, access_list.encode())
+        actions.append(f"access list for mosquitto: {access_list_path}")
+    if certificates.write_password_file(folder):
+        actions.append(f"password file for mosquitto: {folder / 'users'}")
+    script_changes = write_owner_scripts(loaded_rig, folder)
+    if not install:
+        echo_line("\n".join(actions + script_changes) or NOTHING_TO_DO)
+        return
+    from ..config.rig.lock import hold_bench_lock
+    from ..labs.doctor import check_broker_reachable
+
+    echo_line(f"secrets   {folder}: {'updated' if actions else 'unchanged'}")
+    with hold_bench_lock(loaded_rig.source, "rig setup"):  # the broker and the proxy may restart
+        for name in loaded_rig.gateways:
+            if name not in loaded_rig.computers:
+                _run_setup_script(loaded_rig, bench, name, folder)
+        for action in _install_programs(loaded_rig):
+            echo_line(action)
+    echo_line(f"broker    answers at {check_broker_reachable(loaded_rig.broker.host, loaded_rig.broker.port)}")
+    echo_line(f"next      {format_shell_command('rig', 'qualify', '--rig', rig_name)}")
+
+
+def _run_setup_script(loaded_rig: Rig, bench: BenchSpec, name: str, secrets_folder: Path) -> None:
+    from ..hardware.gateway.connection import open_gateway
+    from ..hardware.gateway.setup import GatewayFile, install_files
+    from ..labs.bench.broker import BenchBroker
+    from ..labs.bench.owner_script import owner_script_path
+    from .rig_new_bench import open_sudo
+
+    spec, path = loaded_rig.gateways[name], owner_script_path(secrets_folder, name)
+    script = GatewayFile(f"{spec.tools or '.brownout'}/{path.name}", path.read_bytes(), "600", secret=True)
+    with closing(open_gateway(spec)) as gateway:
+        try:
+            install_files(gateway, [script])
+            output = open_sudo(gateway, spec).run(["sh", script.path])
+        except RigError as error:
+            raise RigError(
+                f"{error}; root can also run {path} there by hand, before `brownout rig setup-gateway`"
+            ) from error
+        finally:
+            gateway.run(["rm", "-f", "--", script.path], check=False)
+        for line in output.splitlines():
+            echo_line(f"gateway {name}: {line}")
+        if name == bench.broker.gateway:
+            BenchBroker(gateway, bench.broker.unit).start()  # an interrupted run may have left it stopped

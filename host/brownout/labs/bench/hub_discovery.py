@@ -1,0 +1,100 @@
+"""Finds out which port of which USB hub powers each board of a gateway.
+
+Linux names a USB device after the hubs and ports that lead to it: 1-1.2.3 is port 3 of hub 1-1.2. So the candidates are
+known before anything is switched. Must switch only a port that has a board on it, and must leave it on.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+
+from ...contracts import Gateway
+from ...drivers.uhubctl import Uhubctl
+from ...errors import RigError
+from ...hardware.gateway.setup import has_program
+from ...hardware.gateway.sudo import Sudo
+from ..lab import wait_until
+
+USB_DEVICE_PATTERN = re.compile(r"^DEVPATH=.*/(\d+-[\d.]+)\.(\d+):\d+\.\d+/", re.MULTILINE)  # not at a root hub
+HUB_PATTERN = re.compile(r"^Current status for hub (\S+) \[([0-9a-f]{4}:[0-9a-f]{4})", re.MULTILINE)
+# The hubs inside Raspberry Pis. They switch several sockets at once, among them that of a boot disk or the network.
+BUILT_IN_HUB_IDS = ("0424:9514", "0424:2514", "2109:3431")
+OFF_TIMEOUT_S, ON_TIMEOUT_S = 4.0, 15.0
+POLL_INTERVAL_S = 0.1
+LIST_EXISTING_SCRIPT = 'for port; do [ ! -e "$port" ] || printf "%s\\0" "$port"; done'
+
+
+@dataclass(frozen=True)
+class HubPort:
+    hub: str  # its location, as uhubctl's -l takes it
+    number: int
+
+    def __str__(self) -> str:
+        return f"port {self.number} of hub {self.hub}"
+
+
+class HubFinder:
+    """ports: board -> its serial port on the gateway. problems: board -> why no hub port is known to power it."""
+
+    def __init__(self, gateway: Gateway, sudo: Sudo, ports: Mapping[str, str]) -> None:
+        self._gateway, self._sudo, self._ports = gateway, sudo, ports
+        self._run_uhubctl: Callable[[Sequence[str]], str] = lambda argv: gateway.run(argv).stdout
+        self.problems: dict[str, str] = {}
+
+    def find_candidates(self) -> dict[str, HubPort]:
+        """Returns the hub port that each board is plugged into, if uhubctl can switch it. Switches nothing."""
+        if not has_program(self._gateway, "uhubctl"):
+            raise RigError(f"gateway {self._gateway.name}: uhubctl is missing; run there: sudo apt install uhubctl")
+        locations = {board: self._locate_port(port) for board, port in self._ports.items()}
+        hub_ids = self._list_switchable_hubs({location.hub for location in locations.values() if location})
+        candidates = {}
+        for board, location in locations.items():
+            if location is None or hub_ids.get(location.hub) in BUILT_IN_HUB_IDS:
+                self.problems[board] = "it is plugged into the gateway itself, not into a hub"
+            elif location.hub not in hub_ids:
+                self.problems[board] = f"uhubctl cannot switch single ports of hub {location.hub}"
+            else:
+                candidates[board] = location
+        return candidates
+
+    def _locate_port(self, port: str) -> HubPort | None:
+        properties = self._gateway.run(["udevadm", "info", "--query=property", f"--name={port}"], check=False).stdout
+        match = USB_DEVICE_PATTERN.search(properties)
+        return HubPort(match[1], int(match[2])) if match else None
+
+    def _list_switchable_hubs(self, wanted_hubs: set[str]) -> dict[str, str]:
+        """Returns location -> vendor:product. Until the gateway is set up, only root may open its hubs."""
+        result = self._gateway.run(["uhubctl", "-N"], check=False)
+        hub_ids = dict(HUB_PATTERN.findall(result.stdout))
+        if wanted_hubs <= set(hub_ids) or "permission" not in result.stdout + result.stderr:
+            return hub_ids
+        self._run_uhubctl = self._sudo.run
+        return dict(HUB_PATTERN.findall(self._sudo.run(["sh", "-c", "uhubctl -N 2>&1 || true"])))
+
+    def confirm(self, board: str, candidate: HubPort) -> bool:
+        """Switches the port off and on. True if this board's serial port went away, and no other."""
+        before = self._existing_boards()
+        try:
+            self._switch(candidate, on=False)
+            wait_until(lambda: board not in self._existing_boards(), OFF_TIMEOUT_S, POLL_INTERVAL_S)
+            gone = before - self._existing_boards()
+        finally:
+            self._switch(candidate, on=True)
+        if not wait_until(lambda: before <= self._existing_boards(), ON_TIMEOUT_S, POLL_INTERVAL_S):
+            missing = ", ".join(sorted(before - self._existing_boards()))
+            raise RigError(f"{missing} did not come back after {candidate} was switched; plug the hub in again")
+        if board not in gone:
+            self.problems[board] = f"it stays while {candidate} is off"
+        elif gone != {board}:
+            self.problems[board] = f"{candidate} also switches {', '.join(sorted(gone - {board}))}"
+        return gone == {board}
+
+    def _switch(self, port: HubPort, *, on: bool) -> None:
+        for argv in Uhubctl(port.hub, {}).switch([port.number], on):
+            self._run_uhubctl(argv)
+
+    def _existing_boards(self) -> set[str]:
+        existing = self._gateway.run(["sh", "-c", LIST_EXISTING_SCRIPT, "sh", *self._ports.values()]).stdout.split("\0")
+        return {board for board, port in self._ports.items() if port in existing}

@@ -1,0 +1,61 @@
+"""Tells whether a rig can run a campaign, and what it lacks otherwise. Must not contact the rig."""
+
+from __future__ import annotations
+
+from ..config.campaign.file import Campaign
+from ..config.campaign.fit import fault_support, fit_campaign_to_rig
+from ..config.campaign.planner import Plan, plan
+from ..config.rig.boards import SMALL_HEAP_PLATFORM
+from ..config.rig.file import Rig
+from ..contracts import Support
+from ..errors import RigError, UsageError
+from ..hardware.flashing.board_heap import STOCK_ESP32_HEAP, require_enough_heap
+from ..hardware.flashing.heap_needs import required_heap_kib
+from . import outage
+from .bench import BenchSpec
+from .kinds import lab_kind_for
+
+
+def find_what_rig_lacks(campaign: Campaign, rig: Rig) -> tuple[list[str], tuple[str, ...]]:
+    """Returns what keeps the campaign from running, if anything, and the changes with which it would run."""
+    try:
+        fitted, notes = fit_campaign_to_rig(campaign, rig)
+    except UsageError:
+        return ["boards with a `model`"], ()
+    lacks = []
+    if fitted.boards > rig.capacity:
+        lacks.append(f"{fitted.boards} boards")
+    support = fault_support(fitted, rig)
+    if kinds := [kind for kind in fitted.kinds if support[kind] is Support.ABSENT]:
+        lacks.append(f"the fault{'s' * (len(kinds) > 1)} {', '.join(kinds)}")
+    if fitted.sites is not None and not rig.place.creates_boards:
+        lacks.append("a broker for each site")
+    if fitted.under_test is not None and fitted.under_test.program and not rig.place.creates_boards:
+        lacks.append("its example firmware on the boards (`brownout new outage` tests yours)")
+    if lacks:
+        return lacks, notes
+    try:
+        run_plan = plan(fitted, rig, 1)
+        if run_plan.under_test is not None:
+            outage.require_rig_support(run_plan, rig, trust_switches=True)
+            return [], notes
+        lab_kind_for(rig).validate_plan(run_plan, trust_switches=True)
+    except (UsageError, RigError) as error:
+        if campaign.boards > rig.capacity:  # it cannot be made that small
+            return [f"{campaign.boards} boards"], notes
+        return [str(error).removeprefix(f"{rig.source}: ")], notes
+    return _find_lack_of_heap(run_plan, fitted, rig), notes
+
+
+def _find_lack_of_heap(run_plan: Plan, campaign: Campaign, rig: Rig) -> list[str]:
+    """Takes the model `esp32` for a stock board. The flasher measures each board, and has the last word."""
+    for board in run_plan.boards:
+        if board.model == SMALL_HEAP_PLATFORM and board.mesh == "mqtt" and rig.boards:
+            mqtt = {"tls": isinstance(rig.place, BenchSpec) and rig.board(board.name).tls}
+            try:
+                require_enough_heap(
+                    board.name, STOCK_ESP32_HEAP, required_heap_kib, campaign.protocols, campaign.boards, ("", ""), mqtt
+                )
+            except RigError:
+                return [f"more memory than a stock ESP32 has{' with TLS' if mqtt['tls'] else ' on Wi-Fi'}"]
+    return []

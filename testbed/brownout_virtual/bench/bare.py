@@ -1,0 +1,160 @@
+"""A mock bench as it is on the first day: a gateway that only answers over SSH, a hub, and boards with MicroPython.
+
+There is no rig file, no secret, no broker and no proxy: the tutorial's commands have to bring them. The gateway has a
+/dev of its own, with the boards under /dev/serial. `. DIRECTORY/env` points a shell at it. Must not help those
+commands along.
+"""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+import sys
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+from ..broker import Broker, mosquitto_version
+from ..process import BoundedLog, CommandError
+from .machines import Bench
+from .namespaces import Node
+from .physics import Outlet, usb3_hub_halves
+from .servers import BROKER_PORT, MOSQUITTO, program
+from .settings import Settings
+from .tool_io import ToolReply
+
+HUB, CHAIN_PORT = "1-1.2", 4  # a hub with many ports is a chain of chips with four, each at the last port of another
+PACKAGES = ("mosquitto", "nftables", "polkitd", "uhubctl")
+# Runs its arguments with a /dev that has all of this machine's, and `serial` as well. $0: the gateway's folder.
+OWN_DEV_SCRIPT = """\
+mkdir -p "$0/dev" && mount -t tmpfs -o mode=755 dev "$0/dev" &&
+cd "$0/dev" && mkdir .real && mount --rbind /dev .real &&
+ln -s .real/* . && ln -sfn "$0/serial" serial && cd / && mount --move "$0/dev" /dev && exec "$@"
+"""
+
+
+class InstalledBroker(Broker):
+    """mosquitto with the configuration that the setup script has installed under `root`."""
+
+    def __init__(self, node: Node, root: Path, log: BoundedLog) -> None:
+        self.host, self.port = node.address, BROKER_PORT
+        self._log = log
+        self._port_holders = []
+        self._folder = root / "etc" / "mosquitto"
+        self._loaded_files: list[bytes] = []
+        self.kind, self.version = "mosquitto", mosquitto_version(program("mosquitto"))
+        (self._folder / "conf.d").mkdir(parents=True)
+        (self._folder / "mosquitto.conf").write_text(
+            f"{MOSQUITTO}include_dir {self._folder}/conf.d\n", encoding="utf-8"
+        )
+        self._command = [*node.inside, program("mosquitto"), "-c", str(self._folder / "mosquitto.conf")]
+
+    async def restart_if_changed(self) -> None:
+        """Does what the setup script leaves out when it is given a ROOT."""
+        files = [path.read_bytes() for path in sorted(self._folder.glob("*/*"))]
+        if files != self._loaded_files:
+            self._loaded_files = files
+            self.kill()
+            await self.start()
+
+
+class BareBench(Bench):
+    stand_in_tools = (*Bench.stand_in_tools, "apt", "udevadm")
+
+    def __init__(self, settings: Settings) -> None:
+        super().__init__(settings)
+        self._folder = self.gateway_folder(next(iter(settings.gateways)))
+        self._installed_packages: set[str] = set()
+        self._outlets = {board: _outlet_at(index, board) for index, board in enumerate(settings.boards)}
+        for folder in (self._folder, self.root / "home", self.paths.flash):  # what an earlier bench has left
+            shutil.rmtree(folder, ignore_errors=True)
+            folder.mkdir(parents=True)
+        (self._folder / "serial" / "by-path").mkdir(parents=True)
+        self.sshd_prefix = ("sh", "-c", OWN_DEV_SCRIPT, str(self._folder))
+
+    def _assign_outlets(self, gateway: str) -> list[Outlet]:
+        for outlet in self._outlets.values():
+            outlet.honest = outlet.board != self.settings.liar
+        return list(self._outlets.values())
+
+    def _usb_device(self, board: str) -> str:
+        return f"{self._outlets[board].device}.{self._outlets[board].number}"
+
+    def serial_port_path(self, board: str) -> str:
+        name = f"platform-xhci-hcd.0-usb-0:{self._usb_device(board).partition('-')[2]}:1.0-port0"
+        return str(self._folder / "serial" / "by-path" / name)
+
+    def _create_certificates(self) -> None:
+        """`brownout rig setup` makes them."""
+
+    async def _start_broker(self, progress: Callable[[str], None]) -> None:
+        self.broker = InstalledBroker(
+            self.broker_gateway, self._folder / "root", BoundedLog(self.paths.log / "broker.log")
+        )
+
+    def _write_files_for_host(self) -> None:
+        """Writes a home with the SSH key and the gateway's host key, and `env`, which makes a shell use it."""
+        home = self.root / "home"
+        for folder in (home / ".ssh", home / "bin"):
+            folder.mkdir()
+        shutil.copy(self.root / "user_key", home / ".ssh" / "id_ed25519")
+        shutil.copy(self.root / "known_hosts", home / ".ssh" / "known_hosts")
+        # OpenSSH ignores $HOME.
+        options = '-F none -i "$HOME/.ssh/id_ed25519" -o UserKnownHostsFile=\\""$HOME/.ssh/known_hosts"\\"'
+        _write_script(home / "bin" / "ssh", f'exec {program("ssh")} {options} "$@"')
+        _write_script(self._folder / "bin" / "sudo", 'exec "$@"  # its user is root')
+        quoted_home, programs = shlex.quote(str(home)), shlex.quote(f"{home}/bin:{Path(sys.executable).parent}")
+        (self.root / "env").write_text(
+            f'export HOME={quoted_home} PI=root@{self.broker_gateway.address} PATH={programs}:"$PATH"\ncd\n',
+            encoding="utf-8",
+        )
+
+    def to_document(self) -> dict[str, Any]:
+        return super().to_document() | {"rig": None, "env": str(self.root / "env")}
+
+    async def _run_stand_in_tool(self, gateway: str, tool: str, args: Sequence[str]) -> ToolReply:
+        if tool == "apt":
+            return self._install_packages(args)
+        if tool == "udevadm":
+            return self._describe_serial_port(args)
+        if tool == "uhubctl" and tool not in self._installed_packages:
+            return ToolReply(127, stderr="uhubctl: not found\n")
+        if tool == "systemctl" and "--user" not in args:
+            if missing := {"mosquitto", "polkitd"} - self._installed_packages:
+                return ToolReply(5, stderr=f"this needs the package {min(missing)}\n")
+            assert isinstance(self.broker, InstalledBroker)
+            await self.broker.restart_if_changed()
+        return await super()._run_stand_in_tool(gateway, tool, args)
+
+    def _install_packages(self, args: Sequence[str]) -> ToolReply:
+        verb, *names = [argument for argument in args if argument != "-y"] or [""]
+        if verb not in ("update", "install"):
+            raise CommandError("allowed: update, install PACKAGE...")
+        if unknown := [name for name in names if name not in PACKAGES]:
+            return ToolReply(100, stderr=f"E: Unable to locate package {unknown[0]}\n")
+        self._installed_packages.update(names)
+        return ToolReply(stdout="".join(f"Setting up {name} ...\n" for name in names))
+
+    def _describe_serial_port(self, args: Sequence[str]) -> ToolReply:
+        """Answers as for CP2102 adapters, which all have the serial number 0001."""
+        for number, board in enumerate(self.settings.boards):
+            port = f"/dev/serial/by-path/{Path(self.serial_port_path(board)).name}"
+            if list(args) == ["info", "--query=property", f"--name={port}"] and self._is_on_usb_bus(board):
+                device = self._usb_device(board)
+                hubs = "/".join(device.rsplit(".", depth)[0] for depth in range(device.count("."), -1, -1))
+                return ToolReply(
+                    stdout=f"DEVPATH=/devices/platform/xhci-hcd.0/usb1/{hubs}/{device}:1.0/ttyUSB{number}/tty/ttyUSB{number}\n"
+                    "ID_SERIAL=Silicon_Labs_CP2102_USB_to_UART_Bridge_Controller_0001\nID_USB_INTERFACE_NUM=00\n"
+                )
+        return ToolReply(1, stderr="Unknown device: No such device\n")
+
+
+def _outlet_at(index: int, board: str) -> Outlet:
+    depth, port = divmod(index, CHAIN_PORT - 1)
+    hub = HUB + f".{CHAIN_PORT}" * depth
+    return Outlet(hub, port + 1, board, halves=usb3_hub_halves(hub))
+
+
+def _write_script(path: Path, line: str) -> None:
+    path.write_text(f"#!/bin/sh\n{line}\n", encoding="utf-8")
+    path.chmod(0o700)

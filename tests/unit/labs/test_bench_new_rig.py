@@ -1,0 +1,147 @@
+"""What `rig new --bench` finds and writes, what a rig can run, and which rig a command takes."""
+
+from __future__ import annotations
+
+import json
+import random
+from pathlib import Path
+
+import pytest
+from brownout.config.rig.boards import BoardSpec, GatewaySpec
+from brownout.config.rig.file import read_rig
+from brownout.contracts import CommandResult, Support
+from brownout.errors import RigError
+from brownout.hardware.gateway.sudo import Sudo
+from brownout.labs import doctor
+from brownout.labs.bench import hub_discovery
+from brownout.labs.bench.hub_discovery import HubFinder, HubPort
+from brownout.labs.bench.new_rig import GatewayFacts, format_bench_rig_file, read_gateway_facts
+from brownout.labs.bench.owner_script import network_tools_used
+from cli_runner import run_brownout_json, run_in_process
+
+GATEWAY = GatewaySpec("pi", "ssh", "pi.local", 22, "pi", "key", "known_hosts", "/home/pi/.brownout/bin")
+WIFI = {"ssid": "home", "password": "secret"}
+HUB_IDS = {"1-1": "2109:3431", "1-1.2": "2109:2817", "1-1.2.4": "2109:2817", "1-1.3": "05e3:0608"}
+SOCKETS = [f"{hub}.{port}" for hub in (*HUB_IDS, "1-1.4") for port in (1, 2, 3) if f"{hub}.{port}" not in HUB_IDS]
+
+
+class UsbGateway:
+    """A Pi 4 with an honest chain of two hubs, a ganged hub (1-1.3), and one that uhubctl does not list (1-1.4)."""
+
+    name = "pi"
+
+    def __init__(self, socket_by_port):
+        self.socket_by_port, self.off, self.switched = socket_by_port, set(), set()
+
+    def run(self, argv, *, timeout_s=10.0, check=True):
+        is_root = argv[0] == "sudo"
+        argv, output = argv[2:] if is_root else argv, ""
+        if argv[0] == "udevadm":
+            socket = self.socket_by_port[argv[-1].removeprefix("--name=")]
+            output = f"DEVPATH=/devices/platform/usb1/1-1/{socket}/{socket}:1.0/ttyUSB0/tty/ttyUSB0\n"
+        elif "-a" in argv:
+            assert is_root
+            socket = f"{argv[3]}.{argv[5]}"
+            self.switched.add(socket)
+            sockets = {other for other in SOCKETS if other.startswith("1-1.3.")} if argv[3] == "1-1.3" else {socket}
+            self.off = self.off | sockets if argv[-1] == "off" else self.off - sockets
+        elif "uhubctl -N" in " ".join(argv):
+            listing = "".join(f"Current status for hub {hub} [{ids}, ppps]\n" for hub, ids in HUB_IDS.items())
+            output = listing if is_root else "There were permission problems while accessing USB."
+        elif hub_discovery.LIST_EXISTING_SCRIPT in argv:
+            output = "".join(f"{port}\0" for port, socket in self.socket_by_port.items() if socket not in self.off)
+        return CommandResult(tuple(argv), 0, output, "", 0.0, self.name)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_hub_finder_switches_only_ports_with_boards(seed):
+    sockets = {f"b{number}": socket for number, socket in enumerate(random.Random(seed).sample(SOCKETS, 5), 1)}
+    gateway = UsbGateway({f"/dev/{board}": socket for board, socket in sockets.items()})
+    finder = HubFinder(gateway, Sudo(gateway, lambda: ""), {board: f"/dev/{board}" for board in sockets})
+    candidates = finder.find_candidates()
+    assert not gateway.switched
+    found = {board: f"{port.hub}.{port.number}" for board, port in candidates.items() if finder.confirm(board, port)}
+    is_alone_on_ganged_hub = sum(socket.startswith("1-1.3.") for socket in sockets.values()) == 1
+    good_hubs = ("1-1.2.", "1-1.3.") if is_alone_on_ganged_hub else ("1-1.2.",)
+    assert found == {board: socket for board, socket in sockets.items() if socket.startswith(good_hubs)}
+    assert set(finder.problems) == set(sockets) - set(found)
+    assert gateway.switched <= {socket for socket in sockets.values() if socket.startswith(("1-1.2.", "1-1.3."))}
+    assert not gateway.off
+
+
+@pytest.mark.parametrize(
+    ("connection", "expected"),
+    [
+        ("192.0.2.2 5 192.0.2.7 22", "192.0.2.7"),
+        ("fe80::1 5 fe80::2 22", "192.0.2.9"),
+        ("::1 5 127.0.0.1 22", "192.0.2.9"),
+    ],
+)
+def test_broker_address_is_one_that_boards_can_use(connection, expected):
+    class Gateway:
+        def run(self, argv):
+            return CommandResult((), 0, f"/home/pi\n{connection}\n\n2: eth0 inet 192.0.2.9/24\n", "", 0.0, "pi")
+
+    assert read_gateway_facts(Gateway()) == GatewayFacts(expected, "/home/pi", False)
+
+
+def write_rig(folder, *, switched=5, tls=False, wifi=WIFI):
+    boards = [BoardSpec(f"b{number}", "esp32", f"/dev/port{number}", tls=tls) for number in range(1, 6)]
+    hub_ports = {board.name: HubPort("1-1.2", number) for number, board in enumerate(boards[:switched], 1)}
+    text = format_bench_rig_file(GATEWAY, GatewayFacts("192.0.2.7", "/home/pi", True), boards, hub_ports, wifi)
+    (folder / "rig.toml").write_text(text)
+    return read_rig(folder / "rig.toml")
+
+
+@pytest.mark.parametrize(("switched", "cut"), [(5, Support.PHYSICAL), (4, Support.ABSENT)])
+def test_faults_follow_from_the_wiring(tmp_path, switched, cut):
+    rig = write_rig(tmp_path, switched=switched)
+    assert (rig.support["cut"], rig.support["blackout"]) == (cut, cut)
+    assert (rig.support["one_way"], rig.support["wipe"]) == (Support.INJECTED, Support.ABSENT)
+    assert network_tools_used(rig, "pi") == ["nft"]
+
+
+def list_campaigns(folder):
+    return {entry["name"]: entry for entry in run_brownout_json(folder, "campaign", "list")}
+
+
+def test_campaign_list_tells_what_a_rig_lacks(tmp_path):
+    write_rig(tmp_path)
+    campaigns = list_campaigns(tmp_path)
+    assert all(campaigns[name]["runs"] for name in ("demo", "split-brain", "blackout", "commit", "mixed-serial"))
+    assert campaigns["torn-write"]["lacks"] == ["the fault cut_mid_write"]
+    assert campaigns["byzantine"]["lacks"] == ["more memory than a stock ESP32 has on Wi-Fi"]
+    write_rig(tmp_path, tls=True)
+    assert list_campaigns(tmp_path)["split-brain"]["lacks"] == ["more memory than a stock ESP32 has with TLS"]
+
+
+def test_wifi_board_without_network_is_pointed_out(tmp_path):
+    with pytest.raises(RigError, match=r"b1, .*b5 would use Wi-Fi, but .* has no \[wifi\]"):
+        doctor.check_wifi(write_rig(tmp_path, wifi=None))
+    assert "has no [wifi]" in run_in_process("rig", "show", folder=tmp_path).stderr
+    assert doctor.check_wifi(write_rig(tmp_path)) == "boards join home"
+
+
+def test_commands_take_the_only_rig_file_of_the_folder(tmp_path):
+    def shown_rig(*args):
+        return json.loads(run_in_process("rig", "show", "--json", *args, folder=tmp_path).stdout)["name"]
+
+    assert shown_rig() == "virtual"
+    write_rig(tmp_path)
+    assert (shown_rig(), shown_rig("sim"), shown_rig("--rig", "virtual")) == ("bench", "sim", "virtual")
+    (tmp_path / "other.toml").write_text((tmp_path / "rig.toml").read_text())
+    assert shown_rig() == "virtual"
+
+
+def test_board_without_switch_is_named_before_the_bench_is_touched(tmp_path):
+    write_rig(tmp_path, switched=4)
+    result = run_in_process("run", "split-brain", folder=tmp_path)
+    assert result.returncode == 2
+    assert "nothing switches the power of b5" in result.stderr
+
+
+def test_rig_of_the_manual_runs_the_campaign_of_its_page(tmp_path):
+    page = (Path(__file__).parents[3] / "docs" / "bench.md").read_text(encoding="utf-8")
+    (tmp_path / "rig.toml").write_text(page[page.index("[rig]") :].partition("```")[0])
+    assert list_campaigns(tmp_path)["split-brain"]["runs"]
+    assert doctor.check_wifi(read_rig(tmp_path / "rig.toml")) == "boards join attic"
