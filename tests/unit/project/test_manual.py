@@ -24,6 +24,7 @@ from pathlib import Path
 
 import click
 import pytest
+from bench_files import MINIMAL_BENCH_RIG
 from brownout import BoardEvent, Run
 from brownout.cli import brownout
 from brownout.config.campaign.file import read_campaign
@@ -219,7 +220,9 @@ def assert_tool_accepts(args: list[str]) -> None:
 
 
 @pytest.mark.parametrize("page", PAGES_AND_CHANGELOG, ids=page_name)
-def test_documented_commands_parse(page: Path) -> None:
+def test_documented_commands_parse(page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "rig.toml").write_text(MINIMAL_BENCH_RIG, encoding="utf-8")  # commands for benches look for one
+    monkeypatch.chdir(tmp_path)
     text = read_page(page)
     shell_text = "\n".join(line for _tag, block in code_blocks(page, "sh") for line in block.splitlines())
     ci_text = "\n".join(line for _tag, job in code_blocks(page, "yaml") for line in re.findall(r"\brun: (.*)", job))
