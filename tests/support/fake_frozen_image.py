@@ -14,7 +14,7 @@ from brownout.util import resources
 FROZEN_PATH = ".frozen_image"
 
 
-def frozen_image_files(source: Path | None = None) -> tuple[FirmwareFile, ...]:
+def frozen_image_files(source: Path | None = None, folder: str = FROZEN_PATH) -> tuple[FirmwareFile, ...]:
     """The package, compiled whole as a build of MicroPython does it, and the module that names it."""
     firmware_directory = resources.firmware_directory()
     release = runpy.run_path(str(firmware_directory / "frozen" / "release.py"))
@@ -26,5 +26,5 @@ def frozen_image_files(source: Path | None = None) -> tuple[FirmwareFile, ...]:
         if file.path not in ENTRY_FILES
     } | {module_path.name: module_path.read_bytes()}
     return tuple(
-        FirmwareFile(f"{FROZEN_PATH}/{name}", data, sha256(data).hexdigest()) for name, data in data_by_path.items()
+        FirmwareFile(f"{folder}/{name}", data, sha256(data).hexdigest()) for name, data in data_by_path.items()
     )

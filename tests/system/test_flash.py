@@ -298,11 +298,10 @@ PROTOCOL = Mine
 
 
 def install_fake_frozen_firmware(lab: LabUnderTest, source: Path | None = None) -> None:
-    """Make b1's interpreter find a firmware where an image has what is frozen in."""
-    flash_single_board(
-        make_flash_target(lab, Firmware(fake_frozen_image.frozen_image_files(source), "")), genesis="never", reset=False
-    )
-    exec_on_board(lab, f"import os, sys; sys.path.append({fake_frozen_image.FROZEN_PATH!r}); os.remove('config.json')")
+    """Puts a firmware on b1's default import path. Like a frozen one, it is still found after a restart."""
+    files = fake_frozen_image.frozen_image_files(source, "lib")
+    flash_single_board(make_flash_target(lab, Firmware(files, "")), genesis="never", reset=False)
+    exec_on_board(lab, "import os; os.remove('config.json')")
 
 
 def test_matching_frozen_firmware_gets_only_custom_files(lab: LabUnderTest, firmware: Firmware) -> None:
@@ -327,7 +326,7 @@ def test_matching_frozen_firmware_gets_only_custom_files(lab: LabUnderTest, firm
         "from brownout_node.core import register\n"
         "print(issubclass(mine.PROTOCOL, register.Register), register.__file__)"
     )
-    assert exec_on_board(lab, program) == f"True {fake_frozen_image.FROZEN_PATH}/brownout_node/core/register.mpy"
+    assert exec_on_board(lab, program) == "True /lib/brownout_node/core/register.mpy"
     second_result = flash_single_board(
         make_flash_target(lab, custom_firmware, protocols=["gossip", "vote", "mine"]), reset=False
     )
