@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 from brownout.util import resources
+from pty_board import PtyBoard, make_config, write_genesis_journal
 
 FIRMWARE = Path(__file__).resolve().parent.parent.parent / "firmware"
 MODULES = resources.firmware_files(FIRMWARE / "brownout_node")
@@ -111,7 +112,7 @@ def test_package_json_lists_all_modules():
     assert package["urls"] == [[name, path.relative_to(FIRMWARE).as_posix()] for name, path in MODULES.items()]
 
 
-def test_mip_installs_package(run_micropython, tmp_path):
+def test_mip_installs_package_that_starts(run_micropython, micropython, tmp_path):
     class QuietHandler(http.server.SimpleHTTPRequestHandler):
         def log_message(self, format: str, *arguments: Any) -> None:
             return
@@ -131,6 +132,14 @@ def test_mip_installs_package(run_micropython, tmp_path):
     assert installed == list(MODULES)
     for name, path in MODULES.items():
         assert (tmp_path / "lib" / name).read_bytes() == path.read_bytes()
+    (tmp_path / "main.py").write_text("import sys; sys.path.append('lib')\n" + (FIRMWARE / "main.py").read_text())
+    (tmp_path / "config.json").write_text(json.dumps(make_config(protocols=["membership", "gossip", "vote"])))
+    write_genesis_journal(tmp_path)
+    board = PtyBoard(micropython, tmp_path)  # with the heap that docs/bench.md names
+    try:
+        assert board.wait_for_event("boot")[0] == 1
+    finally:
+        board.kill()
 
 
 @pytest.mark.parametrize("has_stock_file_system", [False, True], ids=["blank", "after a stock build"])
