@@ -26,6 +26,7 @@ from .bridge import BoardBridge
 from .outbox import Outbox
 from .telemetry import Telemetry
 
+FRAME_SEARCH_BYTES = 16_384
 ACKNOWLEDGE_AFTER_S = 0.25
 ACKNOWLEDGE_AFTER_EVENTS = 48  # a board keeps about 160
 IDLE_FLUSH_S = 1.0  # after this much silence, an incomplete frame or line is treated as text
@@ -95,6 +96,7 @@ class Cable:
         self.bridge: BoardBridge | None = None
         self.on_sent: Callable[[bytes], None] | None = None
         self.opened_ns = 0
+        self.has_unexpected_frames = False  # not `framed`, yet its first bytes show Brownout's firmware
         self.last_byte_ns: int | None = None
         self.last_byte_s = 0.0
         self.received_bytes = self.received_frames = self.damaged_frame_count = self.dropped_frame_count = (
@@ -207,6 +209,8 @@ class Cable:
             return False
         self.last_byte_ns = self.clock()
         self.last_byte_s = time.monotonic()
+        if not self.framed and self.received_bytes < FRAME_SEARCH_BYTES:
+            self.has_unexpected_frames |= any(is_frame and payload for is_frame, payload in self._decoder.feed(data))
         self.received_bytes += len(data)
         for is_frame, payload in self._decoder.feed(data) if self.framed else [(False, data)]:
             if is_frame:
