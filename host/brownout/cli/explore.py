@@ -132,10 +132,11 @@ def exploration_to_json(
     document = asdict(result)
     document["checks_unknown"] = dict(result.checks_unknown)
     document["acted"] = dict(sorted(result.acted.items()))
+    document["limits"] = dict(sorted(result.limits.items()))
     del document["novelty"]
     document["coverage"] = result.novelty.to_json()
     for entry in (*document["violations"], *document["unknown"], *document["errors"]):
-        del entry["met"]
+        del entry["met"], entry["limits"]
         entry["replay"] = format_replay_command(campaign, rig, entry["seed"], image)
     return document
 
@@ -181,6 +182,8 @@ def print_exploration_result(result: ExplorationResult, campaign: str, rig: str,
     if result.ended != "first violation":  # a bug ends the search early, so the curve would be meaningless
         for line in plot_ascii_curve(result.novelty.curve, "seeds", "states"):
             console.print(line)
+        if unreached_limits := sorted(name for name, count in result.limits.items() if not count):
+            console.print(f"limits in the firmware that no seed reached: {', '.join(unreached_limits)}")
         console.print(result.novelty.format_advice())
 
 

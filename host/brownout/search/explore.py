@@ -15,7 +15,7 @@ import signal
 import time
 import traceback
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ProcessPoolExecutor, as_completed, wait
 from contextlib import closing
 from dataclasses import dataclass, field, replace
@@ -37,6 +37,7 @@ from ..labs.simulated.runs import Simulated, simulate
 from ..subjects.programs.lines import HANG_MESSAGE
 from ..subjects.protocols.registry import user_code_location
 from .coverage import coverage_states
+from .limits import watch_limits
 from .novelty import CoverageGrowth
 from .swarm import SwarmRun, draw_swarm_run
 
@@ -65,6 +66,7 @@ class SeedResult:
     unproven: bool = False
     acted: tuple[str, ...] = ()  # kinds of faults that were proven; byzantine ones only if a board tampered
     met: frozenset[int] = field(default=frozenset(), repr=False)  # states (coverage.py)
+    limits: Mapping[str, bool] = field(default_factory=dict, repr=False)  # whether each was reached (limits.py)
 
     @property
     def is_violation(self) -> bool:
@@ -89,6 +91,7 @@ class ExplorationResult:
     ended: str = "all seeds"
     unrepeatable: int | None = None  # a seed with which a program gave two different runs
     novelty: CoverageGrowth = field(default_factory=CoverageGrowth)
+    limits: dict[str, int] = field(default_factory=dict)  # a limit of the firmware -> the seeds that reached it
 
     @property
     def verdict(self) -> str:
@@ -102,9 +105,11 @@ class ExplorationResult:
         self.calls += result.calls
         self.unproven += result.unproven
         self.acted.update(result.acted)
+        for name, is_reached in result.limits.items():
+            self.limits[name] = self.limits.get(name, 0) + is_reached
         if result.met:  # empty if the run itself failed
             self.novelty.add_seed(result.met, self.seconds)
-            result = replace(result, met=frozenset())
+            result = replace(result, met=frozenset(), limits={})
         if result.is_violation:
             self.violations.append(result)
         elif result.verdict == "error":
@@ -138,7 +143,8 @@ def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
     started_s = time.process_time()
     run_plan, noise = plan_seed(campaign, rig, seed)
     try:
-        simulated = simulate(run_plan, rig, weather=noise, traced=False)
+        with watch_limits(run_plan.protocols) as limits:
+            simulated = simulate(run_plan, rig, weather=noise, traced=False)
         reached_states = coverage_states(simulated.history)
     except UsageError:
         raise
@@ -166,6 +172,7 @@ def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
         "faults" in inconclusive_checks,
         _effective_fault_kinds(simulated),
         reached_states,
+        {} if run_plan.program or run_plan.rung == "chip" else limits,  # their code does not run in this process
     )
 
 

@@ -69,15 +69,23 @@ def split_faults(board_names: Sequence[str], faulty_s: float, random: Random) ->
     while at_s < faulty_s - 0.5:
         for_s = min(random.uniform(0.5, 1.5), faulty_s - at_s)
         faults.append(
-            _make_split(board_names, at_s, for_s, random.sample(board_names, random.randint(1, len(board_names) // 2)))
+            make_split(board_names, at_s, for_s, random.sample(board_names, random.randint(1, len(board_names) // 2)))
         )
         at_s += for_s + random.uniform(0.1, 0.5)
     return faults
 
 
-def _make_split(board_names: Sequence[str], at_s: float, for_s: float, minority: Sequence[str]) -> FaultSpec:
+def make_split(board_names: Sequence[str], at_s: float, for_s: float, minority: Sequence[str]) -> FaultSpec:
     groups = (tuple(minority), tuple(name for name in board_names if name not in minority))
     return FaultSpec("victim", "split", round(at_s, 3), round(for_s, 3), groups=groups)
+
+
+def make_one_way(board_names: Sequence[str], at_s: float, for_s: float, few: Sequence[str], is_deaf: bool) -> FaultSpec:
+    """Makes a few boards deaf to all others, or else mute."""
+    ends = (tuple(name for name in board_names if name not in few), tuple(few))
+    return _make_fault(
+        "one_way", at_s, for_s, **dict(zip(("from", "to"), ends if is_deaf else ends[::-1], strict=True))
+    )
 
 
 def late_store_faults(board_names: Sequence[str], faulty_s: float, random: Random) -> list[FaultSpec]:
@@ -92,7 +100,7 @@ def late_store_faults(board_names: Sequence[str], faulty_s: float, random: Rando
         for_s = round(random.uniform(0.35, 0.55) + (BOOT_DURATION_S if faults else 0.0), 3)
         majority = [name for name in board_names if name not in minority]
         moved_board = random.choice(majority)
-        faults.append(_make_split(board_names, at_s, for_s, minority))
+        faults.append(make_split(board_names, at_s, for_s, minority))
         faults.append(_make_fault("cut", at_s + for_s - 0.2, CUT_DURATION_S, moved_board))
         minority = [name for name in majority if name != moved_board]
         at_s += for_s + 0.02
@@ -113,7 +121,7 @@ def merge_faults(board_names: Sequence[str], faulty_s: float, random: Random) ->
     at_s, faults = 0.2, []
     while at_s < faulty_s - 0.5:
         for_s = random.uniform(0.4, 0.9)
-        faults.append(_make_split(board_names, at_s, for_s, random.sample(board_names, len(board_names) // 2)))
+        faults.append(make_split(board_names, at_s, for_s, random.sample(board_names, len(board_names) // 2)))
         at_s += for_s + random.uniform(0.15, 0.5)
         faults.append(_make_fault("cut", at_s, CUT_DURATION_S, random.choice(board_names)))
         at_s += BOOT_DURATION_S + random.uniform(0.1, 0.3)

@@ -278,13 +278,20 @@ def _slot_sharing_themes(campaign: Campaign) -> list[str]:
     return [LATE_MESSAGES_THEME, TORN_STEPS_THEME, *merges] if can_restart else merges
 
 
-def _draw_board_limits(campaign: Campaign, voter_count: int, theme: str, random: Random) -> dict[str, int]:
+def smallest_board_limits(campaign: Campaign, voter_count: int) -> dict[str, int]:
+    """The minimum of every limit that the search may lower."""
+    return _draw_board_limits(campaign, voter_count, SESSIONS_THEME, Random(0), draws_all=True)
+
+
+def _draw_board_limits(
+    campaign: Campaign, voter_count: int, theme: str, random: Random, draws_all: bool = False
+) -> dict[str, int]:
     """Draws some of the boards' limits, between minimum and default; always those that the theme stresses."""
     defaults = single_board_config({})
     if not hasattr(defaults, "log_entries"):  # firmware of the first release, whose bounds are fixed
         return {}
     stressed_limits = {SESSIONS_THEME: ("sessions",), STATE_COPIES_THEME: ("log_entries",)}.get(theme, ())
-    probability = 1.0 if theme in (JOURNAL_THEME, MERGES_THEME) else random.choice((0.0, 0.0, 0.5))
+    probability = 1.0 if draws_all or theme in (JOURNAL_THEME, MERGES_THEME) else random.choice((0.0, 0.0, 0.5))
     limits: dict[str, int] = {}
     for name, minimum in (
         ("log_entries", 2),

@@ -20,7 +20,7 @@ from ..config.faults.voltage import total_sag_duration_s
 from ..config.rig.file import PlannedBoard
 from ..labs.simulated.network import NetworkNoise
 from ..subjects.protocols.registry import filter_protocols, single_board_config
-from . import custom_protocols, rare_conditions
+from . import custom_protocols, endings, extremes, rare_conditions
 
 # How long the faults go on. Two short runs find more than one twice as long; themes that fill nothing need even less.
 MIN_FAULTY_S, MAX_FAULTY_S = 1.6, 3.6
@@ -55,7 +55,7 @@ class SwarmRun:
 
     campaign: Campaign
     noise: NetworkNoise
-    faulty_s: float = 0.0  # the time at which all faults are over, except for a minority that stays away
+    faulty_s: float = 0.0  # the time at which all faults are over, except for those that stay (endings.py)
 
 
 def draw_swarm_run(campaign: Campaign, seed: int) -> SwarmRun:
@@ -71,15 +71,17 @@ def draw_swarm_run(campaign: Campaign, seed: int) -> SwarmRun:
             campaign, options_random, use_shortest_times=theme.name == rare_conditions.SPLIT_SIDES_THEME
         )
         campaign, slowdown = replace(campaign, options=options), custom_protocols.slowdown_factor(campaign, options)
-    run = _RunGenerator(campaign, Random(f"swarm {campaign.name}:{seed}"), theme, slowdown).draw_run()
+    extremes_random = Random(f"extremes {campaign.name}:{seed}")
+    chosen_extremes = extremes.choose_extremes(extremes_random)
+    has_all_boards = extremes.MOST_BOARDS in chosen_extremes
+    run = _RunGenerator(campaign, Random(f"swarm {campaign.name}:{seed}"), theme, slowdown, has_all_boards).draw_run()
     run = _with_rare_conditions(
         _without_faults_or_loss(run, random) if theme.runs_alone else run, campaign, theme.name, random
     )
-    return (
-        replace(run, campaign=custom_protocols.restore_campaign_settings(original, run.campaign))
-        if custom_protocols.custom_protocol_names(campaign)
-        else run
-    )
+    drawn = extremes.with_extremes(original, run.campaign, run.faulty_s, chosen_extremes, extremes_random)
+    if custom_protocols.custom_protocol_names(campaign):
+        drawn = custom_protocols.restore_campaign_settings(original, drawn)
+    return replace(run, campaign=endings.with_ending(original, drawn, run.faulty_s, seed))
 
 
 def _without_faults_or_loss(run: SwarmRun, random: Random) -> SwarmRun:
@@ -120,7 +122,14 @@ def _with_rare_conditions(run: SwarmRun, campaign: Campaign, theme: str, random:
 
 
 class _RunGenerator:
-    def __init__(self, campaign: Campaign, random: Random, theme: rare_conditions.SeedTheme, slowdown: float) -> None:
+    def __init__(
+        self,
+        campaign: Campaign,
+        random: Random,
+        theme: rare_conditions.SeedTheme,
+        slowdown: float,
+        has_all_boards: bool = False,
+    ) -> None:
         """slowdown: the factor by which runs must be longer than usual."""
         self.campaign = campaign
         self.random = random
@@ -133,6 +142,8 @@ class _RunGenerator:
         self.learner_count = random.randint(0, min(MAX_LEARNERS, campaign.learners))
         if theme.uses_few_boards:
             self.voter_count, self.learner_count = min_voters, 0
+        if has_all_boards:
+            self.voter_count, self.learner_count = campaign.voters, min(MAX_LEARNERS, campaign.learners)
         if campaign.workload.operations:  # listed operations name their boards, so keep all boards
             self.voter_count, self.learner_count = campaign.voters, campaign.learners
         self.board_names = [f"b{number}" for number in range(1, self.voter_count + self.learner_count + 1)]
@@ -340,6 +351,7 @@ class _RunGenerator:
             min(converge_s, limits.converge_within_s),
             operations_at_least=1,
             reroute_within_s=min(REROUTE_TIMEOUT_S, limits.reroute_within_s),
+            progress_needs=limits.progress_needs,
         )
 
     def _draw_workload(self) -> WorkloadPlan:

@@ -22,6 +22,7 @@ from brownout.errors import UsageError
 from brownout.history.types import Verdict
 from brownout.labs.simulated.network import NetworkNoise
 from brownout.labs.simulated.runs import simulate
+from brownout.search import endings
 from brownout.search.explore import TASKS_PER_WORKER, ExplorationResult, SeedResult, explore_seeds, plan_seed, try_seed
 from brownout.search.swarm import MAX_FAULTY_S, MAX_LEARNERS, PROGRESS_TIMEOUT_S, REROUTE_TIMEOUT_S, draw_swarm_run
 from brownout.subjects.protocols.registry import single_board_config
@@ -40,6 +41,7 @@ CAMPAIGN_NAMES = list(resources.bundled_campaigns())
 @settings(max_examples=quick_or_long(60, 200))
 @given(st.sampled_from(CAMPAIGN_NAMES), st.integers(0, 10**6))
 @example("low-battery", 7)
+@example("split-brain", endings.LASTING_FAULT_PERIOD * endings.QUIET_PERIOD)
 def test_sampled_campaign_stays_within_limits(name: str, seed: int) -> None:
     campaign = load_campaign(name)
     sample = draw_swarm_run(campaign, seed)
@@ -50,13 +52,15 @@ def test_sampled_campaign_stays_within_limits(name: str, seed: int) -> None:
     assert sampled.serial_only <= campaign.serial_only
     core_faults = [fault for fault in sampled.faults if fault.place == "core"]
     assert sample.noise.is_disabled or all(fault.at_s >= sample.noise.until_s for fault in core_faults)
-    generated_kinds = {fault.kind for fault in sampled.faults if fault.place in ("core", "victim", "again")}
+    generated_kinds = {fault.kind for fault in sampled.faults if fault.place in ("core", "victim", "again", "ending")}
     assert set(sampled.kinds) - generated_kinds <= set(campaign.kinds)
     progress_timeout_s = PROGRESS_TIMEOUT_S * (2 if "work" in campaign.protocols else 1)
     max_duration_s = MAX_FAULTY_S + (REROUTE_TIMEOUT_S if campaign.sites else 0.0)
     for sag in (fault for fault in sampled.faults if fault.kind == "sag"):  # its ramps are not shortened
         assert sag.at_s <= MAX_FAULTY_S
         max_duration_s = max(max_duration_s, sag.at_s + total_sag_duration_s(sag.for_s, sag.parameters) + 0.001)
+    if not core_faults and any(seed % period == 0 for period in (endings.LASTING_FAULT_PERIOD, endings.QUIET_PERIOD)):
+        max_duration_s += min(sampled.checks.progress_within_s, endings.MAX_BOUND_S) + endings.MARGIN_S + 0.401
     assert sampled.duration_s <= max_duration_s + len(core_faults) * (progress_timeout_s + 1.001)
     if "work" in campaign.protocols:  # who mines alone for so long is beyond what the protocol promises
         assert {fault.kind for fault in core_faults} <= {"cut"}

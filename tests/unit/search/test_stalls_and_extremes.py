@@ -1,0 +1,88 @@
+"""Seeds end with lasting faults or without load, combine extremes, and tell which limits they reached."""
+
+from __future__ import annotations
+
+from itertools import combinations
+from random import Random
+
+import pytest
+from brownout.cli import main
+from brownout.config.campaign.file import load_campaign
+from brownout.labs.simulated.runs import simulate
+from brownout.search import endings, extremes
+from brownout.search.explore import explore_seeds, plan_seed
+from brownout.search.limits import watch_limits
+from brownout.search.swarm import draw_swarm_run
+from brownout_node.core import vote
+from sim_runner import SIM_RIG, find_check
+from vote_cluster import make_vote_cluster
+
+SPLIT_BRAIN = load_campaign("split-brain")
+
+
+def simulate_seed(seed: int):
+    plan, noise = plan_seed(SPLIT_BRAIN, SIM_RIG, seed)
+    return simulate(plan, SIM_RIG, weather=noise)
+
+
+@pytest.mark.parametrize("turn", range(1, len(endings.LASTING_FAULTS) + 1))
+def test_lasting_fault_leaves_a_quorum_whose_progress_is_tested(turn: int) -> None:
+    check = find_check(simulate_seed(turn * endings.LASTING_FAULT_PERIOD), "majority")
+    assert (check["verdict"], check["tested"]) == ("valid", True)
+
+
+def test_quiet_ending_has_no_load_and_the_load_comes_back() -> None:
+    history = simulate_seed(endings.QUIET_PERIOD).history
+    workload, zero_ns = history.plan["workload"], history.manifest["began_ns"]
+    starts_s = [(operation.invoked_ns - zero_ns) / 1e9 - workload["full_s"] for operation in history.operations]
+    assert workload["quiet_s"] > history.plan["checks"]["progress_within_s"]
+    assert min(starts_s) < 0 and max(starts_s) > workload["quiet_s"]
+    assert not [start_s for start_s in starts_s if 0.01 < start_s < workload["quiet_s"]]
+
+
+@pytest.mark.parametrize("name", ["blackout", "commit"], ids=["no link faults", "no promise"])
+def test_lasting_faults_stay_within_the_campaign(name: str) -> None:
+    runs = (draw_swarm_run(load_campaign(name), turn * endings.LASTING_FAULT_PERIOD) for turn in range(1, 13))
+    assert not [fault for run in runs for fault in run.campaign.faults if fault.at_s + fault.for_s > run.faulty_s + 6.5]
+
+
+def test_every_two_extremes_meet() -> None:
+    chosen = [extremes.choose_extremes(Random(seed)) for seed in range(2000)]
+    assert {pair for names in chosen for pair in combinations(names, 2)} == set(combinations(extremes.EXTREMES, 2))
+
+
+def test_extremes_apply_whatever_the_theme(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(extremes, "PROBABILITY", 1.0)
+    for seed in range(1, 9):
+        drawn = draw_swarm_run(SPLIT_BRAIN, seed).campaign
+        assert (drawn.voters, drawn.workload.clients, drawn.workload.odd) == (5, 31, 0.9)
+        assert (drawn.timing["log_entries"], drawn.timing["pool"]) == (2, 8)
+        assert any(fault.kind == "one_way" and len(fault.parameters["from"] + fault.parameters["to"]) == 5
+                   for fault in drawn.faults)  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("vote_count", "is_reached"), [(vote._MAX_EARLY_VOTES, False), (vote._MAX_EARLY_VOTES + 1, True)]
+)
+def test_limit_is_reached_when_it_turns_something_away(vote_count: int, is_reached: bool) -> None:
+    with watch_limits(["vote"]) as limits:
+        cluster = make_vote_cluster(3)
+        for round_number in range(vote_count):
+            cluster.inject(2, 1, vote.PREVOTE, (2, round_number, None))
+    assert (limits["vote._MAX_EARLY_VOTES"], limits["vote._MAX_VALUES"]) == (is_reached, False)
+    assert not any(name.startswith("gossip.") for name in limits)
+    assert type(vote._MAX_EARLY_VOTES) is int
+
+
+def test_watching_limits_does_not_change_a_run() -> None:
+    with watch_limits(SPLIT_BRAIN.protocols):
+        watched = simulate_seed(3)
+    assert watched.trace_hash == simulate_seed(3).trace_hash
+
+
+def test_explore_names_the_limits_that_no_seed_reached(capsys: pytest.CaptureFixture[str]) -> None:
+    seed_counts = explore_seeds(SPLIT_BRAIN, range(1, 4), SIM_RIG, jobs=1).limits
+    assert seed_counts["clock._MAX_AHEAD_MS"] == 0 < max(seed_counts.values()) <= 3
+    assert main(["explore", "split-brain", "--seeds", "1-3", "--jobs", "1"]) == 0
+    output = capsys.readouterr().out
+    assert {name for name in seed_counts if name in output} == {name for name in seed_counts if not seed_counts[name]}
