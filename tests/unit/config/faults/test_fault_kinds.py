@@ -6,7 +6,7 @@ A kind that is missing in one of them is no error anywhere else: a board that it
 from __future__ import annotations
 
 import pytest
-from brownout.checkers import majority, promises, sites, voting
+from brownout.checkers import promises, sites, voting
 from brownout.checkers.analysis import failover, reroutes, run, run_index
 from brownout.compat import left
 from brownout.config.faults import kinds
@@ -40,7 +40,7 @@ KIND_SETS = (
     (run.JOURNAL_FAULT_KINDS, "wipe restore bitrot worn"),
     (promises.CLEAN_POWER_OFF_KINDS, "cut cycle blackout cut_mid_write trap"),
     (voting.PROVEN_OFF_KINDS, "cut cycle blackout cut_mid_write wipe restore upgrade"),
-    (majority.ISOLATING_KINDS, f"{POWER_OFF_KINDS} isolate roaming pause"),
+    (left.AWAY_KINDS, POWER_OFF_KINDS.replace("uptime", "isolate roaming")),
     (sites.WITHHOLDING_KINDS, "drop hold"),
     (breaker.SEPARATING_FAULT_KINDS, "isolate split roaming pause"),
     (failover.FAILOVER_KINDS, "cut cycle"),
