@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from .config.rig.file import read_rig as read_rig
     from .errors import RigError as RigError
     from .errors import UsageError as UsageError
+    from .history.study_folder import read_study as read_study
     from .history.types import BoardEvent as BoardEvent
     from .history.types import Check as Check
     from .history.types import FaultRecord as FaultRecord
@@ -68,6 +69,7 @@ MODULE_BY_NAME = {
         "checkers.evidence": "Findings fault operation step",
         "checkers.library": "agree durable grows linearizable",
         "errors": "RigError UsageError",
+        "history.study_folder": "read_study",
         "history.types": "BoardEvent Check FaultRecord FaultStage Gap History Operation Outcome Verdict",
         "config.rig.file": "Rig load_rig read_rig",
         "runner": "RunResult run",

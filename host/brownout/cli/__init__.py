@@ -52,7 +52,7 @@ def _hide_interrupts_from_click() -> Iterator[None]:
 
 # Heading in `brownout --help` -> its commands, as module.name.
 HELP_SECTIONS = {
-    "Run": "run.demo run.run campaign.campaign live.watch live.serve run.heal",
+    "Run": "run.demo run.run sweep.sweep campaign.campaign live.watch live.serve run.heal",
     "Understand": "runs.runs check.check run.report compare.compare replay.replay export.export export.bundle",
     "Search": "power_cuts.power_cuts sag.sag test.test explore.explore exhaustive.exhaustive shrink.shrink"
     " calibrate.calibrate",
@@ -139,7 +139,7 @@ class LazyCommandGroup(click.Group):
 )
 @click.version_option(package_name="brownout", prog_name="brownout")
 def brownout() -> None:
-    """Test replicated systems and firmware under injected faults."""
+    """Cut the power and links of boards, judge them, and measure convergence."""
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

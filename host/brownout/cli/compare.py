@@ -2,71 +2,74 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import re
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
 import click
 
 from .common import PATH, json_option
-from .printing import align_columns, echo_line, print_json, rich_console
+from .printing import align_columns, echo_line, print_result
 from .progress import LiveProgress
 
 RUNS_FOLDER = Path("runs")
 
 
+def _parse_percent(_context: click.Context, _parameter: click.Parameter, text: str | None) -> float | None:
+    if text is not None and not re.fullmatch(r"[0-9]{1,6}(\.[0-9]+)? ?%?", text):
+        raise click.BadParameter(f"{text!r}; allowed: a percentage, such as 20%")
+    return None if text is None else float(text.removesuffix("%"))
+
+
 @click.command()
 @click.argument("runs", type=PATH, nargs=-1)
-@click.option("--by", default="firmware", show_default=True, metavar="KEY",
-              help="The manifest key that separates the two groups.")  # fmt: skip
+@click.option("--by", default="firmware", metavar="KEY",
+              help="The key that separates the groups; by default the folders, or the firmware.")  # fmt: skip
+@click.option("--fail-above", metavar="PERCENT", callback=_parse_percent,
+              help="Exit with 1 if a metric rose significantly by more than this, such as 20%.")  # fmt: skip
 @click.option("--out", "page", type=PATH, help="Write an HTML page with charts to this file.")
 @json_option
-def compare(runs: tuple[Path, ...], by: str, page: Path | None, as_json: bool) -> None:
-    """Compare two groups of RUNS.
+def compare(runs: tuple[Path, ...], by: str, page: Path | None, as_json: bool, fail_above: float | None = None) -> int:
+    """Show what a change did to the figures.
 
-    RUNS: run folders, or a folder that contains runs (default: runs).
+    RUNS: studies, folders that contain runs (default: runs), or run folders. Each group is compared with the first.
 
-    The runs are grouped by a key of their manifests, such as timing.gossip_period_ms. Each run counts once per metric,
-    by its median. Use at least six runs per group.
+    --by divides the runs by a key of their manifests or of their study, such as timing.gossip_period_ms. Each run
+    counts once, and runs with equal seeds are paired. A group needs at least six runs; twelve find far more.
     """
-    from ..checkers.analysis.compare import compare_runs, format_verdict_summary
+    from ..checkers.analysis.compare import compare_groups, explain_inconclusive, find_regressions
+    from ..checkers.analysis.groups import read_groups
+    from ..output.report.comparison import name_row, write_comparison
 
+    is_key_given = click.get_current_context().get_parameter_source("by") is not click.core.ParameterSource.DEFAULT
     with LiveProgress() as progress:
-        document = compare_runs(_expand_run_folders(runs or (RUNS_FOLDER,)), by, progress)
+        document = compare_groups(read_groups(runs or (RUNS_FOLDER,), by if is_key_given else None, progress))
+    exit_code, last_lines = 0, []
     if page is not None:
-        from ..output.report.comparison import write_comparison
+        last_lines.append(f"drawn     {write_comparison(document, page)}")
+    if fail_above is not None:
+        document["regressions"] = [name_row(document, row) for row in find_regressions(document, fail_above)]
+        if document["regressions"]:
+            exit_code, result = 1, f"REGRESSION above {fail_above:g} %: {', '.join(document['regressions'])}"
+        elif reason := explain_inconclusive(document):
+            exit_code, result = 3, f"UNKNOWN: {reason}"
+        else:
+            result = f"no significant regression above {fail_above:g} %"
+        last_lines.append(result)
+    print_result(as_json, document, lambda: _print_comparison(document, last_lines))
+    return exit_code
 
-        write_comparison(document, page)
-    if as_json:
-        print_json(document)
-        return
+
+def _print_comparison(document: Mapping[str, Any], last_lines: Iterable[str]) -> None:
+    from ..checkers.analysis.compare import format_verdict_summary
+    from ..output.report.comparison import comparison_tables
+
     for name, reason in document["passed_over"].items():
         echo_line(f"skipped {name}: {reason}", err=True)
-    rich_console().print(format_verdict_summary(document))
-    if document["too_few"]:
-        rich_console().print(document["too_few"])
-    rows = [["metric", *document["groups"], "shift", "95 % interval", "p-value", "significant"]]
-    for metric in document["metrics"]:
-        medians = [_format_number(metric[side] and metric[side]["median"]) for side in ("before", "after")]
-        interval = f"{_format_number(metric['low'])} .. {_format_number(metric['high'])}"
-        change = _format_number(metric["shift"]), interval, _format_number(metric["chance"])
-        rows.append([metric["metric"], *medians, *change, "yes" if metric["moved"] else "no"])
-    for line in align_columns(rows):
+    lines = [format_verdict_summary(document), *filter(None, [document["too_few"]])]
+    lines += ["runs with equal seeds are paired"] if any(row["paired"] for row in document["metrics"]) else []
+    for table in comparison_tables(document):
+        lines += ["", *align_columns([table.header, *table.rows])]
+    for line in (*lines, *last_lines):
         echo_line(line)
-    if page is not None:
-        echo_line(f"drawn     {page}")
-
-
-def _expand_run_folders(runs: Iterable[Path]) -> list[Path]:
-    """Expands each folder of runs into the runs that it contains, oldest first."""
-    from ..history.runs import list_run_folders
-
-    expanded: list[Path] = []
-    for run in runs:
-        contained_runs = [] if (run / "manifest.json").exists() else list_run_folders(run)
-        expanded += reversed(contained_runs) if contained_runs else [run]
-    return expanded
-
-
-def _format_number(value: Any) -> str:
-    return "?" if value is None else f"{value:.0f}" if abs(value) >= 1000 else f"{value:.4g}"

@@ -48,7 +48,7 @@ def explore(
     campaign: str, seeds: str, seed: int | None, jobs: int | None, time_limit: str | None, collect_all: bool,
     dask: str | None, rig_name: str, image: Path | None, firmware: Path | None, folder: Path, as_json: bool,
 ) -> int:  # fmt: skip
-    """Search variations of CAMPAIGN for bugs.
+    """Vary CAMPAIGN at random to find bugs.
 
     Each seed varies the boards, faults, load, timing and network conditions.
     """

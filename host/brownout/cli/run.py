@@ -99,6 +99,13 @@ def demo(
 @click.option(
     "--for", "how_long", metavar="TIME", help="Override the campaign's duration, such as 8h; its faults repeat."
 )
+@click.option(
+    "--set",
+    "settings",
+    metavar="KEY=VALUE",
+    multiple=True,
+    help="Change a key of the campaign, such as timing.gossip_fanout=3.",
+)
 @where_option
 @out_option
 @firmware_option("Run this firmware instead of the built-in one")
@@ -126,15 +133,17 @@ def run(
     seeds: str | None = None,
     notify: str | None = None,
     how_long: str | None = None,
+    settings: tuple[str, ...] = (),
 ) -> int:
-    """Run CAMPAIGN and check the result.
+    """Run CAMPAIGN as written, and judge it.
 
     CAMPAIGN: a shipped campaign or a campaign file. Several campaigns run one after the other.
     """
     firmware = _firmware_to_flash(firmware, rig_name)
-    from .. import load_campaign, load_rig
+    from .. import load_rig
     from .. import runner as runner
     from ..config.campaign.fit import fit_campaign_to_rig, with_duration
+    from ..config.campaign.settings import load_campaign_with_settings
     from ..util.toml_reader import parse_seed
 
     rig = load_rig(rig_name) if where is None else load_rig(rig_name).where(where)
@@ -143,7 +152,7 @@ def run(
     seed_number = parse_seed(secrets.randbelow(10**6) if seed is None else seed)
     if image is not None:
         rig = rig.with_image(image)
-    campaigns = {name: load_campaign(name) for name in campaign}
+    campaigns = {name: load_campaign_with_settings(name, settings) for name in campaign}
     if how_long is not None:
         campaigns = {
             name: with_duration(loaded_campaign, parse_positive_duration(how_long, "--for"))

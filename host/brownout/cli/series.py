@@ -45,7 +45,7 @@ def run_series(
             )
             rich_console().print(summary)
             rich_console().print(f"page      {write_series_page(rows, summary, folder)}")
-    return _combined_exit_code(row["verdict"] for row in rows), rows
+    return combine_exit_codes(row["verdict"] for row in rows), rows
 
 
 def run_summary_row(result: RunResult) -> dict[str, Any]:
@@ -71,7 +71,7 @@ def _run_and_summarise(campaign: str, seed: int, run_once: Callable[[str, int], 
     return run_summary_row(result)
 
 
-def _combined_exit_code(verdicts: Iterable[str]) -> int:
+def combine_exit_codes(verdicts: Iterable[str]) -> int:
     seen_verdicts = set(verdicts)
     return (
         1

@@ -105,7 +105,7 @@ def test(
     as_json: bool,
     **of_maelstrom: Any,
 ) -> int:
-    """Test a replica written in any language.
+    """Explore a replica program, with no campaign.
 
     Runs the program on simulated boards under power cuts, network faults and load, which vary with each seed.
     docs/programs.md describes its input and output. The command prints the verdict of the first seed that finds a

@@ -22,6 +22,9 @@ NAMES = expand_rows(
         " cli.common.to_type=format_shell_command",
         "cli.progress": "cli.common.LiveProgress cli.common.SAY_EVERY_S=PRINT_INTERVAL_S",
         "cli.replay_output": "cli.replay.LONGEST_VALUE=MAX_VALUE_CHARS",
+        "search.workers": "sim.explore.AHEAD=TASKS_PER_WORKER sim.explore.DASK_WITHIN_S=DASK_TIMEOUT_S"
+        " sim.explore.DaskWorkers sim.explore.Processes=ProcessPoolWorkers sim.explore.ThisProcess=InProcessWorker"
+        " sim.explore.Workers",
         "compat.figures": "analysis.intervals.median_weights analysis.convergence.Spread"
         " analysis.convergence.item_spreads"
         " analysis.convergence.mean_curve analysis.latency.decision_times analysis.measures.DELAYS"
@@ -118,6 +121,11 @@ NAMES = expand_rows(
 
 # Constants that Brownout no longer uses, by former module.
 REMOVED_CONSTANTS: dict[str, dict[str, object]] = {
+    "analysis.traffic": {
+        "HEIGHTS": "SELECT count(DISTINCT height) FROM votes"
+        " WHERE step = 'decision' AND round IS NOT NULL AND NOT caught_up",
+        "MERGED": "SELECT count(*) FROM items WHERE kind = 'merged' AND board IN ({boards})",
+    },
     "bench.decision": {"DELAYS": 3, "NULL_PROTOCOLS": ("membership", "gossip", "null_vote"), "TARGET": 1.5},
     "bench.event_load": {"GREETING_WITHIN_S": 5.0, "PAUSE_S": 0.001},
     "bench.fleet": {

@@ -47,8 +47,8 @@ RENAMED = {
     "checkers.analysis.tables": "METRICS_SUMMED=SUMMED_METRICS connect=open_tables"
     " events_by_board=count_events_by_board",
     "checkers.analysis.traffic": "Content=MessageSummary Contents=TappedMessageIndex HEAD=HEADER_FIELD_COUNT"
-    " HEIGHTS=HEIGHT_COUNT_SQL Heard=ReceivedMessageCounts ITEMS_AT=UPDATES_FIELD_INDEX"
-    " LOG=LOG_MESSAGE_KINDS MERGED=MERGE_COUNT_SQL MOST_BYTES=MAX_RECORDING_BYTES"
+    " Heard=ReceivedMessageCounts ITEMS_AT=UPDATES_FIELD_INDEX"
+    " LOG=LOG_MESSAGE_KINDS MOST_BYTES=MAX_RECORDING_BYTES"
     " MessageSummary(items=update_count,size=size_bytes)"
     " MessageSummary.items=update_count MessageSummary.size=size_bytes PIECES=CHUNKS_SQL"
     " Pieces=RecordingChunks"
@@ -904,13 +904,13 @@ RENAMED = {
     " make_explicit_campaign(afterwards=include_after_heal,apart=spread_clients,the_plan=run_plan)"
     " message_faults=noise_to_faults noise_to_faults(began_ns=started_ns,struck=affected_messages)"
     " read_run=read_failed_run",
-    "search.explore": "AHEAD=TASKS_PER_WORKER DASK_WITHIN_S=DASK_TIMEOUT_S DaskWorkers(order=job)"
-    " ExplorationResult.add=add_seed_result ExplorationResult.add_seed_result(tried=result)"
-    " Found=ExplorationResult InProcessWorker(order=job) LOOK_S=POLL_S Order=SwarmJob"
-    " ProcessPoolWorkers(count=process_count,order=job) Processes=ProcessPoolWorkers"
+    "search.explore": "ExplorationResult.add=add_seed_result ExplorationResult.add_seed_result(tried=result)"
+    " Found=ExplorationResult LOOK_S=POLL_S Order=SwarmJob"
     " SeedResult.violates=is_violation SwarmJob(until=deadline_s) SwarmJob.until=deadline_s"
-    " TASK_SEEDS=SEEDS_PER_TASK ThisProcess=InProcessWorker Tried=SeedResult Workers=SeedWorkers"
+    " TASK_SEEDS=SEEDS_PER_TASK Tried=SeedResult"
     " explore=explore_seeds explore_seeds(dask=dask_address) planned=plan_seed",
+    "search.workers": "DaskWorkers(order=job) InProcessWorker(order=job)"
+    " ProcessPoolWorkers(count=process_count,order=job)",
     "search.pytest_export": "COPYING=COPY_SOURCES_CODE DEFAULT_LIMIT_S=DEFAULT_TIME_LIMIT_S OWN=SOURCES_TEMPLATE"
     " TEMPLATE=TEST_FILE_TEMPLATE",
     "search.reductions": "LEAST_DURATION_S=MIN_DURATION_S LEAST_VOTERS=MIN_VOTERS earlier=shift_events_earlier"

@@ -125,9 +125,11 @@ class RunFolder:
         self._operation_indexes: dict[tuple[int, int], int] = {}
 
     @classmethod
-    def create(cls, base: Path, campaign: str, seed: int, *, at: time.struct_time | None = None) -> RunFolder:
-        """Creates a folder in `base`, named after the time (UTC), the campaign and the seed."""
-        stem = f"{time.strftime('%Y%m%dT%H%M%SZ', at or time.gmtime())}-{campaign}-{seed}"
+    def create(
+        cls, base: Path, campaign: str, seed: int, *, at: time.struct_time | None = None, name: str = ""
+    ) -> RunFolder:
+        """Creates a folder in `base`, by default named after the time (UTC), the campaign and the seed."""
+        stem = name or f"{time.strftime('%Y%m%dT%H%M%SZ', at or time.gmtime())}-{campaign}-{seed}"
         table_files.require_readable_path(base)  # fail now, rather than record a run that cannot be read
         try:
             base.mkdir(parents=True, exist_ok=True)

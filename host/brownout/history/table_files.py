@@ -69,6 +69,15 @@ def read_json_lines_sql(path: Path, columns: Mapping[str, str]) -> str:
     )
 
 
+def read_csv_sql(path: Path, columns: Mapping[str, str]) -> str:
+    """Returns a FROM expression that reads a CSV file with a header. columns: maps each name to its type."""
+    column_types = ", ".join(f"{_sql_string(name)}: '{column_type}'" for name, column_type in columns.items())
+    return (
+        f"read_csv({_escaped_path_literal(path)}, header = true, auto_detect = false, escape = '\"',"
+        f" hive_partitioning = false, columns = {{{column_types}}})"
+    )
+
+
 def copy_to_file_sql(query: str, path: Path, options: str) -> str:
     """Returns the statement that writes a query's result to a file."""
     return f"COPY ({query}) TO {_sql_string(_absolute_utf8_path(path))} ({options}, USE_TMP_FILE false)"

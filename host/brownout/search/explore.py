@@ -9,25 +9,20 @@ and seed give the same run anywhere, so a violation can be reproduced from its s
 from __future__ import annotations
 
 import itertools
-import multiprocessing
-import os
-import signal
 import time
 import traceback
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import Future, ProcessPoolExecutor, as_completed, wait
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, Protocol
 
 from ..config.campaign.file import Campaign
 from ..config.campaign.fit import slow_down_campaign
 from ..config.campaign.planner import Plan, load_custom_code, plan, require_fault_support
 from ..config.faults.kinds import BYZANTINE_KINDS
 from ..config.rig.file import Rig
-from ..errors import RigError, UsageError, extra_install_command
+from ..errors import RigError, UsageError
 from ..history.gc_tuning import raise_gc_threshold
 from ..history.types import FaultStage
 from ..labs.emulated import ChipSpec
@@ -40,10 +35,9 @@ from .coverage import coverage_states
 from .limits import watch_limits
 from .novelty import CoverageGrowth
 from .swarm import SwarmRun, draw_swarm_run
+from .workers import start_workers
 
 SEEDS_PER_TASK = 1  # seeds per task: sending a task is cheap, and small ones let a search stop soon
-TASKS_PER_WORKER = 3  # tasks in flight for each of the other workers
-DASK_TIMEOUT_S = 10  # for a scheduler to answer
 POLL_S = 0.5
 
 
@@ -193,14 +187,6 @@ def try_seeds(campaign: Campaign, rig: Rig, seeds: Sequence[int], stop_at_first:
     return results
 
 
-class SeedWorkers(Protocol):
-    """Tries seeds in this process, in its children or on a Dask cluster. `close` cancels tasks that have not begun."""
-
-    def results(self, tasks: Iterator[list[int]]) -> Iterator[list[SeedResult]]: ...
-
-    def close(self) -> None: ...
-
-
 @dataclass(frozen=True)
 class SwarmJob:
     """What all tasks of a swarm share. deadline_s: in time.monotonic(), or None."""
@@ -209,6 +195,9 @@ class SwarmJob:
     rig: Rig
     stop_at_first: bool
     deadline_s: float | None
+
+    def __call__(self, seeds: Sequence[int]) -> list[SeedResult]:
+        return try_seeds(self.campaign, self.rig, seeds, self.stop_at_first)
 
 
 def explore_seeds(
@@ -241,7 +230,7 @@ def explore_seeds(
     started_s = time.monotonic()
     job = SwarmJob(campaign, rig, stop_at_first, None if time_limit_s is None else started_s + time_limit_s)
     try:
-        with closing(_start_workers(job, jobs, dask_address)) as workers:
+        with closing(start_workers(job, jobs, dask_address)) as workers:
             for batch in workers.results(_seed_batches(seeds, job)):
                 exploration.seconds = time.monotonic() - started_s
                 for result in batch:
@@ -279,90 +268,3 @@ def _seed_batches(seeds: Iterable[int], job: SwarmJob) -> Iterator[list[int]]:
         if job.deadline_s is not None and time.monotonic() >= job.deadline_s:
             return
         yield batch
-
-
-def _start_workers(job: SwarmJob, jobs: int | None, dask_address: str | None) -> SeedWorkers:
-    if dask_address is not None:
-        return DaskWorkers(job, dask_address)
-    process_count = jobs or os.cpu_count() or 1
-    return InProcessWorker(job) if process_count == 1 else ProcessPoolWorkers(job, process_count)
-
-
-class InProcessWorker:
-    def __init__(self, job: SwarmJob) -> None:
-        self._job = job
-
-    def results(self, tasks: Iterator[list[int]]) -> Iterator[list[SeedResult]]:
-        for seeds in tasks:
-            for seed in seeds:
-                yield [try_seed(self._job.campaign, self._job.rig, seed)]
-
-    def close(self) -> None:
-        """There is nothing to cancel."""
-
-
-class ProcessPoolWorkers:
-    """Uses this process and its children, which are fresh interpreters that import the same firmware."""
-
-    def __init__(self, job: SwarmJob, process_count: int) -> None:
-        self._job = job
-        self._child_count = process_count - 1
-        context = multiprocessing.get_context("spawn")
-        self._pool = ProcessPoolExecutor(self._child_count, mp_context=context, initializer=_ignore_interrupts)
-
-    def results(self, tasks: Iterator[list[int]]) -> Iterator[list[SeedResult]]:
-        job = self._job
-        running: set[Future[list[SeedResult]]] = set()
-        for seeds in tasks:
-            if len(running) < self._child_count * TASKS_PER_WORKER:
-                running.add(self._pool.submit(try_seeds, job.campaign, job.rig, seeds, job.stop_at_first))
-                continue
-            yield try_seeds(job.campaign, job.rig, seeds, job.stop_at_first)  # the children have enough to do
-            done, running = wait(running, timeout=0)
-            for future in done:
-                yield future.result()
-        for future in as_completed(running):
-            yield future.result()
-
-    def close(self) -> None:
-        self._pool.shutdown(wait=True, cancel_futures=True)
-
-
-def _ignore_interrupts() -> None:
-    """Ctrl-C reaches every process on the terminal, but only the parent should handle it."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)
-
-
-class DaskWorkers:
-    """A Dask cluster; its workers need the same version of Brownout installed."""
-
-    def __init__(self, job: SwarmJob, address: str) -> None:
-        try:
-            from distributed import Client
-        except ImportError:
-            raise UsageError(f"--dask needs Dask's `distributed`: {extra_install_command('dask')}") from None
-        self._job = job
-        try:
-            self._client = Client(address, timeout=DASK_TIMEOUT_S)
-        except (OSError, ValueError, TimeoutError) as error:
-            raise UsageError(f"--dask: no scheduler answers at {address!r}: {error}") from None
-
-    def results(self, tasks: Iterator[list[int]]) -> Iterator[list[SeedResult]]:
-        from distributed import as_completed
-
-        job, client = self._job, self._client
-        campaign, rig = client.scatter([job.campaign, job.rig], broadcast=True)
-        max_in_flight = TASKS_PER_WORKER * max(1, sum(client.nthreads().values()))
-        first_tasks = list(itertools.islice(tasks, max_in_flight))
-
-        def submit(seeds: list[int]) -> Any:
-            return client.submit(try_seeds, campaign, rig, seeds, job.stop_at_first, pure=False)
-
-        completed = as_completed([submit(seeds) for seeds in first_tasks])
-        for future in completed:
-            yield future.result()
-            for seeds in itertools.islice(tasks, 1):
-                completed.add(submit(seeds))
-
-    def close(self) -> None:
-        self._client.close()

@@ -88,6 +88,11 @@ def bundled_outage_campaigns() -> dict[str, Path]:
     return {file.stem: file for file in sorted((_BUNDLED_FOLDER / "outages").glob("*.toml"))}
 
 
+def bundled_studies() -> dict[str, Path]:
+    """Maps name to file for the campaigns with a [sweep] table that reproduce published results."""
+    return {file.stem: file for file in sorted((_BUNDLED_FOLDER / "studies").glob("*.toml"))}
+
+
 def toml_names_in(directory: Path) -> list[str]:
     """Names of the TOML documents in one of these folders, sorted."""
     return sorted(path.stem for path in directory.glob("*.toml"))

@@ -12,11 +12,13 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache
-from itertools import accumulate
+from itertools import accumulate, combinations_with_replacement
+from operator import add
 
 CONFIDENCE = 0.95
 # work limit for exact p-values, in bytes added (0.5 s); then a normal approximation
 MAX_EXACT_WORK_BYTES = 1_000_000_000
+MAX_EXACT_PAIRS = 100
 MIN_VALUES = 6  # with fewer, even the smallest and the largest miss the median too often
 NORMAL_QUANTILE = 1.959964
 
@@ -105,6 +107,23 @@ def compare_medians(a: Sequence[float], b: Sequence[float], *, seed: int = 1) ->
     rank = _rank_sum_interval_rank(len(a), len(b)) if group_size >= MIN_VALUES else 0
     low, high = (differences[rank - 1], differences[-rank]) if rank else (-math.inf, math.inf)
     return MedianDifference(median(differences), low, high, p_value, is_exact)
+
+
+def estimate_paired_shift(differences: Sequence[float]) -> tuple[float, float, float]:
+    """(Hodges and Lehmann's estimate, low, high), from the means of every two differences (Wilcoxon's interval)."""
+    means = sorted((first + second) / 2 for first, second in combinations_with_replacement(differences, 2))
+    rank = _signed_rank_interval_rank(len(differences))
+    return (median(means), means[rank - 1], means[-rank]) if rank else (median(means), -math.inf, math.inf)
+
+
+@lru_cache(maxsize=256)
+def _signed_rank_interval_rank(count: int) -> int:
+    if count > MAX_EXACT_PAIRS:
+        return int(count * (count + 1) / 4 - NORMAL_QUANTILE * math.sqrt(count * (count + 1) * (2 * count + 1) / 24))
+    subset_counts = [1]  # by the sum of their ranks
+    for rank in range(1, count + 1):
+        subset_counts = list(map(add, subset_counts + [0] * rank, [0] * rank + subset_counts))
+    return _count_within_tail(subset_counts)
 
 
 def _rank_sum_interval_rank(a_count: int, b_count: int) -> int:

@@ -193,6 +193,13 @@ class RunFigures:
             )
         return rows
 
+    def spreads_during_faults(self) -> list[Duration]:
+        """The spread of each update that was written while any fault lasted."""
+        if (store := self.run.store) is None:
+            return []
+        indexes = {index for fault in self.run.outages for index in store.updates_between(*self._span_ns(fault))}
+        return [self.spreads[index].all for index in sorted(indexes)]
+
     def first_suspicions(self) -> list[Duration]:
         """For each fault and each board that it took out of reach, the time until another first suspected it."""
         durations: dict[tuple[str, str], list[Duration]] = defaultdict(list)

@@ -3,6 +3,24 @@
 from __future__ import annotations
 
 from functools import lru_cache
+from math import log, log2
+
+# Demers et al., "Epidemic algorithms for replicated database maintenance", 1987: counter -> (residue, traffic)
+DEMERS_TABLE_1 = {1: (0.18, 1.7), 2: (0.037, 3.3), 3: (0.011, 4.5), 4: (0.0036, 5.6), 5: (0.0012, 6.7)}
+
+
+def expected_push_rounds(board_count: int, fanout: int, arrival_share: float = 1.0) -> float:
+    """The rounds until push gossip has reached all boards, up to a constant: log2 n + ln n at fan-out 1 without loss.
+
+    With c copies arriving per holder and round, the holders first grow by 1 + c, and then the others shrink by e^-c.
+    """
+    copies = min(fanout, board_count - 1) * arrival_share
+    return log(board_count, 1 + copies) + log(board_count) / copies
+
+
+def expected_push_pull_rounds(board_count: int) -> float:
+    """The same for push and pull: the holders first triple, and then the share of the others is squared."""
+    return log(board_count, 3) + log2(log(board_count))
 
 
 @lru_cache(maxsize=256)

@@ -8,7 +8,7 @@ once at every board that received it. This module must not run a board, and must
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -22,12 +22,15 @@ from ...execution.recording.contents import read_boot_and_sequence
 from ...execution.recording.recording import packing_width
 from ...execution.recording.stream import RECEIVED, REFUSED, StreamEntry, parse_steps
 from ...history.integrity import FLIGHT_BOARDS, FLIGHT_TAP, verify_checksums
-from ...subjects.protocols.registry import MESSAGES, PROTOCOLS, filter_protocols
+from ...subjects.protocols.registry import MESSAGES, PROTOCOLS, filter_protocols, vote_steps_by_event
+from ...subjects.protocols.votes import DECISION
 from .confidence import round_significant
+from .run import Run
 from .run_database import RunDatabase
 
 # Message kind -> index of the field that lists its updates.
 UPDATES_FIELD_INDEX = {schema.RUMOUR: 6, schema.REPAIR: 8}
+SYNC_PAGE_INDEX, SYNC_IS_REPLY_INDEX = 7, 9
 LOG_MESSAGE_KINDS = range(schema.REQUEST, schema.COMMAND)  # the numbers that the schema sets aside for `vote`
 MAX_RECORDING_BYTES = 8_000_000  # limit on recordings read, about 1.2 million messages; further boards are skipped
 HEADER_FIELD_COUNT = 6  # the number of fields in a message's header
@@ -38,18 +41,15 @@ CHUNKS_SQL = """
 SELECT board, boot, CAST(fields->>'at' AS BIGINT) AS place, fields->>'data' FROM events WHERE kind = 'flight'
     AND board IN ({boards}) ORDER BY board, boot, place
 """
-MERGE_COUNT_SQL = "SELECT count(*) FROM items WHERE kind = 'merged' AND board IN ({boards})"
-HEIGHT_COUNT_SQL = """
-SELECT count(DISTINCT height) FROM votes WHERE step = 'decision' AND round IS NOT NULL AND NOT caught_up
-"""
 
 
 class MessageSummary(NamedTuple):
-    """A message's kind, size in bytes, and number of updates."""
+    """A message's kind, size in bytes, number of updates, and whether it begins an exchange of anti-entropy."""
 
     kind: int
     size_bytes: int
     update_count: int
+    opens_repair: bool = False
 
 
 @dataclass
@@ -61,6 +61,13 @@ class ReceivedMessageCounts:
     bytes_by_kind: Counter[int] = field(default_factory=Counter)
     update_copy_count: int = 0
     unknown: int = 0
+    repair_count: int = 0
+
+    def add_messages(self, summary: MessageSummary, count: int = 1) -> None:
+        self.counts_by_kind[summary.kind] += count
+        self.bytes_by_kind[summary.kind] += count * summary.size_bytes
+        self.update_copy_count += count * summary.update_count
+        self.repair_count += count * summary.opens_repair
 
 
 def measure_traffic(database: RunDatabase) -> dict[str, Any] | None:
@@ -76,15 +83,36 @@ def measure_traffic(database: RunDatabase) -> dict[str, Any] | None:
         database.folder, {board_id: name for name, board_id in board_ids.items()}
     )
     received = _count_received_messages(database, packing_widths, tapped, chunks)
+    if (costs := measure_costs(database.figures.run, received)) is None:
+        return None
+    read_fraction, kind_names = len(received.boards) / len(board_ids), recording_info.get("messages", {})
+    return {**costs, "kinds": _traffic_rows_by_kind(received, sent_by_kind, read_fraction, kind_names)}
+
+
+def count_messages(messages: Iterable[bytes], boards: Iterable[str]) -> ReceivedMessageCounts:
+    """Counts the messages that these boards received from each other, for a run without a recording."""
+    received, counts = ReceivedMessageCounts(tuple(boards)), Counter[MessageSummary]()
+    for data, count in Counter(messages).items():
+        counts[summarise_message(data)] += count
+    for summary, count in counts.items():
+        received.add_messages(summary, count)
+    return received
+
+
+def measure_costs(run: Run, received: ReceivedMessageCounts) -> dict[str, Any] | None:
+    """Relates the received messages to what they achieved. None if there were none."""
     if not received.counts_by_kind:
         return None
     # In a large run only some boards are read, so the figures are scaled up to all boards.
-    read_fraction = len(received.boards) / len(board_ids)
-    placeholders = ", ".join("?" for _ in received.boards)
-    useful_count = int(database.fetch_rows(MERGE_COUNT_SQL.format(boards=placeholders), *received.boards)[0][0])
-    decision_count = int(database.fetch_rows(HEIGHT_COUNT_SQL)[0][0])
+    boards = set(received.boards)
+    read_fraction = len(boards) / len(run.boards)
+    useful_count = sum(event.board in boards for event in run.by_kind.get("merged", ()))
+    needed_count = len(run.by_kind.get("written", ())) * len(boards)
+    uptimes = (uptime for board in boards for uptime in run.connectivity.uptimes.get(board, ()))
+    running_ms = sum(max(0, min(uptime.until_ns, run.ended_ns) - uptime.from_ns) for uptime in uptimes) / 1e6
+    decision_count = _count_decided_heights(run)
     # Bytes per decision count all messages of the protocols that decide, including those used for catching up.
-    deciding_protocols = filter_protocols(lambda protocol: protocol.decides, database.run.protocols)
+    deciding_protocols = filter_protocols(lambda protocol: protocol.decides, run.protocols)
     kinds = {*LOG_MESSAGE_KINDS, *(kind for name in deciding_protocols for kind in PROTOCOLS[name].messages)}
     log_bytes = sum(size for kind, size in received.bytes_by_kind.items() if kind in kinds)
     return {
@@ -92,14 +120,23 @@ def measure_traffic(database: RunDatabase) -> dict[str, Any] | None:
         "copies": received.update_copy_count,
         "useful": useful_count,
         "redundancy": round_significant(received.update_copy_count / useful_count) if useful_count else None,
+        "copies_per_board": round_significant(received.update_copy_count / needed_count) if needed_count else None,
+        "repair_interval_ms": round_significant(running_ms / received.repair_count) if received.repair_count else None,
         "decisions": decision_count,
         "bytes_per_decision": round_significant(log_bytes / read_fraction / decision_count) if decision_count else None,
         "all_bytes_per_decision": round_significant(received.bytes_by_kind.total() / read_fraction / decision_count)
         if decision_count
         else None,
         "unknown": received.unknown,
-        "kinds": _traffic_rows_by_kind(received, sent_by_kind, read_fraction, recording_info.get("messages", {})),
     }
+
+
+def _count_decided_heights(run: Run) -> int:
+    """Without those that boards only caught up on."""
+    steps = (step for step in vote_steps_by_event(run.history.plan).values() if step.name == DECISION)
+    decisions = (event.fields for step in steps for event in run.by_kind.get(step.event, ()))
+    voted = (fields for fields in decisions if ("round" in fields or "view" in fields) and not fields.get("caught_up"))
+    return len({fields["height"] for fields in voted if "height" in fields})
 
 
 def _traffic_rows_by_kind(
@@ -195,10 +232,11 @@ def summarise_message(data: bytes) -> MessageSummary:
         fields = cbor2.loads(data)
         kind = fields[HEADER_FIELD_COUNT - 1]
         update_count = len(fields[UPDATES_FIELD_INDEX[kind]]) if kind in UPDATES_FIELD_INDEX else 0
+        opens_repair = kind == schema.SYNC and not fields[SYNC_PAGE_INDEX] and not fields[SYNC_IS_REPLY_INDEX]
     except (cbor2.CBORDecodeError, LookupError, TypeError):
         return MessageSummary(UNREADABLE_KIND, len(data), 0)
     return (
-        MessageSummary(kind, len(data), update_count)
+        MessageSummary(kind, len(data), update_count, opens_repair)
         if isinstance(kind, int)
         else MessageSummary(UNREADABLE_KIND, len(data), 0)
     )
@@ -249,6 +287,4 @@ def _count_stream_messages(
             if summary is None:
                 received.unknown += 1
             elif entry.source != schema.HOST:
-                received.counts_by_kind[summary.kind] += 1
-                received.bytes_by_kind[summary.kind] += summary.size_bytes
-                received.update_copy_count += summary.update_count
+                received.add_messages(summary)

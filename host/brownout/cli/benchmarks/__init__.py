@@ -29,6 +29,7 @@ from . import (
     power_cuts,
     reporting,
     simulator,
+    sweep,
 )
 from .measurements import Measurement, measurements_to_json, print_table
 from .workbench import Workbench, describe_machine
@@ -46,6 +47,7 @@ BENCHMARKS: BenchmarkTable = {
     "report": reporting.measure,
     "clocks": clocks.measure,
     "sim": simulator.measure,
+    "sweep": sweep.measure,
     "minority": minority.measure,
     "chip": chip.measure,
     "power-cuts": power_cuts.measure,

@@ -40,7 +40,7 @@ TIMING_SETTINGS = {
     "gossip_feedback": (0, 1, "if 1, receivers report which updates were new to them"),
     "gossip_early": (0, 1, "if 0, a new update waits for the next gossip round"),
     "random_order": (0, 1, "if 1, peers are picked at random each time instead of from a shuffled list"),
-    "sync_period_ms": (10, 600_000, "interval between state comparisons (anti-entropy)"),
+    "sync_period_ms": (10, 86_400_000, "interval between state comparisons (anti-entropy)"),
     "probe_period_ms": (10, 60_000, "interval between membership probes"),
     "probe_timeout_ms": (5, 60_000, "timeout for the reply to a probe; must be less than the probe period"),
     "suspicion_ms": (10, 600_000, "time until a suspect is declared dead"),
@@ -202,11 +202,15 @@ CHECK_KEYS = TableKeys(CAMPAIGN_FILE, "[checks]", "Limits of the checks. With `[
 
 def load_campaign(name: str) -> Campaign:
     """Loads a campaign, given the name of a bundled one or the path of a file."""
-    bundled = resources.bundled_campaigns() | resources.bundled_outage_campaigns()
+    return read_campaign(find_campaign_file(name))
+
+
+def find_campaign_file(name: str) -> Path:
+    bundled = resources.bundled_campaigns() | resources.bundled_outage_campaigns() | resources.bundled_studies()
     if name in bundled:
-        return read_campaign(bundled[name])
+        return bundled[name]
     if os.sep in name or name.endswith(".toml") or Path(name[:200]).is_file():
-        return read_campaign(Path(name))
+        return Path(name)
     raise UsageError(
         f"unknown campaign {short_repr(name)}{spelling_hint(name, bundled)}; allowed: {', '.join(bundled)}, "
         "or the path of a campaign file"
@@ -220,7 +224,7 @@ def read_campaign(path: Path) -> Campaign:
 def parse_campaign(document: TomlTable) -> Campaign:
     document.reject_unknown_keys(
         "campaign", "timing", "bounds", "sites", "protocol", "workload", "operation", "fault", "nemesis", "checks",
-        "under_test", "program",
+        "under_test", "program", "sweep",
     )  # fmt: skip
     if "under_test" in document:
         return _parse_outage_campaign(document)
@@ -254,7 +258,7 @@ def parse_campaign(document: TomlTable) -> Campaign:
 
 def _parse_outage_campaign(document: TomlTable) -> Campaign:
     """Parses an outage test: a campaign for third-party firmware, which is observed only from outside."""
-    document.reject_unknown_keys("campaign", "under_test", "fault", "nemesis", "checks")
+    document.reject_unknown_keys("campaign", "under_test", "fault", "nemesis", "checks", "sweep")
     document.get_table("checks", {}).reject_unknown_keys("file")
     campaign_table = document.get_table("campaign")
     campaign_table.reject_unknown_keys("name", "description", "duration_s", "boards", "expects")

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import time
+from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -64,6 +65,8 @@ class WearBudget:
         self, past_times_s: Sequence[float], planned_offsets_s: Sequence[float], now_s: float
     ) -> float:
         """Seconds until uses at `planned_offsets_s` from now fit; infinity if they exceed the budget alone."""
+        if not self._is_within_limit((), planned_offsets_s):
+            return float("inf")
         candidate_waits_s = [
             0.0,
             *sorted(time_s + self.window_s - now_s for time_s in past_times_s if now_s - time_s < self.window_s),
@@ -78,9 +81,9 @@ class WearBudget:
         )
 
     def _is_within_limit(self, past_times_s: Sequence[float], planned_times_s: Sequence[float]) -> bool:
-        all_times_s = [*past_times_s, *planned_times_s]
+        all_times_s = sorted([*past_times_s, *planned_times_s])
         return all(
-            sum(time_s - self.window_s < other_s <= time_s for other_s in all_times_s) <= self.limit
+            bisect_right(all_times_s, time_s) - bisect_right(all_times_s, time_s - self.window_s) <= self.limit
             for time_s in planned_times_s
         )
 

@@ -6,32 +6,56 @@ ledger keeps the counts; this module predicts them. Must not switch or flash.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 
 from ...config.campaign.planner import Plan
 from ...config.faults.kinds import POWERS_OFF, kinds_where
 from ...config.faults.planned import PlannedFault
 from ...config.rig.boards import load_board_model
 from ...config.rig.file import Rig
-from ...config.rig.ledger import BLOCK_BYTES, WearLedger
+from ...config.rig.ledger import BLOCK_BYTES, DAY_S, WearLedger
 from ...hardware.flashing.board_image import JOURNAL_BLOCKS
 from ...hardware.flashing.session import FlashResult, FlashTarget
 
+MIN_PAUSE_BETWEEN_RUNS_S = 5.0  # for collecting, flashing and booting
 SINGLE_CUT_KINDS = kinds_where(lambda kind: kind.power_effect == POWERS_OFF)
 
 
 def require_cut_budget(plan: Plan, rig: Rig) -> None:
     """Raises RigError if the plan, started now, would cut a board's power more often than the budgets allow."""
     assert rig.safety is not None
+    WearLedger(rig.source, rig.safety).require_cut_budget(_planned_cuts_s(plan), f"campaign {plan.campaign}")
+
+
+def require_study_budget(plans: Iterable[Plan], rig: Rig) -> None:
+    """Raises RigError if these plans, run back to back from now, would exceed a budget of cuts or of erases.
+
+    Of erases, only those for each run's new journal are known in advance. The ledger counts the rest as they happen.
+    """
+    assert rig.safety is not None
+    cuts_s: dict[str, list[float]] = defaultdict(list)
+    erases_in_first_day: Counter[str] = Counter()
+    start_s = 0.0
+    for plan in plans:
+        for board, times_s in _planned_cuts_s(plan).items():
+            cuts_s[board] += [start_s + time_s for time_s in times_s]
+            if plan.under_test is None and start_s < DAY_S:
+                erases_in_first_day[board] += JOURNAL_BLOCKS
+        start_s += plan.duration_s + MIN_PAUSE_BETWEEN_RUNS_S
+    ledger = WearLedger(rig.source, rig.safety)
+    ledger.require_cut_budget(cuts_s, "the study")
+    rated_erases = {board: lifetime_erase_limit(rig.board(board).model) for board in erases_in_first_day}
+    ledger.require_erase_budget(erases_in_first_day, rated_erases, "the study")
+
+
+def _planned_cuts_s(plan: Plan) -> dict[str, list[float]]:
     all_boards = tuple(board.name for board in plan.boards)
     planned_cuts_s: dict[str, list[float]] = {name: [0.0] for name in all_boards}  # every run begins with one cut
     for fault in plan.faults:
         for board in fault.boards or all_boards:  # some faults choose their boards only during the run
             planned_cuts_s[board] += _power_cut_times_s(fault)
-    ledger = WearLedger(rig.source, rig.safety)
-    ledger.require_cut_budget(
-        {board: sorted(times_s) for board, times_s in planned_cuts_s.items()}, f"campaign {plan.campaign}"
-    )
+    return {board: sorted(times_s) for board, times_s in planned_cuts_s.items()}
 
 
 def _power_cut_times_s(fault: PlannedFault) -> list[float]:

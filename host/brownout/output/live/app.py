@@ -212,12 +212,7 @@ class WebApp:
                 result = await anyio.to_thread.run_sync(compare_runs, folders, group_key)
             except (UsageError, RigError) as error:
                 error_message = str(error)
-        chart_context = {"drawings": {}, "summary": ""}
-        if result is not None:
-            chart_context = {
-                "drawings": comparison.metric_charts(result),
-                "summary": comparison.summarize_comparison(result),
-            }
+        chart_context = {} if result is None else comparison.comparison_context(result)
         # Keys that split the chosen runs into two groups or, if none are chosen, all runs into a few groups.
         all_names = [row["name"] for row in rows]
         group_keys = (

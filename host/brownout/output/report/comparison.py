@@ -1,4 +1,4 @@
-"""Draws a comparison of two groups of runs: per metric, each run's median, both groups' medians, and the shift.
+"""Draws a comparison of groups of runs: per metric, each run's median, both groups' medians, and the shift.
 
 `brownout compare --out` writes it as a page, and the live page uses the same drawings. Takes the document from
 `analysis.compare`; must not compute statistics, and must not judge.
@@ -7,6 +7,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import groupby
+from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +18,7 @@ from ...checkers.analysis.compare import format_verdict_summary as summarize_ver
 from ...errors import UsageError
 from ...util.atomic_write import write_text
 from . import svg, templates
+from .convergence import NO_VALUE, Table, format_number, mark_figure
 from .svg import CHART_WIDTH, LEFT_GUTTER, RIGHT_MARGIN, AxisScale
 
 GROUP_SIDES = (("before", "first"), ("after", "second"))  # (key in the document, CSS class)
@@ -26,9 +29,7 @@ ROW_HEIGHT = 34.0
 def write_comparison(comparison: Mapping[str, Any], path: Path) -> Path:
     """Writes a single page that opens offline."""
     template = templates.create_environment().get_template("comparison.html")
-    html = template.render(
-        document=comparison, drawings=metric_charts(comparison), summary=summarize_comparison(comparison)
-    )
+    html = template.render(document=comparison, **comparison_context(comparison))
     try:
         write_text(path, html)
     except OSError as error:
@@ -41,9 +42,10 @@ def write_comparison(comparison: Mapping[str, Any], path: Path) -> Path:
 def summarize_comparison(comparison: Mapping[str, Any]) -> str:
     """Summarises the verdicts and the metrics that changed."""
     changes = [
-        f"{metric['metric']} by {metric['shift']:+.4g} ({metric['low']:.4g} to {metric['high']:.4g})"
-        for metric in comparison["metrics"]
-        if metric["moved"]
+        f"{name_row(comparison, row)} by {'+' * (row['shift'] > 0)}{format_number(row['shift'])}"
+        f" ({format_number(row['low'])} to {format_number(row['high'])})"
+        for row in comparison["metrics"]
+        if row["moved"]
     ]
     change_summary = f"Changed: {', '.join(changes)}." if changes else "No metric changed significantly."
     if comparison["too_few"] and not changes:
@@ -51,10 +53,51 @@ def summarize_comparison(comparison: Mapping[str, Any]) -> str:
     return f"{summarize_verdicts(comparison)}. {change_summary}"
 
 
+def name_row(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> str:
+    """A row's metric, with its cell and its group if there are several."""
+    details = ", ".join(filter(None, [row["cell"], row["group"] * (len(comparison["groups"]) > 2)]))
+    return f"{row['metric']} ({details})" if details else str(row["metric"])
+
+
+def comparison_tables(comparison: Mapping[str, Any]) -> list[Table]:
+    """One table for each cell and each group after the first; the page and the terminal share them."""
+    first_group, tables = next(iter(comparison["groups"])), []
+    for (group, cell), rows in groupby(comparison["metrics"], itemgetter("group", "cell")):
+        header = [cell or "metric", first_group, group, "shift", "in %", "95 % interval", "p-value", "significant"]
+        tables.append(Table(header, [_format_row(row) for row in rows]))
+    return tables
+
+
+def _format_row(row: Mapping[str, Any]) -> list[str]:
+    sides = (row["before"], row["after"])
+    return [
+        row["metric"],
+        *(mark_figure(format_number(side and side["median"]), side and side["more_than"], False) for side in sides),
+        format_number(row["shift"]),
+        NO_VALUE if row["percent"] is None else f"{round(row['percent']):+}",
+        NO_VALUE if row["low"] is None else f"{format_number(row['low'])} .. {format_number(row['high'])}",
+        format_number(row["chance"], 2),
+        "yes" if row["moved"] else "no",
+    ]
+
+
+def comparison_context(comparison: Mapping[str, Any]) -> dict[str, Any]:
+    """What comparison_parts.html shows."""
+    return {
+        "tables": comparison_tables(comparison),
+        "drawings": metric_charts(comparison),
+        "summary": summarize_comparison(comparison),
+    }
+
+
 def metric_charts(comparison: Mapping[str, Any]) -> dict[str, Markup]:
     """Maps each metric for which any run has a value to its drawing."""
-    groups = list(comparison["groups"].items())
-    charts = {metric["metric"]: metric_chart(metric, groups) for metric in comparison["metrics"]}
+    groups = comparison["groups"]
+    first_group = next(iter(groups.items()))
+    charts = {
+        name_row(comparison, row): metric_chart(row, [first_group, (row["group"], groups[row["group"]])])
+        for row in comparison["metrics"]
+    }
     return {name: chart for name, chart in charts.items() if chart is not None}
 
 

@@ -36,14 +36,24 @@ def format_ms(ms: float) -> str:
     return f"{ms / 1000:.{2 if ms < 9995 else 1 if ms < 99_950 else 0}f} s"
 
 
-def _mark(text: str, is_lower_bound: object, is_uncertain: object) -> str:
+def format_number(value: float | None, digits: int = 4) -> str:
+    """Rounds the decimals to so many significant digits. Never cuts whole digits, and never uses an exponent."""
+    if not value:
+        return NO_VALUE if value is None else "0"
+    text = f"{value:.{max(0, digits - 1 - math.floor(math.log10(abs(value))))}f}"
+    return text.rstrip("0").rstrip(".") if "." in text else text
+
+
+def mark_figure(text: str, is_lower_bound: object, is_uncertain: object) -> str:
     return f"{'> ' if is_lower_bound else ''}{text}{'?' if is_uncertain else ''}"
 
 
 def format_time(duration: Figures | None) -> str:
     """Formats a duration of verdict.json."""
     return (
-        NO_VALUE if duration is None else _mark(format_ms(duration["ms"]), duration["more_than"], duration["uncertain"])
+        NO_VALUE
+        if duration is None
+        else mark_figure(format_ms(duration["ms"]), duration["more_than"], duration["uncertain"])
     )
 
 
@@ -51,14 +61,14 @@ def format_statistic(summary: Figures, name: str) -> str:
     """Formats one statistic of a distribution, if there are enough values for it."""
     if summary["count"] < MIN_COUNTS[name]:
         return NO_VALUE
-    return _mark(format_ms(summary[name]), name in summary.get("more_than", ()), summary.get("uncertain"))
+    return mark_figure(format_ms(summary[name]), name in summary.get("more_than", ()), summary.get("uncertain"))
 
 
 def _format_share(share: float | None, is_uncertain: bool) -> str:
     return (
         NO_VALUE
         if share is None
-        else _mark(f"{100 * share:.{0 if share >= 0.1 or not share else 1}f} %", 0, is_uncertain)
+        else mark_figure(f"{100 * share:.{0 if share >= 0.1 or not share else 1}f} %", 0, is_uncertain)
     )
 
 
@@ -78,7 +88,7 @@ def _format_divergence(period: Figures) -> str:
 
 def _format_false_suspicions(period: Figures) -> str:
     suspicions = period["false_suspicions"]
-    return _mark(f"{suspicions['per_minute']:.3g}", False, suspicions["uncertain"]) if suspicions else NO_VALUE
+    return mark_figure(f"{suspicions['per_minute']:.3g}", False, suspicions["uncertain"]) if suspicions else NO_VALUE
 
 
 Columns = Mapping[str, Callable[[Figures], str]]

@@ -11,8 +11,10 @@ import json
 import os
 import re
 from collections import Counter
+from itertools import compress
 from pathlib import Path
 from random import Random
+from statistics import fmean, median_low
 
 import pytest
 from brownout import load_campaign
@@ -20,6 +22,7 @@ from brownout.checkers import build_metrics
 from brownout.checkers.analysis.clocks import estimate_boot_clock, first_send_times
 from brownout.checkers.analysis.figures import measure_run
 from brownout.checkers.analysis.run_metrics import analyse_figures
+from brownout.checkers.analysis.run_summary import summarise_run
 from brownout.output.report.formats import render_report
 from brownout.subjects.protocols.skeleton import create_starter_protocol
 from observed_runs import generate_campaign, observe_run
@@ -177,6 +180,35 @@ def test_every_figure_of_a_report_has_a_test(run_folder, tmp_path):
     assert {name for name in untested if not name.endswith(".uncertain")} == set()
     tests_folder = Path(__file__).parents[2]
     assert [file for file in TESTED_ELSEWHERE.values() if not any(tests_folder.rglob(file))] == []
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_row_of_a_study_matches_the_real_state(seed):
+    cut = '[[fault]]\nkind = "cut"\nselect = "one"\nat_s = 5.0\nfor_s = 3.0\n'
+    observation = observe_run(parse_campaign_text(SPLIT_CAMPAIGN.replace("4.0", "9.0") + cut), seed)
+    truth, row = Truth(observation), summarise_run(measure_run(observation.history), None)
+    figures, spreads = truth.figures(0), truth.spreads[1]
+    overall, fault_times = figures["metrics"]["overall"], [truth.fault_row(fault)[1] for fault in truth.faults]
+    is_during_fault = [any(fault["begin"] <= at < fault["end"] for fault in truth.faults) for at, *_ in truth.updates]
+    tails = {f"operation_{name}": summary for name, summary in figures["metrics"]["operation_ms"].items()}
+    tails["rumour_to_all"] = overall["spread_ms"]
+    expected = {
+        **{name: value["median"] for name, value in figures["analysis"]["metrics"].items() if value},
+        **{f"{name}_{rank}_ms": summary[rank] for name, summary in tails.items() for rank in ("p90", "p99")},
+        **{f"stale_{name}_share": share for name, share in overall["staleness"].items()},
+        **{f"{name}_per_minute": overall[name]["per_minute"] for name in ("false_suspicions", "false_deaths")},
+        "rumour_to_all_mean_ms": fmean(time.ms for time in spreads),
+        "first_suspicion_mean_ms": fmean(time.ms for time in truth.first_suspicions()),
+        "fault_rumour_to_all_ms": median_low(time.ms for time in compress(spreads, is_during_fault)),
+        "longest_catch_up_ms": max(times["heal_to_agreement_ms"].ms for times in fault_times),
+        "longest_outage_ms": max(times["fault_unavailable_ms"].ms for times in fault_times),
+        "divergence_share": overall["divergence"]["share"],
+        "longest_divergence_ms": overall["divergence"]["longest"]["ms"],
+        "residue": figures["analysis"]["rumours"]["residue"],
+    }
+    assert row.keys() == expected.keys()
+    for name, true in expected.items():
+        assert is_close("per_minute" if name.endswith("per_minute") else name, row[name].ms, true), (name, true)
 
 
 def test_lag_and_distinct_states_follow_the_real_state():

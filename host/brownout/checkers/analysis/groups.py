@@ -1,0 +1,168 @@
+"""Reads run folders and studies, and divides their runs into the groups that `compare` compares. Must not judge."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from ...contracts import Progress
+from ...errors import RigError, UsageError
+from ...history.folder import MANIFEST, VERDICT, read_json_object
+from ...history.runs import firmware_digests, firmware_name, list_run_folders
+from ...history.study_folder import FAILED, FIRMWARE, is_study_folder, read_study
+from .run_summary import metric_label, summarise_run_folder
+
+FOLDER = "folder"  # groups runs by the argument that named them
+MAX_GROUPS = 8
+
+
+class Trial(NamedTuple):
+    """What is independent of all others in its group: one run, or all runs of one seed in a study.
+
+    values: (cell, metric) -> its value; the cell is empty if there is only one. lower_bounds: some of those keys.
+    """
+
+    seed: int | None
+    verdicts: list[str]
+    values: dict[tuple[str, str], float]
+    lower_bounds: set[tuple[str, str]]
+
+
+class Groups(NamedTuple):
+    """skipped: a run or a cell -> why it is left out."""
+
+    key: str
+    trials: dict[str, list[Trial]]
+    skipped: dict[str, str]
+
+
+def read_groups(paths: Sequence[Path], key: str | None, progress: Progress) -> Groups:
+    """paths: studies, or else runs and folders of runs. key: None chooses between FIRMWARE and FOLDER."""
+    studies = [path for path in paths if is_study_folder(path)]
+    if not studies:
+        contents = {path: [] if (path / MANIFEST).exists() else list_run_folders(path)[::-1] for path in paths}
+        return group_run_folders(contents, key, progress)
+    if other_paths := [path for path in paths if path not in studies]:
+        raise UsageError(f"{studies[0]} is a study and {other_paths[0]} is not; compare studies, or runs")
+    if len(studies) > 1 and key not in (None, FOLDER):
+        raise UsageError(f"--by {key}: several studies are compared with each other; --by divides a single one")
+    return _group_studies(studies, FOLDER if len(studies) > 1 else key)
+
+
+def _require_group_count(key: str, group_of_each_run: Sequence[str]) -> None:
+    names = list(dict.fromkeys(group_of_each_run))
+    if not 2 <= len(names) <= MAX_GROUPS:
+        names_text = ", ".join(names[:MAX_GROUPS]) + (", ..." if len(names) > MAX_GROUPS else "")
+        raise UsageError(
+            f"--by {key}: makes {len(names)} groups of these {len(group_of_each_run)} runs ({names_text});"
+            f" it must make two to {MAX_GROUPS}"
+        )
+
+
+def _group_studies(folders: Sequence[Path], key: str | None) -> Groups:
+    """Cells are matched by the keys that vary within a study. One that any group lacks is skipped."""
+    tables = {str(folder): [row for row in read_study(folder) if row["verdict"] != FAILED] for folder in folders}
+    varied_keys = list(dict.fromkeys(name for rows in tables.values() for name in _list_varied_keys(rows)))
+    key = key or (varied_keys[0] if len(varied_keys) == 1 else FIRMWARE)
+    if key not in (FOLDER, *varied_keys):
+        raise UsageError(f"--by {key}: {folders[0]} does not vary it; it varies {', '.join(varied_keys) or 'nothing'}")
+    cells_by_group: dict[str, dict[str, list[Any]]] = {}
+    for folder, rows in tables.items():
+        for row in rows:
+            cell = " ".join(
+                f"{name}={row.get(name, 'default')}".removesuffix(".0") for name in varied_keys if name != key
+            )
+            cells_by_group.setdefault(folder if key == FOLDER else str(row[key]), {}).setdefault(cell, []).append(row)
+    _require_group_count(key, [name for name, cells in cells_by_group.items() for rows in cells.values() for _ in rows])
+    all_cells = dict.fromkeys(cell for cells in cells_by_group.values() for cell in cells)
+    skipped = {
+        cell: f"not in {name}" for name, cells in cells_by_group.items() for cell in all_cells if cell not in cells
+    }
+    if len(skipped) == len(all_cells):
+        raise UsageError(f"these studies have no cell in common; they vary {', '.join(varied_keys)}")
+    trials = {
+        name: _join_by_seed((cell, row) for cell, rows in cells.items() if cell not in skipped for row in rows)
+        for name, cells in cells_by_group.items()
+    }
+    return Groups(key, trials, skipped)
+
+
+def _list_varied_keys(rows: Sequence[Mapping[str, Any]]) -> list[str]:
+    """A study's keys are the columns before `seed`."""
+    columns = list(rows[0]) if rows else ["seed"]
+    return [name for name in columns[: columns.index("seed")] if len({row[name] for row in rows}) > 1]
+
+
+def _join_by_seed(rows: Iterable[tuple[str, Mapping[str, Any]]]) -> list[Trial]:
+    trials: dict[int, Trial] = {}
+    for cell, row in rows:
+        trial = trials.setdefault(row["seed"], Trial(row["seed"], [], {}, set()))
+        trial.verdicts.append(row["verdict"])
+        trial.values.update({(cell, name): row[name] for name in row if row[name] is not None and metric_label(name)})
+        trial.lower_bounds.update((cell, name) for name in (row["lower_bounds"] or "").split())
+    return list(trials.values())
+
+
+def group_run_folders(contents: Mapping[Path, Sequence[Path]], key: str | None, progress: Progress) -> Groups:
+    """contents: a folder -> the runs in it, or none if it is a run itself."""
+    folder_by_run = {run: path for path, runs in contents.items() for run in runs or [path]}
+    manifests, skipped = _read_finished_manifests(list(folder_by_run))
+    group_by_run = _firmware_labels(manifests)
+    if key is None:
+        are_folders_groups = len(contents) > 1 and all(contents.values()) and len(set(group_by_run.values())) != 2
+        key = FOLDER if are_folders_groups else FIRMWARE
+    if key == FOLDER:
+        group_by_run = {run: str(folder_by_run[run]) for run in manifests}
+    elif key != FIRMWARE:
+        group_by_run = {run: _manifest_value(manifest, key, run) for run, manifest in manifests.items()}
+    _require_group_count(key, list(group_by_run.values()))
+    trials: dict[str, list[Trial]] = {}
+    for done_count, (run, group_name) in enumerate(group_by_run.items()):
+        progress("reading runs", done_count, len(group_by_run))
+        metrics = summarise_run_folder(run)
+        values = {("", name): value.ms for name, value in metrics.items()}
+        lower_bounds = {("", name) for name, value in metrics.items() if value.is_unfinished}
+        trial = Trial(manifests[run].get("seed"), [read_stored_verdict(run)], values, lower_bounds)
+        trials.setdefault(group_name, []).append(trial)
+    return Groups(key, trials, skipped)
+
+
+def _read_finished_manifests(runs: Sequence[Path]) -> tuple[dict[Path, Mapping[str, Any]], dict[str, str]]:
+    """Returns the manifests of the runs that ended normally, and the reason why each other run is skipped."""
+    manifests: dict[Path, Mapping[str, Any]] = {}
+    skip_reasons = {}
+    for run in runs:
+        try:
+            manifest = read_json_object(run, MANIFEST)
+        except (RigError, UsageError):
+            skip_reasons[str(run)] = "no run"
+            continue
+        if manifest.get("finished") is False or "reason" in manifest:
+            skip_reasons[str(run)] = "did not end by itself"
+        else:
+            manifests[run] = manifest
+    return manifests, skip_reasons
+
+
+def _firmware_labels(manifests: Mapping[Path, Mapping[str, Any]]) -> dict[Path, str]:
+    """Run -> the name of its firmware's folder. If all names are the same, a digest of the files is appended."""
+    names = {run: firmware_name(manifest) for run, manifest in manifests.items()}
+    if len(set(names.values())) > 1:
+        return names
+    return {run: f"{names[run]} {firmware_digests(manifest)}".strip() for run, manifest in manifests.items()}
+
+
+def read_stored_verdict(run: Path) -> str:
+    """The verdict in the run's verdict.json, or `none` if that file is missing."""
+    return str(read_json_object(run, VERDICT).get("verdict")) if (run / VERDICT).exists() else "none"
+
+
+def _manifest_value(manifest: Mapping[str, Any], dotted_key: str, run: Path) -> str:
+    """Looks up a key in the manifest. Dots select nested keys, as in timing.gossip_period_ms."""
+    value: Any = manifest
+    for part in dotted_key.split("."):
+        if not isinstance(value, Mapping) or part not in value:
+            raise UsageError(f"--by {dotted_key}: the manifest of {run} has no such key; it has {', '.join(manifest)}")
+        value = value[part]
+    return str(value)

@@ -1,0 +1,157 @@
+"""brownout sweep: runs a campaign with every combination of some settings, and shows how the figures depend on them."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from ..errors import RigError, UsageError
+from .common import (
+    NEW_FILE,
+    PATH,
+    complete_campaigns,
+    complete_rigs,
+    force_option,
+    json_option,
+    parse_seed_range,
+    plain_option,
+)
+from .printing import align_columns, echo_line, print_result
+from .progress import LiveProgress
+from .series import combine_exit_codes
+
+if TYPE_CHECKING:
+    from ..history.study_folder import ResultStore
+    from ..search.sweep.grid import Study
+    from ..search.sweep.runs import StudyRun
+
+STUDIES_FOLDER = Path("studies")
+MAX_FINDINGS_SHOWN = 3
+
+
+@click.command()
+@click.argument("campaign", shell_complete=complete_campaigns)
+@click.option("--set", "settings", metavar="KEY=A,B", multiple=True,
+              help="A key of the campaign and the values to try. The first is the x axis of the charts.")  # fmt: skip
+@click.option("--rig", "rigs", metavar="RIG", multiple=True, shell_complete=complete_rigs,
+              help="A shipped rig's name, or a rig file; by default sim. May be repeated.")  # fmt: skip
+@click.option("--firmware", "firmwares", metavar="FOLDER", multiple=True,
+              help="A copy of `firmware/`, or `shipped` for the built-in one. May be repeated.")  # fmt: skip
+@click.option("--seeds", help="The seeds of every cell, inclusive: A-B; by default 1-10.")
+@click.option("--metric", "metrics", metavar="NAME", multiple=True,
+              help="A column of runs.csv to print as a table. May be repeated.")  # fmt: skip
+@click.option("--out", "folder", type=PATH, show_default="studies/CAMPAIGN", help="The study's folder.")
+@click.option("--jobs", type=click.IntRange(1, 1024), help="Processes for simulated runs, by default one per core.")
+@click.option("--dask", metavar="ADDRESS", help="Simulate on a Dask cluster with this scheduler: tcp://host:8786.")
+@click.option("--image", type=NEW_FILE, help="The MicroPython UF2 image for emulated chips (--rig chip).")
+@click.option("--trust-switches", is_flag=True, help="Also use power switches that `rig qualify` could not verify.")
+@force_option
+@json_option
+@plain_option
+def sweep(
+    campaign: str, settings: tuple[str, ...], rigs: tuple[str, ...], firmwares: tuple[str, ...], seeds: str | None,
+    metrics: tuple[str, ...], folder: Path | None, jobs: int | None, dask: str | None, image: Path | None,
+    trust_switches: bool, force: bool, as_json: bool,
+) -> int:  # fmt: skip
+    """Measure how figures change with settings.
+
+    Runs CAMPAIGN with every combination of the given values, rigs and firmware, each with the same seeds, and writes
+    a table of all runs and a report with charts. The same command continues a study that was interrupted or has grown.
+
+    CAMPAIGN: a campaign file, a shipped campaign, or a shipped study: spread-by-size, spread-under-loss,
+    residue-and-traffic, detection-by-size, false-suspicions, catch-up. Options override its [sweep] table.
+    """
+    from ..config.campaign.file import find_campaign_file
+    from ..config.campaign.settings import parse_settings
+    from ..config.campaign.sweep import read_sweep
+    from ..history.study_folder import FIRMWARE, RIG, ResultStore
+    from ..search.sweep.grid import plan_study
+    from ..search.sweep.runs import list_missing_runs, require_rigs_ready
+    from ..util.toml_reader import TomlTable
+
+    spec, grid = read_sweep(TomlTable.read(find_campaign_file(campaign))), parse_settings(settings)
+    grid |= {key: [*grid.get(key, ()), *names] for key, names in ((RIG, rigs), (FIRMWARE, firmwares)) if names}
+    spec = replace(spec, grid={**spec.grid, **grid}, metrics=metrics or spec.metrics)
+    first_seed, last_seed = parse_seed_range(seeds or spec.seeds)
+    seed_range = range(first_seed, last_seed + 1)
+    study = plan_study(campaign, spec, seed_range, image=image, force=force, trust_switches=trust_switches)
+    if dask is not None and any(cell.firmware for cell in study.cells):
+        raise UsageError("--firmware: not with --dask, whose workers run the firmware that is installed on them")
+    with closing(ResultStore(folder or STUDIES_FOLDER / study.cells[0].campaign.name)) as store:
+        runs = list_missing_runs(study, store)
+        require_rigs_ready(study, runs)
+        try:
+            _execute_with_progress(study, runs, store, jobs, dask)
+        except (KeyboardInterrupt, RigError):
+            _write_results(study, store)
+            echo_line(f"the results so far are in {store.folder}; the same command continues the study", err=True)
+            raise
+        summary = _write_results(study, store)
+    print_result(as_json, summary, lambda: _print_summary(summary, store.folder))
+    return combine_exit_codes(verdict for cell in summary["cells"] for verdict in cell["unexpected"])
+
+
+def _execute_with_progress(
+    study: Study, runs: Sequence[StudyRun], store: ResultStore, jobs: int | None, dask: str | None
+) -> None:
+    from ..search.sweep.runs import estimate_run_s, execute_runs
+
+    estimates_s = {cell.fingerprint: estimate_run_s(cell, jobs) for cell in study.cells}
+    total_s, run_count = sum(estimates_s[run.cell.fingerprint] for run in runs), len(study.cells) * len(study.seeds)
+    plan_text = f"{run_count} runs ({len(study.cells)} cells × {len(study.seeds)} seeds)"
+    plan_text += f", {len(runs) or 'none'} of them left to do" if len(runs) < run_count else ""
+    echo_line(plan_text + (f", roughly {_format_estimate(total_s)}" if runs else ""), err=True)
+    if other_count := store.count_other_rows(set(estimates_s)):
+        echo_line(
+            f"{other_count} earlier runs are left out: they had another campaign, firmware, rig or Brownout", err=True
+        )
+    for note in dict.fromkeys(f"{cell.rig_name}: {note}" for cell in study.cells for note in cell.notes):
+        echo_line(note, err=True)
+    if not runs:
+        return
+    started_s, done_s = time.monotonic(), 0.0
+    with LiveProgress() as progress, closing(execute_runs(study, runs, store, jobs, dask)) as results:
+        progress("sweep", 0, len(runs))
+        for done_count, (fingerprint, _) in enumerate(results, 1):
+            done_s += estimates_s[fingerprint]
+            pace = (time.monotonic() - started_s) / done_s if done_s > total_s / 20 else 1.0
+            time_left = f", {_format_estimate((total_s - done_s) * pace)} left" if done_count < len(runs) else ""
+            progress("sweep", done_count, len(runs), f"{done_count} of {len(runs)} runs{time_left}")
+
+
+def _format_estimate(seconds: float) -> str:
+    if seconds < 100:
+        return f"{max(1, seconds):.0f} s"
+    return f"{seconds / 60:.0f} min" if seconds < 6000 else f"{seconds / 3600:.1f} h"
+
+
+def _write_results(study: Study, store: ResultStore) -> dict[str, Any]:
+    from ..output.report.study import write_study_report
+    from ..search.sweep.summary import write_study_tables
+
+    summary = write_study_tables(study, store)
+    write_study_report(summary, store.folder)
+    return summary
+
+
+def _print_summary(summary: Mapping[str, Any], folder: Path) -> None:
+    from ..history.folder import REPORT
+    from ..history.study_folder import RUNS_CSV
+    from ..output.report import study
+
+    lines = []
+    for name in summary["main_metrics"]:
+        table = study.metric_table(summary, name)
+        lines += [study.describe_metric(summary, name), *align_columns([table.header, *table.rows]), ""]
+    lines += [study.MARKS_NOTE] if {">", "?"} & set("".join(lines)) else []
+    lines += filter(None, [study.describe_precision(summary), study.describe_verdicts(summary)])
+    for run in [finding for cell in summary["cells"] for finding in cell["findings"]][:MAX_FINDINGS_SHOWN]:
+        lines += [f"{run['verdict']:9} {run['found']}", f"run again {run['command']}"]
+    for line in (*lines, f"{folder / REPORT}   {folder / RUNS_CSV}"):
+        echo_line(line)

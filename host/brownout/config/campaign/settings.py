@@ -1,0 +1,118 @@
+"""Changes keys of a campaign without editing its file: `--set KEY=VALUE`.
+
+A key is named as in error messages: `timing.gossip_fanout`, `fault[0].for_s`. `fault.loss.percent` means every fault of
+that kind, and `fault.for_s` every fault. Settings change the document before it is parsed, so file.py validates them.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import tomllib
+from collections.abc import Iterable, Mapping
+from copy import deepcopy
+from typing import Any
+
+from ...errors import UsageError
+from ...util.toml_reader import TomlTable, short_repr
+from .file import Campaign, find_campaign_file, parse_campaign
+
+TABLE_ARRAYS = ("fault", "operation")
+_TOKEN_PATTERN = re.compile(r""""(?:[^"\\]|\\.)*"|'[^']*'|.""", re.DOTALL)
+
+
+def load_campaign_with_settings(name: str, arguments: Iterable[str]) -> Campaign:
+    """Like `load_campaign`, with arguments such as `campaign.voters=4`."""
+    settings = {}
+    for key, values in parse_settings(arguments).items():
+        if len(values) > 1:
+            raise UsageError(
+                f"--set: {key} has {len(values)} values; `brownout sweep` tries several, and [a,b] is a list"
+            )
+        settings[key] = values[0]
+    return apply_settings(TomlTable.read(find_campaign_file(name)), settings)
+
+
+def parse_settings(arguments: Iterable[str]) -> dict[str, list[Any]]:
+    """Parses arguments such as `campaign.voters=4,8` into key -> values."""
+    settings: dict[str, list[Any]] = {}
+    for argument in arguments:
+        key, _, text = (part.strip() for part in argument.partition("="))
+        if not key or not all(_split_at_commas(text)):
+            raise UsageError(f"--set: {short_repr(argument)}; allowed: KEY=VALUE, such as timing.gossip_fanout=3")
+        if key in settings:
+            raise UsageError(f"--set: {key} is given twice")
+        settings[key] = [_parse_value(part) for part in _split_at_commas(text)]
+    return settings
+
+
+def _split_at_commas(text: str) -> list[str]:
+    """Splits at the commas outside quotes and brackets."""
+    parts, depth = [""], 0
+    for token in _TOKEN_PATTERN.findall(text):
+        depth += (token in ("[", "{")) - (token in ("]", "}"))
+        if token == "," and not depth:
+            parts.append("")
+        else:
+            parts[-1] += token
+    return [part.strip() for part in parts]
+
+
+def _parse_value(text: str) -> Any:
+    """Reads a TOML value. Text needs no quotes, since a shell would remove them."""
+    try:
+        return tomllib.loads(f"value = {text}")["value"]
+    except ValueError:
+        is_list = text.startswith("[") and text.endswith("]")
+        return [_parse_value(part) for part in _split_at_commas(text[1:-1])] if is_list else text
+
+
+def format_setting_value(value: Any) -> str:
+    """The text that `--set` reads as this value."""
+    if isinstance(value, list):
+        return f"[{','.join(map(format_setting_value, value))}]"
+    if isinstance(value, Mapping):
+        return f"{{{','.join(f'{json.dumps(key)}={json.dumps(entry, default=str)}' for key, entry in value.items())}}}"
+    is_bare = isinstance(value, str) and re.fullmatch(r"[\w./:-]+", value) and _parse_value(value) == value
+    return str(value) if is_bare else json.dumps(value, ensure_ascii=False, default=str)
+
+
+def settings_arguments(settings: Mapping[str, Any]) -> list[str]:
+    return [part for key, value in settings.items() for part in ("--set", f"{key}={format_setting_value(value)}")]
+
+
+def apply_settings(document: TomlTable, settings: Mapping[str, Any]) -> Campaign:
+    """Parses the campaign with these keys changed. The UsageError of a wrong key or value names the settings."""
+    values = deepcopy(dict(document.values))
+    owners: dict[tuple[int, str], str] = {}  # (a table's id, a name in it) -> the key that has set it
+    for key, value in settings.items():
+        *path, name = re.sub(r"\[(\w+)\]", r".\1", key).split(".")
+        for table in _find_tables(values, path, key):
+            if (owner := owners.setdefault((id(table), name), key)) != key:
+                raise UsageError(f"--set: {owner} and {key} change the same key")
+            table[name] = deepcopy(value)
+    try:
+        return parse_campaign(TomlTable(values, document.source))
+    except UsageError as error:
+        if not settings:
+            raise
+        raise UsageError(f"with {' '.join(settings_arguments(settings))}: {error}") from None
+
+
+def _find_tables(values: dict[str, Any], path: list[str], key: str) -> list[dict[str, Any]]:
+    """The tables that a key's path names. Missing ones are added, except to an array of tables."""
+    if not path or path[0] == "sweep":
+        raise UsageError(f"--set: {key}; allowed: TABLE.KEY, such as campaign.voters or fault[0].for_s")
+    tables = [values]
+    if path[0] in TABLE_ARRAYS:
+        array_name, selector, path = path[0], path[1:2], path[2:]
+        entries = [entry for entry in values.get(array_name, ()) if isinstance(entry, dict)]
+        tables = [entry for index, entry in enumerate(entries) if selector in ([], [str(index)], [entry.get("kind")])]
+        if not tables:
+            names = [f"{array_name}[{index}] {entry.get('kind', '')}".strip() for index, entry in enumerate(entries)]
+            raise UsageError(f"--set: {key}: no such {array_name}; the campaign has {', '.join(names[:20]) or 'none'}")
+    for name in path:
+        tables = [table.setdefault(name, {}) for table in tables]
+        if not all(isinstance(table, dict) for table in tables):
+            raise UsageError(f"--set: {key}: {name} is not a table")
+    return tables

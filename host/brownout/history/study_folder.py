@@ -1,0 +1,106 @@
+"""A study's folder: the results of its runs as they arrive, and the tables that are written from them.
+
+A result is stored under the fingerprint of everything that it depends on, and under its seed. So a killed study
+continues where it stopped, and results of another campaign or firmware are never found. Must not run or measure.
+"""
+
+from __future__ import annotations
+
+import csv
+import json
+import sqlite3
+from collections.abc import Iterable, Mapping
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import Any
+
+from ..errors import UsageError
+from ..util.atomic_write import replace_atomically
+from . import table_files
+from .integrity import translate_read_errors
+
+RESULTS, SUMMARY, RUNS_CSV, RUNS_PARQUET, RUNS = "results.sqlite", "study.json", "runs.csv", "runs.parquet", "runs"
+RIG, FIRMWARE, BOARDS = "rig", "firmware", "boards"  # columns that every study has
+FAILED = "failed"  # the verdict of a run that could not be carried out
+
+
+@dataclass(frozen=True)
+class RunRow:
+    """The result of one run. metrics: name -> (value, whether it is a lower bound, whether it is uncertain).
+
+    is_expected: it is valid, or violates only checks that its campaign `expects` it to.
+    folder: relative to the study's; empty if the run has none.
+    """
+
+    seed: int
+    verdict: str
+    is_expected: bool = False
+    found: str = ""
+    metrics: Mapping[str, tuple[float, bool, bool]] = field(default_factory=dict)
+    folder: str = ""
+
+
+class ResultStore:
+    """The results in a study's folder. Only one process at a time can open them."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        table_files.require_readable_path(folder)
+        try:
+            if not (folder / RESULTS).exists() and any((folder / name).exists() for name in (RUNS_CSV, "report.html")):
+                raise UsageError(f"{folder} holds files that a study would overwrite; choose another --out")
+            folder.mkdir(parents=True, exist_ok=True)
+            self._database = sqlite3.connect(folder / RESULTS, timeout=0, isolation_level=None)
+            self._database.executescript(
+                "PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;"
+                "CREATE TABLE IF NOT EXISTS results (fingerprint, seed, row, PRIMARY KEY (fingerprint, seed))"
+            )
+        except (OSError, sqlite3.Error) as error:
+            is_busy = getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_BUSY
+            reason = "another sweep is using it" if is_busy else getattr(error, "strerror", error)
+            raise UsageError(f"{folder}: the study cannot be saved there ({reason}); choose another --out") from None
+
+    def add_row(self, fingerprint: str, row: RunRow) -> None:
+        self._execute("REPLACE INTO results VALUES (?, ?, ?)", fingerprint, row.seed, json.dumps(asdict(row)))
+
+    def read_rows(self, fingerprint: str, seeds: range) -> list[RunRow]:
+        query = "SELECT row FROM results WHERE fingerprint = ? AND seed BETWEEN ? AND ? ORDER BY seed"
+        return [RunRow(**json.loads(text)) for (text,) in self._execute(query, fingerprint, seeds[0], seeds[-1])]
+
+    def count_other_rows(self, fingerprints: set[str]) -> int:
+        counts = self._execute("SELECT fingerprint, count(*) FROM results GROUP BY fingerprint")
+        return sum(count for fingerprint, count in counts if fingerprint not in fingerprints)
+
+    def _execute(self, query: str, *parameters: Any) -> list[Any]:
+        try:
+            return self._database.execute(query, parameters).fetchall()
+        except sqlite3.Error as error:
+            raise UsageError(f"{self.folder / RESULTS}: {error}") from None
+
+    def close(self) -> None:
+        self._database.close()
+
+
+def write_run_tables(folder: Path, columns: Mapping[str, str], rows: Iterable[Mapping[str, Any]]) -> None:
+    """Writes runs.csv and runs.parquet. columns: name -> SQL type."""
+    with replace_atomically(folder / RUNS_CSV) as draft, draft.open("w", -1, "utf-8", "replace", "") as file:
+        writer = csv.DictWriter(file, columns, lineterminator="\n")
+        writer.writeheader()
+        writer.writerows(rows)
+    query = f"SELECT * FROM {table_files.read_csv_sql(folder / RUNS_CSV, columns)}"
+    with replace_atomically(folder / RUNS_PARQUET) as draft, table_files.create_database("threads = 1") as database:
+        database.execute(table_files.copy_to_file_sql(query, draft, table_files.PARQUET_OPTIONS))
+
+
+def is_study_folder(folder: Path) -> bool:
+    return (folder / SUMMARY).exists() or (folder / RESULTS).exists()
+
+
+def read_study(folder: Path | str) -> list[dict[str, Any]]:
+    """Returns the rows of a study's runs.csv, with numbers as numbers and None for empty cells."""
+    path = Path(folder, RUNS_PARQUET)
+    if not path.exists():
+        raise UsageError(f"{folder} has no {RUNS_PARQUET}; `brownout sweep` writes it when it ends")
+    with translate_read_errors(path), table_files.connect_to_shared_database() as database:
+        table = database.sql(f"SELECT * FROM {table_files.read_parquet_sql(path)}")
+        return [dict(zip(table.columns, row, strict=True)) for row in table.fetchall()]

@@ -1,0 +1,208 @@
+"""Shows a study: the tables that its page and the terminal share, and the page itself.
+
+Takes the contents of study.json. Must not compute statistics, and must not judge.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from ...checkers.analysis.confidence import MIN_VALUES
+from ...checkers.analysis.run_summary import metric_label
+from ...history.folder import REPORT
+from ...history.study_folder import BOARDS, FIRMWARE, RIG
+from ...util.atomic_write import write_text
+from ...util.toml_reader import time_unit_of_key
+from . import templates
+from .convergence import MARKS_NOTE, NO_VALUE, Table, format_number, mark_figure
+from .study_chart import MAX_LINES, ChartLine, ChartPoint, draw_study_chart
+
+CHARTS_FOLDER = "charts"
+MAX_COLUMN_VALUES = 4  # a key with more values goes into the rows of a table
+KEY_LABELS = {"timing.gossip_fanout": "fan-out", "fault.loss.percent": "loss, %"}
+Summary = Mapping[str, Any]
+Cell = Mapping[str, Any]
+
+
+def list_varied_keys(summary: Summary) -> list[str]:
+    """The keys that have several values, or else the first key."""
+    varied = [key for key in summary["keys"] if len({cell["values"][key] for cell in summary["cells"]}) > 1]
+    return varied or summary["keys"][:1]
+
+
+def _format_key(summary: Summary, key: str) -> str:
+    if key == "campaign.voters" and all(cell["values"][key] == cell[BOARDS] for cell in summary["cells"]):
+        return BOARDS
+    return KEY_LABELS.get(key, key.removeprefix("campaign.").removeprefix("timing."))
+
+
+def describe_cell(summary: Summary, cell: Cell, keys: Iterable[str]) -> str:
+    """Such as `fan-out 2, virtual`."""
+    return ", ".join(
+        f"{'' if key in (RIG, FIRMWARE) else _format_key(summary, key)} {cell['values'][key]}".strip() for key in keys
+    )
+
+
+def _group_cells(summary: Summary, keys: Sequence[str]) -> list[list[Cell]]:
+    groups: dict[tuple[Any, ...], list[Cell]] = {}
+    for cell in summary["cells"]:
+        groups.setdefault(tuple(cell["values"][key] for key in keys), []).append(cell)
+    return list(groups.values())
+
+
+def _count_seeds(summary: Summary) -> int:
+    return int(summary["seeds"][1] - summary["seeds"][0] + 1)
+
+
+# Tables and sentences.
+
+
+def describe_metric(summary: Summary, name: str) -> str:
+    count = _count_seeds(summary)
+    method = "one run" if count == 1 else f"median of {count} runs{' [95 % interval]' if count >= MIN_VALUES else ''}"
+    return f"{metric_label(name)}: {method}"
+
+
+def metric_table(summary: Summary, name: str) -> Table:
+    """The last varied key makes the columns. The theory gets one too, if it is the same for all of them."""
+    row_keys = list_varied_keys(summary)
+    has_columns = len(row_keys) > 1 and len(_group_cells(summary, row_keys[-1:])) <= MAX_COLUMN_VALUES
+    column_keys = [row_keys.pop()] if has_columns else []
+    groups = _group_cells(summary, row_keys)
+    columns = [(_format_key(summary, key), [str(cells[0]["values"][key]) for cells in groups]) for key in row_keys]
+    if summary["against"] == BOARDS and row_keys[0] == "campaign.learners":
+        columns[0] = BOARDS, [str(cells[0][BOARDS]) for cells in groups]
+    for column_cells in zip(*groups, strict=True):
+        heading = describe_cell(summary, column_cells[0], column_keys) or "measured"
+        columns.append((heading, [_format_cell(cell, name, _count_seeds(summary)) for cell in column_cells]))
+    predictions = [{_predicted_value(cell, name) for cell in cells} for cells in groups]
+    if all(len(values) == 1 for values in predictions) and any(values != {None} for values in predictions):
+        columns.append(("theory", [format_number(values.pop(), 3) for values in predictions]))
+    rows = zip(*(texts for _, texts in columns), strict=True)
+    return Table([heading for heading, _ in columns], [list(row) for row in rows])
+
+
+def _predicted_value(cell: Cell, name: str) -> float | None:
+    return float(cell["theory"][name]["value"]) if name in cell["theory"] else None
+
+
+def _format_cell(cell: Cell, name: str, seed_count: int) -> str:
+    text, figure = NO_VALUE, cell["metrics"].get(name)
+    remarks = [f"{count} {verdict}" for verdict, count in sorted(cell["verdicts"].items()) if verdict != "valid"]
+    if figure:
+        text = mark_figure(format_number(figure["median"], 3), figure["more_than"], figure["uncertain"])
+        if figure["low"] is not None:
+            high = "∞" if figure["high"] is None else format_number(figure["high"], 3)
+            text += f" [{format_number(figure['low'], 3)}, {high}]"
+        remarks += [f"from {figure['count']} of the runs"] if figure["count"] < seed_count else []
+    return f"{text} ({', '.join(remarks)})" if remarks else text
+
+
+def describe_verdicts(summary: Summary) -> str:
+    counts = sum((Counter(cell["verdicts"]) for cell in summary["cells"]), Counter[str]())
+    planned_count = _count_seeds(summary) * len(summary["cells"])
+    if counts["valid"] == planned_count:
+        return f"all {planned_count} runs are valid" if planned_count > 1 else "the run is valid"
+    expected_count = counts["invalid"] - sum(cell["unexpected"].get("invalid", 0) for cell in summary["cells"])
+    counts.update({"not run yet": planned_count - counts.total(), "invalid": -expected_count})
+    counts["invalid as the campaign expects"] = expected_count
+    return f"{planned_count} runs: " + ", ".join(f"{count} {verdict}" for verdict, count in (+counts).items())
+
+
+def describe_precision(summary: Summary) -> str:
+    """How many more runs a tighter answer would take. An interval narrows with the square root of their number."""
+    (first_seed, _), count = summary["seeds"], _count_seeds(summary)
+    if count < MIN_VALUES:
+        return (
+            f"intervals need {MIN_VALUES} runs in a cell, {MIN_VALUES - count} more:"
+            f" --seeds {first_seed}-{first_seed + MIN_VALUES - 1}"
+        )
+    half_widths = [
+        (figure["high"] - figure["low"]) / 2 / figure["median"]
+        for cell in summary["cells"]
+        for figure in map(cell["metrics"].get, summary["main_metrics"])
+        if figure and figure["median"] and figure["high"] is not None
+    ]
+    if not any(half_widths):
+        return ""
+    return (
+        f"the widest interval is ±{format_number(100 * max(half_widths), 2)} %; about {3 * count} more runs in a cell"
+        f" would halve it: --seeds {first_seed}-{first_seed + 4 * count - 1}"
+    )
+
+
+# Charts and the page.
+
+
+def _list_chart_lines(summary: Summary, name: str) -> tuple[str, list[ChartLine]]:
+    """Returns the label of the x axis, and one line for each combination of the keys after the first."""
+    x_key, *line_keys = list_varied_keys(summary)
+    against, unit = summary["against"] if summary["against"] != name else None, time_unit_of_key(x_key)
+    x_label = _format_key(summary, x_key).removesuffix(f"_{unit}") + (f", {unit}" if unit else "")
+    lines = []
+    for cells in _group_cells(summary, line_keys):
+        line = ChartLine(describe_cell(summary, cells[0], line_keys or [RIG] * (x_key != RIG)) or "measured", [], [])
+        for cell in cells:
+            x = theory_x = cell[BOARDS] if against == BOARDS else cell["values"][x_key]
+            if against not in (None, BOARDS):
+                x, theory_x = cell["metrics"].get(against, {}).get("median"), _predicted_value(cell, str(against))
+            if (figure := cell["metrics"].get(name)) and x is not None:
+                marks = mark_figure("", figure["more_than"], figure["uncertain"])
+                line.points.append(ChartPoint(x, figure["median"], figure["low"], figure["high"], marks))
+            if (prediction := _predicted_value(cell, name)) is not None and theory_x is not None:
+                line.theory.append(ChartPoint(theory_x, prediction))
+        lines += [line] if line.points else []
+    return metric_label(against) or against if against else x_label, lines
+
+
+def _draw_metric_charts(summary: Summary, name: str) -> dict[str, str]:
+    """File name -> chart. A study with many lines gets several."""
+    x_label, lines = _list_chart_lines(summary, name)
+    stem = re.sub(r"[^\w-]", "_", name)
+    return {
+        f"{stem}{f'-{first // MAX_LINES + 1}' if first else ''}.svg": draw_study_chart(
+            lines[first : first + MAX_LINES], x_label, summary["metrics"][name]
+        )
+        for first in range(0, len(lines), MAX_LINES)
+    }
+
+
+def write_study_report(summary: Summary, folder: Path) -> Path:
+    """Writes report.html and the charts, and returns the page's path."""
+    sections = [
+        {
+            "name": name,
+            "is_main": name in summary["main_metrics"],
+            "title": describe_metric(summary, name),
+            "table": metric_table(summary, name),
+            "charts": _draw_metric_charts(summary, name),
+            "models": sorted({cell["theory"][name]["model"] for cell in summary["cells"] if name in cell["theory"]}),
+        }
+        for name in dict.fromkeys([*summary["main_metrics"], *summary["metrics"]])
+    ]
+    (folder / CHARTS_FOLDER).mkdir(exist_ok=True)
+    for path in (folder / CHARTS_FOLDER).glob("*.svg"):
+        if metric_label(path.stem.partition("-")[0]):  # drawn from an earlier grid
+            path.unlink()
+    for section in sections:
+        for file_name, chart in section["charts"].items():
+            (folder / CHARTS_FOLDER / file_name).write_text(f"{chart}\n", "utf-8", "replace")
+    html = (
+        templates.create_environment()
+        .get_template("study.html")
+        .render(
+            study=summary,
+            sections=sections,
+            verdicts=describe_verdicts(summary),
+            precision=describe_precision(summary),
+            marks_note=MARKS_NOTE,
+            notes=sorted({f"{cell['values'][RIG]}: {note}" for cell in summary["cells"] for note in cell["notes"]}),
+            findings=[finding for cell in summary["cells"] for finding in cell["findings"]],
+        )
+    )
+    write_text(folder / REPORT, html)
+    return folder / REPORT

@@ -1,0 +1,136 @@
+"""Draws one metric of a study against one key: medians, their intervals, and the theory.
+
+A chart carries its own style and legend, so that it also works as a file. It stays readable in one column of a paper,
+and in grey: its text is large, and each line has its own marker. Must not know what the numbers mean.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from math import ceil
+from typing import Any, NamedTuple
+
+from markupsafe import Markup
+
+from . import svg
+from .convergence import format_number
+from .svg import CHART_WIDTH, LEFT_GUTTER, RIGHT_MARGIN, AxisScale
+
+COLOURS = ("#0b6b6b", "#c0632b", "#5b57a6", "#8a8f3c", "#a23b72", "#4b7fb0")
+MARKERS = (  # paths around a point: circle, square, triangle, diamond, inverted triangle, cross
+    "m-8 0a8 8 0 1 0 16 0a8 8 0 1 0-16 0", "m-7-7h14v14h-14z", "m0-9l9 16h-18z", "m0-10l9 10l-9 10l-9-10z",
+    "m0 9l9-16h-18z", "m-9-9l18 18m0-18l-18 18",
+)  # fmt: skip
+MAX_LINES = len(MARKERS)
+STYLE = Markup(
+    "<style>.plot text{{font:24px Helvetica,Arial,sans-serif;fill:#1d1f22}} .plot .sheet{{fill:#fff}}"
+    " .plot .grid{{stroke:#ddd}} .plot .axis{{stroke:#1d1f22;stroke-width:1.5}} {}"
+    " .plot .tick{{transform:translate(-4px,4px)}}"
+    " .plot .trace{{fill:none}} .plot .model{{fill:none;stroke-dasharray:9 8;stroke-width:2}}</style>"
+).format(" ".join(f".plot .s{index}{{stroke:{rgb};fill:{rgb};stroke-width:3}}" for index, rgb in enumerate(COLOURS)))
+TOP, BOTTOM, RIGHT = 64.0, 470.0, CHART_WIDTH - RIGHT_MARGIN
+X_INSET, LETTER_WIDTH, LEGEND_ROW_HEIGHT, DODGE = 50, 13, 36, 6
+# An axis is logarithmic if the values of each line span this factor.
+LOGARITHMIC_X_FROM, LOGARITHMIC_Y_FROM = 4, 50
+
+
+class ChartPoint(NamedTuple):
+    """x: a number, or the name of a category. With `low` but no `high`, the interval has no upper end."""
+
+    x: Any
+    y: float
+    low: float | None = None
+    high: float | None = None
+    marks: str = ""
+
+
+class ChartLine(NamedTuple):
+    name: str
+    points: list[ChartPoint]
+    theory: list[ChartPoint]
+
+
+def draw_study_chart(lines: Sequence[ChartLine], x_label: str, y_label: str) -> Markup:
+    points = [point for line in lines for point in (*line.points, *line.theory)]
+    is_steep = all(0 < min(ys := [point.y for point in line.points]) * LOGARITHMIC_Y_FROM <= max(ys) for line in lines)
+    (place_x, x_ticks), y_scale = _choose_x_axis([point.x for point in points]), _choose_y_scale(points, is_steep)
+    parts = [
+        svg.horizontal_grid(y_scale, y_scale.ticks(6), format_number),
+        svg.polyline([(LEFT_GUTTER, TOP), (LEFT_GUTTER, BOTTOM), (RIGHT, BOTTOM)], "axis trace"),
+        svg.text(24, 32, y_label),
+        svg.text((LEFT_GUTTER + RIGHT) / 2, BOTTOM + 70, x_label, anchor="middle"),
+    ]
+    free_from_x = 0.0
+    for tick in x_ticks:
+        x, label = place_x(tick), tick if isinstance(tick, str) else format_number(tick)
+        parts.append(svg.line(x, BOTTOM, x, BOTTOM + 8, "axis"))
+        if x - len(label) * LETTER_WIDTH / 2 >= free_from_x:
+            parts.append(svg.text(x, BOTTOM + 34, label, anchor="middle"))
+            free_from_x = x + (len(label) + 1) * LETTER_WIDTH / 2
+    for index, line in enumerate(lines):
+        if line.theory and line.theory not in (earlier.theory for earlier in lines[:index]):
+            curve = sorted((place_x(point.x), y_scale(point.y)) for point in line.theory)
+            curve = curve if len(curve) > 1 else [(curve[0][0] + side, curve[0][1]) for side in (-X_INSET, X_INSET)]
+            parts.append(svg.polyline(curve, f"s{index} model", "theory"))
+        dodge = DODGE * (index - (len(lines) - 1) / 2)  # so that intervals do not hide each other
+        parts += _draw_line(line, index, [place_x(point.x) + dodge for point in line.points], y_scale)
+    legend, height = _draw_legend(lines, BOTTOM + 112)
+    sheet = svg.rectangle(0, 0, CHART_WIDTH, height, "sheet")
+    plot = Markup('<g class="plot">{}</g>').format(Markup("").join([sheet, *parts, *legend]))
+    return svg.chart(height, f"{y_label}, against {x_label}", [STYLE, plot])
+
+
+def _choose_x_axis(values: Sequence[Any]) -> tuple[Callable[[Any], float], list[Any]]:
+    """Returns a function from value to pixel, and the ticks."""
+    ticks = list(dict.fromkeys(values))
+    if len(ticks) == 1 or any(isinstance(value, str) for value in ticks):
+        slots = AxisScale(-0.5, len(ticks) - 0.5, LEFT_GUTTER, RIGHT)
+        return lambda value: slots(ticks.index(value)), ticks
+    ticks.sort()
+    grows_by_factors = len(ticks) > 2 and ticks[-1] - ticks[-2] >= 2 * (ticks[1] - ticks[0])
+    are_round = all(float(f"{tick:.3g}") == tick for tick in ticks)  # settings are, and measurements are not
+    is_logarithmic = are_round and grows_by_factors and 0 < ticks[0] * LOGARITHMIC_X_FROM <= ticks[-1]
+    scale = AxisScale(ticks[0], ticks[-1], LEFT_GUTTER + X_INSET, RIGHT - X_INSET, is_logarithmic)
+    return scale, ticks if are_round else scale.ticks(8)
+
+
+def _choose_y_scale(points: Sequence[ChartPoint], is_logarithmic: bool) -> AxisScale:
+    values = [value for point in points for value in (point.y, point.low, point.high) if value] or [1.0]
+    if is_logarithmic and min(values) > 0:
+        return AxisScale(min(values) / 1.5, max(values) * 1.5, BOTTOM, TOP, is_logarithmic=True)
+    step = svg.nice_tick_step(max(values), 6)
+    return AxisScale(min(0, *values), ceil(max(values) / step) * step, BOTTOM, TOP)
+
+
+def _draw_line(line: ChartLine, index: int, positions: Sequence[float], y_scale: AxisScale) -> list[Markup]:
+    placed, style = sorted(zip(positions, line.points, strict=True), key=lambda pair: pair[0]), f"s{index}"
+    has_categories = any(isinstance(point.x, str) for point in line.points)
+    curve = [(x, y_scale(point.y)) for x, point in placed]
+    parts = [] if has_categories else [svg.polyline(curve, f"{style} trace", line.name)]
+    for x, point in placed:
+        if point.low is not None:
+            ends_y = [y_scale(end) for end in (point.low, point.high) if end is not None]
+            parts.append(svg.line(x, ends_y[0], x, TOP if point.high is None else ends_y[1], f"{style} range"))
+            parts += [svg.line(x - 8, y, x + 8, y, style) for y in ends_y]
+        parts.append(_draw_marker(index, x, y_scale(point.y)))
+        parts += [svg.text(x + 14, y_scale(point.y) - 10, point.marks)] if point.marks else []
+    return parts
+
+
+def _draw_marker(index: int, x: float, y: float) -> Markup:
+    return Markup('<path d="M{:g} {:g}{}" class="s{}"/>').format(x, y, MARKERS[index], index)
+
+
+def _draw_legend(lines: Sequence[ChartLine], y: float) -> tuple[list[Markup], float]:
+    """Returns its parts, and where the chart ends."""
+    parts: list[Markup] = []
+    x = LEFT_GUTTER
+    for index, name in enumerate([line.name for line in lines] + ["theory"] * any(line.theory for line in lines)):
+        width = 84 + len(name) * LETTER_WIDTH
+        if x > LEFT_GUTTER and x + width > CHART_WIDTH:
+            x, y = LEFT_GUTTER, y + LEGEND_ROW_HEIGHT
+        parts.append(svg.line(x, y - 8, x + 44, y - 8, f"s{index}" if index < len(lines) else "axis model"))
+        parts += [_draw_marker(index, x + 22, y - 8)] if index < len(lines) else []
+        parts.append(svg.text(x + 54, y, name))
+        x += width
+    return parts, y + 20

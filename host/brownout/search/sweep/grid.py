@@ -1,0 +1,177 @@
+"""Expands a study into its cells, and refuses a wrong one before anything runs. Must not run or write anything."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import os
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+from functools import cache
+from itertools import product
+from pathlib import Path
+from typing import Any
+
+from ...checkers.analysis.run_summary import METRIC_LABELS, metric_label
+from ...config.campaign.file import Campaign, find_campaign_file
+from ...config.campaign.fit import fit_campaign_to_rig
+from ...config.campaign.planner import Plan, load_custom_code, plan
+from ...config.campaign.record_size import require_checkable_size
+from ...config.campaign.settings import apply_settings, format_setting_value, settings_arguments
+from ...config.campaign.sweep import SweepSpec
+from ...config.rig.file import Rig, load_rig
+from ...errors import UsageError
+from ...execution.recording.firmware import PACKAGE
+from ...execution.recording.rerun_command import format_command, rerun_argv
+from ...history.runs import BUNDLED_FIRMWARE
+from ...history.study_folder import BOARDS, FIRMWARE, RIG
+from ...util import resources
+from ...util.toml_reader import TomlTable, spelling_hint
+
+MAX_CELLS, MAX_RUNS = 1000, 100_000
+MEASURING_FOLDERS = ("checkers", "execution", "labs/simulated")
+
+
+@dataclass(frozen=True)
+class Cell:
+    """One combination of values. settings: without rig and firmware. notes: how the campaign is fitted to the rig.
+
+    files_hash: of the files that its runs read. fingerprint: of everything that its results depend on.
+    """
+
+    settings: Mapping[str, Any]
+    campaign: Campaign
+    rig_name: str
+    rig: Rig
+    firmware: Path | None
+    notes: tuple[str, ...]
+    files_hash: str
+    fingerprint: str
+
+    @property
+    def is_simulated(self) -> bool:
+        return self.rig.place.imports_firmware
+
+    def plan_run(self, seed: int) -> Plan:
+        load_custom_code(self.campaign.checker, self.campaign.sources, self.campaign.program)
+        return plan(fit_campaign_to_rig(self.campaign, self.rig)[0], self.rig, seed)
+
+    def require_unchanged_files(self) -> None:
+        if hash_files(list_input_files(self.campaign, self.rig, self.firmware)) != self.files_hash:
+            raise UsageError(
+                "the firmware, the program or the rig file is no longer what it was when the study began; the results"
+                " so far are kept apart, and the same command runs the study with today's files"
+            )
+
+
+@dataclass(frozen=True)
+class Study:
+    """campaign_name: as it was typed. force, trust_switches: as for `runner.run`."""
+
+    campaign_name: str
+    spec: SweepSpec
+    seeds: range
+    cells: tuple[Cell, ...]
+    force: bool = False
+    trust_switches: bool = False
+
+    def rerun_command(self, cell: Cell, seed: int) -> str:
+        argv = [*rerun_argv(self.campaign_name, cell.rig_name, seed), *cell.rig.place.cli_args]
+        argv += ["--trust-switches"] if self.trust_switches else []
+        return format_command([*argv, *settings_arguments(cell.settings)], cell.firmware)
+
+
+def plan_study(
+    campaign_name: str,
+    spec: SweepSpec,
+    seeds: range,
+    *,
+    image: Path | None = None,
+    force: bool = False,
+    trust_switches: bool = False,
+) -> Study:
+    """Raises UsageError if any cell cannot run. image: for the rigs of emulated chips."""
+    _validate_spec(spec, seeds)
+    document, grid = TomlTable.read(find_campaign_file(campaign_name)), dict(spec.grid)
+    rigs = {name: load_rig(name).forced(force) for name in map(str, grid.pop(RIG, ["sim"]))}
+    if image is not None:  # without any chips, `with_image` refuses
+        chip_names = [name for name, rig in rigs.items() if hasattr(rig.place, "image")]
+        rigs |= {name: rigs[name].with_image(image) for name in chip_names or rigs}
+    firmwares = [_find_firmware(str(name)) for name in grid.pop(FIRMWARE, [BUNDLED_FIRMWARE])]
+    cells, hash_once = [], cache(hash_files)
+    for values in product(*grid.values()):
+        settings = dict(zip(grid, values, strict=True))
+        campaign = apply_settings(document, settings)
+        for (rig_name, rig), firmware in product(rigs.items(), firmwares):
+            fitted_campaign, notes = fit_campaign_to_rig(campaign, rig)
+            if fitted_campaign.boards != campaign.boards and any(map(_sets_board_count, settings)):
+                raise UsageError(f"{rig_name} has only {fitted_campaign.boards} boards, not {campaign.boards}")
+            files_hash = hash_once(list_input_files(campaign, rig, firmware))
+            inputs = (replace(campaign, source="", description=""), rig.chosen, files_hash, _hash_measuring_code())
+            fingerprint = hashlib.sha256(ascii(inputs).encode()).hexdigest()[:12]
+            cells.append(Cell(settings, campaign, rig_name, rig, firmware, notes, files_hash, fingerprint))
+            run_plan = cells[-1].plan_run(seeds[0])
+            if not force:
+                require_checkable_size(run_plan)
+    return Study(campaign_name, spec, seeds, tuple(cells), force, trust_switches)
+
+
+@cache
+def _hash_measuring_code() -> str:
+    """An upgrade of Brownout may correct a figure, and old values must not be mixed with new ones."""
+    package = Path(__file__).parents[2]
+    return hash_files(path for folder in MEASURING_FOLDERS for path in sorted((package / folder).rglob("*.py")))
+
+
+def _sets_board_count(key: str) -> bool:
+    return key in ("campaign.voters", "campaign.learners", "campaign.boards")
+
+
+def _validate_spec(spec: SweepSpec, seeds: range) -> None:
+    cell_count = math.prod(map(len, spec.grid.values()))
+    if cell_count > MAX_CELLS or cell_count * len(seeds) > MAX_RUNS:
+        raise UsageError(
+            f"the study has {cell_count:,} cells and {cell_count * len(seeds):,} runs; allowed: up to {MAX_CELLS:,}"
+            f" cells and {MAX_RUNS:,} runs"
+        )
+    for key, values in spec.grid.items():
+        for index, value in enumerate(values):
+            if value in values[:index]:
+                raise UsageError(f"{key}: the value {format_setting_value(value)} is given twice")
+    for name in (*spec.metrics, *filter(None, {spec.against} - {BOARDS})):
+        if metric_label(name) is None:
+            raise UsageError(
+                f"unknown metric {name!r}{spelling_hint(name, METRIC_LABELS)}; allowed: {', '.join(METRIC_LABELS)},"
+                " operation_NAME_ms, and tails such as rumour_to_all_p90_ms"
+            )
+
+
+def _find_firmware(name: str) -> Path | None:
+    if name == BUNDLED_FIRMWARE:
+        return None
+    if not Path(name, PACKAGE).is_dir():
+        raise UsageError(f"--firmware: {name} has no {PACKAGE}; give a copy of `firmware/`, or `{BUNDLED_FIRMWARE}`")
+    return Path(name)
+
+
+def list_firmware_files(firmware: Path | None) -> list[Path]:
+    package = firmware / PACKAGE if firmware else resources.firmware_package_directory()
+    folder = firmware or resources.entry_scripts_directory()
+    return [*resources.firmware_files(package).values(), folder / "boot.py", folder / "main.py"]
+
+
+def list_input_files(campaign: Campaign, rig: Rig, firmware: Path | None) -> tuple[Path, ...]:
+    """The files that a run reads, besides its campaign. Of a program, those that its command names."""
+    files = [*list_firmware_files(firmware), Path(rig.source), Path(getattr(rig.place, "image", None) or "")]
+    if program := campaign.program:
+        files += [Path(program.executable or ""), *(Path(program.folder, argument) for argument in program.run[1:])]
+    if campaign.under_test and campaign.under_test.program:
+        path = Path(campaign.under_test.program)
+        files += [path, *sorted(path.rglob("*.*py"))]
+    return tuple(files)
+
+
+def hash_files(paths: Iterable[Path]) -> str:
+    """Hashes the contents of those that exist."""
+    digests = (hashlib.sha256(path.read_bytes()).digest() for path in filter(os.path.isfile, paths))
+    return hashlib.sha256(b"".join(digests)).hexdigest()

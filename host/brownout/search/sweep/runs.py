@@ -1,0 +1,200 @@
+"""Carries out the runs that a study still lacks, and stores each result as it arrives.
+
+Simulated runs stay in memory and share all cores; one that is not valid is repeated into a folder. Runs on other rigs
+take turns, and all keep their folders. Must not print.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import threading
+from collections.abc import Generator, Iterable, Mapping, Sequence
+from contextlib import closing
+from functools import cache, partial
+from pathlib import Path
+from random import Random
+from typing import Any, NamedTuple
+
+from brownout_node.core import schema
+from brownout_node.core.node import Node
+
+from ... import runner
+from ...checkers.analysis.figures import RunFigures
+from ...checkers.analysis.run_summary import summarise_run, summarise_run_folder
+from ...checkers.analysis.traffic import count_messages, measure_costs
+from ...config.campaign.planner import Plan
+from ...errors import HealError, RigError, UsageError
+from ...history.folder import MANIFEST
+from ...history.gc_tuning import raise_gc_threshold
+from ...history.study_folder import FAILED, RUNS, ResultStore, RunRow
+from ...labs.kinds import lab_kind_for
+from ...labs.simulated.runs import simulate
+from ...labs.simulated.transcript import BoardFactories
+from ...subjects.protocols.registry import single_board_config
+from ..workers import start_workers
+from .grid import Cell, Study, hash_files, list_firmware_files
+
+MAX_FAILURES_IN_A_ROW = 3  # then the rig is taken to be broken
+# For the first estimate of a study's time.
+AFTER_CAMPAIGN_S = 4.0
+START_BOARD_S = 0.6
+SIMULATED_STEP_S = 8e-6
+STEPS_PER_MESSAGE = 12
+_simulator_lock = threading.Lock()  # a Dask worker may have several threads, and a simulation patches the codec
+
+
+class StudyRun(NamedTuple):
+    cell: Cell
+    seed: int
+
+    @property
+    def folder_name(self) -> str:
+        return f"{self.cell.campaign.name}-{self.cell.fingerprint}-{self.seed}"
+
+
+def list_missing_runs(study: Study, store: ResultStore) -> list[StudyRun]:
+    """Seed by seed, each with the cells in a shuffled order, so that boards that drift favour no cell."""
+    cells = list({cell.fingerprint: cell for cell in study.cells}.values())
+    done_seeds = {
+        cell.fingerprint: {row.seed for row in store.read_rows(cell.fingerprint, study.seeds) if row.verdict != FAILED}
+        for cell in cells
+    }
+    return [
+        StudyRun(cell, seed)
+        for seed in study.seeds
+        for cell in Random(seed).sample(cells, len(cells))
+        if seed not in done_seeds[cell.fingerprint]
+    ]
+
+
+def require_rigs_ready(study: Study, runs: Sequence[StudyRun]) -> None:
+    """Raises UsageError or RigError if a rig cannot do a cell, or if its wear budgets do not cover all these runs."""
+    for cell, seed in {run.cell.fingerprint: run for run in runs}.values():
+        if cell.campaign.under_test is None:
+            lab_kind_for(cell.rig).validate_plan(cell.plan_run(seed), trust_switches=study.trust_switches)
+    for name, rig in {run.cell.rig_name: run.cell.rig for run in runs if run.cell.rig.safety}.items():
+        from ...labs.bench.budgets import require_study_budget
+
+        require_study_budget((cell.plan_run(seed) for cell, seed in runs if cell.rig_name == name), rig)
+
+
+def estimate_run_s(cell: Cell, jobs: int | None) -> float:
+    """Roughly how much one run adds to the time of a study."""
+    plan = cell.plan_run(0)
+    duration_s, board_count = plan.duration_s + AFTER_CAMPAIGN_S, len(plan.boards)
+    if not cell.is_simulated:
+        return duration_s + board_count * START_BOARD_S
+    return duration_s * board_count * _estimate_steps_per_s(plan) * SIMULATED_STEP_S / (jobs or os.cpu_count() or 1)
+
+
+def _estimate_steps_per_s(plan: Plan) -> float:
+    votes_per_s = plan.workload["operations_per_s"] * len(plan.boards) if plan.workload["mix"] else 0
+    messages_per_s = 5 + 3 * plan.workload["rumours_per_s"] + votes_per_s
+    return float(1000 / single_board_config(plan.timing).tick_ms + STEPS_PER_MESSAGE * messages_per_s)
+
+
+def execute_runs(
+    study: Study, runs: Sequence[StudyRun], store: ResultStore, jobs: int | None = None, dask_address: str | None = None
+) -> Generator[tuple[str, RunRow]]:
+    """Yields (its cell's fingerprint, the result) for each run, once it is stored."""
+    results = _iter_results(study, runs, store.folder, jobs, dask_address)
+    with closing(results):
+        for fingerprint, row in results:
+            store.add_row(fingerprint, row)
+            yield fingerprint, row
+
+
+def _iter_results(
+    study: Study, runs: Sequence[StudyRun], folder: Path, jobs: int | None, dask_address: str | None
+) -> Generator[tuple[str, RunRow]]:
+    cells = {run.cell.fingerprint: run.cell for run in runs}
+    for firmware, first_cell in {cell.firmware: cell for cell in cells.values() if cell.is_simulated}.items():
+        first_cell.require_unchanged_files()
+        tasks = (run for run in runs if run.cell.is_simulated and run.cell.firmware == firmware)
+        job = partial(
+            simulate_run, None if dask_address else folder, firmware, hash_files(list_firmware_files(firmware))
+        )
+        with closing(start_workers(job, jobs, dask_address, firmware)) as workers:
+            for fingerprint, row in workers.results(tasks):
+                if dask_address and not row.is_expected:  # the folder belongs on this machine
+                    row = record_run(StudyRun(cells[fingerprint], row.seed), folder)
+                elif cells[fingerprint].campaign.program:  # every run starts it anew
+                    cells[fingerprint].require_unchanged_files()
+                yield fingerprint, row
+    failure_count = 0
+    for run in (run for run in runs if not run.cell.is_simulated):
+        row = record_run(run, folder, force=study.force, trust_switches=study.trust_switches)
+        run.cell.require_unchanged_files()
+        yield run.cell.fingerprint, row
+        failure_count = failure_count + 1 if row.verdict == FAILED else 0
+        if failure_count == MAX_FAILURES_IN_A_ROW:
+            raise RigError(f"{failure_count} runs in a row failed; the last: {row.found}")
+
+
+class ReceiveLoggingNode(Node):
+    """Lists the messages that it gets from other boards, which costs less than a recording."""
+
+    def __init__(self, received: list[bytes], *arguments: Any) -> None:
+        self._log_message = received.append
+        super().__init__(*arguments)
+
+    def receive(self, source: int, data: bytes, now_ms: int) -> None:
+        if source != schema.HOST:
+            self._log_message(data)
+        Node.receive(self, source, data, now_ms)
+
+
+@cache
+def _require_firmware_hash(firmware: Path | None, expected_hash: str) -> None:
+    """Checks once in each process, since it imports the firmware only once."""
+    if hash_files(list_firmware_files(firmware)) != expected_hash:
+        raise UsageError("a worker has other firmware than this machine had when the study began")
+
+
+@raise_gc_threshold()
+def simulate_run(folder: Path | None, firmware: Path | None, firmware_hash: str, run: StudyRun) -> tuple[str, RunRow]:
+    """Runs in a worker. folder: the study's, or None on another machine."""
+    _require_firmware_hash(firmware, firmware_hash)
+    received: list[bytes] = []
+    factories = BoardFactories(node=partial(ReceiveLoggingNode, received))
+    with _simulator_lock:
+        try:
+            simulated = simulate(run.cell.plan_run(run.seed), run.cell.rig, parts=lambda _: factories, traced=False)
+        except RigError as error:
+            return run.cell.fingerprint, RunRow(run.seed, FAILED, found=str(error))
+        assert simulated.index is not None
+        costs = measure_costs(simulated.index, count_messages(received, simulated.index.boards))
+        metrics = summarise_run(RunFigures(simulated.index), costs)
+        row = _make_row(run, simulated.verdict, map(vars, simulated.found), metrics)
+    return run.cell.fingerprint, row if row.is_expected or folder is None else record_run(run, folder)
+
+
+def record_run(run: StudyRun, folder: Path, *, force: bool = True, trust_switches: bool = False) -> RunRow:
+    """Runs into a folder of the study. An attempt that was killed is healed first, and replaced."""
+    cell, run_folder = run.cell, folder / RUNS / run.folder_name
+    if (run_folder / MANIFEST).exists() and not cell.is_simulated:
+        runner.heal_killed_runs(run_folder)
+    shutil.rmtree(run_folder, ignore_errors=True)
+    try:
+        result = runner.run(
+            cell.campaign, cell.rig, run.seed, run_folder.parent, name=run.folder_name, firmware=cell.firmware,
+            force=force, trust_switches=trust_switches,
+        )  # fmt: skip
+    except HealError:
+        raise
+    except RigError as error:
+        return RunRow(run.seed, FAILED, found=str(error))
+    metrics = {} if cell.campaign.under_test else summarise_run_folder(result.folder)
+    return _make_row(run, result.verdict, result.document["checks"], metrics, f"{RUNS}/{result.folder.name}")
+
+
+def _make_row(
+    run: StudyRun, verdict: str, checks: Iterable[Mapping[str, Any]], metrics: Mapping[str, Any], folder: str = ""
+) -> RunRow:
+    if verdict == "valid":
+        return RunRow(run.seed, verdict, True, "", metrics, folder)
+    findings = [check for check in checks if check["verdict"] == verdict]
+    surprises = [check for check in findings if verdict != "invalid" or check["name"] not in run.cell.campaign.expects]
+    first = (surprises or findings)[0]
+    return RunRow(run.seed, verdict, not surprises, f"{first['name']}: {first['detail']}", metrics, folder)

@@ -1,0 +1,105 @@
+"""`compare` finds regressions, keeps its rate of false alarms, and tells CI."""
+
+from __future__ import annotations
+
+import re
+from random import Random
+
+import pytest
+from brownout.checkers.analysis.compare import compare_groups, explain_inconclusive, find_regressions
+from brownout.checkers.analysis.confidence import estimate_paired_shift
+from brownout.checkers.analysis.groups import Groups, Trial
+from brownout.checkers.analysis.permutation import compute_p_values
+from cli_runner import run_brownout, run_brownout_json
+
+
+def compare_values(**groups):
+    """Each group maps seed -> the value of its one metric."""
+    trials = {
+        name: [
+            Trial(seed, ["valid"], {} if value is None else {("", "x_ms"): value}, set())
+            for seed, value in runs.items()
+        ]
+        for name, runs in groups.items()
+    }
+    return compare_groups(Groups("folder", trials, {}))
+
+
+@pytest.mark.parametrize("is_paired", [True, False])
+def test_equal_groups_differ_in_one_trial_of_twenty(is_paired):
+    """In any of eight metrics, which are skewed, related, often zero, and sometimes missing."""
+    random = Random(1)
+
+    def draw_run():
+        common = random.expovariate(1)
+        return {name: round(common * random.expovariate(1) * 3**name) for name in range(8) if random.random() < 0.95}
+
+    size = 8 if is_paired else 5
+    trials = (([draw_run() for _ in range(size)], [draw_run() for _ in range(size)]) for _ in range(400))
+    assert 8 <= sum(min(compute_p_values(*groups, is_paired=is_paired).values()) <= 0.05 for groups in trials) <= 28
+
+
+def test_p_value_of_separate_groups_is_exact():
+    before, after = ([{"x": base + run, "twin": base + run, "same": 7} for run in range(6)] for base in (10, 30))
+    assert compute_p_values(before, after, is_paired=False) == {"x": 2 / 924, "twin": 2 / 924, "same": 1}
+    assert compute_p_values(before, after, is_paired=True)["x"] == 2 / 64
+
+
+@pytest.mark.parametrize("count", [6, 12, 101])
+def test_paired_interval_covers_the_true_shift(count):
+    random = Random(count)
+    shifts = (
+        estimate_paired_shift([3 + random.expovariate(1) - random.expovariate(1) for _ in range(count)])
+        for _ in range(200)
+    )
+    assert 180 <= sum(low <= 3 <= high for _, low, high in shifts) < 200
+
+
+def test_pairing_finds_what_the_seeds_hide():
+    before = {seed: 100.0 * seed for seed in range(1, 9)}
+    paired = compare_values(a=before, b={seed: 1.3 * before[seed] for seed in reversed(before)})
+    assert paired["metrics"][0]["percent"] == pytest.approx(30)
+    assert find_regressions(paired, 20) and not find_regressions(paired, 40)
+    assert not find_regressions(compare_values(a=before, b={-seed: 1.3 * before[seed] for seed in before}), 20)
+
+
+def test_rise_from_zero_and_vanished_metric_never_pass():
+    zeros = dict.fromkeys(range(8), 0.0)
+    assert find_regressions(compare_values(a=zeros, b=dict.fromkeys(zeros, 2.0)), 20)
+    assert explain_inconclusive(compare_values(a=zeros, b=dict.fromkeys(zeros))) == "no run of b has x_ms"
+
+
+@pytest.fixture(scope="module")
+def studies(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("studies")
+    (folder / "g.toml").write_text('[campaign]\nname = "g"\nduration_s = 3\nprotocols = ["gossip"]\n')
+    for name, voters, period_ms, seeds in (
+        ("before", "3,4", 300, 8), ("same", "3,4,5", 300, 8), ("after", "3,4", 900, 8), ("few", "3,4", 900, 3),
+    ):  # fmt: skip
+        grid = f"--set campaign.voters={voters} --set timing.sync_period_ms={period_ms} --seeds 1-{seeds} --jobs 1"
+        run_brownout("sweep", "g.toml", "--out", name, *grid.split(), folder=folder, code=0)
+    return folder
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "text"),
+    [
+        ("before after", 0, "equal seeds are paired"),
+        ("before after --fail-above 20%", 1, "repair_interval_ms (campaign.voters=3)"),
+        ("before after --fail-above 500", 0, "no significant regression above 500 %"),
+        ("after before --fail-above 20%", 0, "no significant regression"),
+        ("before same --fail-above 0%", 0, "skipped campaign.voters=5: not in before"),
+        ("before same after --fail-above 20% --out page.html", 1, "repair_interval_ms (campaign.voters=4, after)"),
+        ("after few --fail-above 20%", 3, "too few runs"),
+        ("before after --fail-above much", 2, "such as 20%"),
+        ("before --by rig", 2, "it varies campaign.voters"),
+        ("before nowhere", 2, "nowhere is not"),
+    ],
+)
+def test_comparing_studies_gives_an_exit_code(studies, arguments, code, text):
+    output = run_brownout("compare", *arguments.split(), folder=studies, code=code)
+    assert text in output.stdout + output.stderr and not re.search(r"…|\de[+-]\d", output.stdout)
+
+
+def test_single_study_is_divided_by_its_key(studies):
+    assert run_brownout_json(studies, "compare", "same")["groups"] == {"3": 8, "4": 8, "5": 8}
