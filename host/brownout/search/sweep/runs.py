@@ -19,8 +19,9 @@ from typing import Any, NamedTuple
 from brownout_node.core import schema
 from brownout_node.core.node import Node
 
-from ... import runner
+from ... import checkers, runner
 from ...checkers.analysis.figures import RunFigures
+from ...checkers.analysis.run import Run
 from ...checkers.analysis.run_summary import summarise_run, summarise_run_folder
 from ...checkers.analysis.traffic import count_messages, measure_costs
 from ...config.campaign.planner import Plan
@@ -160,13 +161,14 @@ def simulate_run(folder: Path | None, firmware: Path | None, firmware_hash: str,
     factories = BoardFactories(node=partial(ReceiveLoggingNode, received))
     with _simulator_lock:
         try:
-            simulated = simulate(run.cell.plan_run(run.seed), run.cell.rig, parts=lambda _: factories, traced=False)
+            plan = run.cell.plan_run(run.seed)
+            history = simulate(plan, run.cell.rig, parts=lambda _: factories, traced=False, checked=False).history
         except RigError as error:
             return run.cell.fingerprint, RunRow(run.seed, FAILED, found=str(error))
-        assert simulated.index is not None
-        costs = measure_costs(simulated.index, count_messages(received, simulated.index.boards))
-        metrics = summarise_run(RunFigures(simulated.index), costs)
-        row = _make_row(run, simulated.verdict, map(vars, simulated.found), metrics)
+        index = Run(history)  # checks and figures share its timelines
+        checks = checkers.run_checks(history, index)
+        metrics = summarise_run(RunFigures(index), measure_costs(index, count_messages(received, index.boards)))
+    row = _make_row(run, str(checkers.overall_verdict(checks)), map(vars, checks), metrics)
     return run.cell.fingerprint, row if row.is_expected or folder is None else record_run(run, folder)
 
 
