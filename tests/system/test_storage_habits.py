@@ -73,6 +73,13 @@ def test_innocent_log_is_not_blamed() -> None:
     assert causes == {(1, "`setting` is written in place: write a new file, fsync it, and rename it")}
 
 
+def test_random_temporary_names_are_one_finding() -> None:
+    script = """cd $0; n=0; if [ -e setting ]; then read -r n < setting || exit; echo found n $n; fi
+    new=$(mktemp -p .); echo $((n + 1)) > $new; mv $new setting; sync .; echo promised n $((n + 1))"""
+    broken = search_script(script).broken
+    assert len({cut.cause for cut in broken}) == 2 and {cut.finding for cut in broken} == {1}
+
+
 @pytest.mark.needs("cc")
 @pytest.mark.parametrize(("compacts_at", "verdict"), [(700, "invalid"), (0, "valid")])
 def test_late_compaction_is_cut(tmp_path: Path, compacts_at: int, verdict: str) -> None:

@@ -61,17 +61,22 @@ class StackText(NamedTuple):
 
 @dataclass(frozen=True, eq=False, slots=True)
 class CallStack:
-    """packed_memory: the stack from its pointer upwards, compressed."""
+    """packed_memory: the stack from its pointer upwards, compressed. base: an address that moves with the stack."""
 
     processor: Processor
     program_counter: int
     registers: Mapping[str, int]
     packed_memory: bytes
     code_ranges: tuple[CodeRange, ...]
+    base: int = 0
 
     @property
     def depth(self) -> int:
-        """Within one start, writes that were reached through other functions mostly differ in this."""
+        """Writes that were reached through other functions mostly differ in this."""
+        return self.base - self._pointer
+
+    @property
+    def _pointer(self) -> int:
         return self.registers[self.processor.stack_pointer]
 
     def describe(self) -> StackText:
@@ -93,7 +98,7 @@ class CallStack:
                 return
             frame_address, link_address = registers[base] + int(distance), registers.pop(processor.link_register, 0)
             for name, rule in rules.items():
-                if rule.startswith(("c-", "c+")) and (offset := frame_address + int(rule[1:]) - self.depth) >= 0:
+                if rule.startswith(("c-", "c+")) and (offset := frame_address + int(rule[1:]) - self._pointer) >= 0:
                     registers[name] = int.from_bytes(memory[offset : offset + processor.word_bytes], "little")
             registers[processor.stack_pointer], return_address = frame_address, registers.pop("ra", link_address)
 

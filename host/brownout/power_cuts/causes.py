@@ -6,15 +6,18 @@ them. In a folder, a state that lacks several changes is blamed on the fewest of
 
 from __future__ import annotations
 
+import re
 from collections.abc import Container, Hashable
 from functools import cache, lru_cache
 from typing import NamedTuple
 
 from .call_stacks import StackText
+from .file_roles import find_file_roles
 from .judge import line_shape
 from .planned_cuts import PlannedCut, StartToCut
 from .target import FOLDER, Operation
 
+QUOTED_PATH = re.compile(r"`(.*?)`")
 COMPARED_FRAMES = 5  # the innermost; the same write of a library is reached from many places
 
 
@@ -34,6 +37,7 @@ class BlameFinder:
         self._failed_cases, self._is_folder = failed_cases, storage_name == FOLDER
         self._list_cuts = lru_cache(maxsize=64)(lambda origin, index: list(origin.plan_cuts(index)))
         self._describe_stack = cache(lambda stack: stack.describe() if stack else StackText())
+        self._find_roles = cache(lambda origin: find_file_roles(origin.start.operations))
         self._openers: dict[tuple[StartToCut, int], PlannedCut | None] = {}
 
     def blame(self, cut: PlannedCut, damage_kind: str) -> Blame:
@@ -44,7 +48,8 @@ class BlameFinder:
             min(culprit.state.missing_operations, default=culprit.operation_index)
         ]
         stack, cause = self._describe_stack(operation.stack), culprit.state.cause
-        key = line_shape(cause) or (operation.kind, stack.frames[:COMPARED_FRAMES] or damage_kind)
+        general_cause = QUOTED_PATH.sub(lambda path: self._find_roles(origin).get(path[1], path[1]), cause)
+        key = line_shape(general_cause) or (operation.kind, stack.frames[:COMPARED_FRAMES] or damage_kind)
         return Blame(key, cause, stack, is_direct=culprit.path == cut.path)
 
     def _find_smallest_failure(self, cut: PlannedCut) -> PlannedCut:

@@ -34,7 +34,8 @@ FINISH_S = 1.0  # how long a program is given to end by itself, or to finish its
 REWRITE_COUNT = 2  # so that each of two sectors in turn is seen
 SECOND_START_PROMISES = 4
 GRANULE_BYTES = 64
-MAX_SURVEYED_OPERATIONS = 20_000  # a folder's first start runs on that far, for operations of a new sort
+# The first start runs on that far, for operations of a new sort.
+SURVEY_S, MAX_SURVEYED_OPERATIONS = 5.0, {FLASH: 5_000, FOLDER: 20_000}
 MAX_CUT_OPERATIONS = 1000  # without --lasts, of a folder's start that ends by itself
 NEARBY_OPERATIONS = 16  # are cut on either side of a late one, within its save
 STARTS_PER_CORE, MAX_STARTS = 8, 64  # at a time, for a program that mostly sleeps
@@ -88,7 +89,7 @@ class CommandRunner:
         self._max_operations = sys.maxsize if lasts_s else DEFAULT_MAX_OPERATIONS[self.storage_name]
         self._max_first_start_s = self.lasts_s if lasts_s or self.storage_name == FOLDER else MAX_FILLING_S
         self._first_start_operations = first_start_operations
-        self._samples_late_operations = not lasts_s and self.storage_name == FOLDER
+        self._samples_late_operations = not lasts_s or self.storage_name == FLASH
         self._is_serial = options.jobs == 1
         self._cores: Semaphore | None = None
         self.flash_cells = target if isinstance(target, FlashCells) else None
@@ -127,21 +128,23 @@ class CommandRunner:
     def _choose_late_operations(self, start: RecordedStart, stop: _Stop, *, is_first_start: bool) -> _Stop:
         """Past the usual end of a recording, only the saves with a new sort of operation are cut. Returns its end."""
         counts, has_stopped = start.report_counts, stop.report_count is not None
+        is_flash, operations = self.storage_name == FLASH, start.operations
         if has_stopped and is_first_start:
             early_count = bisect_left(counts, stop.report_count or 0)
-        elif not has_stopped and len(counts) > MAX_CUT_OPERATIONS and start.has_ended:
+            last_promise = max(count for count, report in enumerate(start.reports, 1) if report.kind == PROMISED)
+            operations = operations[: None if start.has_ended else bisect_left(counts, last_promise)]
+        elif not has_stopped and not is_flash and len(counts) > MAX_CUT_OPERATIONS and start.has_ended:
             early_count = self._max_operations
         else:
             return stop
         start.chosen_indexes = set(range(early_count))
-        for index in find_late_novelties(start.operations, early_count):
+        for index in find_late_novelties(operations, early_count, is_flash):
             report_count = _count_reports_until_promise(start.reports, counts[index])
-            if report_count is None and has_stopped:
-                break
             end = len(counts) if report_count is None else bisect_left(counts, report_count)
             first = max(bisect_left(counts, counts[index]), index - NEARBY_OPERATIONS)
             start.chosen_indexes.update(range(first, min(end, index + NEARBY_OPERATIONS)), [end - 1])
-            stop = _Stop(report_count, is_early=True) if has_stopped else stop
+            if has_stopped:
+                stop = _Stop() if report_count is None else _Stop(report_count, is_early=stop.is_early)
         return stop
 
     def _run_long_enough(
@@ -165,13 +168,7 @@ class CommandRunner:
                     stop = None  # in the search whose cut is repeated, the program ended before it was stopped
                 next_check_s = start.now_s + max(POLL_S, 10 * (start.now_s - check_s))  # checks slow the tracer down
         if stop is not None:
-            finish_s = start.running_s + (FINISH_S if is_long else 0)
-            surveys = first_start is None and self._samples_late_operations and not self._wanted_operation
-            while (start.running_s < finish_s or (surveys and self._is_surveying(start))) and self._run_briefly(
-                start, progress
-            ):
-                pass
-            return _Stop() if is_long and start.program_end_status()[0] else stop
+            return self._run_past_stop(start, stop, first_start is None, progress) if is_long else stop
         if not is_long and first_start is not None and start.program_end_status() == (True, None):
             return self._find_stop(start, first_start) or _Stop()  # the same stop, however fast the program is
         if start.program_end_status()[0] or not _is_still_writing(start.operations, start.now_s, short_lasts_s):
@@ -183,8 +180,18 @@ class CommandRunner:
                 return _Stop(report_count, is_early=True)
         return _Stop(is_early=not start.program_end_status()[0])
 
-    def _is_surveying(self, start: CommandStart) -> bool:
-        return start.running_s < self.lasts_s and len(start.operations) < MAX_SURVEYED_OPERATIONS
+    def _run_past_stop(self, start: CommandStart, stop: _Stop, is_first_start: bool, progress: StartProgress) -> _Stop:
+        """A program that is about to end is kept whole. Any other gets the time to do something new."""
+        finish_s = start.running_s + FINISH_S
+        while start.running_s < finish_s:
+            if not self._run_briefly(start, progress):
+                return _Stop()
+        surveys = is_first_start and self._samples_late_operations and not self._wanted_operation
+        survey_s, max_count = min(self.lasts_s, SURVEY_S), MAX_SURVEYED_OPERATIONS[self.storage_name]
+        while surveys and start.running_s < survey_s and len(start.operations) < max_count:
+            if not self._run_briefly(start, progress):
+                return stop if self.storage_name == FLASH else _Stop()
+        return stop
 
     def _find_stop(self, start: CommandStart, first_start: RecordedStart | None) -> _Stop | None:
         """Returns where the recording can end, if it has enough. first_start: given for a short second start."""

@@ -127,6 +127,7 @@ def search_states(
 def _describe_uncut_starts(result: PowerCutResult, starts: UncutStarts) -> None:
     first, second = starts.first, starts.second
     result.operations, result.promises = len(first.operations), len(first.promises)
+    result.has_later_operations = first.was_cut_short
     result.second_operations = len(second.operations) if second else 0
     result.unsure, result.said = list(starts.incomplete_reasons), list((second or first).lines[-LAST_LINE_COUNT:])
     result.notes = list(dict.fromkeys([*first.notes, *(second.notes if second else ())]))

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 
 from .expected_values import PROMISED
+from .file_roles import find_file_roles
 from .judge import line_shape
 from .runner import RecordedStart
 from .target import ERASE, RENAME, WRITE, CutState, Operation
@@ -14,7 +15,6 @@ ERASE_OR_RENAME, NEARBY_OR_NOVEL, NEXT_TO_PROMISE, ORDINARY = range(4)
 FORMATTING = 4  # added to the priority of what the first start does before its first promise
 NEARBY_OPERATIONS = 2
 NOVEL_COUNT = 2  # this many operations of each sort are novel
-MAX_LATE_NOVELTIES = 8
 
 
 def find_first_promise(start: RecordedStart) -> int:
@@ -28,8 +28,9 @@ def find_novel_operations(start: RecordedStart) -> set[int]:
     """
     kinds = ["", *(operation.kind for operation in start.operations), ""]
     first_promise, counts, novel_indexes = find_first_promise(start), Counter[Hashable](), set()
+    roles = find_file_roles(start.operations)
     for index, operation in enumerate(start.operations):
-        place = operation.address if operation.kind == ERASE else line_shape(operation.path)
+        place = operation.address if operation.kind == ERASE else roles[operation.path]
         sort = (
             *kinds[index : index + 3],
             operation.length.bit_length(),
@@ -46,9 +47,10 @@ def find_first_of_each_kind(start: RecordedStart) -> set[int]:
     """Returns the indexes of the first operations of each kind, which is coarser than a sort, and knows the caller."""
     kinds, first_promise = ["", *(operation.kind for operation in start.operations), ""], find_first_promise(start)
     indexes: dict[Hashable, int] = {}
+    roles = find_file_roles(start.operations)
     for index, operation in enumerate(start.operations):
         place = operation.stack.depth if operation.stack and not operation.path else None
-        look = place or (operation.length.bit_length(), line_shape(operation.path))
+        look = place or (operation.length.bit_length(), roles[operation.path])
         indexes.setdefault((*kinds[index : index + 3], look, start.report_counts[index] > first_promise), index)
     return set(indexes.values())
 
@@ -65,22 +67,38 @@ def pick_varied_states(states: Sequence[CutState], count: int) -> set[int]:
     return {number for _, _, number in sorted(ranks)[:count]}
 
 
-def find_late_novelties(operations: Sequence[Operation], first_index: int) -> list[int]:
-    """Returns the indexes, from this one on, of operations that do to a file what no earlier one has done."""
-    previous_by_name: dict[str, Operation] = {}
-    sorts, indexes, last_addresses = set[Hashable](), [], dict[str, int]()
-    for index, operation in enumerate(operations):
-        name = line_shape(operation.path)
-        previous = previous_by_name.get(name, operation)
-        goes_back = operation.kind == WRITE and operation.address < last_addresses.get(name, 0)
-        sort = operation.kind, name, previous.kind, goes_back
-        if sort not in sorts and index >= first_index:
-            indexes.append(index)
-        sorts.add(sort)
-        previous_by_name[name] = operation
+def find_late_novelties(operations: Sequence[Operation], first_index: int, is_flash: bool) -> list[int]:
+    """Returns the indexes, from this one on, of operations that do what no earlier one has done."""
+    indexes: dict[Hashable, int] = {}
+    sorts = _list_flash_sorts(operations, first_index) if is_flash else _list_folder_sorts(operations)
+    for index, sort in enumerate(sorts):
+        indexes.setdefault(sort, index)
+    return [index for index in indexes.values() if index >= first_index]
+
+
+def _list_folder_sorts(operations: Sequence[Operation]) -> Iterator[Hashable]:
+    roles, last_kinds, last_addresses = find_file_roles(operations), dict[str, str](), dict[str, int]()
+    for operation in operations:
+        path = operation.path
+        goes_back = operation.kind == WRITE and operation.address < last_addresses.get(path, 0)
+        yield operation.kind, roles[path], last_kinds.get(path), goes_back
+        last_kinds[path] = operation.kind
         if operation.kind == WRITE:
-            last_addresses[name] = operation.address
-    return indexes[:MAX_LATE_NOVELTIES]
+            last_addresses[path] = operation.address
+
+
+def _list_flash_sorts(operations: Sequence[Operation], first_index: int) -> Iterator[Hashable]:
+    """A sector is out of turn if its first erase since `first_index` comes after another's second."""
+    erased_addresses, has_gone_round, last_kind = set[int](), False, ""
+    for index, operation in enumerate(operations):
+        is_out_of_turn = False
+        if operation.kind == ERASE and index >= first_index:
+            is_out_of_turn = has_gone_round and operation.address not in erased_addresses
+            has_gone_round |= operation.address in erased_addresses
+            erased_addresses.add(operation.address)
+        caller = operation.stack.depth if operation.stack else operation.length.bit_length()
+        yield operation.kind, caller, last_kind, is_out_of_turn
+        last_kind = operation.kind
 
 
 def prioritize_operations(start: RecordedStart, is_first_start: bool) -> list[int]:

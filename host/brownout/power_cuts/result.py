@@ -84,6 +84,7 @@ class PowerCutResult:
     sampled_operations: int = 0  # of a folder: those that can leave more states than were listed
     skipped_operations: int = 0  # late ones like earlier ones, which were not cut
     run_on_cuts: int = 0  # after these, the program ran on through an erase or a compaction
+    has_later_operations: bool = False  # the first start went on beyond those of the timeline
 
     @property
     def verdict(self) -> str:
@@ -103,9 +104,9 @@ def describe_sampling(result: PowerCutResult) -> str:
         parts.append("torn bits are sampled")
     elif result.sampled_operations:
         parts.append(f"sampled at {result.sampled_operations:,} of them")
-    elif not parts:
-        parts.append("none sampled")
-    return ", ".join(parts)
+    if result.has_later_operations:
+        parts.append("later operations were not cut")
+    return ", ".join(parts) or "none sampled"
 
 
 def damage_kind(cut: DamagingCut) -> tuple[str, bool, str]:

@@ -41,6 +41,7 @@ class Operation:
     description: completes "power fails in the ...", such as "erase of 4096 bytes at 0x3000".
     at_s: since this start. line_count: how many of this start's lines had been printed when the operation began.
     path: of the file within a folder, to which `address` then refers. stack: of the thread that made it.
+    old_path: of a file that is renamed to `path`.
     """
 
     kind: str
@@ -51,6 +52,7 @@ class Operation:
     length: int = 0
     path: str = ""
     stack: CallStack | None = field(default=None, compare=False, repr=False)
+    old_path: str = ""
 
 
 class Moment(NamedTuple):

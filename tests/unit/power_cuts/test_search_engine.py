@@ -14,7 +14,7 @@ from brownout.power_cuts.command_runner import search_command
 from brownout.power_cuts.dialogue import Dialogue
 from brownout.power_cuts.engine import SearchOptions
 from brownout.power_cuts.planned_cuts import parse_cut_name
-from brownout.power_cuts.result import PowerCutResult
+from brownout.power_cuts.result import PowerCutResult, describe_sampling
 from brownout.power_cuts.target import DEAD, DESTROYED, FAILED, FORGOTTEN, GARBAGE, UNABLE_TO_STORE
 from model_target import TORN, Cells, ModelTarget, Program, Step, with_cell
 
@@ -144,8 +144,32 @@ def test_endless_program_is_recorded_until_it_has_rewritten() -> None:
     assert (result.verdict, result.promises, result.notes) == ("valid", 10, [])
 
 
+@pytest.mark.parametrize("mistake", ["erases all", "erases newest"])
+def test_new_sort_of_save_after_the_rewrites_is_cut(mistake: str) -> None:
+    program = counter(None, {200: mistake})
+    result = search(program, 8)
+    cut = result.broken[0]
+    assert "promised to be 199" in cut.detail and result.skipped_operations > 300
+    assert describe_sampling(result).endswith("later operations were not cut")
+    assert search(program, 8, cut=cut.cut).broken == [cut]
+
+
+def test_rare_rewrite_of_another_sector_is_cut() -> None:
+    def program(cells: list[object], typed: list[str]) -> Steps:
+        if cells[4] == "meter":
+            yield "found name meter"
+        for step in counter(None)(cells[:4], typed):
+            yield from [(step[0], None), step] if isinstance(step, tuple) and step[1] else [step]
+            if step == "promised count 200" or (isinstance(step, float) and cells[4] != "meter"):
+                yield from [(4, None), (4, "meter"), "promised name meter"]
+
+    assert "name was promised" in search(program, 5).broken[0].detail
+
+
 def test_cut_in_second_start_of_endless_program_can_be_repeated() -> None:
-    program = counter(None, {12: "erases all"})
+    def program(cells: list[object], typed: list[str]) -> Steps:
+        return counter(None, {12: "erases all"} if any(cells) else {})(cells, typed)
+
     cut = search(program, 8).broken[0]
     assert cut.cut.endswith("/12")
     assert search(program, 8, cut=cut.cut).broken == [cut]

@@ -11,7 +11,7 @@ import os
 import stat
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from ..target import RENAME, Moment, Operation
@@ -286,7 +286,8 @@ class FolderRecorder:
             kind, description = RENAME, f"rename of `{(removed or added)[-1]}` to `{added[0]}`"
         else:
             kind, description = "create", f"creation of `{added[0]}`"
-        return self._read_moment().build_operation(kind, description, path=(added or removed)[0])
+        operation = self._read_moment().build_operation(kind, description, path=(added or removed)[0])
+        return replace(operation, old_path=removed[-1]) if added and removed else operation
 
     def handle_fault(self, thread: int) -> None:
         """No fault is of this recorder's making."""
