@@ -20,6 +20,8 @@ from ...power_cuts.command_runner import search_command
 from ...power_cuts.dialogue import Dialogue
 from ...power_cuts.engine import SearchOptions, count_usable_cores
 from ...power_cuts.flash_file import FlashFileTarget
+from ...power_cuts.folder import FolderTarget
+from ...power_cuts.target import Target
 from .measurements import Measurement
 from .workbench import Workbench, run_script_in_subprocess
 
@@ -29,6 +31,7 @@ BARE_START_COUNT = 300
 PAIR_COUNT = 5  # of searches on one core and on two; a shared machine's speed varies by a fifth from one to the next
 MAX_START_FACTOR, MAX_EXTRA_MS = 1.3, 2.0
 MAX_MEMORY_MB = 300.0
+UNTOUCHED_FILE_COUNT, UNTOUCHED_FILE_BYTES = 10, 10_000_000
 # A counter in a log of checked records. Only its first start saves the full number of times.
 PROGRAM_SOURCE = r"""
 #include <fcntl.h>
@@ -53,6 +56,12 @@ int main(int argc, char **argv) {
     }
     return 0;
 }
+"""
+# A counter in a folder, in a file that is replaced with care.
+FOLDER_SCRIPT = """
+cd "$0"; n=0
+if [ -e count ]; then read -r n < count; echo found count $n; fi
+for _ in $(seq 40); do n=$((n + 1)); echo $n > new; sync new; mv new count; sync .; echo promised count $n; done
 """
 MEMORY_SCRIPT = """
 import json, os, resource, shlex, sys
@@ -100,7 +109,21 @@ def measure(workbench: Workbench) -> list[Measurement]:
             "memory for the power cuts of a full 16 MB flash", memory["kib"] * 1024 / 1e6, "MB", MAX_MEMORY_MB,
             samples=memory["states"], strict=True,
         ),
+        _measure_untouched_data(workbench.folder / "untouched"),
     ]  # fmt: skip
+
+
+def _measure_untouched_data(folder: Path) -> Measurement:
+    folder.mkdir()
+    for number in range(UNTOUCHED_FILE_COUNT):
+        (folder / f"video{number}").write_bytes(os.urandom(UNTOUCHED_FILE_BYTES))
+    command = shlex.join(["sh", "-c", FOLDER_SCRIPT, "{folder}"])
+    empty_ms, _ = _measure_search_ms(FolderTarget(command), job_count=1)
+    full_ms, state_count = _measure_search_ms(FolderTarget(command, start_with=folder), job_count=1)
+    return Measurement.from_values(
+        "a power-cut state of a folder with 100 MB of untouched files", full_ms, "ms", 1.5, ("without them", empty_ms),
+        samples=state_count,
+    )  # fmt: skip
 
 
 @contextmanager
@@ -135,8 +158,12 @@ def _measure_pairs_ms(program: Path) -> list[tuple[float, float]]:
 
 
 def _measure_state_ms(program: Path, save_count: int, job_count: int) -> tuple[float, int]:
-    """Returns the time of a whole search for each state that was started, and their number."""
     target = FlashFileTarget(f"{shlex.quote(str(program))} {{flash}} {save_count}", size_bytes=FLASH_BYTES)
+    return _measure_search_ms(target, job_count)
+
+
+def _measure_search_ms(target: Target, job_count: int) -> tuple[float, int]:
+    """Returns the time of a whole search for each state that was started, and their number."""
     with _restricted_to_cores(job_count):
         result = search_command(target, Dialogue(), SearchOptions(jobs=job_count, may_fork=True))
     if result.verdict != "valid":
