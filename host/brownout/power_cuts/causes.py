@@ -7,7 +7,7 @@ them. In a folder, a state that lacks several changes is blamed on the fewest of
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Hashable
+from collections.abc import Hashable, Sequence
 from functools import cache, lru_cache
 from typing import NamedTuple
 
@@ -31,13 +31,12 @@ class Blame(NamedTuple):
 
 
 class BlameFinder:
-    """failed_cases: see `PlannedCut.case`."""
-
-    def __init__(self, failed_cases: Container[Hashable], storage_name: str) -> None:
-        self._failed_cases, self._is_folder = failed_cases, storage_name == FOLDER
+    def __init__(self, failed_cuts: Sequence[PlannedCut], storage_name: str) -> None:
+        self._failed_cases, self._is_folder = {cut.case for cut in failed_cuts}, storage_name == FOLDER
+        origins = dict.fromkeys(cut.origin for cut in failed_cuts)
+        self._roles = find_file_roles([operation for origin in origins for operation in origin.start.operations])
         self._list_cuts = lru_cache(maxsize=64)(lambda origin, index: list(origin.plan_cuts(index)))
         self._describe_stack = cache(lambda stack: stack.describe() if stack else StackText())
-        self._find_roles = cache(lambda origin: find_file_roles(origin.start.operations))
         self._openers: dict[tuple[StartToCut, int], PlannedCut | None] = {}
 
     def blame(self, cut: PlannedCut, damage_kind: str) -> Blame:
@@ -48,7 +47,7 @@ class BlameFinder:
             min(culprit.state.missing_operations, default=culprit.operation_index)
         ]
         stack, cause = self._describe_stack(operation.stack), culprit.state.cause
-        general_cause = QUOTED_PATH.sub(lambda path: self._find_roles(origin).get(path[1], path[1]), cause)
+        general_cause = QUOTED_PATH.sub(lambda path: self._roles.get(path[1], path[1]), cause)
         key = line_shape(general_cause) or (operation.kind, stack.frames[:COMPARED_FRAMES] or damage_kind)
         return Blame(key, cause, stack, is_direct=culprit.path == cut.path)
 

@@ -95,6 +95,7 @@ class CommandRunner:
         self.flash_cells = target if isinstance(target, FlashCells) else None
         self._wanted_operation = options.only_path[0][0] if options.only_path else 0
         # Where recent promises may be lost, only a start that found old data can show that this is destroyed.
+        self._surveys_second_start = options.may_forget
         self._has_long_second_start = options.may_forget or self.storage_name == FOLDER
 
     def record_start(
@@ -129,7 +130,7 @@ class CommandRunner:
         """Past the usual end of a recording, only the saves with a new sort of operation are cut. Returns its end."""
         counts, has_stopped = start.report_counts, stop.report_count is not None
         is_flash, operations = self.storage_name == FLASH, start.operations
-        if has_stopped and is_first_start:
+        if has_stopped and (is_first_start or self._surveys_second_start):
             early_count = bisect_left(counts, stop.report_count or 0)
             last_promise = max(count for count, report in enumerate(start.reports, 1) if report.kind == PROMISED)
             operations = operations[: None if start.has_ended else bisect_left(counts, last_promise)]
@@ -156,7 +157,7 @@ class CommandRunner:
         needs_report = first_start is not None and bool(first_start.promises)
         max_lasts_s = self._max_first_start_s if first_start is None else lasts_s
         while stop is None and start.running_s <= max_lasts_s and self._run_briefly(start, progress):
-            if start.now_s > self._quiet_timeout_s and not start.lines and not start.operations:
+            if start.running_s > self._quiet_timeout_s and not start.lines and not start.operations:
                 return _Stop()
             if (check_s := start.now_s) >= next_check_s:
                 if start.running_s > short_lasts_s and not (
@@ -186,7 +187,8 @@ class CommandRunner:
         while start.running_s < finish_s:
             if not self._run_briefly(start, progress):
                 return _Stop()
-        surveys = is_first_start and self._samples_late_operations and not self._wanted_operation
+        surveys = self._samples_late_operations and not self._wanted_operation
+        surveys &= is_first_start or self._surveys_second_start
         survey_s, max_count = min(self.lasts_s, SURVEY_S), MAX_SURVEYED_OPERATIONS[self.storage_name]
         while surveys and start.running_s < survey_s and len(start.operations) < max_count:
             if not self._run_briefly(start, progress):

@@ -92,7 +92,7 @@ class Findings:
 
     def _group_by_cause(self, failures: list[_Failure]) -> list[list[tuple[_Failure, Blame]]]:
         """Each group begins with the cut that shows its cause best: directly, with the worst damage, and early."""
-        finder = BlameFinder({failure.cut.case for failure in failures}, self._runner.storage_name)
+        finder = BlameFinder([failure.cut for failure in failures], self._runner.storage_name)
         groups: dict[Hashable, list[tuple[_Failure, Blame]]] = {}
         for failure in sorted(failures, key=lambda failure: failure.cut.path):
             blame = finder.blame(failure.cut, failure.damage.what)

@@ -112,6 +112,8 @@ def _read_initial_flash(size_bytes: int | None, path: Path | None) -> FileImage:
 class _FlashRecorder:
     """Passes each write to the flash file, and each store to a mapping of it, to the recording."""
 
+    needs_all_calls = True  # a store to a mapping is seen at the next call
+
     def __init__(
         self, path: Path, recording: FlashRecording, tracer: Tracer, read_moment: Callable[[], Moment]
     ) -> None:

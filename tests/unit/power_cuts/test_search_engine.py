@@ -154,6 +154,12 @@ def test_new_sort_of_save_after_the_rewrites_is_cut(mistake: str) -> None:
     assert search(program, 8, cut=cut.cut).broken == [cut]
 
 
+def test_late_save_destroys_old_data_in_second_start() -> None:
+    program = counter(None, {200: "erases all", 400: "erases all"})
+    cut = search(program, 8, may_forget=True).broken[0]
+    assert cut.what == DESTROYED and search(program, 8, may_forget=True, cut=cut.cut).broken == [cut]
+
+
 def test_rare_rewrite_of_another_sector_is_cut() -> None:
     def program(cells: list[object], typed: list[str]) -> Steps:
         if cells[4] == "meter":

@@ -17,6 +17,7 @@ from typing import Protocol
 from ...errors import UsageError
 from ...history.consoles.lines import LINE_ENDINGS, apply_escape_sequences, clean_raw_line
 from ..target import CRASHED, FAILED, Damage, Moment, Operation, Recording
+from ..tracing.folder_filter import FolderCallFilter
 from ..tracing.ptrace import skip_call
 from ..tracing.qemu_filter import QemuCallFilter
 from ..tracing.qemu_scheduler import POLL_S, read_proc_file
@@ -36,6 +37,8 @@ FIRST_WAIT_S, MAX_WAIT_S = 0.004, 0.05  # after each wait without output, it is 
 
 class Recorder(Protocol):
     """Follows one storage. All methods but `finish` are called by the tracing thread, while `thread` is stopped."""
+
+    needs_all_calls: bool  # also those that cannot change a file
 
     @property
     def operations(self) -> Sequence[Operation]: ...
@@ -188,6 +191,8 @@ class TracedCommandBoot(CommandBoot):
         self._tracer = Tracer(kills_on_exit=True, can_skip_calls=self._can_skip_calls)
         self._filter = QemuCallFilter(self._tracer)
         self._recorder = make_recorder and make_recorder(self._tracer, self._read_moment)
+        needs_all_calls = self._recorder is not None and self._recorder.needs_all_calls
+        self._folder_filter = FolderCallFilter(self._tracer, is_wanted=not needs_all_calls)
         self._stacks, self._skips_sleeps = StackCopier() if keeps_stacks else None, skips_sleeps
         self._stopped_thread = self._architecture = 0
         self._skipped_at_count = -1  # how many operations there were when a sleep was last skipped
@@ -286,7 +291,7 @@ class TracedCommandBoot(CommandBoot):
         return any(not self._tracer.is_held(thread) for thread in self._changing_threads[:1])
 
     def _can_skip_calls(self, thread: int) -> bool:
-        return thread not in self._calls and self._filter.can_skip_calls(thread)
+        return thread not in self._calls and (self._folder_filter.is_active or self._filter.can_skip_calls(thread))
 
     def _handle_stop(self, thread: int, stop_signal: int, event: int) -> bool:
         """Returns whether the thread is at a futex and has woken no other, so that it need not wait for its turn."""
@@ -295,6 +300,7 @@ class TracedCommandBoot(CommandBoot):
         if event == EVENT_EXEC:
             self._calls.pop(thread, None)  # the new program has not made that call
             self._filter.on_exec(thread)
+            self._folder_filter.on_exec(thread)
             if self._stacks:
                 self._stacks.forget_code()
         elif stop_signal == signal.SIGSEGV and self._recorder:
@@ -309,6 +315,7 @@ class TracedCommandBoot(CommandBoot):
             return call_or_result.name == "futex"
         elif call := self._calls.pop(thread, None):
             self._filter.leave_call(call)
+            self._folder_filter.leave_call(call)
             if self._recorder:
                 self._recorder.leave_call(call, call_or_result)  # if it fails, the thread's end finds it in its turn
             self._end_turn(thread)

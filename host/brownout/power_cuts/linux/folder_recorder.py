@@ -51,6 +51,8 @@ class FolderHabits:
 class FolderRecorder:
     """copy: holds `tree`."""
 
+    needs_all_calls = False
+
     def __init__(
         self,
         copy: FolderCopy,

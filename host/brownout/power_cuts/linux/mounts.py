@@ -49,7 +49,7 @@ def _enter_user_namespace() -> None:
     user, group = os.geteuid(), os.getegid()
     _require_success(libc.unshare(CLONE_NEWUSER))
     for name, text in (("setgroups", "deny"), ("uid_map", f"{user} {user} 1"), ("gid_map", f"{group} {group} 1")):
-        Path("/proc/self", name).write_text(text)
+        Path("/proc/self", name).write_text(text, encoding="ascii")
 
 
 def _enter_mount_namespace() -> None:

@@ -58,6 +58,7 @@ COPY_CALLS = ("sendfile", "splice")
 OPEN_CALLS = ("open", "openat", "creat")
 NAME_CALLS = ("rename", "link", "unlink", "mkdir")
 DESCRIPTOR_ARGUMENT = {"splice": 2, "mmap": 4}  # otherwise the first
+CHANGING_OPEN_FLAGS = os.O_CREAT | os.O_TRUNC | 0o20000000  # the bit of O_TMPFILE that O_DIRECTORY lacks
 RWF_SYNC_FLAGS, RWF_APPEND = 0x06, 0x10
 NO_OFFSET = 2**64 - 1
 INFO_ENTRY, INFO_EXIT, INFO_SECCOMP = 1, 2, 3
@@ -81,7 +82,7 @@ class Syscall(NamedTuple):
     def can_create_or_truncate(self) -> bool:
         """For one of OPEN_CALLS."""
         flags = self.args[2 if self.name == "openat" else 1]
-        return self.name == "creat" or bool(flags & (os.O_CREAT | os.O_TRUNC | os.O_TMPFILE & ~os.O_DIRECTORY))
+        return self.name == "creat" or bool(flags & CHANGING_OPEN_FLAGS)
 
     @property
     def opens_unnamed_file(self) -> bool:
