@@ -18,6 +18,7 @@ from .evidence import Findings
 WRONG = "a board with a second route did not use it within `reroute_within_s`"
 SETTLE_TIME_NS = 1_500_000_000  # a board whose route changed this recently may still be switching
 WITHHOLDING_KINDS = frozenset(kinds_where(lambda kind: kind.withholds_messages))
+ROUTE_KINDS = ("broker", "uplink")  # the faults that take a route away
 DEFAULT_REROUTE_TIMEOUT_S = 3.0
 
 
@@ -27,7 +28,7 @@ def check(run: Run) -> Check:
     timeout_ns = int(float(run.history.plan["checks"].get("reroute_within_s", DEFAULT_REROUTE_TIMEOUT_S)) * 1e9)
     checked_count = skipped_count = unobserved_count = 0
     for outage in run.outages:
-        if outage.kind not in ("broker", "uplink") or outage.fault not in run.effective:
+        if outage.kind not in ROUTE_KINDS or outage.fault not in run.effective:
             continue
         site = str(outage.applied.evidence["site"])
         for board in run.boards if outage.kind == "broker" else sorted(outage.boards):

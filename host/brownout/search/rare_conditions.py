@@ -227,6 +227,8 @@ def _add_voting_disputes(conditions: RareConditions, campaign: Campaign, random:
             if "request" in kind
             else catch_up_loss_percent
         )
+    if "ask_proposal" in burst_loss and proposal_loss_percent < max(LOST_PROPOSAL_PERCENTS):
+        burst_loss["ask_proposal"] = 100.0  # otherwise boards would get most lost proposals from each other
     return replace(
         conditions,
         workload=replace(conditions.workload, rumours_per_s=0.0),

@@ -73,8 +73,8 @@ def draw_swarm_run(campaign: Campaign, seed: int) -> SwarmRun:
         campaign, slowdown = replace(campaign, options=options), custom_protocols.slowdown_factor(campaign, options)
     extremes_random = Random(f"extremes {campaign.name}:{seed}")
     chosen_extremes = extremes.choose_extremes(extremes_random)
-    has_all_boards = extremes.MOST_BOARDS in chosen_extremes
-    run = _RunGenerator(campaign, Random(f"swarm {campaign.name}:{seed}"), theme, slowdown, has_all_boards).draw_run()
+    min_boards = campaign.boards if extremes.MOST_BOARDS in chosen_extremes else endings.min_voter_count(original, seed)
+    run = _RunGenerator(campaign, Random(f"swarm {campaign.name}:{seed}"), theme, slowdown, min_boards).draw_run()
     run = _with_rare_conditions(
         _without_faults_or_loss(run, random) if theme.runs_alone else run, campaign, theme.name, random
     )
@@ -128,9 +128,9 @@ class _RunGenerator:
         random: Random,
         theme: rare_conditions.SeedTheme,
         slowdown: float,
-        has_all_boards: bool = False,
+        min_boards: int = 0,
     ) -> None:
-        """slowdown: the factor by which runs must be longer than usual."""
+        """slowdown: the factor by which runs must be longer than usual. min_boards: voters count first."""
         self.campaign = campaign
         self.random = random
         self.is_mixed_theme = theme.name == rare_conditions.MIXED_THEME
@@ -142,8 +142,8 @@ class _RunGenerator:
         self.learner_count = random.randint(0, min(MAX_LEARNERS, campaign.learners))
         if theme.uses_few_boards:
             self.voter_count, self.learner_count = min_voters, 0
-        if has_all_boards:
-            self.voter_count, self.learner_count = campaign.voters, min(MAX_LEARNERS, campaign.learners)
+        self.voter_count = max(self.voter_count, min(min_boards, campaign.voters))
+        self.learner_count = max(self.learner_count, min(min_boards - campaign.voters, MAX_LEARNERS))
         if campaign.workload.operations:  # listed operations name their boards, so keep all boards
             self.voter_count, self.learner_count = campaign.voters, campaign.learners
         self.board_names = [f"b{number}" for number in range(1, self.voter_count + self.learner_count + 1)]
