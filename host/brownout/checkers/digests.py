@@ -34,6 +34,7 @@ def check(run: Run) -> Check:
         if not divergent_boards:
             summaries.append(f"{1 + len(matching_boards)} boards hold the same {state_label}")
             if final_state["same"]:
+                _check_quiet_time(run, findings, protocol, state_label)
                 _check_deadline(run, findings, protocol, state_label)
             continue
         detail = (
@@ -52,6 +53,24 @@ def check(run: Run) -> Check:
         for final_state in run.history.manifest["digests"].values()
     )
     return findings.check("; ".join(summaries)) if is_tested else findings.not_tested("; ".join(summaries))
+
+
+def _check_quiet_time(run: Run, findings: Findings, protocol: str, state_label: str) -> None:
+    """Checks that the boards agreed during the load's quiet time. The writes after it may repair what they missed."""
+    workload, meter = run.history.plan.get("workload", {}), run.own_state(protocol)
+    if meter is None or not run.finished or not workload.get("full_s") or not workload.get("quiet_s"):
+        return
+    until_ns = run.zero_ns + int((workload["full_s"] + workload["quiet_s"]) * 1e9)
+    from_ns = until_ns - run.converge_ns
+    is_quiet = workload["quiet_s"] * 1e9 >= run.converge_ns and not any(run.outages_in(from_ns, until_ns))
+    is_changing = any(from_ns < update.at_ns < until_ns for update in meter.holdings.updates)
+    if not is_quiet or is_changing or meter.is_blind(from_ns, until_ns):
+        return
+    periods_ns = Divergence(meter.holdings, run.connectivity, run.ended_ns).periods_ns
+    if any(start_ns <= from_ns and until_ns <= end_ns for start_ns, end_ns in periods_ns):
+        detail = f"the boards did not reach the same {state_label} in {run.converge_ns / 1e9:g} s"
+        detail += f" without load or faults, from {run.moment(from_ns)}"
+        findings.overdue(run, from_ns, run.converge_ns, detail, until_ns=until_ns)
 
 
 def _check_deadline(run: Run, findings: Findings, protocol: str, state_label: str) -> None:

@@ -182,8 +182,10 @@ def print_exploration_result(result: ExplorationResult, campaign: str, rig: str,
     if result.ended != "first violation":  # a bug ends the search early, so the curve would be meaningless
         for line in plot_ascii_curve(result.novelty.curve, "seeds", "states"):
             console.print(line)
-        if unreached_limits := sorted(name for name, count in result.limits.items() if not count):
+        if unreached_limits := sorted(name for name, count in result.limits.items() if count == 0):
             console.print(f"limits in the firmware that no seed reached: {', '.join(unreached_limits)}")
+        if unmeasured_count := list(result.limits.values()).count(None):
+            console.print(f"{unmeasured_count} of {len(result.limits)} limits cannot be measured; --json names them")
         console.print(result.novelty.format_advice())
 
 

@@ -43,7 +43,7 @@ def with_ending(campaign: Campaign, drawn: Campaign, faulty_s: float, seed: int)
     if has_other_ending or drawn.voters < 3 or drawn.workload.operations:
         return drawn
     random = Random(f"ending {campaign.name}:{seed}")
-    voters = [f"b{number}" for number in range(1, drawn.voters + 1)]
+    voters = _board_names(drawn)[: drawn.voters]
     random.shuffle(voters)
     if seed % QUIET_PERIOD == 0:
         drawn = _with_quiet_time(drawn, faulty_s, voters[-1])
@@ -62,6 +62,10 @@ def _has_lasting_fault(campaign: Campaign, seed: int) -> bool:
     return seed % LASTING_FAULT_PERIOD == 0 and has_link_faults and progress_needs(campaign) in (HUB, MAJORITY)
 
 
+def _board_names(drawn: Campaign) -> list[str]:
+    return [f"b{number}" for number in range(1, drawn.boards + 1)]
+
+
 def _with_fault(drawn: Campaign, fault: FaultSpec) -> Campaign:
     duration_s = max(drawn.duration_s, round(fault.at_s + fault.for_s, 3))
     return replace(drawn, duration_s=duration_s, faults=(*drawn.faults, fault))
@@ -71,7 +75,7 @@ def _with_lasting_fault(
     drawn: Campaign, faulty_s: float, kind: str, minority: Sequence[str], random: Random
 ) -> Campaign:
     """The fault begins under full load, and stays for longer than the quorum beside it may stall."""
-    names = [f"b{number}" for number in range(1, drawn.boards + 1)]
+    names = _board_names(drawn)
     at_s = round(random.uniform(0.5, 1.0) * faulty_s, 3)
     for_s = round(max(drawn.duration_s, faulty_s + drawn.checks.progress_within_s + MARGIN_S) - at_s, 3)
     if kind == SPLIT:
@@ -95,7 +99,7 @@ def _with_lost_route(campaign: Campaign, drawn: Campaign, faulty_s: float, rando
 def _with_quiet_time(drawn: Campaign, faulty_s: float, board: str) -> Campaign:
     """One board misses the last writes, and no later write tells it so."""
     timing, bound_s = dict(drawn.timing), 0.0
-    if filter_protocols(lambda protocol: protocol.acts_as == "vote", drawn.protocols):
+    if has_log := filter_protocols(lambda protocol: protocol.acts_as == "vote", drawn.protocols):
         timing["fetch_period_ms"] = FAST_CATCH_UP_TIMING["fetch_period_ms"]
         bound_s = drawn.checks.progress_within_s + IDLE_POLL_FACTOR * timing["fetch_period_ms"] / 1e3
     has_digests = drawn.program is not None and drawn.program.same
@@ -107,4 +111,6 @@ def _with_quiet_time(drawn: Campaign, faulty_s: float, board: str) -> Campaign:
     workload = replace(drawn.workload, quiet_s=quiet_s)
     drawn = replace(drawn, duration_s=round(faulty_s + quiet_s, 3), timing=timing, workload=workload)
     at_s, for_s = round(max(0.0, faulty_s - ABSENCE_BEFORE_QUIET_S), 3), ABSENCE_BEFORE_QUIET_S + ABSENCE_INTO_QUIET_S
-    return _with_fault(drawn, FaultSpec("ending", "isolate", at_s, for_s, select=(board,)))
+    if has_log:  # keep its clients away too: a command that waits in its pool would make it ask the others
+        return _with_fault(drawn, FaultSpec("ending", "isolate", at_s, for_s, select=(board,)))
+    return _with_fault(drawn, fault_patterns.make_split(_board_names(drawn), at_s, for_s, [board]))

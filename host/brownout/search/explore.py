@@ -60,7 +60,7 @@ class SeedResult:
     unproven: bool = False
     acted: tuple[str, ...] = ()  # kinds of faults that were proven; byzantine ones only if a board tampered
     met: frozenset[int] = field(default=frozenset(), repr=False)  # states (coverage.py)
-    limits: Mapping[str, bool] = field(default_factory=dict, repr=False)  # whether each was reached (limits.py)
+    limits: Mapping[str, bool | None] = field(default_factory=dict, repr=False)  # whether each was reached (limits.py)
 
     @property
     def is_violation(self) -> bool:
@@ -85,7 +85,7 @@ class ExplorationResult:
     ended: str = "all seeds"
     unrepeatable: int | None = None  # a seed with which a program gave two different runs
     novelty: CoverageGrowth = field(default_factory=CoverageGrowth)
-    limits: dict[str, int] = field(default_factory=dict)  # a limit of the firmware -> the seeds that reached it
+    limits: dict[str, int | None] = field(default_factory=dict)  # a limit of the firmware -> the seeds that reached it
 
     @property
     def verdict(self) -> str:
@@ -100,7 +100,7 @@ class ExplorationResult:
         self.unproven += result.unproven
         self.acted.update(result.acted)
         for name, is_reached in result.limits.items():
-            self.limits[name] = self.limits.get(name, 0) + is_reached
+            self.limits[name] = None if is_reached is None else (self.limits.get(name) or 0) + is_reached
         if result.met:  # empty if the run itself failed
             self.novelty.add_seed(result.met, self.seconds)
             result = replace(result, met=frozenset(), limits={})

@@ -1,8 +1,8 @@
 """Measures which limits of the firmware a simulated run reaches. The code behind any other limit is untested.
 
-A limit is a module's constant `MAX_...` or `_MAX_...` that its code compares with. During a run it is replaced by an
-equal number that notices when the other side is as large. Constants that are also passed on or stored are left out,
-since the replacement could then get into a message.
+A limit is a module's constant `MAX_...` or `_MAX_...`. If the code compares with it, it is replaced during a run by an
+equal number that notices when the other side is as large. Limits that are passed on or stored cannot be measured in
+this way, since the replacement could get into a message.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ PACKAGE = "brownout_node"
 BOARD_MODULES = ("replica", "core.node", "telemetry", "storage.journal")  # a board runs these whatever its protocols
 REPLACED_MODULE = f"{PACKAGE}.core.codec"  # simulated boards have a faster one
 LIMIT_NAME = re.compile(r"_?MAX_[A-Z0-9_]+")
+LIMIT_DEFINITION = re.compile(rf"\n({LIMIT_NAME.pattern}) = ")
 
 
 def _noticing(compare: Callable[[int, Any], bool]) -> Callable[[WatchedLimit, Any], bool]:
@@ -43,15 +44,21 @@ class WatchedLimit(int):
 
 
 @contextmanager
-def watch_limits(protocols: Iterable[str]) -> Iterator[dict[str, bool]]:
-    """Yields a table that afterwards says for each limit, such as `vote._MAX_VALUES`, whether it was reached."""
+def watch_limits(protocols: Iterable[str]) -> Iterator[dict[str, bool | None]]:
+    """Yields a table that afterwards says for each limit, such as `vote._MAX_VALUES`, whether it was reached.
+
+    It has None for a limit that cannot be measured.
+    """
+    modules = _find_modules(protocols)
     limits = [
         (module, name, WatchedLimit(value))
-        for module in _find_modules(protocols)
+        for module in modules
         for name in _find_limit_names(module)
         if type(value := getattr(module, name, None)) is int
     ]
-    is_reached_by_name: dict[str, bool] = {}
+    is_reached_by_name: dict[str, bool | None] = {
+        _qualify(module, name): None for module in modules for name in LIMIT_DEFINITION.findall(_read_source(module))
+    }
     for module, name, limit in limits:
         setattr(module, name, limit)
     try:
@@ -59,7 +66,11 @@ def watch_limits(protocols: Iterable[str]) -> Iterator[dict[str, bool]]:
     finally:
         for module, name, limit in limits:
             setattr(module, name, int(limit))
-            is_reached_by_name[f"{module.__name__.rpartition('.')[2]}.{name}"] = limit.is_reached
+            is_reached_by_name[_qualify(module, name)] = limit.is_reached
+
+
+def _qualify(module: ModuleType, name: str) -> str:
+    return f"{module.__name__.rpartition('.')[2]}.{name}"
 
 
 def _find_modules(protocols: Iterable[str]) -> list[ModuleType]:
@@ -84,9 +95,15 @@ def _find_imported_modules(module: ModuleType) -> list[str]:
 
 
 @cache
-def _find_limit_names(module: ModuleType) -> list[str]:
+def _read_source(module: ModuleType) -> str:
     protocol = PROTOCOLS.data.get(module.__name__.rpartition(".")[2])
-    source = (protocol and protocol.source) or Path(str(module.__file__)).read_text(encoding="utf-8")
+    return (protocol and protocol.source) or Path(str(module.__file__)).read_text(encoding="utf-8")
+
+
+@cache
+def _find_limit_names(module: ModuleType) -> list[str]:
+    """The limits that can be measured."""
+    source = _read_source(module)
     compared: set[str] = set()
     passed_on: set[str] = set()
     for parent in ast.walk(ast.parse(source)) if "MAX_" in source else ():

@@ -42,6 +42,7 @@ CAMPAIGN_NAMES = list(resources.bundled_campaigns())
 @settings(max_examples=quick_or_long(60, 200))
 @given(st.sampled_from(CAMPAIGN_NAMES), st.integers(0, 10**6))
 @example("low-battery", 7)
+@example("sites", endings.LOST_ROUTE_PERIOD)
 @example("split-brain", endings.LASTING_FAULT_PERIOD * endings.QUIET_PERIOD)
 def test_sampled_campaign_stays_within_limits(name: str, seed: int) -> None:
     campaign = load_campaign(name)
@@ -61,7 +62,10 @@ def test_sampled_campaign_stays_within_limits(name: str, seed: int) -> None:
         assert sag.at_s <= MAX_FAULTY_S
         max_duration_s = max(max_duration_s, sag.at_s + total_sag_duration_s(sag.for_s, sag.parameters) + 0.001)
     if not core_faults and any(seed % period == 0 for period in (endings.LASTING_FAULT_PERIOD, endings.QUIET_PERIOD)):
-        max_duration_s += min(sampled.checks.progress_within_s, endings.MAX_BOUND_S) + endings.MARGIN_S + 0.401
+        bound_s = max(sampled.checks.progress_within_s + 0.4, sampled.checks.converge_within_s)
+        max_duration_s += min(bound_s, endings.MAX_BOUND_S) + endings.MARGIN_S + 0.001
+    elif not core_faults and campaign.sites and seed % endings.LOST_ROUTE_PERIOD == 0:
+        max_duration_s += REROUTE_TIMEOUT_S + 2 * endings.MARGIN_S + 0.001
     assert sampled.duration_s <= max_duration_s + len(core_faults) * (progress_timeout_s + 1.001)
     if "work" in campaign.protocols:  # who mines alone for so long is beyond what the protocol promises
         assert {fault.kind for fault in core_faults} <= {"cut"}

@@ -44,7 +44,7 @@ def test_holds_cover_messages_of_every_protocol() -> None:
     campaign = load_campaign("hand-over")
     held_kinds = {
         kind
-        for seed in range(400)
+        for seed in range(1200)
         for fault in draw_swarm_run(campaign, seed).campaign.faults
         if fault.place == "victim" and fault.kind == "hold"
         for kind in fault.parameters["kinds"]

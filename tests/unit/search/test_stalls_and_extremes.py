@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from itertools import combinations
+from pathlib import Path
 from random import Random
 
 import pytest
@@ -18,6 +19,7 @@ from sim_runner import SIM_RIG, find_check
 from vote_cluster import make_vote_cluster
 
 SPLIT_BRAIN = load_campaign("split-brain")
+TALLY_PROTOCOL = Path(__file__).parents[1] / "consistency" / "workloads" / "own" / "tally.py"
 
 
 def simulate_seed(seed: int):
@@ -29,6 +31,31 @@ def simulate_seed(seed: int):
 def test_lasting_fault_leaves_a_quorum_whose_progress_is_tested(turn: int) -> None:
     check = find_check(simulate_seed(turn * endings.LASTING_FAULT_PERIOD), "majority")
     assert (check["verdict"], check["tested"]) == ("valid", True)
+
+
+def test_every_shape_stays_among_five_voters_within_200_seeds() -> None:
+    drawn = [draw_swarm_run(SPLIT_BRAIN, seed).campaign for seed in range(1, 201)]
+    shapes = {(fault.shape, run.voters) for run in drawn for fault in run.faults if fault.shape and fault.for_s > 5}
+    assert shapes == {("ring", 5), ("star", 5), ("chain", 5), ("bridge", 5)}
+
+
+@pytest.mark.parametrize(("condition", "is_found"), [("True", False), ("self.has_news", True)])
+def test_own_protocol_must_converge_without_load(tmp_path: Path, condition: str, is_found: bool) -> None:
+    """Boards that tell their sums only after a request or a differing message repair nothing without load."""
+    send = "self.node.send(schema.ALL, SUMS_MESSAGE, (self._sum_rows(),))"
+    source = TALLY_PROTOCOL.read_text().replace(send, f"{condition} and {send}; self.has_news = False")
+    source = source.replace("        self.node.reply(", "        self.has_news = True\n        self.node.reply(")
+    source = source.replace("if newer_rows:", "self.has_news |= fields[0] != self._sum_rows()\n        if newer_rows:")
+    (tmp_path / "tally.py").write_text(source + 'Tally.has_news = True\nABOUT = {"same": True}\n')
+    (tmp_path / "tally.toml").write_text(
+        "[campaign]\nname = 'tally'\nduration_s = 3\nvoters = 3\nprotocols = ['tally.py']\n"
+        "[workload]\nmodel = 'counter'\noperations_per_s = 60\n"
+    )
+    campaign = load_campaign(str(tmp_path / "tally.toml"))
+    runs = (plan_seed(campaign, SIM_RIG, turn * endings.QUIET_PERIOD) for turn in (1, 2, 3))
+    checks = [find_check(simulate(plan, SIM_RIG, weather=noise), "digests") for plan, noise in runs]
+    details = [check["detail"] for check in checks if check["verdict"] != "valid"]
+    assert bool(details) == is_found and all("without load or faults" in detail for detail in details)
 
 
 def test_quiet_ending_has_no_load_and_the_load_comes_back() -> None:
@@ -82,7 +109,9 @@ def test_watching_limits_does_not_change_a_run() -> None:
 
 def test_explore_names_the_limits_that_no_seed_reached(capsys: pytest.CaptureFixture[str]) -> None:
     seed_counts = explore_seeds(SPLIT_BRAIN, range(1, 4), SIM_RIG, jobs=1).limits
-    assert seed_counts["clock._MAX_AHEAD_MS"] == 0 < max(seed_counts.values()) <= 3
+    assert seed_counts["clock._MAX_AHEAD_MS"] == 0 < max(filter(None, seed_counts.values())) <= 3
+    assert seed_counts["membership._MAX_RELAYS"] is None
     assert main(["explore", "split-brain", "--seeds", "1-3", "--jobs", "1"]) == 0
     output = capsys.readouterr().out
-    assert {name for name in seed_counts if name in output} == {name for name in seed_counts if not seed_counts[name]}
+    assert {name for name in seed_counts if name in output} == {name for name in seed_counts if seed_counts[name] == 0}
+    assert f"of {len(seed_counts)} limits cannot be measured" in output
