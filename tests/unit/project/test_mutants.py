@@ -117,7 +117,8 @@ def test_custom_campaigns_are_used_and_unique() -> None:
 @pytest.mark.parametrize(
     "name",
     ["quorum-off-by-one", "lock-forgotten-at-boot", "prevote-twice-after-reboot", "wiped-board-votes",
-     "tombstone-outvoted", "promises-stored-in-batches", "weights-ignored"],
+     "tombstone-outvoted", "promises-stored-in-batches", "weights-ignored", "two-proposers-a-height",
+     "laggard-restarts-the-timeout", "idle-voter-never-polls", "precommit-proves-nothing", "never-reroutes"],
 )  # fmt: skip
 @pytest.mark.rest
 def test_mutant_is_detected_without_false_alarms(name: str) -> None:
