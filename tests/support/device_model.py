@@ -288,7 +288,7 @@ class DeviceModel:
         if is_sent and firmware.health_check == "sent line":  # it says so even if its connection is dead
             self.console.print("sent 21")
         if is_sent and self.session.attempts_s[-1] == now_s:  # no message arrives in the instant of its connection
-            self.call_later(1e-6, self.rig.transmit, self)
+            self.rig.call_at(now_s + 1e-6, self.rig.transmit, self)  # even if the firmware stops meanwhile
         elif is_sent and not self.session.is_dead:
             self.rig.transmit(self)
         if firmware.health_check == "line" or (
