@@ -81,7 +81,7 @@ def analyse_console_log(path: Path) -> ConsoleLogAnalysis:
             is_known = any((log_line.is_journal, LOG_LINE.match(text), findings and REASON_WITHOUT_PREFIX.match(text)))
             is_known = is_known or not all(isinstance(finding, ResetReason) for finding in findings)
             analysis.is_recognised = analysis.is_recognised or is_known
-            if not is_known:
+            if not is_known or (log_line.is_journal and not findings):  # a second prefix may follow the journal's
                 prefix_finder.feed(text, log_line.number)
     for finding in parser.finish():
         _add_finding(analysis, finding)

@@ -29,6 +29,8 @@ PREFIXES = [
     *("[Thu Mar  5 09:01:02 2026] ", "[jeu. mars  5 09:01:02 2026] ", "2026-03-05T09:01:02,123456+01:00 "),
     *("[    1.500000 <    0.000123>] ", "Mar  5 09:01:02 pi user.err kernel: "),
     *("Thu Mar  5 09:01:02 2026 kern.err kernel: [    1.500000] ", "\x1b[32m[  +0.000123] \x1b[0m"),
+    *("kern  :err   : 2026-03-05T09:01:02,123456+01:00 ", "Mar  5 09:01:02 (none) kern.err kernel: "),
+    *("[ 3月 5 09:01] ", "[de març15 09:01] ", "[T5 Thg 3  5 09:01:02 2026] ", "\x1b[32m[    1.500000] \x1b[0m"),
 ]
 FORMS = {prefix: lambda text, prefix=prefix: prefix + text for prefix in PREFIXES} | {
     "json": lambda text: json.dumps({"__CURSOR": "s=1", "MESSAGE": text}),
@@ -57,6 +59,17 @@ def test_every_form_gives_the_same_verdicts(tmp_path, form):
 def test_unknown_prefix_is_never_valid(tmp_path, prefix, known_lines):
     for lines in (SOUND, [*SOUND[1:], DAMAGE], ["Reset reason: power on", "Guru Meditation Error: Core  0 panic'ed"]):
         assert analyse(tmp_path, known_lines + [prefix + line for line in lines]).verdict != "valid"
+
+
+@pytest.mark.parametrize("known_prefix", ["kern  :err   : ", "[    1.500000] ", "Mar 05 09:01:02 pi relay[7]: "])
+def test_unknown_prefix_behind_a_known_one_is_never_valid(tmp_path, known_prefix):
+    assert analyse(tmp_path, [f"{known_prefix}pi-7 | {line}" for line in (*SOUND[1:], DAMAGE)]).verdict == "unknown"
+
+
+@pytest.mark.parametrize("stamp", ["[  210.001000]", "[  210.001000 <   70.000000 >]", "1772701472.000000"])
+def test_program_is_read_without_a_host_name(tmp_path, stamp):
+    lines = [f"kernel: {SOUND[0]}", "systemd-fsck[90]: rootfs: UNEXPECTED INCONSISTENCY; RUN fsck MANUALLY."]
+    assert analyse(tmp_path, [f"{stamp} {line}" for line in lines]).verdict == "invalid"
 
 
 @pytest.mark.parametrize("prefix", ["Mar 05 09:11:02 pi systemd[1]: ", "[    9.100000] systemd[1]: ", ""])
