@@ -100,6 +100,33 @@ def test_stock_modules_import_and_boards_differ(tmp_path):
         assert boards[0].lab.power_state("b1")["stand_ins"] == ["DHT22", "I2C", "Pin"]
 
 
+def test_own_onewire_driver_finds_the_sensor(tmp_path):
+    source = """
+        import _onewire as bus
+        bus.reset(4), bus.writebyte(4, 0xF0)
+        pairs = [(bus.readbit(4), bus.readbit(4)) for _ in range(64)]
+        rom = sum(pair[0] << index for index, pair in enumerate(pairs)).to_bytes(8, "little")
+        bus.reset(4), [bus.writebyte(4, byte) for byte in b"\\x55" + rom + b"\\xbe"]
+        data = bytes(bus.readbyte(4) for _ in range(9))
+        say(all(sum(pair) == 1 for pair in pairs), rom[0], bus.crc8(rom), bus.crc8(data), bus.crc8(b"123456789"))
+        say((data[0] + 256 * data[1]) / 16)
+    """
+    with run_program(tmp_path, source) as (board,):
+        assert [board.next_said(), board.next_said()] == [[True, 0x28, 0, 0, 0xA1], [21.5]]
+
+
+def test_socket_peeks_and_reads_without_waiting(tmp_path):
+    source = """
+        link = log_in()
+        link.settimeout(1000)
+        link.write(b"\\xc0\\0")
+        say(link.recv(2, socket.MSG_PEEK).hex(), link.recv(2).hex())
+        say(error_of(link.recv, 2, socket.MSG_DONTWAIT) == errno.EAGAIN)
+    """
+    with run_program(tmp_path, source) as (board,):
+        assert [board.next_said(), board.next_said()] == [["d000", "d000"], [True]]
+
+
 def test_timers_interrupt_sleeps_and_reads_and_outlive_main(tmp_path):
     source = """
         link = log_in()

@@ -1,5 +1,6 @@
 """A 1-Wire bus with one DS18B20 at 21.5 degrees."""
 
+from _onewire import ROM, SCRATCHPAD
 from stock import Inert
 
 
@@ -14,7 +15,7 @@ class OneWire(Inert):
         return True
 
     def scan(self):
-        return [bytearray(b"\x28\x01\x00\x00\x00\x00\x00\x29")]
+        return [bytearray(ROM)]
 
     def readinto(self, buffer):
-        buffer[:2] = b"\x58\x01"
+        buffer[: len(SCRATCHPAD)] = SCRATCHPAD[: len(buffer)]

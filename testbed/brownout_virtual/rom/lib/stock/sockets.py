@@ -23,6 +23,7 @@ from .wifi import station
 AF_INET, AF_INET6, SOCK_STREAM, SOCK_DGRAM, SOCK_RAW = 2, 10, 1, 2, 3
 SOL_SOCKET, SO_REUSEADDR, SO_KEEPALIVE, SO_BROADCAST, SO_BINDTODEVICE = 0xFFF, 4, 8, 32, 0x100B
 IPPROTO_IP, IPPROTO_TCP, IPPROTO_UDP, IP_ADD_MEMBERSHIP, IP_DROP_MEMBERSHIP, TCP_NODELAY = 0, 6, 17, 3, 4, 1
+MSG_PEEK, MSG_DONTWAIT = 2, 0x40  # Linux's, since they are passed on
 _MAX_SOCKETS = 10  # an ESP32's
 _CONNECT_TIMEOUT_S = 18  # when lwIP gives up
 _WEB_PORTS = (80, 443, 8080, 8086)
@@ -134,10 +135,11 @@ class socket(io.IOBase):
         events = poller.poll(int(1000 * timeout_s))
         return events[0][1] if events else 0
 
-    def _readable(self):
+    def _readable(self, flags=0):
         rest()
         raw = self._usable()
-        if self._timeout_s and self._is_real() and not self._wait_for(_POLL_IN, self._timeout_s):
+        should_wait = self._timeout_s and self._is_real() and not flags & MSG_DONTWAIT
+        if should_wait and not self._wait_for(_POLL_IN, self._timeout_s):
             raise OSError(errno.ETIMEDOUT)
         return raw
 
@@ -189,12 +191,13 @@ class socket(io.IOBase):
 
     def recv(self, size, flags=0):
         if self._is_stream:
-            return self._readable().recv(size)
+            raw = self._readable(flags)
+            return raw.recv(size, flags) if self._is_real() else raw.recv(size)
         data, self._datagram = self._datagram, b""
         return data[:size] or self._wait_in_vain()
 
     def recvfrom(self, size, flags=0):
-        return self.recv(size), self._peer
+        return self.recv(size, flags), self._peer
 
     def _wait_in_vain(self):
         rest()
