@@ -438,12 +438,13 @@ def generate_faults(random, boards, bug):
     return faults
 
 
-def generate_campaign(random, under_test, boards, bug):
+def generate_campaign(random, under_test, boards, bug, keep_alive_s):
     """Mostly a random plan; now and then the one that `brownout new outage` writes."""
     if random.random() < 0.02:
-        targets = FaultTargets(boards, boards, boards, load_virtual_rig().support, 3.0, True, COMMAND)
+        targets = FaultTargets(boards, boards, boards, load_virtual_rig().support, 3.0, True, COMMAND, keep_alive_s)
+        targets = replace(targets, writes_flash=random.random() < 0.3)
         campaign = build_campaign(under_test, targets)
-        return add_mid_write_cuts(campaign) if random.random() < 0.3 else campaign
+        return add_mid_write_cuts(campaign) if targets.writes_flash else campaign
     faults = generate_faults(random, boards, bug)
     duration_s = max(fault.at_s + fault.for_s for fault in faults) + random.choice((0.1, 0.1, 3.0))
     duration_s += 45 if bug == "keeps reconnecting" else 0
@@ -506,7 +507,8 @@ def run_outage_case(seed):
         stop_after_misses=random.choice((0, 0, 0, 1, 3)),
     )
     defect = random.choice(("lossy console", "lossy console", "leaky link", "stuck switch", *[""] * 16))
-    run_plan = plan(generate_campaign(random, under_test, boards, faulty_firmware.bug), load_virtual_rig(), seed)
+    campaign = generate_campaign(random, under_test, boards, faulty_firmware.bug, firmware.keep_alive_s)
+    run_plan = plan(campaign, load_virtual_rig(), seed)
     return judge_outage_run(seed, DeviceRig(run_plan, firmwares, random, defect))
 
 

@@ -22,6 +22,7 @@ link.connect(socket.getaddrinfo("broker.example", 1883)[0][-1])
 link.write(b"\x10\x0d\0\4MQTT\4\2\0\0\0\1a")
 link.read(4)
 """
+BOOT_COUNTER = "with open('boots', 'a') as file: file.write('.')"
 SWITCH = r"""
 link.write(b"\x82\x08\0\1\0\3set\0")
 link.read(5)
@@ -67,10 +68,11 @@ def test_failing_program_is_quoted_and_gets_no_campaign(tmp_path, monkeypatch, s
 
 
 def test_switch_is_judged_by_its_answers(tmp_path, monkeypatch):
-    result = accept_defaults(tmp_path, monkeypatch, LOG_IN + SWITCH)
+    result = accept_defaults(tmp_path, monkeypatch, BOOT_COUNTER + LOG_IN + SWITCH)
     assert result.returncode == 0, result.stderr
-    under_test = load_campaign(str(tmp_path / "outage.toml")).under_test
-    assert (under_test.works, under_test.ask.topic) == (("topic", "state"), "set")
+    campaign = load_campaign(str(tmp_path / "outage.toml"))
+    assert (campaign.under_test.works, campaign.under_test.ask.topic) == (("topic", "state"), "set")
+    assert sum(fault.kind == "cut_mid_write" for fault in campaign.faults) <= 1, "each would wait in vain"
 
 
 def test_sensor_that_sleeps_and_never_prints_or_writes_is_valid(tmp_path):

@@ -241,6 +241,7 @@ def _adapt_fault_targets(
         holds_connection=all(client.holds_connection for client in clients),
         period_s=interview.period_s,
         long_outage_s=long_outage_s,
+        writes_flash=observations.has_written_flash and targets.supports("cut_mid_write"),
     )
 
 
@@ -351,7 +352,9 @@ def _write_campaign_for_virtual_boards(
         campaign = wizard.add_mid_write_cuts(campaign)
     else:
         echo_line(
-            "note      the flash did not change, so few cuts wait for a write; --listen longer adds more", err=True
+            "note      the flash did not change after startup, so at most one cut waits for a write;"
+            " if it writes rarely, use a longer --listen",
+            err=True,
         )
     with suppress(UsageError):  # without a flash there is nothing to search
         command_for_search(rig)

@@ -243,7 +243,8 @@ class SilenceReporter:
             if line.received_ns < silence.until_ns
         ]
         last_line = self._console_lines[max(0, first_index - 1) : first_index] if silence.follows_outage else []
-        return lines or last_line or [{"board": self._board, "at_s": silence.from_ns / 1e9}]
+        # The latest piece of evidence dates the finding, and the last line may be from long before the outage.
+        return lines or [*last_line, {"board": self._board, "at_s": silence.from_ns / 1e9}]
 
 
 def _report_unplanned_restarts(run: Run, timelines: dict[str, WorkTimeline], findings: Findings) -> None:

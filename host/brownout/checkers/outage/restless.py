@@ -5,7 +5,8 @@ A board that connects for each report does that all the time, and is not meant.
 
 from __future__ import annotations
 
-from itertools import groupby, pairwise
+from bisect import bisect_left
+from itertools import groupby
 
 from ...history.types import BoardEvent, MqttEventKind
 from ..analysis.run import Run
@@ -23,7 +24,8 @@ def report_restless_connections(run: Run, board: str, findings: Findings) -> Non
     held_s, login_ns, has_had_outage = 0.0, None, False
     events = sorted(sorted_board_events(run, board, *kinds), key=event_time_ns)
     calm_periods: list[list[BoardEvent]] = [[]]  # the closes in each; it ends with the event that ended it, if any
-    for event, next_event in pairwise([*events, *events[-1:]]):
+    power_times_ns = [event_time_ns(event) for event in events if event.kind == POWER]
+    for event in events:
         at_ns = event_time_ns(event)
         if event.kind == MqttEventKind.LOGIN:
             login_ns = at_ns if event.fields["accepted"] else login_ns
@@ -37,7 +39,7 @@ def report_restless_connections(run: Run, board: str, findings: Findings) -> Non
             calm_periods[-1].append(event)
         else:
             login_ns = None
-            is_cut = next_event.kind == POWER and event_time_ns(next_event) - at_ns < MAX_SWITCH_DELAY_NS
+            is_cut = bisect_left(power_times_ns, at_ns) < bisect_left(power_times_ns, at_ns + MAX_SWITCH_DELAY_NS)
             if is_cut and not has_had_outage:
                 held_s = max(held_s, event.fields["age_s"])
     for period in calm_periods if held_s >= MIN_HELD_S else ():

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 
 from ...config.campaign.file import Campaign, FaultSpec
 from ...config.campaign.under_test import MAX_AWAITED_KEEP_ALIVE_S, time_to_notice_s
-from ...config.faults.kinds import ROAMING
+from ...config.faults.kinds import POWER_FAULTS, ROAMING
 from ...contracts import Support
 
 PAUSE_S = 3.0  # between two outages; each also waits until the boards have recovered from the last
@@ -18,10 +18,11 @@ CONNECT_TIMEOUT_S, WIFI_TIMEOUT_S = 12.0, 20.0
 LONG_OUTAGE_S, LONG_OUTAGE_TRIES = 30.0, 15  # it lasts until both are reached, for firmware that counts either
 NIGHT_OUTAGE_S = 300.0
 RECONNECT_COUNT = 25
-MAX_WATCHED_KEEP_ALIVE_S = 5  # with a longer one, a board that keeps giving up its connections takes too long to show
+MAX_WATCHED_KEEP_ALIVE_S = 15  # with a longer one, a board that keeps giving up its connections takes too long to show
 FLICKER_COUNT = 7  # firmware takes from three to seven quick power cycles for a factory reset
 MAX_FLICKER_ON_S = 4.0  # and a longer time between two of them for normal use
-TIME_BUDGET_S, SLOW_TIME_BUDGET_S = 420.0, 600.0
+TIME_BUDGET_S, SLOW_TIME_BUDGET_S = 420.0, 620.0
+VAIN_WRITE_WAIT_S = 30.0  # how long `cut_mid_write` waits for a board that does not write
 MAX_QUICK_PERIOD_S = 2.0
 # What an outage is worth. The least valuable ones are left out until the rest fit into the budget.
 ALWAYS, IMPORTANT, USEFUL, SPARE = range(4)
@@ -36,6 +37,7 @@ class FaultTargets:
     retained_command: the topic and the text of a message that may be left retained for them.
     holds_connection: they do not connect anew for each report.
     period_s: the usual time between two signs of work. long_outage_s: a length that the user has asked for.
+    writes_flash: they were seen to write to emulated flash while they work.
     """
 
     boards: Sequence[str]
@@ -49,6 +51,7 @@ class FaultTargets:
     holds_connection: bool = True
     period_s: float = 1.0
     long_outage_s: float = 0.0
+    writes_flash: bool = False
 
     def supports(self, kind: str) -> bool:
         return self.support[kind] is not Support.ABSENT
@@ -69,28 +72,37 @@ class PlannedOutage:
 
     def estimate_s(self, targets: FaultTargets) -> float:
         """With the time that sound boards take to notice it, and to show that they work again."""
-        waiting_s = 2 * targets.period_s + 2
+        waiting_s = 2 * targets.period_s + 4
         for fault in self.faults:
+            if fault.kind in POWER_FAULTS:
+                waiting_s += targets.connect_s
+            if fault.kind == "cut_mid_write" and targets.supports(fault.kind) and not targets.writes_flash:
+                waiting_s += VAIN_WRITE_WAIT_S
             if (
                 fault.kind == "isolate"
                 and targets.holds_connection
                 and targets.keep_alive_s <= MAX_AWAITED_KEEP_ALIVE_S
             ):
-                waiting_s += time_to_notice_s(targets.keep_alive_s)
+                waiting_s += max(0.0, time_to_notice_s(targets.keep_alive_s) - fault.for_s)
             repeats = fault.parameters.get("tries") or (fault.kind == "broker_drop" and fault.parameters["times"])
             waiting_s += max(0.0, repeats * (targets.period_s + 0.5) - fault.for_s)
         return self.planned_s + max(0.0, waiting_s - self.calm_after_s)
 
 
-def schedule_outages(campaign: Campaign, first_outages: Sequence[PlannedOutage], targets: FaultTargets) -> Campaign:
-    """Returns the campaign with these outages and those of the field, one after the other."""
+def schedule_outages(
+    campaign: Campaign, first_outages: Sequence[PlannedOutage], targets: FaultTargets, reserved_s: float = 0.0
+) -> Campaign:
+    """Returns the campaign with these outages and those of the field, one after the other.
+
+    reserved_s: the part of the time budget that is needed for faults that are added later.
+    """
     outages = [*first_outages, *_plan_field_outages(targets)]
     if outages and _is_watched_for_restlessness(targets):  # how long it holds a connection if nothing happens
         outages[0] = replace(outages[0], calm_before_s=2 * targets.keep_alive_s + 4)
     budget_s = (TIME_BUDGET_S if targets.period_s <= MAX_QUICK_PERIOD_S else SLOW_TIME_BUDGET_S) + targets.long_outage_s
     chosen_indexes = {index for index, outage in enumerate(outages) if outage.worth == ALWAYS}
     for index in sorted(range(len(outages)), key=lambda index: outages[index].worth):
-        if sum(outages[other].estimate_s(targets) for other in chosen_indexes | {index}) <= budget_s:
+        if sum(outages[other].estimate_s(targets) for other in chosen_indexes | {index}) <= budget_s - reserved_s:
             chosen_indexes.add(index)
     faults, at_s = [], 1.0
     for outage in (outages[index] for index in sorted(chosen_indexes)):
@@ -118,7 +130,13 @@ def describe_omissions(campaign: Campaign, targets: FaultTargets) -> str:
         _name_outage([other for other in campaign.faults if other.at_s == fault.at_s]) for fault in campaign.faults
     }
     usual_names = (_name_outage(outage.faults) for outage in _plan_field_outages(targets) if outage.worth != SPARE)
-    if campaign.nemesis is None and (missing := [name for name in usual_names if name not in planned]):
+    missing = [name for name in usual_names if name not in planned]
+    if targets.connected and targets.holds_connection and targets.supports("isolate"):
+        if "isolate" not in planned:
+            missing.insert(0, "isolate (a dead connection)")
+        elif targets.keep_alive_s > MAX_WATCHED_KEEP_ALIVE_S:
+            missing.append("the quiet time after isolate, which shows endless reconnects")
+    if campaign.nemesis is None and missing:
         return f"these boards take long to show a recovery, so the campaign leaves out: {'; '.join(missing)}"
     return ""
 

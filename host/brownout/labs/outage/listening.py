@@ -64,7 +64,7 @@ class OutputCapture:
     lines: dict[str, TimedTexts]  # by board
     # by address; those on this machine by client identifier
     clients: dict[str, ObservedMqttClient] = field(default_factory=dict)
-    has_written_flash: bool = False  # for a board that is a command: whether its flash file changed after the restart
+    has_written_flash: bool = False  # for a virtual board: whether its flash file changed after it had started
     started_s: float = field(default_factory=time.monotonic)
     start_times_s: list[float] = field(default_factory=list)  # when a board that is a command was started
     ended_s: float = 0.0  # when the listening ended, unless lines were no longer kept by then

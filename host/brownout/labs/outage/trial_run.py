@@ -37,6 +37,7 @@ from .testbed import create_console_hub
 POLL_INTERVAL_S = 0.1
 POLLS_PER_LOOK = 5  # looking for repetitions takes longer than a poll
 MAX_TRIED_TOPICS = 3
+STARTUP_S = 2.5  # a write in this time, such as a boot counter's, is none that a cut could wait for
 QUOTED_LINE_COUNT = 5  # of a program that has ended; a traceback is quoted whole
 # Without --listen: how long a boot may take to show each of these.
 LOGIN_TIMEOUT_S = 45.0
@@ -102,7 +103,6 @@ class TrialRun:
 
     def run(self) -> OutputCapture:
         self._boot(self._has_started)
-        flash_digest = self._digest_flash()
         if self._options.needs_broker and self._options.is_patient and not self._capture.clients:
             raise RigError(f"the program did not log in at the lab's broker in {LOGIN_TIMEOUT_S:g} s{self._quote()}")
         topics = command_topics.suggest_request_topics(self._capture.clients)[:MAX_TRIED_TOPICS]
@@ -110,7 +110,6 @@ class TrialRun:
             self._boot_with_requests(topics)
         else:
             self._boot(self._has_shown_rhythm)
-        self._capture.has_written_flash = self._digest_flash() != flash_digest
         states = self._power.state(self._names).values()
         self._capture.stand_ins = sorted({name for state in states for name in state.evidence.get("stand_ins", ())})
         return self._capture
@@ -196,6 +195,7 @@ class TrialRun:
         powered_s = capture.powered_s = capture.elapsed_s
         capture.start_times_s.append(powered_s)
         self._power.on(self._names)
+        started_digest = self._digest_flash()
         try:
             for poll_number in count(1):
                 time.sleep(POLL_INTERVAL_S)
@@ -205,6 +205,8 @@ class TrialRun:
                 capture.on_link_events(fetch_link_events(self._lab.description))
                 elapsed_s = capture.elapsed_s - powered_s
                 self._require_running_program(previous_exits)
+                if elapsed_s < min(STARTUP_S, options.listen_s / 4):
+                    started_digest = self._digest_flash()
                 if elapsed_s >= options.listen_s / 2 and (not options.is_patient or self._should_stop(is_enough)):
                     break
             capture.record_end_time()
@@ -212,6 +214,7 @@ class TrialRun:
             self._power.off(self._names)
             for name in self._names:
                 self._hub.finish_output(name)
+        capture.has_written_flash = self._digest_flash() != started_digest
 
     def _should_stop(self, is_enough: Callable[[float], bool]) -> bool:
         elapsed_s = self._capture.elapsed_s - (self._capture.powered_s or 0.0)

@@ -33,10 +33,11 @@ MAX_STRETCH_FACTOR = 8.0  # how far the bundled outages may be stretched for boa
 BACKOFF_S = 120.0
 MAX_MISSES = 2  # each takes its `back_within_s` and more, so slow boards get only one
 # The kinds of each outage of the bundled campaign -> its worth.
-BUNDLED_WORTHS = {"cycle": IMPORTANT, "isolate": IMPORTANT, "broker_kill": ALWAYS, "cut_mid_write": USEFUL}
+BUNDLED_WORTHS = {"cycle": IMPORTANT, "isolate": IMPORTANT, "broker_kill": ALWAYS}
 MAX_TIME_S = 3600.0  # the limit of the times in [under_test]
 # (operation, byte) of the extra cuts inside writes. From byte 128 on, an erase has begun to change cells.
 WRITE_CUTS = ((1, 130), (2, 3), (2, 200), (3, 140), (4, 40), (5, 160), (7, 131), (10, 20), (15, 250), (22, 135))
+WRITE_CUT = FaultSpec("fault", "cut_mid_write", 0.0, 0.5, select="all")
 SEARCH_S = 600.0
 FILE_HEADER = """\
 Power and network go and come back, while the boards run their firmware unchanged.
@@ -403,6 +404,7 @@ def build_campaign(under_test: UnderTest, targets: FaultTargets, *, night: bool 
             nemesis=replace(campaign.nemesis, kinds=tuple(kinds)),
         )
     stretch_factor = min(MAX_STRETCH_FACTOR, max(1.0, round(under_test.every_s / bundled.under_test.every_s, 1)))
+    worths = BUNDLED_WORTHS | {"cut_mid_write": USEFUL if targets.writes_flash else SPARE}
     outages = []
     for _at_s, group in groupby(bundled.faults, key=lambda fault: fault.at_s):
         faults = [
@@ -412,17 +414,20 @@ def build_campaign(under_test: UnderTest, targets: FaultTargets, *, night: bool 
         ]
         kinds = [fault.kind for fault in faults]
         calm_s = field_outages.calm_after_dead_connection_s(targets) if "isolate" in kinds else field_outages.PAUSE_S
-        outages += [PlannedOutage(faults, BUNDLED_WORTHS.get(" ".join(kinds), SPARE), 0.0, calm_s)] if faults else []
-    return field_outages.schedule_outages(campaign, outages, targets)
+        if kinds == ["broker_kill"] and not targets.holds_connection:  # or it would pass between two reports
+            faults = [replace(faults[0], for_s=max(faults[0].for_s, under_test.every_s))]
+        outages += [PlannedOutage(faults, worths.get(" ".join(kinds), SPARE), 0.0, calm_s)] if faults else []
+    has_quick_cuts = targets.writes_flash and targets.period_s <= field_outages.MAX_QUICK_PERIOD_S
+    reserved_s = len(WRITE_CUTS) * PlannedOutage([WRITE_CUT]).estimate_s(targets) if has_quick_cuts else 0.0
+    return field_outages.schedule_outages(campaign, outages, targets, reserved_s)
 
 
 def add_mid_write_cuts(campaign: Campaign) -> Campaign:
     """Adds cuts inside writes, for emulated flash: its writes take no time, so no other fault ever hits one."""
     if campaign.nemesis is not None:
         return campaign
-    cut = FaultSpec("fault", "cut_mid_write", 0.0, 0.5, select="all")
     cuts = [
-        replace(cut, at_s=campaign.duration_s + 2.0 * number, parameters={"operation": operation, "byte": byte})
+        replace(WRITE_CUT, at_s=campaign.duration_s + 2.0 * number, parameters={"operation": operation, "byte": byte})
         for number, (operation, byte) in enumerate(WRITE_CUTS)
     ]
     return replace(campaign, faults=(*campaign.faults, *cuts), duration_s=cuts[-1].at_s + 4)

@@ -318,6 +318,12 @@ def test_late_recovery_is_invalid(recovered_s: float | None) -> None:
     assert check["evidence"][0]["text"] == "boot: no memory", "its own console says why"
 
 
+def test_silent_board_fails_after_its_outage_not_at_its_last_line() -> None:
+    script = cut_power(OutageScript(2).print_heartbeats("b2", 0, 20).print_heartbeats("b1", 0, 3), "b1", 4, 6)
+    check = next(check for check in check_history(script.history(20))["checks"] if check["name"] == "comes back")
+    assert check["first"]["at_s"] == pytest.approx(6, abs=0.01)
+
+
 def cut_network(script: OutageScript, from_s: float, until_s: float) -> OutageScript:
     return script.at(from_s).set_network(False, "b1").at(until_s).set_network(True, "b1")
 

@@ -1,10 +1,12 @@
 """The outage checks against devices whose truth is known, under random faults and with imperfect consoles.
 
 To look into a failing case: `device_rig.run_outage_case(SEED)` returns its history and its checks.
+To count the outcomes of further seeds: `PYTHONPATH=tests/support python THIS_FILE FIRST_SEED COUNT`.
 """
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
 from dataclasses import replace
 from random import Random
@@ -28,9 +30,9 @@ from device_rig import (
 from thoroughness import quick_or_long
 
 SHARD_COUNT = 4  # so that several workers share the cases
-CASE_COUNT = quick_or_long(2000, 20_000)  # 100,000 take 45 CPU minutes
+CASE_COUNT = quick_or_long(2000, 20_000)  # 100,000 take about one CPU hour
 # Combinations that the first 2,000 lack.
-RARE_SEEDS = (2678, 50705, 52177, 53088, 53585)
+RARE_SEEDS = (2678, 50705, 52177, 53088, 53585, 203089, 205064)
 
 
 def overlaps_other_fault(fault_record, records):
@@ -87,19 +89,28 @@ def find_longest_outage_s(device):
     return longest_s
 
 
+def classify_case(case):
+    """Every class is held to a verdict, except "unseen bug": one that struck where no observer had to notice it."""
+    if not case.planted_bug:
+        return "sound, faulty rig" if case.rig.defect else "sound"
+    return "shown bug" if case.has_shown_bug else "unseen bug" if case.bug else "dormant bug"
+
+
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("shard", range(SHARD_COUNT))
 def test_verdicts_match_ground_truth(shard):
-    errors_by_seed, outcomes = {}, Counter()
+    errors_by_seed, outcomes, classes = {}, Counter(), Counter()
     for seed in range(shard, CASE_COUNT, SHARD_COUNT):
         case = run_outage_case(seed)
         if error := describe_verdict_error(case):
             errors_by_seed[seed] = error
+        classes[classify_case(case)] += 1
         if case.has_shown_bug or not case.bug:
             outcomes[case.bug or "sound", case.verdict] += 1
     assert not errors_by_seed
     # The model has to exercise the checks, and `unknown` must not be their way out.
     assert outcomes["sound", "valid"] > 4 * outcomes["sound", "unknown"]
+    assert classes["shown bug"] > 2 * classes["unseen bug"]
     detected_count = sum(outcomes[bug, "invalid"] for bug in BUGS)
     assert detected_count > 10 * sum(outcomes[bug, "unknown"] for bug in BUGS if bug != "reboots")
     assert sum(outcomes[bug, "invalid"] + outcomes[bug, "unknown"] > 0 for bug in BUGS) >= len(BUGS) - 3
@@ -136,3 +147,17 @@ def test_slow_switch_does_not_shorten_boot_without_broker():
     OutageSession(run_plan, rig.rig, InMemoryRunRecorder(run_plan), rig).run()
     ends_s = {kind: until_s for _from_s, until_s, kind in rig.devices["b1"].disruptions}
     assert ends_s["network"] - ends_s["power"] >= 0.99  # the planned 4 s count from the command, which takes 3
+
+
+def print_outcomes(first_seed, count):
+    outcomes = Counter()
+    for case in map(run_outage_case, range(first_seed, first_seed + count)):
+        if error := describe_verdict_error(case):
+            print(f"seed {case.seed}: {error}", flush=True)
+        outcomes[classify_case(case), "wrong" if error else case.verdict] += 1
+    for (name, verdict), case_count in sorted(outcomes.items()):
+        print(f"{name:20}{verdict:10}{case_count:7}")
+
+
+if __name__ == "__main__":
+    print_outcomes(*map(int, sys.argv[1:]))
