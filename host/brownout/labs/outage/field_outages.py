@@ -94,7 +94,7 @@ def schedule_outages(
 ) -> Campaign:
     """Returns the campaign with these outages and those of the field, one after the other.
 
-    reserved_s: the part of the time budget that is needed for faults that are added later.
+    reserved_s: the time for faults that are added later. Only spare outages give way to them.
     """
     outages = [*first_outages, *_plan_field_outages(targets)]
     if outages and _is_watched_for_restlessness(targets):  # how long it holds a connection if nothing happens
@@ -102,7 +102,8 @@ def schedule_outages(
     budget_s = (TIME_BUDGET_S if targets.period_s <= MAX_QUICK_PERIOD_S else SLOW_TIME_BUDGET_S) + targets.long_outage_s
     chosen_indexes = {index for index, outage in enumerate(outages) if outage.worth == ALWAYS}
     for index in sorted(range(len(outages)), key=lambda index: outages[index].worth):
-        if sum(outages[other].estimate_s(targets) for other in chosen_indexes | {index}) <= budget_s - reserved_s:
+        limit_s = budget_s - reserved_s if outages[index].worth == SPARE else budget_s
+        if sum(outages[other].estimate_s(targets) for other in chosen_indexes | {index}) <= limit_s:
             chosen_indexes.add(index)
     faults, at_s = [], 1.0
     for outage in (outages[index] for index in sorted(chosen_indexes)):

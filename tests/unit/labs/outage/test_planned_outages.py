@@ -44,3 +44,8 @@ def test_longest_outage_follows_the_options(options, for_s):
 def test_sleeping_device_cannot_sleep_through_every_outage():
     faults, _note = plan_faults(period_s=150.0, holds_connection=False)
     assert max(fault.for_s for fault in faults if fault.kind == "broker_kill") > 150
+
+
+@pytest.mark.parametrize("keep_alive_s", [0, 5, 15, 60])
+def test_cuts_inside_writes_displace_no_kind_of_outage(keep_alive_s):
+    assert plan_faults(keep_alive_s=keep_alive_s, writes_flash=True)[1] == plan_faults(keep_alive_s=keep_alive_s)[1]
