@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import math
 import sys
 import time
 from collections.abc import Sequence
@@ -36,8 +35,8 @@ for_option = click.option(
 def link() -> None:
     """Cut or degrade the links between boards.
 
-    With --for, a fault lasts that long. Without it, a virtual lab keeps the fault until `link clear`; on a bench it
-    lasts while the command runs, because gateways undo what the host does not renew.
+    With --for, a fault lasts that long. Without it, the command returns at once: a virtual lab keeps the fault until
+    `link clear`, and a bench for its `lease_s`, because gateways undo what the host does not renew.
     """
 
 
@@ -45,34 +44,32 @@ def _apply_link_fault(
     rig_name: str, as_json: bool, for_s: float | None, kind: str, boards: Sequence[str], parameters: dict[str, Any]
 ) -> None:
     """Sets the rules for one kind of fault, as a campaign would, replacing those of that kind on the same boards."""
+    from ..labs.bench import BenchSpec
     from ..labs.open_rig import apply_link_fault
 
     with open_rig_for_command(rig_name) as open_rig:
         rules = apply_link_fault(open_rig, kind, boards, parameters)
-        is_held = for_s is not None or open_rig.lab.is_remote
+        duration = f"for {for_s:g} s" if for_s else "until `brownout link clear`"
+        if not for_s and isinstance(open_rig.rig.place, BenchSpec):
+            duration = f"for {open_rig.rig.place.links.lease_s:g} s (the rig's lease_s; --for sets another time)"
         try:
-            duration = f"for {for_s:g} s" if for_s else "until Ctrl-C" if is_held else "until `brownout link clear`"
             print_result(as_json, rules, lambda: echo_line(f"in effect {duration}: {', '.join(rules)}"))
             sys.stdout.flush()
-            if is_held:
+            if for_s:
                 _hold_rules(open_rig.link, rules, for_s)
         finally:
-            if is_held:
+            if for_s:
                 open_rig.link.clear(rules)
                 echo_line("cleared", err=True)
 
 
-def _hold_rules(link: Link, rules: Sequence[str], for_s: float | None) -> None:
+def _hold_rules(link: Link, rules: Sequence[str], for_s: float) -> None:
     """Waits, and then shows what the rules matched. Raises RigError if a gateway has ended one early."""
-    end_s = time.monotonic() + (for_s or math.inf)
+    end_s = time.monotonic() + for_s
     counts = link.counts(rules)
-    try:
-        while (remaining_s := end_s - time.monotonic()) > 0:
-            time.sleep(min(remaining_s, WAIT_STEP_S))
-            counts = link.counts(rules)
-    except KeyboardInterrupt:
-        if for_s is not None:  # otherwise this is how the command is meant to end
-            raise
+    while (remaining_s := end_s - time.monotonic()) > 0:
+        time.sleep(min(remaining_s, WAIT_STEP_S))
+        counts = link.counts(rules)
     for count in counts:
         echo_line(_format_count(count), err=True)
 
