@@ -257,7 +257,7 @@ def _build_campaign(under_test: UnderTest, targets: FaultTargets, *, night: bool
 def _print_next_steps(fault_targets: FaultTargets, path: Path, rig_name: str | None) -> None:
     """Prints what the campaign leaves out, the files written and the next command. rig_name: None for a new rig."""
     if not fault_targets.connected:
-        echo_line("note      no board connected to this machine's broker, so there are no network faults", err=True)
+        echo_line("note      no board connected to the rig's broker, so there are no network faults", err=True)
     echo_line(f"written   {'' if rig_name else f'{RIG_FILE}, '}{path}")
     echo_line(f"next      {format_shell_command('run', path, '--rig', rig_name or RIG_FILE)}")
 
@@ -422,8 +422,7 @@ def _find_fault_targets(rig: Rig, observations: OutputCapture, connected_boards:
 
     boards = rig.for_campaigns
     names = [board.name for board in boards]
-    if not isinstance(rig.place, DeskSpec):  # a bench's file defines its own broker and wiring
-        connected_boards = [board.name for board in boards if board.mesh == "mqtt"]
+    if not isinstance(rig.place, DeskSpec):  # a bench's file defines its own wiring
         has_wifi_switch = all(rig.board(name).access_point for name in connected_boards)
         return FaultTargets(names, connected_boards, names, rig.support, has_wifi_switch=has_wifi_switch)
     console_output = {name: "\n".join(text for _, text in lines).encode() for name, lines in observations.lines.items()}

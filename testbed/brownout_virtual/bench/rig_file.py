@@ -22,7 +22,8 @@ PHYSICAL = (
 INJECTED = (
     "split", "one_way", "loss", "delay", "bandwidth", "link_flap", "drop", "hold", "duplicate", "trap",
     "silent",
-    "equivocate", "lie", "replay_old", "delay_votes", "corrupt",
+    "equivocate", "lie", "replay_old", "delay_votes", "corrupt", "broker_off", "broker_refuse", "broker_drop",
+    "retained_command",
 )  # fmt: skip
 DEVICES = {"1-": "uhubctl", "BRLY": "usbrelay", "gpiochip": "gpioset"}
 

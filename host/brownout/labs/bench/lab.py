@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from ...config.campaign.planner import Plan
 from ...config.rig.file import Rig
 from ...config.rig.ledger import SafetySpec, WearLedger
 from ...contracts import CommandResult, Gateway, Switches
@@ -31,13 +32,14 @@ from ...hardware.gateway.setup import LEASE_TOOL, SERIAL_TOOL
 from ...hardware.transport import broker_keys
 from ...hardware.transport.broker_keys import BrokerCredentials
 from ...history.types import InfrastructureFailure
+from ...on_gateway.links.rule import LinkRule
 from ...on_gateway.links.server import DEVICES, REPLICAS
 from ..lab import Lab
 from ..virtual.switches import LabControlClient
 from . import BenchSpec
 from .access_points import AccessPointControl, Station
 from .broker import BenchBroker
-from .devices import DeviceBroker, DeviceEvents, is_device_login_refused
+from .devices import DeviceBroker, DeviceEvents, is_device_login_refused, needs_device_proxy
 from .jig import Jig, JigCable, JigStorage
 from .links import BY_PORT, PROXY_TIMEOUT_S, BenchLink, LeaseHolder, LinkMechanism, NftablesIsolation
 from .links_service import plain_board_names
@@ -83,6 +85,7 @@ class BenchLab(Lab):
     is_remote = ports_appear_late = restores_power_on_failure = was_already_running = True
     ledger: WearLedger
     device_events: DeviceEvents | None = None  # set while the proxy serves users' own firmware
+    device_proxy_problem = ""  # why it cannot
     _counts_syns = False
 
     def __init__(self, rig: Rig) -> None:
@@ -199,16 +202,35 @@ class BenchLab(Lab):
     def prepare_for_replicas(self) -> None:
         self._choose_proxy(REPLICAS)
 
-    def prepare_for_devices(self) -> DeviceEvents:
-        """Gives the boards' ports to the proxy for users' own firmware. Must come before `open_switches`."""
-        assert self.rig.broker is not None
+    def prepare_for_devices(self) -> None:
+        """Gives the boards' ports to the proxy for users' own firmware. Must come before `open_switches`.
+
+        A gateway that an earlier release has set up lacks that proxy, and still serves campaigns that do not need it.
+        """
         for board in self._board_names():
             if is_device_login_refused(self.broker_address(), self.spec.broker.ca, board, self._passwords[board]):
-                raise RigError(f"the broker does not let {board} use topics of its own; {SETUP_ADVICE}")
+                self.device_proxy_problem = f"the broker does not let {board} use topics of its own; {SETUP_ADVICE}"
+                return
         self._counts_syns = self._choose_proxy(DEVICES).get("counts_syns", False)
         gateway = self._exit_stack.enter_context(closing(open_gateway(self.rig.gateways[self.spec.links.gateway])))
         self.device_events = DeviceEvents(gateway, self.spec.links.control)
-        return self.device_events
+
+    def require_device_support(self, plan: Plan) -> None:
+        """Raises RigError if the plan needs the proxy for users' own firmware, and the gateway lacks it."""
+        if self.device_proxy_problem and needs_device_proxy(plan, self.rig.bed, self.spec.links.by_tc):
+            raise RigError(self.device_proxy_problem)
+
+    def fetch_device_events(self) -> list[dict[str, Any]]:
+        return [] if self.device_events is None else self.device_events.fetch()
+
+    @property
+    def sees_devices(self) -> bool:
+        """Whether a board with its user's firmware has connected to the proxy."""
+        return self.device_events is not None and self.device_events.has_seen_any
+
+    def applies_by_address(self, rule: LinkRule) -> bool:
+        """Whether such a board meets this rule at its access point, firewall or tc, and not at the proxy."""
+        return not self.sees_devices or (rule.action == "reset" and set(rule.sources) <= set(self._stations))
 
     def _choose_proxy(self, subject: str) -> dict[str, Any]:
         """Returns the proxy's settings. Raises RigError if they are not those of the rig file."""

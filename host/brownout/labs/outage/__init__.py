@@ -35,9 +35,6 @@ def require_rig_support(plan: Plan, rig: Rig, *, trust_switches: bool) -> None:
         raise UsageError(
             "boards on a bench use the bench's own broker, so `certificate` and `key` in [under_test] do not apply"
         )
-    proxy_kinds = [fault.kind for fault in plan.faults if fault.kind in ("broker_off", "broker_refuse")]
-    if proxy_kinds and isinstance(rig.place, BenchSpec):
-        raise UsageError(f"boards on a bench use the bench's own broker, which cannot do {proxy_kinds[0]}")
     lab_kind_for(rig).validate_plan(plan, trust_switches=trust_switches)
 
 

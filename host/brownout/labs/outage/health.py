@@ -92,6 +92,8 @@ class HealthCheckMixin:
                 self.requester.stop()
         self.progress("waiting until the boards work", 1, 1)
         require_capable_broker(self.observer.sessions.lacking_features)
+        if len(working_boards) < len(self.names):
+            self.require_users_firmware()
         if not working_boards:
             health_checks = [
                 self.under_test.board_overrides(board).works or self.under_test.works for board in self.names
@@ -108,6 +110,9 @@ class HealthCheckMixin:
                 f"no board showed a sign of work within {timeout_s:g} s ({checks_text}); {errors_text}"
                 + (last_output or "their consoles are silent")
             )
+
+    def require_users_firmware(self) -> None:
+        """Raises RigError if this testbed can see that a board runs Brownout's firmware."""
 
     def _last_firmware_lines(self) -> dict[str, str]:
         lines = ((event.board, event.fields["text"]) for event in self.observer.events() if event.kind == "line")

@@ -22,13 +22,14 @@ from ...errors import RigError
 from ...hardware.transport.telemetry import Telemetry
 from ...history.consoles import notices
 from ...history.types import MqttEventKind
+from ..bench.lab import BenchLab
 from ..desk import DeskSpec
 from ..desk.lab import broker_host
 from ..kinds import lab_kind_for
 from ..virtual.lab import LabOptions, VirtualLab
 from ..virtual.switches import fetch_link_events
 from .health import require_capable_broker
-from .testbed import create_console_hub, without_unique_ids
+from .testbed import create_console_hub, require_users_firmware, without_unique_ids
 
 LOOPBACK = "127.0.0.1"
 LINK_POLL_INTERVAL_S = 1.0
@@ -153,6 +154,8 @@ def listen_to_boards(rig: Rig, for_s: float, notify: Callable[[str], None]) -> O
     with ExitStack() as stack:
         lab = stack.enter_context(lab_kind_for(rig).open_lab("brownout new outage", read_only=True))
         collect_events = _start_broker(rig, capture, notify, stack) if isinstance(rig.place, DeskSpec) else None
+        if isinstance(lab, BenchLab):
+            collect_events = _listen_at_bench(lab, capture)
         hub = create_console_hub(
             rig, lab, names, Telemetry(""), on_line=capture.on_console_line, starting=names if has_power_switch else ()
         )
@@ -170,6 +173,7 @@ def listen_to_boards(rig: Rig, for_s: float, notify: Callable[[str], None]) -> O
             notify(f"Restart the boards once to capture their startup output; listening for {for_s:g} s ...")
         _poll_for(for_s, collect_events or (lambda: None))
         capture.record_end_time()
+        require_users_firmware(hub)
     require_capable_broker(capture.lacking_features)
     return capture
 
@@ -179,6 +183,14 @@ def _poll_for(for_s: float, poll: Callable[[], None]) -> None:
     while (remaining_s := deadline_s - time.monotonic()) > 0:
         time.sleep(min(remaining_s, LINK_POLL_INTERVAL_S))
         poll()
+
+
+def _listen_at_bench(lab: BenchLab, capture: OutputCapture) -> Callable[[], None]:
+    """Returns a function that collects what the boards have done at the bench's broker."""
+    lab.prepare_for_devices()
+    if lab.device_proxy_problem:
+        raise RigError(lab.device_proxy_problem)
+    return lambda: capture.on_link_events(lab.fetch_device_events())
 
 
 def _start_broker(

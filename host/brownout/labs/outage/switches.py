@@ -106,7 +106,8 @@ class ObservedSupply:
 class ObservedLink:
     """Satisfies contracts.Link. A board that is cut off loses its whole connection, since its messages are opaque.
 
-    by_address: true if `inner` cuts boards off by address, as gateways do, and does not see individual messages.
+    by_address: true if `inner` cuts boards off by address, as gateways do, and does not see individual messages; or a
+        function that tells this for each rule.
     collect_events: has the observer record what a new rule did to the boards' connections.
     """
 
@@ -116,18 +117,18 @@ class ObservedLink:
         observer: BoardObserver,
         boards: Sequence[str],
         *,
-        by_address: bool,
+        by_address: bool | Callable[[LinkRule], bool],
         collect_events: Callable[[], None] = lambda: None,
     ) -> None:
         self._collect_events = collect_events
         self.inner = inner
-        self._by_address = by_address
+        self._is_by_address = by_address if callable(by_address) else lambda _rule: by_address
         self._observer = observer
         self._boards = boards
         self._isolated_by_rule: dict[str, tuple[str, ...]] = {}  # rule id -> boards that it cuts off
 
     def apply(self, rules: Sequence[LinkRule]) -> None:
-        if not self._by_address:
+        if not all(map(self._is_by_address, rules)):
             rules = [self._to_broker_rule(rule) for rule in rules if not self._is_redundant_rule(rule)]
         self.inner.apply(rules)
         for rule in rules:
@@ -153,7 +154,7 @@ class ObservedLink:
         return counts
 
     def silences(self, rules: Sequence[LinkRule]) -> bool:
-        if self._by_address:
+        if all(map(self._is_by_address, rules)):
             return bool(self.inner.silences(rules))
         return bool(rules) and all(rule.action in DISCONNECTING_ACTIONS for rule in rules)
 

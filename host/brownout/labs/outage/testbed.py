@@ -32,9 +32,10 @@ from ...hardware.transport.host_lag import HostLagMonitor
 from ...hardware.transport.mqtt import MqttConnection
 from ...hardware.transport.telemetry import Telemetry
 from ...history.types import BoardEvent
+from ..bench.lab import BenchLab
 from ..bench.power import BenchPower
 from ..lab import Lab, LabSetup
-from ..virtual.switches import VirtualLinkSwitch, fetch_link_events
+from ..virtual.switches import fetch_link_events
 from ..watched_rig import WatchedRig
 from .health import HealthCheckMixin
 from .observer import BoardObserver
@@ -53,6 +54,7 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
         rig = without_unique_ids(rig)
         super().__init__(rig, plan.boards, directory=directory, cluster=1, seed=plan.seed, progress=progress)
         assert plan.under_test is not None
+        self._plan = plan
         self.under_test: UnderTest = plan.under_test
         self.observer = BoardObserver([board.name for board in plan.boards], plan.under_test, self.now_ns)
         self.observer.subscribe(self.cluster_state.on_events)
@@ -74,6 +76,8 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
     def _bring_up_boards(self) -> None:
         setup = LabSetup(self.directory / "lab", self.boards, self.seed, {}, None, self.progress, self.under_test)
         lab = self.acquire_lab(setup)
+        if isinstance(lab, BenchLab):
+            lab.require_device_support(self._plan)
         self.names = tuple(board.name for board in self.boards)
         power = self.power
         self._wrap_switches_with_observer()
@@ -82,6 +86,7 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
             self.heal()
         self.power.off(self.names)
         states = self.power.state(self.names)
+        lab.discard_console_output()
         self.start_telemetry()
         self.open_serial_ports()
         maybe_powered = [name for name, state in states.items() if state.on and state.evidence.get("switch") == "off"]
@@ -120,7 +125,7 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
             self.link,
             observer,
             names,
-            by_address=not isinstance(self.link, VirtualLinkSwitch),
+            by_address=self.lab.applies_by_address if isinstance(self.lab, BenchLab) else False,
             collect_events=self.collect_link_events,
         )
         self.broker = ObservedBroker(self.broker, observer, names)
@@ -224,18 +229,18 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
         """Adds `counts_connections`. If it is true, network faults never reached a board that has no connections."""
         return {
             **super().facts(),
-            "counts_connections": isinstance(self._unwrapped_link, VirtualLinkSwitch),
+            "counts_connections": not isinstance(self.lab, BenchLab) or self.lab.sees_devices,
             "counts_syns": self.lab.description["mqtt"].get("counts_syns", False),  # attempts at a closed port
         }
 
-    @property
-    def _unwrapped_link(self) -> Any:
-        return self.link.inner if isinstance(self.link, ObservedLink) else self.link
+    def require_users_firmware(self) -> None:
+        require_users_firmware(self.hub)
 
     def collect_link_events(self) -> None:
-        if isinstance(self._unwrapped_link, VirtualLinkSwitch):
-            with self._link_events_lock, suppress(RigError):  # the next poll will get them
-                self.observer.on_link_events(fetch_link_events(self.lab.description))
+        with self._link_events_lock, suppress(RigError):  # the next poll will get them
+            lab = self.lab
+            events = lab.fetch_device_events() if isinstance(lab, BenchLab) else fetch_link_events(lab.description)
+            self.observer.on_link_events(events)
 
     def open_publisher(self) -> Publish:
         """Connects to the broker until the run ends. What is retained by then is removed, as the broker may live on."""
@@ -285,6 +290,15 @@ def create_console_hub(rig: Rig, lab: Lab, names: Sequence[str], telemetry: Tele
         if board.name in names:
             hub.cables[board.name].baud_rate = board.console_baud_rate
     return hub
+
+
+def require_users_firmware(hub: SerialHub) -> None:
+    """Raises RigError if a console shows that its board runs Brownout's firmware."""
+    if boards := [name for name, cable in hub.cables.items() if cable.has_unexpected_frames]:
+        raise RigError(
+            f"Brownout's firmware runs on {', '.join(boards)}, and outage campaigns test yours. Put yours on the"
+            " boards; `brownout flash --give-back` restores the files that they had before"
+        )
 
 
 def without_unique_ids(rig: Rig) -> Rig:

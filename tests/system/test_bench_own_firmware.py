@@ -1,0 +1,100 @@
+"""Users' own firmware on the mock bench gets the faults, the checks and the verdicts that it gets at a desk."""
+
+from __future__ import annotations
+
+import io
+import json
+import subprocess
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from brownout.config.campaign.file import load_campaign
+from cli_runner import run_brownout, run_brownout_json
+from namespace_bench import TIMEOUT_S, NamespaceBench
+
+pytestmark = pytest.mark.system
+SENSOR = Path(__file__).parent / "devices" / "bench" / "sensor.py"
+# The bug -> the check that finds it, and what that says.
+FINDINGS = {
+    "keep-alive-0": ("comes back", "dead connection"),
+    "gives-up-at-boot": ("comes back", "whose port refused it"),
+    "subscribes-once": ("still listens", "without a subscription"),
+}
+CAMPAIGN = """
+fault = [
+    { kind = "delay", ms = 300, at_s = 1, for_s = 3 },
+    { kind = "loss", percent = 50, at_s = 5, for_s = 4 },
+    { kind = "broker_refuse", at_s = 10, for_s = 2 },
+]
+[campaign]
+name = "short"
+duration_s = 14
+boards = 2
+[under_test]
+works = { topic = "dev/{board}/reading" }
+ask = { every_s = 1, text = "{count}", topic = "dev/{board}/set" }
+every_s = 3
+back_within_s = 10
+"""
+
+
+@contextmanager
+def bench_with_sensors(folder, bugs):
+    """bugs: board -> the bug of its sensor."""
+    with NamespaceBench(folder, {"east": list(bugs)}) as bench:
+        passwords = json.loads((folder / "secrets" / "passwords.json").read_text())
+        for name, bug in bugs.items():
+            board = bench.rig.board(name)
+            login = {"host": bench.rig.broker.host, "port": board.mqtt_port, "name": name, "password": passwords[name]}
+            (folder / "settings.json").write_text(json.dumps(login | {"bug": bug}))
+            copies = ["cp", "settings.json", ":settings.json", "+", "cp", SENSOR, ":main.py"]
+            mpremote = [sys.executable, "-m", "mpremote", "connect", board.port, "resume"]
+            subprocess.run([*mpremote, *copies], cwd=folder, check=True, timeout=TIMEOUT_S)
+        yield bench
+
+
+def run_campaign(folder, file):
+    """Returns the verdict, and the checks by name."""
+    document = run_brownout_json(folder, "run", file, "--seed", "1")
+    return document["verdict"], {check["name"]: check for check in document["checks"]}
+
+
+@pytest.mark.rest
+def test_own_topics_are_heard_and_link_faults_are_proven(tmp_path, monkeypatch):
+    monkeypatch.setattr("sys.stdin", io.StringIO(""))
+    with bench_with_sensors(tmp_path, {"b1": "none", "b2": "subscribes-once"}):
+        run_brownout("new", "outage", "--listen", "6", code=0, folder=tmp_path)
+        proposed = load_campaign(str(tmp_path / "outage.toml"))
+        assert (proposed.under_test.works, proposed.under_test.alone) == (("topic", "dev/{board}/reading"), None)
+        assert {"isolate", "broker_kill", "broker_refuse"} <= {*proposed.kinds}
+
+        (tmp_path / "short.toml").write_text(CAMPAIGN)
+        _verdict, checks = run_campaign(tmp_path, "short.toml")
+        failures = {name: check["detail"] for name, check in checks.items() if check["verdict"] != "valid"}
+        assert list(failures) == ["still listens"], failures
+        assert all(finding["detail"].startswith("b2 ") for finding in checks["still listens"]["findings"])
+
+
+@pytest.mark.rest
+def test_brownouts_own_firmware_is_pointed_out(tmp_path):
+    with NamespaceBench(tmp_path, {"east": ["b1", "b2"]}):
+        run_brownout("flash", code=0, folder=tmp_path)
+        (tmp_path / "short.toml").write_text(CAMPAIGN.replace("back_within_s = 10", "back_within_s = 3"))
+        for command in (("run", "short.toml"), ("new", "outage", "--listen", "4")):
+            assert "Brownout's firmware runs on b1, b2" in run_brownout(*command, code=4, folder=tmp_path).stderr
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("bug", ["none", *FINDINGS])
+def test_default_campaign_tells_sound_from_faulty(tmp_path, monkeypatch, bug):
+    monkeypatch.setattr("sys.stdin", io.StringIO(""))
+    with bench_with_sensors(tmp_path, {"b1": bug}):
+        run_brownout("new", "outage", code=0, folder=tmp_path)
+        verdict, checks = run_campaign(tmp_path, "outage.toml")
+    failures = {name: check for name, check in checks.items() if check["verdict"] != "valid"}
+    assert verdict == ("valid" if bug == "none" else "invalid"), failures
+    if bug in FINDINGS:
+        check_name, reason = FINDINGS[bug]
+        assert any(reason in finding["detail"] for finding in checks[check_name]["findings"]), failures
