@@ -186,6 +186,7 @@ def start():
     with open("config.json", encoding="utf-8") as file:
         document = json.load(file)
     board = shell.load(document, Port())
+    shell.free_boot_code()
     board.start()
 
 
