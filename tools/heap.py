@@ -246,7 +246,8 @@ def run_board_on_unix_port(folder: Path, heap_bytes: int) -> tuple[int, int, int
             str(REPLAY_MS),
         ]
         result = subprocess.run(
-            [*command, *_modules_to_import(folder)],
+            # The firmware imports its protocols itself, as on a board: only after it has unloaded config.py.
+            [*command, *(f"brownout_node.{name}" for name in BASE_MODULES)],
             cwd=folder_copy,
             capture_output=True,
             encoding="utf-8",

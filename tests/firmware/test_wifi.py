@@ -47,6 +47,12 @@ def test_join_sets_hostname_address_and_power_mode(run_micropython, preamble):
     ]
 
 
+@ON_BOTH_CHIPS
+def test_txpower_is_set_before_joining(run_micropython, preamble):
+    output = run_micropython(preamble + "print(join(password='secret', txpower=8.5), WLAN.log[1:])", standins=True)
+    assert output.strip() == "joined [{'txpower': 8.5}, 'connect bed']"
+
+
 DIVIDE_MEMORY_SCRIPT = """
 import socket, _thread
 from brownout_node.ports import esp_memory

@@ -71,13 +71,16 @@ def test_links_are_cut_counted_and_cleared(shell: CliSession) -> None:
     assert "unknown board 'b9'" in shell.run("link", "isolate", "b9", code=2).stderr
 
 
-def test_link_cut_aliases_partition_and_isolate(shell: CliSession) -> None:
+def test_link_cut_leaves_the_host_connected(shell: CliSession) -> None:
     assert shell.run_json("link", "cut", "b1", "b2") == shell.run_json("link", "partition", "b1", "b2")
     pairs = {(count["source"], count["target"]) for count in shell.run_json("link", "counts")}
     assert pairs == {("b1", "b2"), ("b2", "b1")}
     shell.run("link", "clear")
-    assert shell.run_json("link", "cut", "b1") == ["hand.isolate.b1.1", "hand.isolate.b1.2"]
-    shell.run("link", "clear")
+    all_pairs = {(source, target) for source in ("b1", "b2", "b3") for target in ("b1", "b2", "b3") if source != target}
+    for word, expected in (("b1", {pair for pair in all_pairs if "b1" in pair}), ("all", all_pairs)):
+        shell.run("link", "cut", word)
+        assert {(count["source"], count["target"]) for count in shell.run_json("link", "counts")} == expected
+        shell.run("link", "clear")
 
 
 def test_console_starts_with_board_status(shell: CliSession) -> None:
