@@ -6,9 +6,12 @@ write anything.
 
 import os
 import sys
+import time
 from hashlib import sha256
 
 from .core import schema
+
+_STEP_MS = 10
 
 
 def _file_hash(path):
@@ -31,31 +34,33 @@ def files():
 
     For frozen firmware, only the extra protocols on the file system.
     """
-    paths = []
+    return sorted(_walk_files())
+
+
+def _walk_files():
+    names = os.listdir()
     if _is_loaded_from(".frozen"):
-        if "brownout_node_own" in os.listdir():
-            _collect_module_paths("brownout_node_own", paths)
-        return sorted(paths)
+        if "brownout_node_own" in names:
+            yield from _walk_modules("brownout_node_own")
+        return
     if _is_loaded_from("/rom/"):
-        _collect_module_paths("/rom/brownout_node", paths)
-    for folder in ("", "lib/"):
-        if folder and "lib" not in os.listdir():
-            continue
-        for name in os.listdir(folder[:-1]) if folder else os.listdir():
-            if name == "brownout_node":
-                _collect_module_paths(folder + name, paths)
-            elif not folder and name in ("boot.py", "main.py", "boot.mpy", "main.mpy"):
-                paths.append(name)
-    return sorted(paths)
+        yield from _walk_modules("/rom/brownout_node")
+    for name in names:
+        if name == "brownout_node":
+            yield from _walk_modules(name)
+        elif name == "lib" and "brownout_node" in os.listdir(name):
+            yield from _walk_modules("lib/brownout_node")
+        elif name in ("boot.py", "main.py", "boot.mpy", "main.mpy"):
+            yield name
 
 
-def _collect_module_paths(folder, paths):
+def _walk_modules(folder):
     for entry in os.ilistdir(folder):
         path = folder + "/" + entry[0]
         if entry[1] == 0x4000:
-            _collect_module_paths(path, paths)
+            yield from _walk_modules(path)
         elif path.rsplit(".", 1)[-1] in ("py", "mpy"):
-            paths.append(path)
+            yield path
 
 
 def _frozen_hash():
@@ -82,21 +87,32 @@ def firmware_hash():
     return hasher.digest()[:8]
 
 
-def describe(node, request):
-    """Emits the FILE event of one file, or after the last one the DESCRIBED event that completes the answer.
-
-    request: the request's number at first, and then what the last call returned; 0 at the end. All files in one step
-    would take seconds, and come near the watchdog's limit.
-    """
-    if isinstance(request, int):
-        request = request, files(), 0
-    request, paths, count = request
-    if count < len(paths):
-        node.emit(schema.FILE, (paths[count][-64:], _file_hash(paths[count])))
-        return request, paths, count + 1
+def _answer_steps(request):
+    # Yields None for each file that it finds, and then the events of the answer.
+    paths = []
+    for path in _walk_files():
+        paths.append(path)
+        yield None
+    paths.sort()
+    for path in paths:
+        yield schema.FILE, (path[-64:], _file_hash(path))
     if _frozen_hash():
-        node.emit(schema.FILE, (".frozen/brownout_node", _frozen_hash()))
-        count += 1
-    node.emit(schema.DESCRIBED, (request, count))
+        yield schema.FILE, (".frozen/brownout_node", _frozen_hash())
+    yield schema.DESCRIBED, (request, len(paths) + bool(_frozen_hash()))
+
+
+def describe(node, request):
+    """Works for a moment on the answer to DESCRIBE, which is a FILE event for each file and then a DESCRIBED event.
+
+    request: the request's number at first, and then what the last call returned; 0 at the end. Listing all files in
+    one step, or hashing them, can take seconds on an ESP32, which comes near the watchdog's limit.
+    """
+    steps = _answer_steps(request) if isinstance(request, int) else request
+    started_ms = time.ticks_ms()
+    for event in steps:
+        if event:
+            node.emit(event[0], event[1])
+        if time.ticks_diff(time.ticks_ms(), started_ms) >= _STEP_MS:
+            return steps
     _unload()
     return 0

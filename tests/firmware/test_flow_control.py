@@ -177,12 +177,22 @@ def open_slowly(path, mode):  # another packet arrives meanwhile
     unread.append(connection.answers.count(PEER_PACKET))
     return open_file(path, mode)
 
-builtins.open = open_slowly
+class SlowOs:
+    listdir = os.listdir
+    def ilistdir(folder):
+        for entry in os.ilistdir(folder):
+            lwip.sleep_ms(100)
+            yield entry
+
+from brownout_node import inventory
+builtins.open, inventory.os = open_slowly, SlowOs
 board._describe_id = 1
-run(board, 4000)
-report(unread=unread)
+longest_ms = run(board, 20000)
+report(unread=unread, longest_ms=longest_ms)
 """
-    assert run_board_script(run_micropython, "esp32", BUSY_ESP32_PREAMBLE + script)[1] == {"unread": [1] * 15}
+    results = run_board_script(run_micropython, "esp32", BUSY_ESP32_PREAMBLE + script)[1]
+    assert results["unread"] == [1] * 15
+    assert results["longest_ms"] <= 500 + 100, "a tick's wait and one file, which keeps the watchdog fed"
 
 
 @pytest.mark.parametrize("accepted_bytes", [64, 0], ids=["115,200 baud", "no reader"])

@@ -39,7 +39,9 @@ def test_board_keeps_tls_until_the_gateway_is_set_up_again(bench):
 def test_window_follows_the_port_and_txpower_the_rig(bench, model):
     path = bench.write_modified_rig(model, 'model = "virtual"', f'model = "{model}"')
     text = path.read_text().replace(bench.rig.board("b2").port, "/dev/serial/by-id/usb-Espressif_USB_JTAG-if00")
-    path.write_text(text.replace('name = "b2"', 'name = "b2"\ntxpower = 11') + '[wifi]\nssid = "a"\ntxpower = 8.5\n')
+    path.write_text(
+        text.replace('name = "b2"', 'name = "b2"\ntxpower = 11') + '[wifi]\nssid = "a"\npassword = ""\ntxpower = 8.5\n'
+    )
     with OpenRig(read_rig(path), holder="test") as rig:
         by_adapter, by_own_usb = rig.flash_targets_outside_run()
     assert by_adapter.model.window_bytes < UART_BUFFER_BYTES < by_own_usb.model.window_bytes

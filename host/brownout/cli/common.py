@@ -158,8 +158,11 @@ def _resolve_rig_name(context: click.Context, parameter: click.Parameter, option
 _rig_option = partial(click.option, "--rig", "rig_name", shell_complete=complete_rigs)
 
 
-def rig_option(default: str) -> Callable[[CommandFunction], CommandFunction]:
-    """The --rig option. default: the rig if the current folder has no rig file with real boards."""
+def rig_option(default: str, *, is_chosen_later: bool = False) -> Callable[[CommandFunction], CommandFunction]:
+    """The --rig option. default: the rig if the current folder has no rig file with real boards.
+
+    is_chosen_later: the command calls `choose_local_rig` itself.
+    """
     help_text = "A shipped rig's name, or a rig file."
     if default == "sim":  # the command is about simulated boards
         return _rig_option(default=default, show_default=True, callback=_resolve_rig_name, help=help_text)
@@ -167,14 +170,14 @@ def rig_option(default: str) -> Callable[[CommandFunction], CommandFunction]:
     def resolve_rig(context: click.Context, parameter: click.Parameter, option_value: str) -> str | None:
         is_default = context.get_parameter_source(str(parameter.name)) is click.core.ParameterSource.DEFAULT
         if is_default and context.meta.get(RIG_META_KEY) is None and not context.resilient_parsing:
-            return _choose_local_rig(default)
+            return default if is_chosen_later else choose_local_rig(default)
         return _resolve_rig_name(context, parameter, option_value)
 
     help_text += " By default the rig file with real boards in this folder, if there is one."
     return _rig_option(default=default, show_default=bool(default), callback=resolve_rig, help=help_text)
 
 
-def _choose_local_rig(default: str) -> str:
+def choose_local_rig(default: str) -> str:
     """Returns the folder's only rig file, or else `default`, and says which. A lab that is running comes first."""
     rig_files = find_local_rig_files()
     if not rig_files:

@@ -13,6 +13,7 @@ from ..errors import UsageError
 from .common import (
     NEW_FILE,
     PATH,
+    choose_local_rig,
     combine_options,
     complete_campaigns,
     force_option,
@@ -85,7 +86,7 @@ def demo(
 
 @click.command()
 @click.argument("campaign", nargs=-1, required=True, shell_complete=complete_campaigns)
-@rig_option("virtual")
+@rig_option("virtual", is_chosen_later=True)
 @click.option(
     "--seed",
     help="A non-negative integer. The same seed gives the same plan; by default a random one is chosen and shown.",
@@ -146,13 +147,17 @@ def run(
     from ..config.campaign.settings import load_campaign_with_settings
     from ..util.toml_reader import parse_seed
 
+    campaigns = {name: load_campaign_with_settings(name, settings) for name in campaign}
+    context = click.get_current_context(silent=True)
+    is_default_rig = context and context.get_parameter_source("rig_name") is click.core.ParameterSource.DEFAULT
+    if is_default_rig and not any(map(_needs_virtual_boards, campaigns.values())):
+        rig_name = choose_local_rig(rig_name)
     rig = load_rig(rig_name) if where is None else load_rig(rig_name).where(where)
     if seed is not None and seeds is not None:
         raise UsageError("--seed and --seeds: use only one of them")
     seed_number = parse_seed(secrets.randbelow(10**6) if seed is None else seed)
     if image is not None:
         rig = rig.with_image(image)
-    campaigns = {name: load_campaign_with_settings(name, settings) for name in campaign}
     if how_long is not None:
         campaigns = {
             name: with_duration(loaded_campaign, parse_positive_duration(how_long, "--for"))
@@ -195,6 +200,11 @@ def run(
     if exit_code and notify is not None:
         series.run_notify_command(notify, exit_code, rows, folder)
     return exit_code
+
+
+def _needs_virtual_boards(campaign: Campaign) -> bool:
+    """Whether it brings a program or brokers of its own, which real boards would not get."""
+    return bool(campaign.program or campaign.sites or (campaign.under_test and campaign.under_test.program))
 
 
 def _firmware_to_flash(firmware: Path | None, rig_name: str) -> Path | None:

@@ -18,37 +18,37 @@ LOAD_KIB = 6  # the part of that which an ESP32 under load, with events on its c
 # <heap>
 # Protocols -> KiB, with the firmware as files and frozen into the image.
 NEEDS = {
-    "membership gossip vote": (101, 46),
-    "membership vote breaker": (96, 44),
-    "adversary byzantine": (118, 57),
-    "membership commit": (84, 38),
-    "vote commit": (99, 45),
-    "membership gossip vote recovery": (105, 48),
-    "membership vote hand_over": (97, 45),
-    "lifeguard gossip vote": (103, 46),
-    "membership mirror": (90, 45),
-    "membership sampling": (90, 48),
-    "membership stake": (96, 45),
-    "membership work": (87, 42),
+    "membership gossip vote": (100, 44),
+    "membership vote breaker": (93, 41),
+    "adversary byzantine": (130, 69),
+    "membership commit": (82, 35),
+    "vote commit": (97, 43),
+    "membership gossip vote recovery": (97, 40),
+    "membership vote hand_over": (90, 38),
+    "lifeguard gossip vote": (102, 43),
+    "membership mirror": (87, 42),
+    "membership sampling": (93, 50),
+    "membership stake": (92, 40),
+    "membership work": (82, 36),
 }
 # Protocol -> bytes of compiled files that it brings, and bytes of heap for each, as files and frozen.
 SIZES = {
-    "adversary": 2803,
-    "breaker": 2963,
-    "byzantine": 21145,
-    "commit": 9072,
-    "gossip": 7256,
-    "hand_over": 3230,
-    "lifeguard": 5115,
-    "membership": 2942,
-    "mirror": 6520,
-    "recovery": 2346,
-    "sampling": 3408,
-    "stake": 14177,
-    "vote": 11409,
-    "work": 6176,
+    "adversary": 2802,
+    "breaker": 2951,
+    "byzantine": 21089,
+    "commit": 9058,
+    "gossip": 7232,
+    "hand_over": 3215,
+    "lifeguard": 5032,
+    "membership": 2948,
+    "mirror": 6488,
+    "recovery": 5426,
+    "sampling": 3405,
+    "stake": 14124,
+    "vote": 11519,
+    "work": 6214,
 }
-FACTORS = (1.49, 0.54)
+FACTORS = (1.43, 0.46)
 # The roster that was measured with, and KiB for each further board.
 ROSTER = 5
 BOARD_KIB = 0.16
