@@ -65,7 +65,9 @@ def required_heap_kib(protocols: Sequence[str], *, frozen: bool, boards: int, cu
     """
     column = 1 if frozen else 0
     requested_protocols = {name for name in protocols if name in SIZES or any(name in row.split() for row in NEEDS)}
-    base_kib = min(_heap_upper_bound_kib(row.split(), requested_protocols, column) for row in NEEDS)
+    # Each row has its own campaign's load, so one with more protocols may be lower.
+    rows = [row for row in NEEDS if set(row.split()) == requested_protocols] or list(NEEDS)
+    base_kib = min(_heap_upper_bound_kib(row.split(), requested_protocols, column) for row in rows)
     roster_kib = BOARD_KIB * max(0, boards - ROSTER)
     return math.ceil(base_kib + SPARE_KIB + roster_kib + FACTORS[0] * custom_bytes / 1024)
 

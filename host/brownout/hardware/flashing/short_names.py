@@ -6,8 +6,8 @@ same new names in every module; a shared name gets one new name everywhere. Fiel
 numbers are preserved for tracebacks. Behaviour must not change, so any doubtful name is left alone.
 
 MicroPython's name table doubles at the 621st name, which costs 7.5 KiB. Renaming keeps boards below that. According to
-`tools/heap.py --minutes 1`, an ESP32 with the default protocols retains 84 KiB, or 93 KiB with the original names; its
-limit is 85 KiB. Once the firmware has room for the original names, this file can be removed.
+`tools/heap.py --minutes 1`, an ESP32 with the default protocols retains 9 KiB more with the original names, and
+is then over its limit. Once the firmware has room for the original names, this file can be removed.
 """
 
 from __future__ import annotations
