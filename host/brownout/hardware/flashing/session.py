@@ -316,6 +316,7 @@ class FlashSession:
         except RigError as error:
             if self.heap.system_regions and not self.target.is_freshly_reset:
                 self._end_flash_program(reset=True)  # a soft reset frees only Python's memory
+                self.prompt.wait_for_reset()  # an earlier Ctrl-C would cancel it
                 raise HeapHeldError(str(error)) from error
             self._end_flash_program(reset)  # the board keeps its old firmware
             raise

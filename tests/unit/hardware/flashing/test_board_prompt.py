@@ -35,3 +35,14 @@ def test_prompt_lookalike_in_frame_costs_one_attempt(
         assert prompt.in_raw_repl
         thread.join(10.0)
         assert len(interrupts) == 2
+
+
+def test_reset_is_awaited_until_the_boot_rom_reports_it(terminal: tuple[int, str]) -> None:
+    board_fd, port = terminal
+    with BoardPrompt("b1", port, enter=False) as prompt:
+        os.write(board_fd, b"ok\r\n")
+        boot = threading.Timer(0.3, os.write, (board_fd, b"rst:0xc (SW_CPU_RESET)\r\n"))
+        boot.start()
+        prompt.wait_for_reset()
+        boot.join()
+        assert b"rst:" in prompt.serial.buffer
