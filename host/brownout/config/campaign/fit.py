@@ -48,7 +48,9 @@ def fit_campaign_to_rig(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[s
 def _fit_load_to_heap(campaign: Campaign, rig: Rig, notes: list[str]) -> Campaign:
     """Leaves out the default spare clients on ESP32s, where their waiting requests would take WiFi's memory."""
     is_default = campaign.workload.spare_clients == WorkloadPlan.spare_clients
-    if is_default and campaign.under_test is None and any(model.platform == "esp32" for model in rig.board_models):
+    platforms = {model.platform for model in rig.board_models}
+    platforms |= {"esp32" for board in rig.boards if not board.tls}  # the mock's boards have as little memory
+    if is_default and campaign.under_test is None and "esp32" in platforms:
         notes.append("no spare clients, for which an ESP32 has no memory: the load drops while clients wait")
         return replace(campaign, workload=replace(campaign.workload, spare_clients=0))
     return campaign
