@@ -286,7 +286,8 @@ def _midpoint_and_error(lower: float, upper: float, latest_start_ns: int) -> tup
     if lower == -math.inf:
         return latest_start_ns, None
     if upper - lower > MAX_MIDPOINT_WIDTH_NS:
-        return latest_start_ns, round(upper - lower + NS_PER_MS)
+        # If all of a window's events came late, its neighbours give a far tighter upper bound than its own.
+        return min(latest_start_ns, round(upper)), round(upper - lower + NS_PER_MS)
     middle = (lower + upper) / 2
     return min(latest_start_ns, round(middle + NS_PER_MS / 2)), round(abs(upper - lower) / 2 + NS_PER_MS / 2)
 

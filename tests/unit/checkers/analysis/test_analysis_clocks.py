@@ -8,8 +8,10 @@ import time
 from collections.abc import Iterable
 from itertools import combinations
 from pathlib import Path
+from random import Random
 
 import pytest
+from brownout.checkers.analysis.clocks import EventTimeBounds
 from brownout.checkers.analysis.confidence import compare_medians, median_interval
 from brownout.checkers.analysis.run_database import RunDatabase
 from brownout.config.campaign.file import load_campaign
@@ -172,3 +174,18 @@ def test_large_group_difference_is_fast_and_consistent() -> None:
     assert exact is not None and exact.is_exact and approximate is not None and not approximate.is_exact
     assert approximate.chance < exact.chance < 0.2
     assert exact.low < approximate.low < approximate.shift < approximate.high < exact.high
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_bounds_hold_while_a_busy_host_receives_late(seed):
+    """Commands and events take up to a second, and how long changes every few seconds."""
+    rng, began_ns, events, send_times = Random(seed), 40 * 10**9, [], {}
+    least_delays_ns = [rng.choice((10**7, 10**8, 5 * 10**8)) for _ in range(10)]
+    for number, now_ms in enumerate(range(0, 70_000, 250)):
+        at_ns, delay_ns = began_ns + now_ms * 10**6, least_delays_ns[now_ms // 7000]
+        send_times[1000, number] = at_ns - rng.randint(delay_ns, 2 * delay_ns)
+        fields, received_ns = {"client": 1000, "request": number}, at_ns + rng.randint(delay_ns, 2 * delay_ns)
+        events.append(BoardEvent("b1", 1, number + 1, now_ms, 0, "submitted", fields, received_ns, "serial"))
+    bounds = EventTimeBounds(send_times, trust_clocks=True).iter_bounds(events, events)
+    for event, (earliest_ns, latest_ns) in zip(events, bounds, strict=True):
+        assert 0 < earliest_ns <= began_ns + event.now_ms * 10**6 <= latest_ns
