@@ -41,7 +41,7 @@ PROMPT = b">>> "
 RAW_BANNER = b"raw REPL; CTRL-B to exit\r\n"
 INTERRUPT = b"\r\x03"
 BOOT_DURATION_S = 2.0  # after this long, a board's program has started
-RESET_TIMEOUT_S = 5.0  # from the request to restart until the chip does
+RESTART_TIMEOUT_S = 5.0  # from the request to restart until the chip does
 RESET_PULSE_S = 0.1  # how long the reset pin is pulled low
 # Ctrl-Cs are spaced out, because a board's driver merges those that arrive together
 INTERRUPTS_PER_BURST, BURST_INTERVAL_S = (200, 0.001)
@@ -249,7 +249,7 @@ class BoardPrompt(SerialTransport):
     def wait_for_reset(self) -> None:
         """Returns once an ESP32's boot ROM reports a reset, its own USB port has gone, or it has had time enough."""
         with contextlib.suppress(OSError, TransportError):
-            self.serial.fill_until(lambda: b"rst:" in self.serial.buffer, RESET_TIMEOUT_S)
+            self.serial.fill_until(lambda: b"rst:" in self.serial.buffer, RESTART_TIMEOUT_S)
 
     def _recent_output(self) -> bytes:
         return self._skipped_output + bytes(self.serial.buffer)
