@@ -21,6 +21,10 @@ Step = str | float | tuple[int, object]
 Program = Callable[[list[object], list[str]], Iterator[Step]]
 
 
+class Starved(float):
+    """A step: seconds in which the program waits for a core."""
+
+
 def with_cell(cells: Cells, index: int, value: object) -> Cells:
     return (*cells[:index], value, *cells[index + 1 :])
 
@@ -53,6 +57,7 @@ class ModelBoot:
                 return
             if isinstance(step, float):
                 self._wakes_s += step
+                self.starved_s += step * isinstance(step, Starved)
                 continue
             index, self._cells[step[0]] = step
             kind = ERASE if step[1] is None else WRITE

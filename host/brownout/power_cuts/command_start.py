@@ -19,6 +19,7 @@ SILENT_WATCH_S = 0.5  # the same for a program that prints nothing; also the wai
 ANSWERED_IDLE_S, IDLE_S, MAX_INPUT_WAIT_S = 0.02, 0.2, 0.6  # the pause before input: after a report, otherwise, at most
 INPUT_REPEAT_COUNT = 4
 MAX_PROMPT_SLEEP_S = 0.02
+MAX_STARVED_SHARE = 0.98  # so that every wait ends
 COUNTS_PER_BOOT = 100  # so that {count} differs from that of earlier starts
 
 
@@ -137,7 +138,11 @@ class CommandStart:
         return bisect_left(self._report_line_indexes, operation.line_count)
 
     def has_timed_out(self, timeout_s: float) -> bool:
-        return self._boot.now_s > timeout_s
+        return self.is_past(self.restarted_s + timeout_s)
+
+    def is_past(self, deadline_s: float) -> bool:
+        late_s = self.now_s - deadline_s
+        return late_s >= 0 and late_s >= min(self._boot.starved_s, MAX_STARVED_SHARE * self._boot.now_s)
 
     def program_end_status(self) -> tuple[bool, Damage | None]:
         return self._end_status

@@ -149,7 +149,7 @@ class CutTrialRunner:
             run_on.follow(start.list_operations(run_on.operation_count), start.reports)
             if run_on.promise_count > promise_count:
                 promise_count, deadline_s = run_on.promise_count, start.now_s + timeout_s
-            if run_on.is_over or has_ended or start.now_s >= deadline_s:
+            if run_on.is_over or has_ended or start.is_past(deadline_s):
                 break
             self._check_stop()
             start.run_until(start.now_s + STEP_S)
@@ -238,7 +238,7 @@ class CutTrialRunner:
             has_ended, recovery.damage = start.program_end_status()
             if restart_count > MAX_RESTARTS:
                 recovery.damage = ENDLESS_RESTARTS
-            recovery.has_timed_out = start.now_s >= deadline_s
+            recovery.has_timed_out = start.is_past(deadline_s)
             if has_ended or recovery.damage is not None or recovery.has_timed_out:
                 return False
             self._check_stop()

@@ -115,6 +115,9 @@ class Start(Protocol):
 
     def has_timed_out(self, timeout_s: float) -> bool: ...
 
+    def is_past(self, deadline_s: float) -> bool:
+        """Whether `now_s` has reached the deadline, even without the time that the program has waited for a core."""
+
     def program_end_status(self) -> tuple[bool, Damage | None]:
         """Returns whether the program has ended, and the problem if it ended badly."""
 

@@ -16,7 +16,7 @@ from brownout.power_cuts.engine import SearchOptions
 from brownout.power_cuts.planned_cuts import parse_cut_name
 from brownout.power_cuts.result import PowerCutResult, describe_sampling
 from brownout.power_cuts.target import DEAD, DESTROYED, FAILED, FORGOTTEN, GARBAGE, UNABLE_TO_STORE
-from model_target import TORN, Cells, ModelTarget, Program, Step, with_cell
+from model_target import TORN, Cells, ModelTarget, Program, Starved, Step, with_cell
 
 Steps = Iterator[Step]
 
@@ -233,6 +233,16 @@ def after_torn_cell(reaction: Program) -> Program:
 
 def test_slow_repair_is_waited_for() -> None:
     assert search(after_torn_cell(lambda *_: iter(["repairing", 15.0]))).verdict == "valid"
+
+
+@pytest.mark.parametrize("position", [0, 1, 6])
+def test_waiting_for_a_core_is_no_hang(position: int) -> None:
+    def program(cells: list[object], typed: list[str]) -> Steps:
+        is_starved = cells == [None, 1, TORN, None]
+        for index, step in enumerate(counter()(cells, typed)):
+            yield from [Starved(60), step] if is_starved and index == position else [step]
+
+    assert search(program).verdict == "valid"
 
 
 def test_hang_is_invalid() -> None:

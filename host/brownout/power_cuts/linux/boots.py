@@ -72,7 +72,7 @@ class CommandBoot:
         tty.setraw(self._slave_fd)
         os.set_blocking(self._master_fd, False)
         self._started_s = time.monotonic()
-        self.slept_s = 0.0
+        self.slept_s = self._starved_s = 0.0
         self._pid = 0
         self._wakeup_fd = -1  # readable once the program has ended
         self._lines_fd = -1  # readable once another thread has read lines
@@ -94,7 +94,9 @@ class CommandBoot:
 
     @property
     def starved_s(self) -> float:
-        return 0.0
+        for threads in list_threads(self._pid).values() if self._pid else ():
+            self._starved_s = max([self._starved_s, *map(_read_starved_s, threads)])
+        return self._starved_s
 
     def read_console(self) -> None:
         with self._console_lock, suppress(BlockingIOError):
@@ -225,11 +227,7 @@ class TracedCommandBoot(CommandBoot):
 
     @property
     def starved_s(self) -> float:
-        threads = (self._pid, self._thread.native_id or 0)
-        return (
-            sum(int(wait_ns) for thread in threads for wait_ns in read_proc_file(thread, "schedstat").split()[1:2])
-            / 1e9
-        )
+        return super().starved_s + _read_starved_s(self._thread.native_id or 0)
 
     def _read_moment(self) -> Moment:
         line_count = len(self.lines)
@@ -420,6 +418,10 @@ def _clean_line(raw_line: bytes) -> list[str]:
     if lines and apply_escape_sequences(raw_line.decode(errors="replace")).endswith(" "):
         lines[-1] += " "
     return lines
+
+
+def _read_starved_s(thread: int) -> float:
+    return sum(map(int, read_proc_file(thread, "schedstat").split()[1:2])) / 1e9
 
 
 def _is_asleep(root_pid: int) -> bool:

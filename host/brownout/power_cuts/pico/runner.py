@@ -142,6 +142,9 @@ class _ChipStart:
     def has_timed_out(self, timeout_s: float) -> bool:
         return self._boot.has_timed_out(round(timeout_s * 1e9))
 
+    def is_past(self, deadline_s: float) -> bool:
+        return self.now_s >= deadline_s
+
     def program_end_status(self) -> tuple[bool, Damage | None]:
         return self._boot.program_end_status()
 
