@@ -24,7 +24,7 @@ from .order import pick_varied_states, prioritize_operations
 from .planned_cuts import CutPath, PlannedCut, StartToCut
 from .result import DamagingCut, OperationCoverage, PowerCutResult
 from .runner import Runner, StartProgress
-from .target import ERASE, FLASH, GARBAGE
+from .target import ERASE, FLASH, FOLDER, GARBAGE
 from .uncut_starts import UncutStarts, record_uncut_starts
 from .workers import Batch, ForkedWorkers, ThreadWorkers, catch_stop_signals
 
@@ -33,7 +33,9 @@ QUEUED_BATCHES_PER_JOB = 3
 BATCH_S, MAX_BATCH_SIZE = 0.05, 32  # short starts are handed to a worker together
 COUNTING_TIMEOUT_S = 1.0  # for the states that were not reached; beyond it their number is estimated
 PATIENT_CORRECTION_TIMEOUT_S = 0.5
-RUN_ON_COUNT, MIN_RUN_ON_STATES = 60, 3  # the program runs on after that many cuts, or that many of each kind
+RUN_ON_COUNT = 60  # the program runs on after that many cuts
+# But at least after that many of each kind. In a flash: half the bytes, most bits, all of them, and the first byte.
+MIN_RUN_ON_STATES = {FLASH: 4, FOLDER: 3}
 
 QueuedOperation = tuple[StartToCut, int]  # a start, and the index of one of its operations
 
@@ -199,7 +201,7 @@ class _CutSearch:
         self._queue: deque[QueuedOperation] = deque(_order_operations(origins, options.only_path is not None))
         result.skipped_operations = len(result.timeline) - len(self._queue)
         kind_count = sum(len(origin.first_of_each_kind) for origin in origins)
-        self._run_on_count = max(MIN_RUN_ON_STATES, RUN_ON_COUNT // kind_count)  # of the states of one operation
+        self._run_on_count = max(MIN_RUN_ON_STATES[result.storage], RUN_ON_COUNT // kind_count)  # for one operation
         self._run_on_numbers: set[int] = set()  # of the operation that was opened last
         self._opened_count = self._listed_state_count = 0  # operations whose states have been listed, and these states
         self._thoroughness_by_case: dict[Hashable, tuple[int, int]] = {}

@@ -1,4 +1,4 @@
-"""Which operations late in a long recording of a folder count as new."""
+"""Which operations late in a long recording of a folder count as new, and after which states a program runs on."""
 
 from __future__ import annotations
 
@@ -6,8 +6,10 @@ import random
 import string
 
 import pytest
-from brownout.power_cuts.order import find_late_novelties
-from brownout.power_cuts.target import RENAME, SYNC, WRITE, Operation
+from brownout.power_cuts.engine import MIN_RUN_ON_STATES
+from brownout.power_cuts.flash_states import torn_states
+from brownout.power_cuts.order import find_late_novelties, pick_varied_states
+from brownout.power_cuts.target import FLASH, RENAME, SYNC, WRITE, CutState, Operation
 
 
 def build_operation(kind: str, path: str, old_path: str = "") -> Operation:
@@ -26,3 +28,11 @@ def test_random_names_are_not_new_and_hide_nothing(seed: int) -> None:
             new_indexes.append(len(operations))
             operations.append(build_operation("truncate", f"log-{string.ascii_lowercase[len(new_indexes)]}"))
     assert find_late_novelties(operations, 300, is_flash=False) == new_indexes
+
+
+def test_program_runs_on_after_a_torn_key() -> None:
+    """A record begins with its key, and a compaction may stumble only over one that no whole record has."""
+    torn = torn_states(False, b"\xff" * 8, bytes(8))
+    states = [CutState(each.cells, each.description, each.cells, is_complete=not any(each.cells)) for each in torn]
+    picked = {states[number - 1].storage for number in pick_varied_states(states, MIN_RUN_ON_STATES[FLASH])}
+    assert {bytes(count).ljust(8, b"\xff") for count in (1, 4, 8)} <= picked
