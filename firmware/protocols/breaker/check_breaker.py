@@ -6,6 +6,7 @@ It must not expect a board to open its breaker if the board may not have noticed
 from itertools import pairwise
 
 from brownout.checkers.analysis.boots import Boot, Outage
+from brownout.checkers.analysis.connectivity import CUT
 from brownout.checkers.analysis.run import Run
 from brownout.checkers.evidence import Findings
 from brownout.checkers.membership import detection_bound_ns
@@ -121,14 +122,19 @@ def _check_opens_when_cut_off(run: Run, findings: Findings) -> int:
 
 
 def _is_cut_off_from_majority(run: Run, outage: Outage, board: str) -> bool:
-    """Whether the fault's proof shows that the board could not reach a majority of the weight."""
+    """Whether this proven fault kept the board from reaching a majority of the weight."""
     if board in outage.silenced:
         return 2 * run.weights[board] <= run.total_weight
-    reachable = [
-        other
-        for other in run.voters
-        if other != board and (board, other) not in outage.cut_pairs and (other, board) not in outage.cut_pairs
-    ]
+    # The proof names only the links that happened to carry a message just then.
+    cuts = (cut.links for cut in run.connectivity.link_faults if cut.fault == outage.fault and cut.effect == CUT)
+    cut_links = outage.cut_pairs.union(*cuts)
+
+    def is_linked(one: str, other: str) -> bool:
+        return (one, other) not in cut_links and (other, one) not in cut_links
+
+    # Membership pings through a neighbour, and the vote decides through one, so the edge of a star can still serve.
+    neighbours = [other for other in run.boards if is_linked(board, other)]
+    reachable = [other for other in run.voters if other != board and any(is_linked(near, other) for near in neighbours)]
     # The log can change weights. A board uses those of its own height, which a message in flight can still advance.
     assert outage.until_ns is not None
     for until_ns in (outage.from_ns, outage.until_ns):

@@ -15,7 +15,7 @@ from brownout.search.explore import explore_seeds, plan_seed
 from brownout.search.limits import watch_limits
 from brownout.search.swarm import draw_swarm_run
 from brownout_node.core import vote
-from sim_runner import SIM_RIG, find_check
+from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim
 from vote_cluster import make_vote_cluster
 
 SPLIT_BRAIN = load_campaign("split-brain")
@@ -31,6 +31,14 @@ def simulate_seed(seed: int):
 def test_lasting_fault_leaves_a_quorum_whose_progress_is_tested(turn: int) -> None:
     check = find_check(simulate_seed(turn * endings.LASTING_FAULT_PERIOD), "majority")
     assert (check["verdict"], check["tested"]) == ("valid", True)
+
+
+@pytest.mark.parametrize(("shape", "cut_off_count"), [("star", 0), ("majority-minority", 2)])
+def test_breaker_must_open_only_without_a_path_to_a_majority(shape: str, cut_off_count: int) -> None:
+    text = "[campaign]\nname = 'edge'\nduration_s = 12\nvoters = 5\nprotocols = ['membership', 'vote', 'breaker']\n"
+    text += f"[workload]\noperations_per_s = 3\n[[fault]]\nkind = 'split'\nshape = '{shape}'\nat_s = 1\nfor_s = 11\n"
+    check = find_check(run_on_sim(parse_campaign_text(text)), "breaker")
+    assert (check["verdict"], check["metrics"]["outages_to_notice"]) == ("valid", cut_off_count)
 
 
 def test_every_shape_stays_among_five_voters_within_200_seeds() -> None:
