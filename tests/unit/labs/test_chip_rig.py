@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import struct
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -25,11 +26,12 @@ from esp32_images import random_program_image, stock_micropython_image
 BOARD_CONFIG = {"cluster": 7, "board": 2, "name": "b2", "bed": "bed", "seed": 1, "roster": [[1, "b1", 1], [2, "b2", 1]]}
 
 
-def test_campaign_fits_chips_unchanged_over_serial() -> None:
+def test_campaign_fits_chips_over_serial() -> None:
     rig = load_rig("chip")
     campaign, notes = fit_campaign_to_rig(load_campaign("blackout"), rig)
-    assert campaign == load_campaign("blackout")
-    assert notes == ()
+    original = load_campaign("blackout")
+    assert campaign == replace(original, workload=replace(original.workload, spare_clients=0))
+    assert notes == ("no spare clients, for which a Pico is too slow: the load drops while clients wait",)
     run_plan = plan(campaign, rig, 1)
     assert [(board.mesh, board.model) for board in run_plan.boards] == [("serial", "pico")] * 5
 

@@ -36,7 +36,7 @@ def fit_campaign_to_rig(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[s
     campaign = _substitute_unsupported_faults(campaign, rig, notes)
     if rig.place.fits_campaigns:
         campaign = _reduce_to_available_boards(campaign, rig, notes)
-    campaign = _fit_load_to_heap(campaign, rig, notes)
+    campaign = _fit_load_to_boards(campaign, rig, notes)
     reason, slowdown = rig.pace
     has_custom_timing = campaign.timing or campaign.under_test  # its times already suit its boards
     if slowdown > 1 and not has_custom_timing:
@@ -45,13 +45,18 @@ def fit_campaign_to_rig(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[s
     return campaign, tuple(dict.fromkeys(notes))
 
 
-def _fit_load_to_heap(campaign: Campaign, rig: Rig, notes: list[str]) -> Campaign:
-    """Leaves out the default spare clients on ESP32s, where their waiting requests would take WiFi's memory."""
-    is_default = campaign.workload.spare_clients == WorkloadPlan.spare_clients
+def _fit_load_to_boards(campaign: Campaign, rig: Rig, notes: list[str]) -> Campaign:
+    """Leaves out the default spare clients on microcontrollers.
+
+    Their waiting requests would take an ESP32's memory for WiFi, and keep Picos overloaded long after a fault.
+    """
+    if campaign.workload.spare_clients != WorkloadPlan.spare_clients or campaign.under_test is not None:
+        return campaign
     platforms = {model.platform for model in rig.board_models}
     platforms |= {"esp32" for board in rig.boards if not board.tls}  # the mock's boards have as little memory
-    if is_default and campaign.under_test is None and "esp32" in platforms:
-        notes.append("no spare clients, for which an ESP32 has no memory: the load drops while clients wait")
+    if platforms & {"esp32", "rp2"}:
+        reason = "an ESP32 has no memory" if "esp32" in platforms else "a Pico is too slow"
+        notes.append(f"no spare clients, for which {reason}: the load drops while clients wait")
         return replace(campaign, workload=replace(campaign.workload, spare_clients=0))
     return campaign
 

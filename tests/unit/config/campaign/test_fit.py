@@ -136,7 +136,7 @@ def test_slow_boards_stretch_campaign_timing(tmp_path: Path) -> None:
     assert fit_campaign_to_rig(custom_timing, rig) == (custom_timing, ())
     chip = load_rig("chip")
     slow_chip = chip.with_place(clock_mhz=50)
-    assert fit_campaign_to_rig(campaign, slow_chip)[1] == ("2.5 times as slow: the boards run at 50 MHz",)
+    assert fit_campaign_to_rig(campaign, slow_chip)[1][1:] == ("2.5 times as slow: the boards run at 50 MHz",)
 
 
 def test_board_model_can_declare_slowdown(tmp_path: Path) -> None:
@@ -157,8 +157,10 @@ def test_slowed_campaign_scales_all_times() -> None:
     assert simulate(plan(slow, rig, 1), rig).verdict == "valid"
 
 
-@pytest.mark.parametrize(("model", "asked", "expected"), [("esp32", 128, 0), ("esp32", 6, 6), ("pico", 128, 128)])
-def test_esp32_gets_spare_clients_only_on_request(tmp_path: Path, model: str, asked: int, expected: int) -> None:
+@pytest.mark.parametrize(
+    ("model", "asked", "expected"), [("esp32", 128, 0), ("esp32", 6, 6), ("pico", 128, 0), ("virtual", 128, 128)]
+)
+def test_chips_get_spare_clients_only_on_request(tmp_path: Path, model: str, asked: int, expected: int) -> None:
     campaign = load_campaign("demo")
     campaign = replace(campaign, workload=replace(campaign.workload, spare_clients=asked))
     rig = write_desk_rig(tmp_path, [model] * 3, "serial" if model == "pico" else "mqtt")
