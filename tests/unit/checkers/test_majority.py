@@ -86,6 +86,7 @@ def brute_force_members(boards: list[str], broken: set[tuple[str, str]], needs: 
 def check_without_progress(history: History, needs: str, bound_s: float) -> Check:
     """Judges the same faults as if each boot had taken one command at once, and nothing was ever decided."""
     boots = [event for event in history.events if event.kind == "boot"]
+    boots = [replace(boot, fields=boots[0].fields) for boot in boots]  # a reboot must not tell of decisions either
     events, operations = [], []
     for client, boot in enumerate(boots):
         fields = {"client": client, "request": 1, "operation": "put"}
@@ -99,7 +100,7 @@ def check_without_progress(history: History, needs: str, bound_s: float) -> Chec
     return majority.check(Run(replace(history, events=events, operations=operations, manifest=manifest)))
 
 
-@pytest.mark.parametrize("seed", range(quick_or_long(20, 2000)))
+@pytest.mark.parametrize("seed", quick_or_long([*range(20), 436], range(2000)))
 def test_generated_partition_is_judged_as_brute_force_does(seed: int) -> None:
     random = Random(seed)
     boards = [f"b{number}" for number in range(1, random.choice((3, 4, 5, 5, 5, 6, 7)) + 1)]
