@@ -3,7 +3,7 @@
 import json
 import subprocess
 from pathlib import Path
-from statistics import median
+from statistics import median_low
 
 import pytest
 from brownout.history.folder import load_history
@@ -11,12 +11,20 @@ from brownout.output.report.formats import render_report
 
 
 def recompute_figures(folder):
-    """By when the events arrived: (each update's ms until all boards that are on have it, each fault's catch-up)."""
+    """By the boards' clocks: (each update's ms until all boards that are on have it, each fault's catch-up)."""
     history = load_history(folder)
     numbers = {name: number for number, name, _ in history.manifest["roster"]}
+    boots_ns = {}  # a boot began no later than any of its events allows
+    for event in history.events:
+        began_ns = event.received_ns - event.now_ms * 10**6
+        boots_ns[event.board, event.boot] = min(began_ns, boots_ns.get((event.board, event.boot), began_ns))
+
+    def date_event(event):
+        return boots_ns[event.board, event.boot] + event.now_ms * 10**6
+
     arrivals = [
         (
-            event.received_ns,
+            date_event(event),
             event.board,
             event.fields["key"],
             (event.fields["stamp"], event.fields.get("writer", numbers[event.board])),
@@ -45,7 +53,7 @@ def recompute_figures(folder):
         return None
 
     spreads = [
-        time_until_held_ms(event.received_ns, [(event.fields["key"], (event.fields["stamp"], numbers[event.board]))])
+        time_until_held_ms(date_event(event), [(event.fields["key"], (event.fields["stamp"], numbers[event.board]))])
         for event in history.received("written")
     ]
     heals_ns = {name: record.at_ns for (name, stage), record in stages.items() if stage == "healed"}
@@ -59,10 +67,12 @@ def test_stored_virtual_run_gets_figures_that_match_its_events(tmp_path):
     subprocess.run(["tar", "-xzf", Path(__file__).parent / "data" / "run-demo-1.tar.gz"], cwd=tmp_path, check=True)
     report = json.loads(render_report(tmp_path / "demo-1", "json"))
     spreads_ms, catch_ups_ms = recompute_figures(tmp_path / "demo-1")
-    spread, telemetry_delay_ms = report["metrics"]["gossip_ms_to_all"], 15
-    assert spread["count"] == len(spreads_ms) > 50
-    assert (spread["p50"], spread["max"]) == pytest.approx(
-        (median(spreads_ms), max(spreads_ms)), abs=telemetry_delay_ms
+    spread, bound_ms = (
+        report["metrics"]["gossip_ms_to_all"],
+        2 * max(clock["bound_ms"] or 0 for clock in report["analysis"]["clocks"]),
     )
+    assert bound_ms < 15
+    assert spread["count"] == len(spreads_ms) > 50
+    assert (spread["p50"], spread["max"]) == pytest.approx((median_low(spreads_ms), max(spreads_ms)), abs=bound_ms)
     converged_ms = {row["fault"]: row["converged_ms"] for row in report["analysis"]["faults"]}
-    assert converged_ms == pytest.approx(catch_ups_ms, abs=telemetry_delay_ms)
+    assert converged_ms == pytest.approx(catch_ups_ms, abs=bound_ms)

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from operator import itemgetter
 from typing import Any
 
 from ..history.types import BoardEvent, Check
@@ -68,12 +69,14 @@ def compare_applied_commands(applied: AppliedByHeight, field_names: Sequence[str
 def _compare_commands_at_height(
     height: int, boot_commands: list[BootCommands], field_names: Sequence[str], findings: Findings
 ) -> None:
-    _, reference_events = max(boot_commands, key=lambda entry: (_is_report_complete(*entry), len(entry[1])))
-    if not any(_is_report_complete(*entry) for entry in boot_commands):
+    longest_first = sorted(boot_commands, key=lambda entry: -len(entry[1]))
+    reference_events = next((events for boot, events in longest_first if _is_report_complete(boot, events)), None)
+    if reference_events is None:
         return  # each boot's report has gaps, so there is no complete list to compare with
-    expected_commands = [[event.fields[name] for name in field_names] for event in reference_events]
+    read_command = itemgetter(*field_names)
+    expected_commands = [read_command(event.fields) for event in reference_events]
     for boot, events in boot_commands:
-        applied_commands = [[event.fields[name] for name in field_names] for event in events]
+        applied_commands = [read_command(event.fields) for event in events]
         if applied_commands == expected_commands:
             continue
         # A boot that lost power or telemetry may have reported only some of the commands that it applied.

@@ -138,8 +138,10 @@ def _check_gossip_writes_survive(run: Run, acknowledged_writes: list[Operation],
     # Recent writes may not have spread yet; the gossip check covers the final state as a whole.
     has_converged = have_same_final_digest(run) and not run.was_late(run.ended_ns - run.converge_ns, run.ended_ns)
     min_age_ns = EVENT_DELIVERY_NS if has_converged else run.converge_ns
+    is_end_undisturbed = run.finished and run.seen_ns(0, run.ended_ns) >= min_age_ns
+    update_events_by_writer = _find_update_events(run)
     for board, writes in writes_by_board.items():
-        update_events = _find_update_events(run, board)
+        update_events = update_events_by_writer[run.ids.get(board)]
         unmatched = [
             write
             for write in _find_unmatched_writes(writes, update_events)
@@ -148,7 +150,7 @@ def _check_gossip_writes_survive(run: Run, acknowledged_writes: list[Operation],
         _report_unmatched_writes(run, board, unmatched, update_events, findings)
         acknowledged_pairs = {(write.key, _written_value(write)) for write in writes}
         for event in update_events.values():
-            is_old_enough = run.finished and run.seen_ns(event.received_ns, run.ended_ns) >= min_age_ns
+            is_old_enough = is_end_undisturbed and run.ended_ns - event.received_ns >= min_age_ns
             if is_old_enough and (event.fields["key"], event.fields["value"]) in acknowledged_pairs:
                 _check_update_survives(run, board, event, final_stores, newest_deletes, findings)
 
@@ -205,16 +207,13 @@ def _written_value(write: Operation) -> str | None:
     return None if write.operation == "delete" else write.value
 
 
-def _find_update_events(run: Run, writer: str) -> dict[tuple[int, int], BoardEvent]:
-    """The updates of one writer by (number, stamp), from its own events or those of the boards that merged them."""
-    update_events: dict[tuple[int, int], BoardEvent] = {}
+def _find_update_events(run: Run) -> dict[int | None, dict[tuple[int, int], BoardEvent]]:
+    """A writer's id -> its updates by (number, stamp), from its own events or those of the boards that merged them."""
+    update_events: dict[int | None, dict[tuple[int, int], BoardEvent]] = defaultdict(dict)
     for event in run.of("written"):
-        if event.board == writer:
-            update_events[(event.fields["number"], event.fields["stamp"])] = event
-    writer_id = run.ids.get(writer)
+        update_events[run.ids.get(event.board)][event.fields["number"], event.fields["stamp"]] = event
     for event in run.of("merged"):
-        if event.fields["writer"] == writer_id:
-            update_events.setdefault((event.fields["number"], event.fields["stamp"]), event)
+        update_events[event.fields["writer"]].setdefault((event.fields["number"], event.fields["stamp"]), event)
     return update_events
 
 

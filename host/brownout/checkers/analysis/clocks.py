@@ -185,20 +185,24 @@ def _compute_window_bounds(
 ) -> BoundRows:
     # laid out like BoundRows; a hot path, since a search reads all its events here
     rows_by_window: dict[int, list[Any]] = {}
+    now_ms, received_ns = -1, math.inf
     for event in events:
-        window_number = event.now_ms // window_ms
-        row = rows_by_window.get(window_number) or rows_by_window.setdefault(
-            window_number, [window_number, -math.inf, math.inf, event.received_ns]
-        )
-        drift_ns = abs(event.now_ms - (window_number + 0.5) * window_ms) * MAX_DRIFT_PPM
-        start_ns = event.received_ns - event.now_ms * NS_PER_MS
-        if start_ns + drift_ns < row[2]:
-            row[2] = start_ns + drift_ns
-        if start_ns < row[3]:
-            row[3] = start_ns
-        if "client" in event.fields:
-            sent_ns = send_times.get((event.fields["client"], event.fields.get("request")), -math.inf)
-            row[1] = max(row[1], sent_ns - (event.now_ms + 1) * NS_PER_MS - drift_ns)
+        if event.now_ms != now_ms or event.received_ns < received_ns:  # a step's later events add no upper bound
+            now_ms, received_ns = event.now_ms, event.received_ns
+            window_number = now_ms // window_ms
+            row = rows_by_window.get(window_number) or rows_by_window.setdefault(
+                window_number, [window_number, -math.inf, math.inf, received_ns]
+            )
+            drift_ns = abs(now_ms - (window_number + 0.5) * window_ms) * MAX_DRIFT_PPM
+            start_ns = received_ns - now_ms * NS_PER_MS
+            if start_ns + drift_ns < row[2]:
+                row[2] = start_ns + drift_ns
+            if start_ns < row[3]:
+                row[3] = start_ns
+        if "client" in (fields := event.fields):
+            sent_ns = send_times.get((fields["client"], fields.get("request")), -math.inf)
+            if (earliest_ns := sent_ns - (now_ms + 1) * NS_PER_MS - drift_ns) > row[1]:
+                row[1] = earliest_ns
     return [(row[0], row[1], row[2], row[3]) for _, row in sorted(rows_by_window.items())]
 
 

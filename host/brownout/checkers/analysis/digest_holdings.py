@@ -12,14 +12,14 @@ from bisect import bisect_right
 from collections import defaultdict
 
 from ...history.types import BoardEvent, Outcome
-from .connectivity import NEVER_NS
-from .holdings import Holdings, Update, find_event_gaps_ns
+from .connectivity import NEVER_NS, Connectivity
+from .holdings import Holdings, Update, find_event_gaps_ns, iter_unheard_periods
 from .run_index import RunIndex
 
 REQUEST_SLACK_NS = 10_000_000  # for the error of a board's clock
 
 
-def build_digest_holdings(run: RunIndex, protocol: str) -> Holdings | None:
+def build_digest_holdings(run: RunIndex, connectivity: Connectivity, protocol: str) -> Holdings | None:
     """None if no board reported a digest."""
     happened_ns = run.times.happened_ns
     events = [event for event in run.by_kind.get("digest", ()) if event.fields["protocol"] == protocol]
@@ -29,6 +29,7 @@ def build_digest_holdings(run: RunIndex, protocol: str) -> Holdings | None:
     boards = run.history.board_names().values()
     holdings.states = [(-NEVER_NS, board, None) for board in boards]
     holdings.blind_periods_ns = [(from_ns, until_ns) for _, from_ns, until_ns in find_event_gaps_ns(run)]
+    holdings.blind_periods_ns += iter_unheard_periods(run, connectivity)
     last_events: dict[str, BoardEvent] = {}
     first_seen_ns: dict[str | None, int] = {}
     updated_digests: set[str | None] = set()

@@ -53,9 +53,9 @@ def _describe_fault_context(run: Run, at_s: float) -> dict[str, Any]:
         return {"when": "before the first fault" if run.outages else "without any fault"}
     last_outage = max(healed_outages, key=lambda outage: outage.until_ns or 0)
     since_s = (at_ns - (last_outage.until_ns or 0)) / 1e9
+    label = f"{last_outage.kind.replace('_', ' ')} {_format_fault_targets(planned_faults, last_outage, run)}".strip()
     return {
-        "when": f"{since_s:.1f} s after {last_outage.kind.replace('_', ' ')}"
-        f" {_format_fault_targets(planned_faults, last_outage, run)} was healed",
+        "when": f"{since_s:.1f} s after {label} was healed",
         "faults": [last_outage.fault],
     }
 

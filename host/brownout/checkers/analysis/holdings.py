@@ -11,12 +11,14 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping
+from functools import cached_property
 from typing import Any, NamedTuple
 
 from ...subjects.protocols.registry import filter_protocols, vote_steps_by_event
 from ...subjects.protocols.votes import DECISION, HEIGHT_SUBJECT
-from .connectivity import NEVER_NS
+from .connectivity import HOST, NEVER_NS, Connectivity
 from .run_index import RunIndex
+from .views import RESEND_NS
 
 LOG_KEY = "log"
 VersionSeries = tuple[list[int], list[Any]]  # the times at which a key's version rose, and the versions
@@ -31,8 +33,9 @@ class Update(NamedTuple):
 
 
 class Holdings:
-    """Fill it in order of time.
+    """Fill it in order of time, before you read it.
 
+    boards: all boards of the run; with them, a long run need not look at its old keys again and again.
     updates: in order of time.
     states: (time, board, fingerprint) for each change; boards with equal fingerprints hold the same.
     blind_periods_ns: (from, until) in which changes may be missing or wrongly dated.
@@ -40,7 +43,8 @@ class Holdings:
     unreported_count: updates that boards wrote, and of which nothing else is known.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, boards: Iterable[str] = ()) -> None:
+        self._boards = tuple(boards)
         self.updates: list[Update] = []
         self.states: list[tuple[int, str, Hashable]] = []
         self.blind_periods_ns: list[tuple[int, int]] = []
@@ -81,14 +85,33 @@ class Holdings:
         return times_ns[index] if times_ns[index] > from_ns else from_ns
 
     def newest_versions(self, boards: Iterable[str], at_ns: int) -> dict[str, Any]:
-        """Key -> the newest version that any of these boards held at that time."""
+        """Key -> the newest version that any of these boards held then. Without keys that none will lack again."""
+        keys = [key for key, from_ns, until_ns in self._unsettled_periods if from_ns <= at_ns < until_ns]
         newest: dict[str, Any] = {}
         for board in boards:
-            for key, (times_ns, versions) in self._life_at(board, at_ns).items():
+            life = self._life_at(board, at_ns)
+            for key in life.keys() & keys:
+                times_ns, versions = life[key]
                 index = bisect_right(times_ns, at_ns)
                 if index and (key not in newest or newest[key] < versions[index - 1]):
                     newest[key] = versions[index - 1]
         return newest
+
+    @cached_property
+    def _unsettled_periods(self) -> list[tuple[str, int, int]]:
+        """(key, when a board first had it, when the last board got its last version for good)."""
+        series_by_key: dict[str, list[VersionSeries]] = defaultdict(list)
+        for life in (life for lives in self._lives.values() for life in lives):
+            for key, series in life.items():
+                series_by_key[key].append(series)
+        periods = []
+        for key, all_series in series_by_key.items():
+            last_version = max(versions[-1] for _, versions in all_series)
+            arrivals_ns = (
+                self.arrival_ns(board, key, last_version, self._life_starts_ns[board][-1]) for board in self._boards
+            )
+            periods.append((key, min(times_ns[0] for times_ns, _ in all_series), max(arrivals_ns, default=NEVER_NS)))
+        return periods
 
     def iter_lags(self, board: str, end_ns: int) -> Iterator[tuple[int, int, int]]:
         """Yields (from, until, written) in order: in that time, the oldest update that the board lacked was written."""
@@ -118,7 +141,27 @@ def find_event_gaps_ns(run: RunIndex) -> list[tuple[str, int, int]]:
     return periods
 
 
-def build_log_holdings(run: RunIndex) -> Holdings | None:
+def iter_unheard_periods(run: RunIndex, connectivity: Connectivity) -> Iterator[tuple[int, int]]:
+    """Yields (from, until) in which a board's events could not get to the host, if they or their times were then lost.
+
+    The events are lost if the board stops. Their times are if its clock stands still, so that only arrival dates them.
+    """
+    unplugs = [outage for outage in run.outages if outage.kind == "unplug"]
+    for skew in (outage for outage in run.outages if outage.kind == "skew"):
+        for unplug in unplugs:
+            if skew.boards & unplug.boards and skew.overlaps(unplug.from_ns, run.undone_ns(unplug)):
+                yield max(skew.from_ns, unplug.from_ns), run.undone_ns(unplug) + RESEND_NS
+    for board, uptimes in connectivity.uptimes.items():
+        for end_ns, events in (
+            (uptime.until_ns, uptime.boot.events) for uptime in uptimes if uptime.until_ns != NEVER_NS
+        ):
+            is_unplugged = any(board in outage.boards and outage.overlaps(end_ns, end_ns) for outage in unplugs)
+            cable_event = next((event for event in reversed(events) if event.channel == "serial"), None)
+            if is_unplugged or (cable_event is None and (board, HOST) in connectivity.period_at(end_ns).cut_links):
+                yield run.times.happened_ns(cable_event or events[-1]), end_ns  # with a cable, changes go over it
+
+
+def build_log_holdings(run: RunIndex, connectivity: Connectivity) -> Holdings | None:
     """How long each board's log was; None if the boards keep none. Each height is an update from its first decision."""
     steps = vote_steps_by_event(run.history.plan).values()
     decisions = [step for step in steps if step.name == DECISION and step.subject == HEIGHT_SUBJECT]
@@ -151,4 +194,5 @@ def build_log_holdings(run: RunIndex) -> Holdings | None:
                 longest = next_height
                 holdings.updates.append(Update(at_ns, LOG_KEY, next_height))
     holdings.blind_periods_ns = [(from_ns, until_ns) for _, from_ns, until_ns in find_event_gaps_ns(run)]
+    holdings.blind_periods_ns += iter_unheard_periods(run, connectivity)
     return holdings

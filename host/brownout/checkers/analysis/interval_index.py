@@ -18,10 +18,10 @@ class IntervalIndex(Generic[Item]):
     """span: item -> (start, end), both inclusive; an end of None is open."""
 
     def __init__(self, items: Iterable[Item], span: Callable[[Item], tuple[int, int | None]]) -> None:
-        spans = sorted(((*span(item), index, item) for index, item in enumerate(items)), key=lambda row: row[::2])
-        self._starts = [start for start, *_ in spans]
-        self._ends = [math.inf if end is None else end for _, end, *_ in spans]
-        self._items = [item for *_, item in spans]
+        self._items = sorted(items, key=lambda item: span(item)[0])
+        spans = list(map(span, self._items))
+        self._starts = [start for start, _ in spans]
+        self._ends = [math.inf if end is None else end for _, end in spans]
         # The running maximum of the ends. Once it is before a time, no earlier interval overlaps that time.
         self._max_ends = list(accumulate(self._ends, max))
 

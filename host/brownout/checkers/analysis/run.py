@@ -95,14 +95,14 @@ class Run(RunIndex):
         """What each board held in a user's own protocol; None unless the boards reported each change of its digest."""
         if protocol not in self._own_states:
             is_reported = protocol in self.history.manifest.get(DIGEST_CHANGES_KEY, ())
-            holdings = build_digest_holdings(self, protocol) if is_reported else None
+            holdings = build_digest_holdings(self, self.connectivity, protocol) if is_reported else None
             self._own_states[protocol] = self._make_meter(holdings)
         return self._own_states[protocol]
 
     @cached_property
     def log(self) -> SpreadMeter | None:
         """How long each board's log was; None if the boards keep none."""
-        holdings = build_log_holdings(self) if self._is_cluster else None
+        holdings = build_log_holdings(self, self.connectivity) if self._is_cluster else None
         return self._make_meter(holdings)
 
     def _make_meter(self, holdings: Holdings | None) -> SpreadMeter | None:

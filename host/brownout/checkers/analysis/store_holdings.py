@@ -10,17 +10,18 @@ from __future__ import annotations
 import hashlib
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache, reduce
-from itertools import combinations, islice, product
+from itertools import combinations, islice, pairwise, product
 from operator import xor
 from typing import Any, NamedTuple
 
 from brownout_node.core import codec
 
 from ...history.types import BoardEvent
+from ...subjects.protocols.operations import GOSSIP_OPERATIONS
 from .connectivity import CLOCK_SLACK_NS, HOST, NEVER_NS, Connectivity, Uptime
-from .holdings import Holdings, Update, find_event_gaps_ns
+from .holdings import Holdings, Update, find_event_gaps_ns, iter_unheard_periods
 from .run_index import RunIndex
 
 STORE_KINDS = frozenset(("written", "merged", "forgotten", "digest"))
@@ -87,15 +88,17 @@ def build_store_holdings(run: RunIndex, connectivity: Connectivity) -> Holdings:
     for at_ns, item in written:
         written_by_key[item.key].append((at_ns, item))
     gaps_ns = find_event_gaps_ns(run)
-    readers = [_BoardReader(run, board, written_by_key) for board in connectivity.uptimes]
+    readers = [_BoardReader(run, board, written, written_by_key) for board in connectivity.uptimes]
     for reader in readers:
         own_gaps_ns = [(from_ns, until_ns) for board, from_ns, until_ns in gaps_ns if board == reader.board]
         reader.read(connectivity, own_gaps_ns, unreported_writes[reader.board])
     changes = [change for reader in readers for change in reader.changes]
     holdings = _replay_changes(changes, connectivity.uptimes)
     holdings.updates = [Update(at_ns, item.key, item.version) for at_ns, item in written]
-    holdings.unreported_count = unreported_count
-    holdings.blind_periods_ns = [period for reader in readers for period in reader.blind_periods_ns]
+    holdings.blind_periods_ns = list(_iter_untraced_writes(run, connectivity, written_by_key, unreported_count))
+    holdings.unreported_count = max(unreported_count, len(holdings.blind_periods_ns))
+    holdings.blind_periods_ns += [period for reader in readers for period in reader.blind_periods_ns]
+    holdings.blind_periods_ns += iter_unheard_periods(run, connectivity)
     if any(reader.has_matched_digest for reader in readers):  # otherwise this firmware computes its digest differently
         holdings.blind_periods_ns += [period for reader in readers for period in reader.mismatch_periods_ns]
     if possible_changes := [change for reader in readers for change in reader.possible_changes]:
@@ -137,7 +140,7 @@ def _find_updates(
             if 0 < number - _boot_number_of_writes(uptime) <= count
         ]
         if stops_ns:  # otherwise it is older than the run
-            updates[version] = min(happened_ns(event), stops_ns[-1]), read_item(event.fields, 0)
+            updates[version] = min(happened_ns(event), stops_ns[-1] - 1), read_item(event.fields, 0)
             unreported_writes[writer].append(updates[version])
     unreported_count = 0
     for board, uptimes in connectivity.uptimes.items():
@@ -149,6 +152,32 @@ def _find_updates(
             seen = {count for count in numbers[ids[board], lineage] if count > counts[0]}
             unreported_count += max([*counts, *seen]) - counts[0] - len(seen)
     return sorted(updates.values()), unreported_writes, unreported_count
+
+
+def _iter_untraced_writes(
+    run: RunIndex,
+    connectivity: Connectivity,
+    written_by_key: Mapping[str, Sequence[tuple[int, Item]]],
+    unreported_count: int,
+) -> Iterator[tuple[int, int]]:
+    """Yields (when it was sent, when the board stopped) for each write that a board may have taken without a trace.
+
+    Its event was lost with the power. The next boot shows by its count that there was one, unless the journal is gone.
+    """
+    doubtful_uptimes = {
+        board: [uptime for uptime, after in pairwise(uptimes) if after.boot.lost_journal or unreported_count]
+        for board, uptimes in connectivity.uptimes.items()
+    }
+    names = run.history.board_names()
+    for write in run.history.operations:
+        for uptime in doubtful_uptimes.get(write.board, ()) if write.operation in GOSSIP_OPERATIONS else ():
+            last_event_ns = run.times.happened_ns(uptime.boot.events[-1])
+            if last_event_ns - CLOCK_SLACK_NS <= write.invoked_ns <= uptime.until_ns and not any(
+                names.get(item.version[1]) == write.board
+                and write.invoked_ns - CLOCK_SLACK_NS <= at_ns <= uptime.until_ns
+                for at_ns, item in written_by_key.get(write.key, ())
+            ):
+                yield write.invoked_ns, uptime.until_ns
 
 
 def _date_write(connectivity: Connectivity, board: str, estimate_ns: int) -> int:
@@ -169,7 +198,13 @@ class _BoardReader:
     changes: those that are certain. possible_changes: the most that the board can have got beyond them.
     """
 
-    def __init__(self, run: RunIndex, board: str, written_by_key: Mapping[str, Sequence[tuple[int, Item]]]) -> None:
+    def __init__(
+        self,
+        run: RunIndex,
+        board: str,
+        written: Sequence[tuple[int, Item]],
+        written_by_key: Mapping[str, Sequence[tuple[int, Item]]],
+    ) -> None:
         self.board = board
         self.changes: list[Change] = []
         self.possible_changes: list[Change] = []
@@ -178,7 +213,9 @@ class _BoardReader:
         self.has_matched_digest = False
         self._run = run
         self._board_id = next(number for number, name in run.history.board_names().items() if name == board)
-        self._written_by_key = written_by_key
+        self._written, self._written_by_key = written, written_by_key
+        self._scanned_count = 0  # of `written`; the board has them all, apart from those of these keys:
+        self._lacking_keys: set[str] = set()
         self._store = StoreContents()
         self._newest_versions: dict[str, Version] = {}  # also of keys that it has forgotten
         # key -> (when events were lost, item) for the updates that the board may have got then, oldest first
@@ -196,8 +233,8 @@ class _BoardReader:
             if uptime.until_ns != NEVER_NS:
                 last_event_ns = happened_ns(uptime.boot.events[-1])
                 losses_ns.append(max(uptime.until_ns, last_event_ns))
-                if not self._could_report(connectivity, uptime):
-                    self.blind_periods_ns.append((last_event_ns, uptime.until_ns))
+                if any(at_ns == uptime.until_ns - 1 for at_ns, _ in own_writes):  # only the stop dates that write
+                    self.blind_periods_ns.append((uptime.until_ns - 1, uptime.until_ns))
         losses_ns.sort(reverse=True)
         own_writes = sorted(own_writes, reverse=True)
         at_ns = -NEVER_NS
@@ -210,24 +247,13 @@ class _BoardReader:
                     self._suspect_lost_updates(losses_ns.pop())
                 if event is uptime.boot.events[0] and uptime.boot.lost_journal:
                     self._close_suspects()
-                    self._store, self._newest_versions = StoreContents(), {}
+                    self._store, self._newest_versions, self._scanned_count = StoreContents(), {}, 0
                     self.changes.append((at_ns, self.board, WIPE, None))
                 self._read_event(at_ns, event)
         for own_write in reversed(own_writes):
             self._hold(*own_write)
         self._close_suspects()
         self._confirm(NEVER_NS)
-
-    def _could_report(self, connectivity: Connectivity, uptime: Uptime) -> bool:
-        """Whether its events could get to the host when it stopped, so that at most the very last ones are lost."""
-        is_unplugged = any(
-            outage.kind == "unplug" and self.board in outage.boards and outage.overlaps(*[uptime.until_ns] * 2)
-            for outage in self._run.outages
-        )
-        has_cable = not is_unplugged and any(event.channel == "serial" for event in uptime.boot.events)
-        return has_cable or (
-            not is_unplugged and (self.board, HOST) not in connectivity.period_at(uptime.until_ns).cut_links
-        )
 
     def _read_event(self, at_ns: int, event: BoardEvent) -> None:
         if event.kind == "digest":
@@ -252,14 +278,20 @@ class _BoardReader:
         """Events were lost before this time. Any update that existed then, and that the board lacks, may be in them."""
         if self._unconfirmed_since_ns is None:
             self._unconfirmed_since_ns = at_ns
-        for key, written in self._written_by_key.items():
+        written_count = bisect_right(self._written, at_ns + CLOCK_SLACK_NS, key=lambda entry: entry[0])
+        keys = self._lacking_keys | {item.key for _, item in self._written[self._scanned_count : written_count]}
+        self._scanned_count, self._lacking_keys = written_count, set()
+        for key in sorted(keys, key=lambda key: self._written_by_key[key][0]):
+            written = self._written_by_key[key]
             end_index = bisect_right(written, at_ns + CLOCK_SLACK_NS, key=lambda entry: entry[0])
             recent_items = [item for _, item in written[max(0, end_index - MAX_SUSPECTS_PER_KEY) : end_index]]
             newest_version = self._newest_versions.get(key, (0, 0))
             suspected = {item for _, item in self._suspects.get(key, ())}
             for item in recent_items:
-                if item.version > newest_version and item not in suspected:
-                    self._suspects.setdefault(key, []).append((at_ns, item))
+                if item.version > newest_version:
+                    self._lacking_keys.add(key)
+                    if item not in suspected:
+                        self._suspects.setdefault(key, []).append((at_ns, item))
 
     def _settle_suspects(self, reported: Item, *, is_forgotten: bool) -> None:
         """A board reports only updates that are new to it, and forgets only those that it has."""
@@ -312,7 +344,7 @@ class _BoardReader:
 
 def _replay_changes(changes: list[Change], boards: Iterable[str]) -> Holdings:
     """Once a board has forgotten a deleted key, not having the key is as new as its tombstone, on every board."""
-    holdings = Holdings()
+    holdings = Holdings(boards)
     stores = {board: StoreContents() for board in boards}
     holdings.states = [(-NEVER_NS, board, 0) for board in stores]
     forgotten_versions: dict[str, Version] = {}

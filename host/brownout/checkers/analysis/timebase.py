@@ -55,7 +55,8 @@ class TimeConverter:
 
     def happened_ns(self, event: BoardEvent) -> int:
         """The recorded time at which an event happened."""
-        return min(self._board_time_to_ns(event.board, event.boot, event.now_ms), event.received_ns)
+        at_ns = self._board_time_to_ns(event.board, event.boot, event.now_ms)
+        return at_ns if at_ns < event.received_ns else event.received_ns  # a hot path, and faster than min()
 
     def _board_time_to_ns(self, board: str, boot: int, now_ms: int) -> int:
         clock = self._clocks.get((board, boot))

@@ -141,6 +141,8 @@ class Views:
         if (index % 2 == 0) == is_in_reach:
             is_blind = any(start <= from_ns < end for start, end in self._blind_periods_by_observer[observer])
             return Duration(0.0, is_unfinished=True, is_uncertain=True) if is_blind else None
+        while index + 1 < len(changes_ns) and changes_ns[index] == changes_ns[index + 1]:
+            index += 2  # right and wrong again within one step
         right_ns = changes_ns[index] if index < len(changes_ns) else NEVER_NS
         until_ns, is_uncertain = min(right_ns, max(from_ns, self._run.ended_ns)), False
         for period in self._connectivity.periods_between(from_ns, until_ns):

@@ -35,8 +35,8 @@ BATCH_SIZE = 25
 TOLERANCE_MS = 15
 SHIFT_TRIES = 60
 # Writes that waited for a stalled broker, a tombstone that lasts one step, stores that agree for half a millisecond,
-# and a suspicion whose event was wiped.
-HARD_SEEDS = (1116, 1268, 1036, 1776, 1694)
+# and suspicions, writes and decisions whose events were lost in a wipe, in a cut, or behind an unplugged cable.
+HARD_SEEDS = (1116, 1268, 1036, 1776, 1694, 2284, 2352, 2705, 3289, 3546, 3876, 4265, 4351, 4928)
 
 
 def is_close(name, reported, true):
@@ -81,7 +81,7 @@ def iter_shifted_truths(observation, run):
     for event in run.history.events:
         true_ns = observation.event_times_ns[event.board, event.boot, event.sequence]
         errors[event.board, true_ns] = max(-5 * MS, min(5 * MS, run.times.happened_ns(event) - true_ns))
-    for stop_shift in (0, 10 * MS):
+    for stop_shift in (0, 10 * MS, -10 * MS):  # a reset is recorded before it acts
         yield Truth(observation, lambda *change: errors.get(change, 0), None, dict.fromkeys(run.boards, stop_shift))
     random = Random(0)
     for _ in range(SHIFT_TRIES):
