@@ -105,11 +105,11 @@ def test_verdicts_match_ground_truth(shard):
         if error := describe_verdict_error(case):
             errors_by_seed[seed] = error
         classes[classify_case(case)] += 1
-        if case.has_shown_bug or not case.bug:
+        if case.has_shown_bug or not (case.bug or case.rig.defect):  # on a faulty rig, `unknown` is often right
             outcomes[case.bug or "sound", case.verdict] += 1
     assert not errors_by_seed
     # The model has to exercise the checks, and `unknown` must not be their way out.
-    assert outcomes["sound", "valid"] > 4 * outcomes["sound", "unknown"]
+    assert outcomes["sound", "valid"] > 15 * outcomes["sound", "unknown"]
     assert classes["shown bug"] > 2 * classes["unseen bug"]
     detected_count = sum(outcomes[bug, "invalid"] for bug in BUGS)
     assert detected_count > 10 * sum(outcomes[bug, "unknown"] for bug in BUGS if bug != "reboots")
