@@ -18,6 +18,11 @@ from eventful_runs import build_eventful_history, write_run_folder
 from history_builder import event_matcher
 from register_nodes import INVENTED_VALUE_BUG, write_node_campaign
 
+UNFOLD_SECTIONS = (
+    "dispatchEvent(new Event('beforeprint'));"
+    " new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))"
+)
+
 
 @pytest.fixture(scope="module")
 def report_file(tmp_path_factory: pytest.TempPathFactory) -> Path:
@@ -34,6 +39,8 @@ def report_file(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_report_renders_offline(browser: Browser, report_file: Path, tmp_path: Path) -> None:
     browser.open(report_file.as_uri())
     assert browser.evaluate("document.querySelector('#verdict').textContent") == "invalid"
+    assert browser.evaluate("[...document.querySelectorAll('.section[open] h2')].map((h) => h.id)") == ["space-time"]
+    browser.evaluate(UNFOLD_SECTIONS)
     chart_count_js = (
         "[...document.querySelectorAll('figure .wide svg')].filter((one) => one.getBBox().width > 500).length"
     )
@@ -56,6 +63,7 @@ def test_charts_fill_width_without_clipped_text(browser: Browser, report_file: P
     )
     browser.open(report_file.as_uri())
     browser.wait_until("document.querySelector('#diagram').dataset.ready === 'yes'")
+    browser.evaluate(UNFOLD_SECTIONS)
     assert browser.evaluate("document.documentElement.scrollWidth") == width
     chart_boxes_js = "[...document.querySelectorAll('figure .wide')].filter((box) => box.querySelector('svg, canvas'))"
     misfit_charts = browser.evaluate(

@@ -14,11 +14,14 @@
   document.querySelector("header").after(list);
 
   // A link's target may be inside a collapsed section.
-  addEventListener("hashchange", () => {
+  const revealTarget = () => {
     const target = document.getElementById(location.hash.slice(1));
     for (let part = target; part; part = part.parentElement) if (part.matches("details")) part.open = true;
     target?.scrollIntoView();
-  });
+  };
+  addEventListener("hashchange", revealTarget);
+  revealTarget();
+  addEventListener("beforeprint", () => document.querySelectorAll("details.section").forEach((part) => { part.open = true; }));
 
   const find = document.querySelector("[name=find]");
   find?.addEventListener("input", () => {
