@@ -241,7 +241,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     for marker in item.iter_markers("needs"):
         for tool in marker.args:
             if not (Path(tool).exists() if tool.startswith("/proc/") else shutil.which(tool, path=SYSTEM_PATH)):
-                message = f"not tested: {item.nodeid} needs {tool}, which is not on this machine (see `make setup`)"
+                message = f"not tested: {item.nodeid} needs {tool}, which is not on this machine (`make setup-rest`)"
                 if os.environ.get("CI"):
                     pytest.fail(message)
                 pytest.skip(message)
