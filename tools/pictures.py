@@ -2,7 +2,7 @@
 
     python tools/pictures.py [--runs FOLDER]
 
-It needs Chromium and a quiet machine, and about two minutes. With --runs, the runs are kept there and used again, which
+It needs Chromium and a quiet machine, and about ten minutes. With --runs, the runs are kept there and used again, which
 helps when only a page's style changes. It fails if a run does not end with the verdict that its picture is to show.
 """
 
@@ -13,25 +13,35 @@ import base64
 import json
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
+
+from brownout.output.report import study
+from brownout.util import resources
+from reference import DOCS, markdown_table
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT / "tests" / "support"))
 
 from browser import Browser  # noqa: E402
 
-PICTURES_FOLDER = ROOT / "docs" / "pictures"
+PICTURES_FOLDER = DOCS / "pictures"
+TUTORIAL_STUDIES = {  # picture -> the options with which it sweeps the tutorial's campaign
+    "fan-out": "--set campaign.voters=4,8,16 --set timing.gossip_fanout=1,2,3",
+    "two-rigs": "--set campaign.voters=4,8,16 --set timing.gossip_fanout=1 --rig sim --rig virtual --seeds 1-6",
+}
 BROWNOUT = (sys.executable, "-m", "brownout")
 PAGE_WIDTH, PIXELS_PER_POINT, WEBP_QUALITY = 900, 1.5, 75
 MARGIN = 8
 # Left out, to keep the pictures small and free of this machine's paths.
 OMITTED_PARTS = "p.about, #first ~ .broken, #waits, #waits + figure, #lanes, .save"
-QUOTED_DEMO_LINE = re.compile(r"valid +(agreement|durability|faults) |VALID ")
+QUOTED_DEMO_LINE = re.compile(r"valid +(agreement|durability|faults) |spread |VALID ")
 DEMO_SECTION = re.compile(r"(<!-- demo: [^>]*>\n).*?(<!-- /demo -->)", re.DOTALL)
 NEXT_FRAMES = "new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))"
 
@@ -114,12 +124,39 @@ def save_pictures(browser: Browser, name: str, first_selector: str, last_selecto
 
 
 def write_demo_output_to_readme(run_folder: Path) -> None:
-    """Quotes some lines of the run that the README's picture shows."""
+    """Quotes some lines of the run that the first tutorial's picture shows."""
     output = subprocess.check_output([*BROWNOUT, "check", run_folder], encoding="utf-8")
     lines = "".join(f"{line}\n" for line in output.splitlines() if QUOTED_DEMO_LINE.match(line))
     readme = ROOT / "README.md"
     text = DEMO_SECTION.sub(lambda match: f"{match[1]}```text\n{lines}```\n{match[2]}", readme.read_text("utf-8"))
     readme.write_text(text, encoding="utf-8")
+
+
+def run_study_once(folder: Path, *args: str) -> dict[str, Any]:
+    if not (folder / "study.json").exists():
+        subprocess.run([*BROWNOUT, "sweep", *args, "--out", folder], check=True)
+    return json.loads((folder / "study.json").read_text(encoding="utf-8"))
+
+
+def write_studies(runs_folder: Path) -> None:
+    """Saves the first chart of each study, and writes its tables into the results, where those have marks for it."""
+    campaign = runs_folder / "gossip.toml"
+    tutorial = (DOCS / "measure-convergence.md").read_text(encoding="utf-8")
+    campaign.write_text(tutorial.partition("file=gossip.toml\n")[2].partition("```")[0], encoding="utf-8")
+    studies = {name: [name] for name in resources.bundled_studies()}
+    studies |= {name: [str(campaign), *options.split()] for name, options in TUTORIAL_STUDIES.items()}
+    page = (DOCS / "results.md").read_text(encoding="utf-8")
+    for name, args in studies.items():
+        summary = run_study_once(runs_folder / name, *args)
+        metrics = summary["main_metrics"]
+        study.write_study_report(summary, runs_folder / name)
+        shutil.copy(runs_folder / name / "charts" / f"{metrics[0]}.svg", PICTURES_FOLDER / f"{name}.svg")
+        text = f'<img src="pictures/{name}.svg" width="560" alt="{summary["metrics"][metrics[0]]}">\n'
+        for metric in metrics:
+            title = study.describe_metric(summary, metric).capitalize()
+            text += f"\n{title}.\n\n{markdown_table(*study.metric_table(summary, metric))}"
+        page = re.sub(rf"(?s)(<!-- {name}: [^>]*>\n).*?(<!-- /{name} -->)", rf"\1\n{text}\n\2", page)
+    (DOCS / "results.md").write_text(page, encoding="utf-8")
 
 
 def take_pictures(runs_folder: Path, profile: Path) -> None:
@@ -128,13 +165,14 @@ def take_pictures(runs_folder: Path, profile: Path) -> None:
     raft_report = run_raft_with_bug(runs_folder / "raft")
     search_report = search_one_sector_program(runs_folder / "search")
     PICTURES_FOLDER.mkdir(exist_ok=True)
+    write_studies(runs_folder)
     with Browser(profile) as browser:
         browser.send_command(
             "Emulation.setDeviceMetricsOverride", width=PAGE_WIDTH, height=2400, deviceScaleFactor=1, mobile=False
         )
         browser.send_command("Emulation.setScrollbarsHidden", hidden=True)
         browser.open(demo_report.as_uri())
-        save_pictures(browser, "demo", ".verdict", "#timeline")
+        save_pictures(browser, "demo", ".verdict", "#convergence ~ .wide")
         browser.open(raft_report.as_uri())
         save_pictures(browser, "report", ".verdict", "#timeline")
         browser.open(search_report.as_uri())

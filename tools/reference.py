@@ -488,7 +488,7 @@ def _option_row(option: Any) -> tuple[str, str, str]:
 TABLE_BY_PAGE: dict[str, tuple[str, Callable[[], str]]] = {
     "faults.md": ("kinds", fault_tables),
     "campaigns.md": ("campaigns", campaign_table),
-    "writing-a-protocol.md": ("config", configuration_table),
+    "protocol-api.md": ("config", configuration_table),
     "README.md": ("protocols", protocol_pages_table),
     "verdicts.md": ("checks", check_meanings_table),
     "raft.md": ("bugs", raft_bug_table),
@@ -505,6 +505,22 @@ def replace_marked_table(page: str, name: str, new_table: str) -> str:
     if not found_start or not found_end:
         raise ValueError(f"no {start_mark.strip()} .. {end_mark.strip()}")
     return before + start_mark + "\n" + new_table + "\n" + end_mark + after
+
+
+def metrics_page() -> str:
+    from brownout.checkers.analysis.run_summary import METRIC_LABELS, METRICS_WITH_MEAN, metric_label
+
+    rows = [(inline_code(name), metric_label(name)) for name in (*METRIC_LABELS, "operation_NAME_ms")]
+    return (
+        f"# Metrics of studies\n\n{GENERATED_NOTE}\nSource: `host/brownout/checkers/analysis/run_summary.py`.\n\n"
+        "These are the columns of a [study](../studies.md) and the rows of `brownout compare`.\n"
+        "[Convergence figures](../report.md#convergence-figures) defines them. Where a run has many cases, such as\n"
+        "updates or faults, the metric is their median.\n\n"
+        + markdown_table(("metric", "what is measured, and its unit"), rows)
+        + "\nSpread and operations also have tails, such as `rumour_to_all_p90_ms` and `operation_put_p99_ms`.\n"
+        "In a run with fewer than 100 cases, the 99th percentile is the longest one.\n"
+        f"{' and '.join(map(inline_code, METRICS_WITH_MEAN))} also have means, such as `rumour_to_all_mean_ms`.\n"
+    )
 
 
 # What `mip` installs.
@@ -528,6 +544,7 @@ def generate_pages() -> dict[Path, str]:
         DOCS / "reference" / "rig-file.md": rig_file_page(),
         DOCS / "reference" / "campaign-file.md": campaign_file_page(),
         DOCS / "reference" / "power-drivers.md": drivers_page(),
+        DOCS / "reference" / "metrics.md": metrics_page(),
         DOCS / "reference" / "cli.md": cli_page(),
         PACKAGE_JSON: package_json(),
     }

@@ -16,7 +16,7 @@ from .printing import echo_line
 
 PLAIN_EXPLANATION = """\
 {names}: too little memory for TLS. They can use plain MQTT, each with its own password and access list.
-Whoever can read their Wi-Fi traffic could then act as one of them. Otherwise they take part over their cables."""
+Whoever can read their Wi-Fi traffic could then act as one of them. If you say no, they use their USB cables."""
 
 
 def open_sudo(gateway: Gateway, spec: GatewaySpec) -> Sudo:

@@ -15,6 +15,7 @@ from ..errors import RigError, UsageError
 from .common import (
     NEW_FILE,
     PATH,
+    choose_local_rig,
     complete_campaigns,
     complete_rigs,
     force_option,
@@ -40,7 +41,7 @@ MAX_FINDINGS_SHOWN = 3
 @click.option("--set", "settings", metavar="KEY=A,B", multiple=True,
               help="A key of the campaign and the values to try. The first is the x axis of the charts.")  # fmt: skip
 @click.option("--rig", "rigs", metavar="RIG", multiple=True, shell_complete=complete_rigs,
-              help="A shipped rig's name, or a rig file; by default sim. May be repeated.")  # fmt: skip
+              help="A shipped rig or a rig file; by default this folder's, or else sim. May be repeated.")  # fmt: skip
 @click.option("--firmware", "firmwares", metavar="FOLDER", multiple=True,
               help="A copy of `firmware/`, or `shipped` for the built-in one. May be repeated.")  # fmt: skip
 @click.option("--seeds", help="The seeds of every cell, inclusive: A-B; by default 1-10.")
@@ -77,6 +78,8 @@ def sweep(
 
     spec, grid = read_sweep(TomlTable.read(find_campaign_file(campaign))), parse_settings(settings)
     grid |= {key: [*grid.get(key, ()), *names] for key, names in ((RIG, rigs), (FIRMWARE, firmwares)) if names}
+    if RIG not in grid and RIG not in spec.grid:
+        grid[RIG] = [choose_local_rig("sim")]
     spec = replace(spec, grid={**spec.grid, **grid}, metrics=metrics or spec.metrics)
     first_seed, last_seed = parse_seed_range(seeds or spec.seeds)
     seed_range = range(first_seed, last_seed + 1)

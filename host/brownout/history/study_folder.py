@@ -83,7 +83,10 @@ class ResultStore:
 
 def write_run_tables(folder: Path, columns: Mapping[str, str], rows: Iterable[Mapping[str, Any]]) -> None:
     """Writes runs.csv and runs.parquet. columns: name -> SQL type."""
-    with replace_atomically(folder / RUNS_CSV) as draft, draft.open("w", -1, "utf-8", "replace", "") as file:
+    with (
+        replace_atomically(folder / RUNS_CSV) as draft,
+        draft.open("w", encoding="utf-8", errors="replace", newline="") as file,
+    ):
         writer = csv.DictWriter(file, columns, lineterminator="\n")
         writer.writeheader()
         writer.writerows(rows)

@@ -5,6 +5,7 @@ Fenced blocks say what becomes of them:
     ```sh finds       likewise, and what runs, explores or checks finds a violation: exit code 1
     ```sh REASON      is parsed by the real command line, and not run: it takes minutes, hardware or root
     ```python         runs; with file=NAME it is a file that others of its page use
+    ```text output    holds lines that those commands print
     ```toml           is a campaign or a rig that loads
 Everything else is shown only. A command that is quoted in a sentence has to exist, with its options.
 """
@@ -37,7 +38,7 @@ ROOT = Path(__file__).resolve().parents[3]
 DOCS = ROOT / "docs"
 START_PAGE = DOCS / "README.md"
 PAGES = sorted([ROOT / "README.md", *DOCS.glob("**/*.md"), *ROOT.glob("firmware/protocols/*/*.md")])
-PAGES_AND_CHANGELOG = [*PAGES, ROOT / "CHANGELOG.md"]
+PAGES_AND_CHANGELOG = [*PAGES, ROOT / "CHANGELOG.md", ROOT / "CONTRIBUTING.md"]
 
 CODE_BLOCK_PATTERN = re.compile(r"^```([a-z]+)(?: ([^\n]*))?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 LINK_PATTERN = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
@@ -120,6 +121,7 @@ def test_pictures_are_shown_and_small() -> None:
         (page.parent / source).resolve()
         for page in PAGES
         for source in re.findall(r'\bsrc(?:set)?="([^"]+)"', read_page(page))
+        + [target for target in local_links(page) if target.endswith(".svg")]
     }
     assert shown == set((DOCS / "pictures").iterdir())
     assert max(picture.stat().st_size for picture in shown) < 100_000
@@ -252,14 +254,14 @@ from brownout.cli import main
 for words in json.load(sys.stdin):
     found = [path for word in words for path in (sorted(glob.glob(word)) or [word])]
     said, began = TextIOWrapper(BytesIO(), "utf-8"), time.process_time()
-    if found[1] == "explore" and "--jobs" not in found:
+    if found[1] in ("explore", "sweep") and "--jobs" not in found:
         # More processes find the same, and each takes long to start.
         found += ["--jobs", "1"]
     with redirect_stdout(said), redirect_stderr(said):
         code = main(found[1:])
         said.flush()
     text = said.buffer.getvalue().decode()
-    print(json.dumps([code, text[-2000:], time.process_time() - began]), flush=True)
+    print(json.dumps([code, text[-6000:], time.process_time() - began]), flush=True)
 """
 
 
@@ -274,7 +276,7 @@ def example_files(page: Path) -> dict[str, str]:
 
 FINDS_TAG = "finds"
 RUNNABLE_COMMANDS = [
-    (page_name(page), command, int(tag == FINDS_TAG and command[1] in ("run", "explore", "check")))
+    (page_name(page), command, int(tag == FINDS_TAG and command[1] in ("run", "explore", "check", "compare")))
     for page in pages_in_reading_order()
     for tag, block in code_blocks(page, "sh")
     if tag in ("", FINDS_TAG)
@@ -289,7 +291,9 @@ def command_results(tmp_path_factory: pytest.TempPathFactory) -> dict[str, tuple
     (folder / "bell").mkdir()
     for name, text in example_files(DOCS / "writing-a-protocol.md").items():
         (folder / "bell" / name).write_text(text, encoding="utf-8")
-    for name, text in example_files(DOCS / "own-firmware.md").items():
+    for name, text in (
+        example_files(DOCS / "own-firmware.md") | example_files(DOCS / "measure-convergence.md")
+    ).items():
         (folder / name).write_text(text, encoding="utf-8")
     distinct_commands = {shlex.join(command): command for _page, command, _code in RUNNABLE_COMMANDS}
     result = subprocess.run(
@@ -299,7 +303,7 @@ def command_results(tmp_path_factory: pytest.TempPathFactory) -> dict[str, tuple
         capture_output=True,
         text=True,
         check=False,
-        timeout=300,
+        timeout=550,
     )
     assert result.returncode == 0, result.stderr
     return {
@@ -316,6 +320,13 @@ def test_documented_commands_exit_as_expected(index: int, command_results: dict[
     assert command[0] == "brownout", f"{page}: {command[0]} is no command of ours; say why it is not run"
     code, output, _seconds = command_results[shlex.join(command)]
     assert code == expected_code, f"{page}: {' '.join(command)}: exit code {code}\n{output}"
+
+
+@pytest.mark.rest
+def test_quoted_output_is_what_the_commands_print(command_results) -> None:
+    printed = {line for _code, output, _seconds in command_results.values() for line in output.splitlines()}
+    blocks = [block for page in PAGES for tag, block in code_blocks(page, "text") if tag == "output"]
+    assert blocks and {line for block in blocks for line in block.splitlines()} - printed == set()
 
 
 def test_readme_planted_bug_is_detected(tmp_path: Path) -> None:
@@ -452,7 +463,7 @@ def backticked_names(cell: str) -> list[str]:
 
 def test_config_table_matches_firmware() -> None:
     config = Config({"cluster": 1, "board": 1, "bed": "bed", "seed": 0, "roster": [[1, "b1", 1]]})
-    table = table_rows(DOCS / "writing-a-protocol.md", "## `node.config`")
+    table = table_rows(DOCS / "protocol-api.md", "## `node.config`")
     defaults = {backticked_names(row[0])[0]: int(row[1]) for row in table if row[1].isdigit()}
     assert set(defaults) == {"watchdog_ms", "flight"}, "the others are written from the code"
     assert defaults == {name: getattr(config, name) for name in defaults}
@@ -461,7 +472,7 @@ def test_config_table_matches_firmware() -> None:
 
 
 def test_run_and_event_tables_match_code() -> None:
-    page = DOCS / "writing-a-protocol.md"
+    page = DOCS / "protocol-api.md"
     attributes = {*vars(Run), *re.findall(r"self\.(\w+)", Path(sys.modules[Run.__module__].__file__ or "").read_text())}
     listed = [
         re.split(r"[(\[]", name)[0]

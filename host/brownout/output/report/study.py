@@ -190,7 +190,7 @@ def write_study_report(summary: Summary, folder: Path) -> Path:
             path.unlink()
     for section in sections:
         for file_name, chart in section["charts"].items():
-            (folder / CHARTS_FOLDER / file_name).write_text(f"{chart}\n", "utf-8", "replace")
+            (folder / CHARTS_FOLDER / file_name).write_text(f"{chart}\n", encoding="utf-8", errors="replace")
     html = (
         templates.create_environment()
         .get_template("study.html")
