@@ -297,3 +297,12 @@ def test_complete_state_equals_plain_bytes_whatever_is_synced(model: str) -> Non
                 recording.add_write(file, "", offset, bytes([count + 1]) * length, MOMENT)
             images = [item.node.image for item in recording.storage_after(count + 1).items]
             assert [image.read(0, image.size) for image in images] == contents
+
+
+def test_allocation_within_an_unsynced_append_can_become_the_size() -> None:
+    recording = FolderRecording(EXT4, {(ROOT, "log"): 1}, {ROOT: Node(stat.S_IFDIR), 1: Node(stat.S_IFREG)})
+    recording.add_write(1, "log", 0, b"x" * 300, MOMENT)
+    recording.add_allocation(1, 10)
+    recording.add_sync(1, "log", 1, MOMENT)
+    sizes = [{state.storage.items[0].node.image.size for state in recording.cut_states(index)} for index in (0, 1)]
+    assert sizes == [{0, 10, 300}, {300}]

@@ -105,6 +105,14 @@ class DiskCache:
         self._add_size(SIZE, file, size, old_size)
         self._end_operation(first_position)
 
+    def add_allocation(self, file: int, end: int) -> None:
+        """If it ends within an unsynced append, ext4 can store that end as the size. It joins the last operation."""
+        for tail in list(self._unsynced[file]):
+            if tail.kind == TAIL and tail.grows_from is not None and tail.grows_from < end <= tail.value:
+                self._add_change(Change(TAIL, tail.operation_index, file, end, is_minimum=True), [])
+                self._checkpoints[-1] = self._durable, self._oldest_position, len(self._changes)
+                return
+
     def add_mode(self, file: int, mode: int) -> None:
         self._add_change(Change(MODE, self._index, file, mode), [(MODE, file)])
         self._end_operation(len(self._changes) - 1)

@@ -23,6 +23,7 @@ class Change:
 
     value: the offset of the data, the new size, or the new mode. names: the new file of each entry, or None.
     grows_from: the file's earlier size, if this makes it larger. is_clipped: the data cannot extend the file.
+    is_minimum: the size cannot shorten it.
     """
 
     kind: str
@@ -34,6 +35,7 @@ class Change:
     grows_from: int | None = None
     requirements: set[Change] = field(default_factory=set)
     is_clipped: bool = False
+    is_minimum: bool = False
 
     @property
     def is_growth(self) -> bool:
@@ -93,6 +95,8 @@ class _FileEdit:
     def apply(self, change: Change) -> None:
         if change.kind == MODE:
             self._mode = change.value
+        elif change.is_minimum:
+            self._size = max(self._size, change.value)
         elif change.kind != DATA:
             if change.value < self._size:
                 self._image = self.finish().image.with_size(change.value)

@@ -65,6 +65,10 @@ class FolderRecording:
         operation = moment.build_operation("truncate", description, size, 0, path)
         self._add_operation(operation, lambda cache: cache.add_resize(file, size))
 
+    def add_allocation(self, file: int, end: int) -> None:
+        """Space up to `end` is reserved. That is no operation, since the program sees no change."""
+        self._cache.add_allocation(file, end)
+
     def add_mode(self, file: int, path: str, mode: int, moment: Moment) -> None:
         operation = moment.build_operation("chmod", f"chmod of `{path}`", path=path)
         self._add_operation(operation, lambda cache: cache.add_mode(file, mode))

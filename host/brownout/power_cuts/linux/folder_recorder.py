@@ -17,6 +17,7 @@ from pathlib import Path
 from ..target import RENAME, Moment, Operation
 from ..tracing.syscalls import (
     COPY_CALLS,
+    I386,
     NAME_CALLS,
     OPEN_CALLS,
     WRITE_CALLS,
@@ -160,6 +161,9 @@ class FolderRecorder:
         try:
             if call.name not in WRITE_CALLS:
                 self._record_differences(file, descriptor, has_new_data=call.name != "ftruncate")
+                if call.name == "fallocate" and not call.args[1]:
+                    length = call.args[4 if call.architecture == I386 else 3]
+                    self._recording.add_allocation(file, call.args[2] + length)
             elif result:
                 offset, is_synced = locate_write(call, result)
                 path, moment = self._paths[file], self._read_moment()
