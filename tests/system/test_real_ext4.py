@@ -110,6 +110,7 @@ def copy_disk(image: Path, copy: Path) -> None:
     contents = image.read_bytes()
     while contents != (contents := image.read_bytes()):
         pass
+    copy.unlink(missing_ok=True)  # another mount namespace may hold the last copy, and write to it when it lets go
     copy.write_bytes(contents)
 
 
