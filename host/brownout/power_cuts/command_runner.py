@@ -190,7 +190,7 @@ class CommandRunner:
         surveys = self._samples_late_operations and not self._wanted_operation
         surveys &= is_first_start or self._surveys_second_start
         survey_s, max_count = min(self.lasts_s, SURVEY_S), MAX_SURVEYED_OPERATIONS[self.storage_name]
-        while surveys and start.running_s < survey_s and len(start.operations) < max_count:
+        while surveys and not start.has_timed_out(survey_s) and len(start.operations) < max_count:
             if not self._run_briefly(start, progress):
                 return stop if self.storage_name == FLASH else _Stop()
         return stop
