@@ -16,13 +16,17 @@ from mkdocs.structure.pages import Page
 
 ROOT = Path(__file__).resolve().parent.parent
 DOCS = ROOT / "docs"
-# A page outside docs/ -> its place in the site.
+# A page or an example outside docs/ -> its place in the site.
 OUTSIDE_PAGES = {
     ROOT / "README.md": DOCS / "about.md",
     **{ROOT / name: DOCS / name.lower() for name in ("CHANGELOG.md", "CONTRIBUTING.md")},
     **{page: DOCS / "protocols" / page.name for page in ROOT.glob("firmware/protocols/*/*.md")},
+    **{
+        file: DOCS / "examples" / f"{file.name}.txt"
+        for file in ROOT.glob("host/brownout/subjects/bundled/examples/*.*")
+    },
 }
-TARGET_PATTERN = re.compile(r"""(\]\(|src="|srcset=")([\w./-]+\.(?:md|svg|webp))""")
+TARGET_PATTERN = re.compile(r"""(\]\(|src="|srcset=")([\w./-]+\.(?:md|svg|webp|py|c)\b)""")
 
 
 def site_path(path: Path, from_folder: Path = DOCS) -> str:
