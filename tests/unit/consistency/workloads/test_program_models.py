@@ -81,6 +81,5 @@ def test_long_replies_are_not_truncated(tmp_path: Path) -> None:
     ],
 )
 def test_model_detects_planted_bug(tmp_path: Path, model: str, old: str, new: str) -> None:
-    first_seed = quick_or_long(20, 1) if new == "if True:" else 1  # that one takes 26 seeds, the others a few
-    search = explore_seeds(make_model_campaign(tmp_path, model, (old, new)), range(first_seed, 61), RIG, jobs=1)
+    search = explore_seeds(make_model_campaign(tmp_path, model, (old, new)), range(1, 61), RIG, jobs=1)
     assert [MODELS[model].name in seed_result.violated for seed_result in search.violations] == [True]
