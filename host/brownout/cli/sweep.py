@@ -107,7 +107,9 @@ def _execute_with_progress(
 
     estimates_s = {cell.fingerprint: estimate_run_s(cell, jobs) for cell in study.cells}
     total_s, run_count = sum(estimates_s[run.cell.fingerprint] for run in runs), len(study.cells) * len(study.seeds)
-    plan_text = f"{run_count} runs ({len(study.cells)} cells × {len(study.seeds)} seeds)"
+    plan_text = f"{run_count} run{'s' * (run_count > 1)}"
+    if len(study.cells) > 1 and len(study.seeds) > 1:
+        plan_text += f" ({len(study.cells)} cells × {len(study.seeds)} seeds)"
     plan_text += f", {len(runs) or 'none'} of them left to do" if len(runs) < run_count else ""
     echo_line(plan_text + (f", roughly {_format_estimate(total_s)}" if runs else ""), err=True)
     if other_count := store.count_other_rows(set(estimates_s)):
