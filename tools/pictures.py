@@ -141,7 +141,7 @@ def run_study_once(folder: Path, *args: str) -> dict[str, Any]:
 def write_studies(runs_folder: Path) -> None:
     """Saves the first chart of each study, and writes its tables into the results, where those have marks for it."""
     campaign = runs_folder / "gossip.toml"
-    tutorial = (DOCS / "measure-convergence.md").read_text(encoding="utf-8")
+    tutorial = (DOCS / "tutorials/measure-convergence.md").read_text(encoding="utf-8")
     campaign.write_text(tutorial.partition("file=gossip.toml\n")[2].partition("```")[0], encoding="utf-8")
     studies = {name: [name] for name in resources.bundled_studies()}
     studies |= {name: [str(campaign), *options.split()] for name, options in TUTORIAL_STUDIES.items()}

@@ -328,7 +328,7 @@ def campaign_file_page() -> str:
 
     return (
         f"# Campaign files\n\n{GENERATED_NOTE}\nSource: each `TableKeys` in `host/brownout/`, and "
-        "`config/faults/kinds.py` there. [Campaigns](../campaigns.md) has an example.\n"
+        "`config/faults/kinds.py` there. [Campaigns](../guides/campaigns.md) has an example.\n"
         f"{FILE_INTRODUCTION}{_format_key_tables(CAMPAIGN_FILE)}\n## Keys of single kinds\n\n"
         + markdown_table(("kind", "key", "type and unit", "default", "meaning"), fault_key_rows())
     )
@@ -486,13 +486,13 @@ def _option_row(option: Any) -> tuple[str, str, str]:
 
 
 TABLE_BY_PAGE: dict[str, tuple[str, Callable[[], str]]] = {
-    "faults.md": ("kinds", fault_tables),
-    "campaigns.md": ("campaigns", campaign_table),
-    "protocol-api.md": ("config", configuration_table),
+    "reference/faults.md": ("kinds", fault_tables),
+    "guides/campaigns.md": ("campaigns", campaign_table),
+    "reference/protocol-api.md": ("config", configuration_table),
     "README.md": ("protocols", protocol_pages_table),
-    "verdicts.md": ("checks", check_meanings_table),
-    "raft.md": ("bugs", raft_bug_table),
-    "programs.md": ("contract", program_contract_tables),
+    "concepts/verdicts.md": ("checks", check_meanings_table),
+    "tutorials/raft.md": ("bugs", raft_bug_table),
+    "guides/programs.md": ("contract", program_contract_tables),
     "performance.md": ("heap", heap_needs_table),
 }
 
@@ -513,9 +513,9 @@ def metrics_page() -> str:
     rows = [(inline_code(name), metric_label(name)) for name in (*METRIC_LABELS, "operation_NAME_ms")]
     return (
         f"# Metrics of studies\n\n{GENERATED_NOTE}\nSource: `host/brownout/checkers/analysis/run_summary.py`.\n\n"
-        "These are the columns of a [study](../studies.md) and the rows of `brownout compare`.\n"
-        "[Convergence figures](../report.md#convergence-figures) defines them. Where a run has many cases, such as\n"
-        "updates or faults, the metric is their median.\n\n"
+        "These are the columns of a [study](../guides/studies.md) and the rows of `brownout compare`.\n"
+        "[Convergence figures](../concepts/report.md#convergence-figures) defines them. Where a run has many cases,\n"
+        "such as updates or faults, the metric is their median.\n\n"
         + markdown_table(("metric", "what is measured, and its unit"), rows)
         + "\nSpread and operations also have tails, such as `rumour_to_all_p90_ms` and `operation_put_p99_ms`.\n"
         "In a run with fewer than 100 cases, the 99th percentile is the longest one.\n"

@@ -1,4 +1,4 @@
-"""Computes every figure by brute force from the boards' real states, by the definitions in docs/report.md.
+"""Computes every figure by brute force from the boards' real states, by the definitions in docs/concepts/report.md.
 
 It shares no code with the product, and must not import any. Times are in nanoseconds until a figure is written down.
 """

@@ -17,7 +17,7 @@ FAKE_SUDO_SCRIPT = f'#!/bin/sh\nexec env -i HOME=/root USER=root SUDO_USER=someb
 
 def test_documented_bench_commands_work_under_sudo(root: Path, tmp_path: Path) -> None:
     assert os.geteuid() == 0, "a bench makes network namespaces: run the tests as root"
-    match = re.search(r"```sh root\n(.*?)```", (root / "docs/bench.md").read_text(), re.DOTALL)
+    match = re.search(r"```sh root\n(.*?)```", (root / "docs/guides/bench.md").read_text(), re.DOTALL)
     assert match is not None
     up_command, run_command, down_command = match[1].replace("/var/tmp/bench", str(tmp_path / "bench")).splitlines()
     assert " run demo " in run_command

@@ -1,4 +1,4 @@
-"""docs/bench-tutorial.md, typed at a terminal against the bare mock bench: real sshd, mosquitto and nftables.
+"""docs/tutorials/bench-tutorial.md, typed at a terminal against the bare mock bench: real sshd, mosquitto and nftables.
 
 Every ```sh bench block runs as printed. The ```text block after it is what has to appear, in that order: `...` stands
 for anything, and <an answer> is typed once the question before it has been asked.
@@ -20,7 +20,7 @@ from pathlib import Path
 import pytest
 
 pytestmark = pytest.mark.system
-PAGE = (Path(__file__).resolve().parents[2] / "docs" / "bench-tutorial.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).resolve().parents[2] / "docs" / "tutorials/bench-tutorial.md").read_text(encoding="utf-8")
 BLOCK_PATTERN = re.compile(r"^```(sh \w+|text)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 ANSWER_PATTERN = re.compile(r"^(.*) <(.*)>$", re.MULTILINE)
 TERMINAL_CODE_PATTERN = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|\r")

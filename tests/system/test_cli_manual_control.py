@@ -1,4 +1,4 @@
-"""The command line by hand against a kept lab, as docs/virtual-lab.md shows it: lab, flash, power, link, console."""
+"""Commands by hand against a kept lab, as docs/guides/virtual-lab.md shows it: lab, flash, power, link, console."""
 
 from __future__ import annotations
 

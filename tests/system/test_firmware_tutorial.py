@@ -1,4 +1,4 @@
-"""The commands of docs/your-firmware.md give the verdicts that it shows."""
+"""The commands of docs/tutorials/your-firmware.md give the verdicts that it shows."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from cli_runner import run_in_process
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(1200)]
 
-PAGE = Path(__file__).parents[2] / "docs" / "your-firmware.md"
+PAGE = Path(__file__).parents[2] / "docs" / "tutorials/your-firmware.md"
 SOCKET_LINE = "    link = socket.socket()\n"
 
 

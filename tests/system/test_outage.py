@@ -66,8 +66,8 @@ while True:
 
 @pytest.mark.rest
 def test_documented_example_is_valid_and_covers_provisions(tmp_path: Path) -> None:
-    """The very command of docs/own-firmware.md."""
-    page = (resources.firmware_directory().parent / "docs" / "own-firmware.md").read_text()
+    """The very command of docs/guides/own-firmware.md."""
+    page = (resources.firmware_directory().parent / "docs" / "guides/own-firmware.md").read_text()
     (command,) = re.findall(r"^```sh runs-by-itself\nbrownout (.*)\n```$", page, re.MULTILINE)
     verdict = run_brownout_json(tmp_path, *command.split())
     checks = {check["name"]: check for check in verdict["checks"]}

@@ -56,7 +56,9 @@ FOLDER = click.Path(path_type=Path, exists=True, file_okay=False)
 force_option = click.option(
     "--force", is_flag=True, help="Continue even if a budget of the bench ([safety]) is exhausted."
 )
-NO_POWER_SWITCH_MESSAGE = "the boards have no power switch: each needs an `outlet` of a [power.NAME] (docs/boards.md)"
+NO_POWER_SWITCH_MESSAGE = (
+    "the boards have no power switch: each needs an `outlet` of a [power.NAME] (docs/guides/boards.md)"
+)
 RIG_META_KEY, PLAIN_META_KEY = "brownout rig", "brownout plain"  # keys of click's `Context.meta`
 
 

@@ -33,7 +33,9 @@ DEFAULT_LISTEN_S = 15.0
 DEFAULT_VALUE = click.core.ParameterSource.DEFAULT
 PEM_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 RIG_FILE = Path("rig.toml")
-NO_POWER_SWITCH_NOTE = "the boards have no power switch, so no power is cut; docs/boards.md explains how to add one"
+NO_POWER_SWITCH_NOTE = (
+    "the boards have no power switch, so no power is cut; docs/guides/boards.md explains how to add one"
+)
 
 
 @click.command()
@@ -97,7 +99,7 @@ def outage(
     there is no rig file, it writes one for this machine's serial ports. Nothing is sent to a console.
 
     With --run or --program you need no board. COMMAND may use {flash}, {host}, {port}, {name}, {number} and {free}; see
-    docs/emulators.md.
+    docs/guides/emulators.md.
     """
     from ..config.campaign.under_test import UnderTest
     from ..config.rig.file import load_rig
@@ -297,7 +299,7 @@ def _format_command_rig_file(command: str | None, flash: str | None, *, force: b
     if str(RIG_FILE) in find_local_rig_files():
         raise UsageError(f"{RIG_FILE} lists real boards; use --run in another folder")
     entries = {"run": command, "flash": flash}
-    text = f"# Each board is this command; docs/emulators.md explains the keys.\n{format_table('[virtual]', entries)}"
+    text = f"# Each board is this command; see docs/guides/emulators.md.\n{format_table('[virtual]', entries)}"
     if RIG_FILE.exists() and not force and not (RIG_FILE.is_file() and RIG_FILE.read_bytes() == text.encode()):
         raise UsageError(f"{RIG_FILE} already exists; allowed: --force, or --rig {RIG_FILE} instead of --run")
     return text

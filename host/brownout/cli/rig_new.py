@@ -73,7 +73,7 @@ def new(
     MicroPython. Afterwards, try `brownout run demo`.
 
     With --bench it interrupts every board, and asks for the Wi-Fi network. After asking, it switches off and on each
-    hub port that has a board on it, and no other. docs/bench-tutorial.md has all steps.
+    hub port that has a board on it, and no other. docs/tutorials/bench-tutorial.md has all steps.
     """
     from ..config.campaign.fit import MIN_VOTERS
     from ..config.rig.file import parse_rig

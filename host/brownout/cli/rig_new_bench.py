@@ -61,5 +61,5 @@ def find_hub_ports(
         result = f"switched by {hub_ports[name]}" if name in hub_ports else f"no switch: {finder.problems[name]}"
         echo_line(f"{name:9} {result}")
     if len(hub_ports) < len(boards):
-        echo_line("note      a bench runs only with a switch for every board: docs/troubleshooting.md", err=True)
+        echo_line("note      a bench runs only with a switch for every board: docs/guides/troubleshooting.md", err=True)
     return hub_ports

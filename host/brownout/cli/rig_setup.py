@@ -26,7 +26,7 @@ def _load_shared_bench(rig_name: str) -> tuple[Rig, BenchSpec]:
     if not isinstance(loaded_rig.place, BenchSpec):
         raise UsageError(
             f"{loaded_rig.source} needs no setup: each run starts its own broker and links, with passwords. "
-            "A shared bench has both on a gateway, as set in [links]: docs/bench.md"
+            "A shared bench has both on a gateway, as set in [links]: docs/guides/bench.md"
         )
     return loaded_rig, loaded_rig.place
 

@@ -108,8 +108,8 @@ def test(
     """Explore a replica program, with no campaign.
 
     Runs the program on simulated boards under power cuts, network faults and load, which vary with each seed.
-    docs/programs.md describes its input and output. The command prints the verdict of the first seed that finds a
-    violation, and how to repeat it. It keeps the campaign file so that you can edit it.
+    docs/guides/programs.md describes its input and output. The command prints the verdict of the first seed that finds
+    a violation, and how to repeat it. It keeps the campaign file so that you can edit it.
 
     With --speaks maelstrom, the program is an unmodified Maelstrom node. It runs in real time on virtual boards, once
     per seed.

@@ -5,7 +5,7 @@
     flash_error_rates(CHIP_THRESHOLDS["esp32"], 2.4)  ->  None                          its detector holds it in reset
 
 A chip that was held in reset restarts only once its flash works again, since its ROM finds no program before that.
-docs/supply.md says which figures are measured and which are assumed. Pure; must not know any board.
+docs/guides/supply.md says which figures are measured and which are assumed. Pure; must not know any board.
 """
 
 from __future__ import annotations

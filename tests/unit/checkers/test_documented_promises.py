@@ -23,7 +23,7 @@ from history_builder import HistoryBuilder
 
 ROOT = Path(__file__).resolve().parents[3]
 DOCS = ROOT / "docs"
-PROTOCOLS_PAGE = DOCS / "protocols.md"  # one section for each of DEFAULT_PROTOCOLS
+PROTOCOLS_PAGE = DOCS / "concepts/protocols.md"  # one section for each of DEFAULT_PROTOCOLS
 GENERAL_RUN_CHECKS = {"crashes", "faults", "telemetry"}  # checks of the run, whatever protocols promise
 PROTOCOLS_WITHOUT_PROMISES = {"adversary"}  # it breaks the promises of others
 PROMISE_TABLE = re.compile(r"^\| promise \| check \|\n\|[-|]+\|\n((?:\|.*\n)+)", re.MULTILINE)

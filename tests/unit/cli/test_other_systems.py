@@ -1,4 +1,4 @@
-"""What docs/installation.md says about Windows, macOS and other processors, as far as Linux can imitate them."""
+"""What docs/guides/installation.md says about Windows, macOS and other processors, as far as Linux can imitate them."""
 
 from __future__ import annotations
 

@@ -144,7 +144,7 @@ def test_board_without_switch_is_named_before_the_bench_is_touched(tmp_path):
 
 
 def test_rig_of_the_manual_runs_the_campaign_of_its_page(tmp_path):
-    page = (Path(__file__).parents[3] / "docs" / "bench.md").read_text(encoding="utf-8")
+    page = (Path(__file__).parents[3] / "docs" / "guides/bench.md").read_text(encoding="utf-8")
     (tmp_path / "rig.toml").write_text(page[page.index("[rig]") :].partition("```")[0])
     assert list_campaigns(tmp_path)["split-brain"]["runs"]
     assert doctor.check_wifi(read_rig(tmp_path / "rig.toml")) == "boards join attic"

@@ -129,7 +129,8 @@ def test_pictures_are_shown_and_small() -> None:
 
 def test_pages_named_in_code_exist() -> None:
     for path in tracked_text_files():
-        for name in re.findall(r"\bdocs/[\w/-]+\.md\b", read_page(path) if path.name != "CHANGELOG.md" else ""):
+        is_history = path.name == "CHANGELOG.md" or path.is_relative_to(ROOT / "tests" / "released" / "data")
+        for name in re.findall(r"\bdocs/[\w/-]+\.md\b", "" if is_history else read_page(path)):
             assert (ROOT / name).exists(), f"{path.relative_to(ROOT)} names {name}, which is not there"
 
 
@@ -289,10 +290,10 @@ def command_results(tmp_path_factory: pytest.TempPathFactory) -> dict[str, tuple
     """Maps each distinct command of RUNNABLE_COMMANDS to (exit code, output, CPU seconds)."""
     folder = tmp_path_factory.mktemp("manual")
     (folder / "bell").mkdir()
-    for name, text in example_files(DOCS / "writing-a-protocol.md").items():
+    for name, text in example_files(DOCS / "tutorials/writing-a-protocol.md").items():
         (folder / "bell" / name).write_text(text, encoding="utf-8")
     for name, text in (
-        example_files(DOCS / "own-firmware.md") | example_files(DOCS / "measure-convergence.md")
+        example_files(DOCS / "guides/own-firmware.md") | example_files(DOCS / "tutorials/measure-convergence.md")
     ).items():
         (folder / name).write_text(text, encoding="utf-8")
     distinct_commands = {shlex.join(command): command for _page, command, _code in RUNNABLE_COMMANDS}
@@ -378,8 +379,10 @@ def test_documented_campaigns_and_rigs_load(page: Path, tmp_path: Path) -> None:
             continue  # it names files beside it: test_documented_commands_exit_as_expected has them
         if text.startswith("[[board]]"):  # one more board of the page's rig
             text = rigs[0].replace("[faults]", f"{text}\n[faults]")
-        elif text.startswith("[power."):  # one more switch of the bench that docs/bench.md describes
-            bench = next(text for _tag, text in code_blocks(DOCS / "bench.md", "toml") if text.startswith("[rig]"))
+        elif text.startswith("[power."):  # one more switch of the bench that docs/guides/bench.md describes
+            bench = next(
+                text for _tag, text in code_blocks(DOCS / "guides/bench.md", "toml") if text.startswith("[rig]")
+            )
             text = f"{bench}\n{text.replace('[power.', '[power.sample-')}"
         path = tmp_path / "campaign.toml"
         path.write_text(text, encoding="utf-8")
@@ -434,7 +437,7 @@ assert start(2, journals[1]).protocols[0].counts == {1: 1}
 @pytest.mark.parametrize("interpreter", ["python", "micropython"])
 def test_tutorial_protocol_runs_on_both_interpreters(interpreter: str, tmp_path: Path) -> None:
     shutil.copytree(ROOT / "firmware" / "brownout_node", tmp_path / "brownout_node")
-    protocol = example_files(DOCS / "writing-a-protocol.md")["bell.py"]
+    protocol = example_files(DOCS / "tutorials/writing-a-protocol.md")["bell.py"]
     (tmp_path / "brownout_node" / "core" / "bell.py").write_text(protocol, encoding="utf-8")
     (tmp_path / "two.py").write_text(TWO_BOARDS_SCRIPT, encoding="utf-8")
     program = sys.executable if interpreter == "python" else str(Path(sys.executable).parent / "micropython")
@@ -463,7 +466,7 @@ def backticked_names(cell: str) -> list[str]:
 
 def test_config_table_matches_firmware() -> None:
     config = Config({"cluster": 1, "board": 1, "bed": "bed", "seed": 0, "roster": [[1, "b1", 1]]})
-    table = table_rows(DOCS / "protocol-api.md", "## `node.config`")
+    table = table_rows(DOCS / "reference/protocol-api.md", "## `node.config`")
     defaults = {backticked_names(row[0])[0]: int(row[1]) for row in table if row[1].isdigit()}
     assert set(defaults) == {"watchdog_ms", "flight"}, "the others are written from the code"
     assert defaults == {name: getattr(config, name) for name in defaults}
@@ -472,7 +475,7 @@ def test_config_table_matches_firmware() -> None:
 
 
 def test_run_and_event_tables_match_code() -> None:
-    page = DOCS / "protocol-api.md"
+    page = DOCS / "reference/protocol-api.md"
     attributes = {*vars(Run), *re.findall(r"self\.(\w+)", Path(sys.modules[Run.__module__].__file__ or "").read_text())}
     listed = [
         re.split(r"[(\[]", name)[0]
@@ -488,10 +491,10 @@ def test_run_and_event_tables_match_code() -> None:
 
 def test_every_check_is_documented() -> None:
     """Those of protocols by their promises; see test_documented_promises.py."""
-    page = read_page(DOCS / "verdicts.md")
+    page = read_page(DOCS / "concepts/verdicts.md")
     for path in ROOT.glob("host/brownout/checkers/*.py"):
         for name in re.findall(r'Findings\("([a-z_]+)"\)', read_page(path)):
-            assert f"| `{name}` |" in page, f"docs/verdicts.md does not explain the check {name}"
+            assert f"| `{name}` |" in page, f"docs/concepts/verdicts.md does not explain the check {name}"
 
 
 def test_every_fault_kind_has_documented_proof() -> None:
@@ -499,7 +502,7 @@ def test_every_fault_kind_has_documented_proof() -> None:
 
     proven = {
         name
-        for row in table_rows(DOCS / "faults.md", "## How each kind is proven")
+        for row in table_rows(DOCS / "reference/faults.md", "## How each kind is proven")
         for name in backticked_names(row[0])
     }
     assert proven == set(KINDS)

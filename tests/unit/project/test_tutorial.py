@@ -15,7 +15,7 @@ from brownout.config.campaign.planner import plan
 from brownout.config.rig.file import load_rig
 from brownout.labs.simulated.runs import simulate
 
-PAGE = Path(__file__).resolve().parents[3] / "docs" / "writing-a-protocol.md"
+PAGE = Path(__file__).resolve().parents[3] / "docs" / "tutorials/writing-a-protocol.md"
 TUTORIAL_FILES = dict(re.findall(r"^```\w+ file=(\S+)\n(.*?)^```$", PAGE.read_text(encoding="utf-8"), re.M | re.S))
 RIG = load_rig("sim")
 PERSIST_LINE = "            self.node.persist(_JOURNAL, codec.pack(_COUNTS, (self._rows(),)))\n"

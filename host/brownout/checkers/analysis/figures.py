@@ -1,7 +1,7 @@
 """The figures of a run, for the whole of it and for each fault. Every output takes them from here.
 
-docs/report.md defines them. They are measured on the timelines of `Run`, so the checks see the same times. A figure for
-which the run has no case is None. Gives no verdicts.
+docs/concepts/report.md defines them. They are measured on the timelines of `Run`, so the checks see the same times.
+A figure for which the run has no case is None. Gives no verdicts.
 """
 
 from __future__ import annotations

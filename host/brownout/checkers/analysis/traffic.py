@@ -1,8 +1,8 @@
 """Measures the cost of messages: copies of an update received per useful copy, and bytes per decision.
 
 Boards record which messages they received, by number or CRC-32, and the host's tap records the contents. Both are in
-the run's folder (docs/replay.md), so only recorded runs have these figures. A message counts once at its sender and
-once at every board that received it. This module must not run a board, and must not keep the contents.
+the run's folder (docs/guides/replay.md), so only recorded runs have these figures. A message counts once at its sender
+and once at every board that received it. This module must not run a board, and must not keep the contents.
 """
 
 from __future__ import annotations

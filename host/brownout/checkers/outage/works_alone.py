@@ -79,7 +79,7 @@ def _check_local_work(run: Run, board: str, findings: Findings) -> int:
             continue
         if not has_connected:
             description = f"{board} never connected to the broker of this run, so it never lost its network"
-            findings.open(f"{description}; docs/own-firmware.md says where that broker is", {"board": board})
+            findings.open(f"{description}; docs/guides/own-firmware.md says where that broker is", {"board": board})
             break
         outage_count += 1
         for from_ns, until_ns in periods:

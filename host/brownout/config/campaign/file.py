@@ -171,7 +171,7 @@ CAMPAIGN_KEYS = TableKeys(CAMPAIGN_FILE, "[campaign]", "The run's length and its
 })  # fmt: skip
 FAULT_KEYS = TableKeys(CAMPAIGN_FILE, "[[fault]]",
     "One fault. Its kind may have [keys of its own](#keys-of-single-kinds).", {
-    "kind": Key(TEXT, "one of the [kinds of fault](../faults.md)"),
+    "kind": Key(TEXT, "one of the [kinds of fault](faults.md)"),
     "at_s": Key(NUMBER, "its start, from the start of the load"),
     "jitter_s": Key(NUMBER, "the seed delays the start by up to this", 0),
     "when": Key(kinds.TRIGGERS, "from `at_s` on, wait for this moment", None),

@@ -110,7 +110,7 @@ WORKLOAD_KEYS = TableKeys(CAMPAIGN_FILE, "[workload]",
     "quiet_s": Key(NUMBER, "after `full_s`, clients start nothing for this long, so boards must catch up unasked", 0),
     "ebb": Key(NUMBER, "the share of the time in which clients mostly delete, so that stores run empty", 0),
     "operation_timeout_s": Key(NUMBER, "when a client gives an operation up", WorkloadPlan.operation_timeout_s),
-    "model": Key(TEXT, "the [data type](../campaigns.md#models) of the boards; by default the protocols' own", None),
+    "model": Key(TEXT, "the boards' [data type](../guides/campaigns.md#models); by default the protocols' own", None),
     "consistency": Key(TEXT, "the level that answers are held to, if the model has several", None),
     "availability": Key(NUMBER, "the share of operations that must succeed at once, even during faults", 0),
 })  # fmt: skip

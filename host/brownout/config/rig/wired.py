@@ -34,7 +34,7 @@ JIG_COMMANDS_BY_FAULT = {
     "unplug": ("plug", "unplug"),
 }
 SWITCH_HINT = "[power.NAME], such as a USB hub that uhubctl can switch, relays or a network plug"
-SUPPLY_HINT = "[power.NAME] whose driver sets one, such as ppk2 or sigrok; docs/supply.md has the supplies"
+SUPPLY_HINT = "[power.NAME] whose driver sets one, such as ppk2 or sigrok; docs/guides/supply.md has the supplies"
 UNSUPPORTED_HINT = "it is not possible on real boards; use --rig virtual"
 
 WIFI_KEYS = TableKeys(RIG_FILE, "[wifi]", "The network that real boards join. `flash` and `run` write it to them.", {

@@ -1,7 +1,7 @@
 """Turns the events of a recorded history into calls: pairs invocations with completions, and finds keys and results.
 
-docs/checkers.md describes the events. This module must not guess or judge: an event that is incomplete or contradicts
-another raises a HistoryFormatError that names its line.
+docs/guides/checkers.md describes the events. This module must not guess or judge: an event that is incomplete or
+contradicts another raises a HistoryFormatError that names its line.
 """
 
 from __future__ import annotations

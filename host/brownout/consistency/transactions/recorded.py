@@ -1,7 +1,7 @@
 """Turns the events of a recorded history, in which each value is a list of writes and reads, into transactions.
 
-docs/checkers.md describes the events. An event that is unreadable or contradicts another raises a HistoryFormatError
-that names its line. This module must not judge anything.
+docs/guides/checkers.md describes the events. An event that is unreadable or contradicts another raises a
+HistoryFormatError that names its line. This module must not judge anything.
 """
 
 from __future__ import annotations

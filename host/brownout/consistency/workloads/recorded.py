@@ -1,6 +1,6 @@
 """Judges a history file of sets, counters, locks or snapshots, using the same checkers as runs do.
 
-docs/checkers.md describes the events. Must not decide what is wrong: it only converts events to operations, and
+docs/guides/checkers.md describes the events. Must not decide what is wrong: it only converts events to operations, and
 problems to a document.
 """
 

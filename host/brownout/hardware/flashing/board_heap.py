@@ -110,10 +110,12 @@ def require_enough_heap(
     if shares_system_memory:
         remedies.insert(1, 'its cable instead of Wi-Fi (mesh = "serial")')
     if tls_kib:
-        remedies.insert(0, "`tls = false` in its [[board]] (docs/security.md)")
+        remedies.insert(0, "`tls = false` in its [[board]] (docs/concepts/security.md)")
     if not frozen and has_enough_memory(True):
         remedies.insert(
-            0, f"an image with this firmware frozen in, which needs {required_kib(True)} KiB (docs/bench.md, Images)"
+            0,
+            f"an image with this firmware frozen in, which needs {required_kib(True)} KiB"
+            " (docs/guides/bench.md, Images)",
         )
     release_note = (
         f"; its image has firmware {frozen_release} frozen in, and this is {target_release}"

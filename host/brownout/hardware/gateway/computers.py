@@ -27,7 +27,7 @@ MIN_MICROPYTHON_VERSION = (1, 24)
 JIG_COMMANDS = {"reset": ("systemctl", "--user", "kill", "--signal=KILL", f"{SERVICE_NAME}.service")}
 INSTALL_ADVICE = (
     "build the unix port of MicroPython there (`make -C mpy-cross`, `make -C ports/unix submodules all`) and copy "
-    "ports/unix/build-standard/micropython to /usr/local/bin; see docs/bench.md"
+    "ports/unix/build-standard/micropython to /usr/local/bin; see docs/guides/bench.md"
 )
 _VERSION_SCRIPT = (
     "import sys, hashlib, select, socket, ssl, termios; "

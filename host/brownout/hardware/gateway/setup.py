@@ -1,7 +1,7 @@
 """Copies Brownout's programs to gateways, for `brownout rig setup-gateway`.
 
 Idempotent: a file that already has the right content is left alone. Must not install packages or change a gateway's
-system files; docs/bench.md lists what its owner has to install, and which permissions are needed.
+system files; docs/guides/bench.md lists what its owner has to install, and which permissions are needed.
 """
 
 from __future__ import annotations

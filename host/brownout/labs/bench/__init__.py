@@ -22,7 +22,7 @@ LINK_KEYS = TableKeys(RIG_FILE, "[links]",
     "The link proxy in front of a bench's broker, and what else may cut links.", {
     "gateway": Key(TEXT, "the gateway that runs the proxy: the broker's"),
     "control": Key(TEXT, "`FOLDER/bin/linkctl`, with the absolute folder there into which the proxy is installed"),
-    "isolate": Key(ISOLATION_METHODS, "what cuts a board off; see [links](../bench.md#links)", "proxy"),
+    "isolate": Key(ISOLATION_METHODS, "what cuts a board off; see [links](../guides/bench.md#links)", "proxy"),
     **{
         kind: Key(("proxy", "tc"), f"what causes the fault `{kind}`; tc needs each board's `device`", "proxy")
         for kind in TC_FAULT_KINDS

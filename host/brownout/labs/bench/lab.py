@@ -90,7 +90,7 @@ class BenchLab(Lab):
 
     def __init__(self, rig: Rig) -> None:
         if not isinstance(rig.place, BenchSpec) or rig.broker is None:
-            raise RigError(f"{rig.source}: it has no [links], so no campaign can run on it; see docs/bench.md")
+            raise RigError(f"{rig.source}: it has no [links], so no campaign can run on it; see docs/guides/bench.md")
         self.rig = rig
         self.spec = rig.place
         self.ledger = WearLedger(rig.source, self.spec.safety or SafetySpec())

@@ -25,7 +25,7 @@ fit_campaigns = true  # a campaign that names more boards runs with these, and s
 """
 PLAIN_COMMENT = """\
 # tls = false: the board has no memory for TLS, and uses plain MQTT with its own password and access list. Whoever can
-# read its Wi-Fi traffic can learn that password, and act as that board. See docs/security.md.
+# read its Wi-Fi traffic can learn that password, and act as that board. See docs/concepts/security.md.
 """
 FAULTS_COMMENT = "# What this wiring can do. `brownout campaign list` shows which campaigns that allows.\n"
 BROKER_PORT = 8883

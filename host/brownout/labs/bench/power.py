@@ -44,7 +44,7 @@ class PowerFeed:
         if unswitched := [name for name, (switch, _, _) in split_outlets.items() if not switch]:
             raise UsageError(
                 f"nothing switches the power of {', '.join(unswitched)}: on a bench, each board needs an `outlet` of a"
-                " [power.NAME] (docs/troubleshooting.md)"
+                " [power.NAME] (docs/guides/troubleshooting.md)"
             )
         return {name: cls(name, switch, int(number)) for name, (switch, _, number) in split_outlets.items()}
 

@@ -61,7 +61,9 @@ class AdjustablePower(BenchPower):
         for board in boards:
             max_v = self._max_volts.get(self._feeds[board].switch)
             if max_v is None:
-                raise RigError(f"board {board}: its switch sets no voltage; docs/supply.md names supplies that do")
+                raise RigError(
+                    f"board {board}: its switch sets no voltage; docs/guides/supply.md names supplies that do"
+                )
             if volts > max_v:
                 raise RigError(
                     f"board {board}: {volts:g} V would exceed its limit of {max_v:g} V; if it tolerates more, raise "

@@ -70,7 +70,7 @@ except ImportError:
 print(json.dumps(said))
 """
 RIG_FILE_HEADER = """\
-# docs/boards.md explains the keys, and how to add switched power.
+# docs/guides/boards.md explains the keys, and how to add switched power.
 [rig]
 name = "desk"
 rung = "bench"

@@ -32,7 +32,7 @@ ESP_EMULATORS = {
     5: "qemu-system-riscv32 -M esp32c3 -icount 3",
     9: "qemu-system-xtensa -M esp32s3",
 }
-OTHER_EMULATOR_ADVICE = "`brownout new outage --run COMMAND` cuts the power of any emulator (docs/emulators.md)"
+OTHER_EMULATOR_ADVICE = "`brownout new outage --run COMMAND` cuts the power of any emulator (docs/guides/emulators.md)"
 
 
 @dataclass(frozen=True)
@@ -144,7 +144,7 @@ def _reject_esp32_image(data: bytes, path: Path) -> None:
             "" if is_full_flash else ", on an image of the whole flash (esptool merge_bin --fill-flash-size 4MB)"
         )
         raise UsageError(
-            f"{problem}. Espressif's QEMU runs it{merge_advice}; see docs/emulators.md: brownout new outage "
+            f"{problem}. Espressif's QEMU runs it{merge_advice}; see docs/guides/emulators.md: brownout new outage "
             f"--flash {shlex.quote(str(path)) if is_full_flash else 'merged.bin'} "
             f"--run '{emulator} -display none -serial stdio -drive if=mtd,format=raw,file={{flash}}'"
         )

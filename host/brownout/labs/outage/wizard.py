@@ -41,7 +41,7 @@ WRITE_CUT = FaultSpec("fault", "cut_mid_write", 0.0, 0.5, select="all")
 SEARCH_S = 600.0
 FILE_HEADER = """\
 Power and network go and come back, while the boards run their firmware unchanged.
-docs/own-firmware.md explains the keys. Run it with: brownout run {file} --rig {rig}
+docs/guides/own-firmware.md explains the keys. Run it with: brownout run {file} --rig {rig}
 """
 
 

@@ -16,7 +16,7 @@ from ..runner import StartProgress
 from .boot import PIO, STEP_NS, ChipBoot
 from .program import ProgramUnderTest
 
-ERASE_NS, PROGRAM_NS = 45_000_000, 400_000  # see docs/chips.md
+ERASE_NS, PROGRAM_NS = 45_000_000, 400_000  # see docs/guides/chips.md
 
 
 def format_missing_features(features: Sequence[str]) -> list[str]:

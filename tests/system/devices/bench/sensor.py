@@ -1,4 +1,4 @@
-"""A MicroPython sensor that logs in at a bench as docs/bench.md says. settings.json may name a `bug` for it."""
+"""A MicroPython sensor that logs in at a bench as docs/guides/bench.md says. settings.json may name a `bug` for it."""
 
 import json
 import random

@@ -20,7 +20,7 @@ BOARD_COUNT = 3
 @pytest.fixture
 def uart_campaign(tmp_path: Path) -> Iterator[Path]:
     """One that reaches each board by the command of the manual."""
-    manual_page = (Path(__file__).parents[4] / "docs" / "programs.md").read_text()
+    manual_page = (Path(__file__).parents[4] / "docs" / "guides/programs.md").read_text()
     (command,) = re.findall(r'^run = \["socat".*$', manual_page, re.MULTILINE)
     folder = tmp_path / "mine"
     assert main(["new", "protocol", "mine", "--language", "c", "--out", str(folder)]) == 0

@@ -150,7 +150,7 @@ def test_invalid_votes_rows_are_rejected(rows: str, message: str) -> None:
 
 
 def test_documented_votes_rows_are_valid() -> None:
-    page = (Path(__file__).parents[4] / "docs" / "protocol-api.md").read_text(encoding="utf-8")
+    page = (Path(__file__).parents[4] / "docs" / "reference/protocol-api.md").read_text(encoding="utf-8")
     (block,) = (part for part in page.split("```") if "\nVOTES = (" in part)
     text = block.removeprefix("text\n")
     namespace: dict[str, Any] = {}
