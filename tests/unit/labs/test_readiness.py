@@ -18,7 +18,8 @@ def not_ready_message(folder: Path, last_log_line: str) -> str:
     testbed: Any = SimpleNamespace(
         directory=folder,
         worst_starvation_percent=lambda _since_ns: 0,
-        rig=SimpleNamespace(wifi={}),
+        rig=SimpleNamespace(wifi={"ssid": "home"}, boards=(), for_campaigns=()),
+        boards=[SimpleNamespace(mesh="mqtt")],
         endpoints={"b1": endpoint},
     )
     message = str(not_ready_error(testbed, "no connection to the broker within 30 s from: b1", ["b1"]))

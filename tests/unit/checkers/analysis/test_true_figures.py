@@ -145,7 +145,8 @@ def test_figures_match_the_boards_real_state(seeds):
         problems += [(seed, event) for event in find_misdated_events(observation, figures.run)[:1]]
     print(dict(outcomes))
     assert not problems, "\n".join(map(str, problems))
-    assert outcomes["right"] > 0.85 * outcomes.total(), "too few figures were held to the truth"
+    least_share = 0.8 if seeds == HARD_SEEDS else 0.85  # most of those were chosen for their lost events
+    assert outcomes["right"] > least_share * outcomes.total(), "too few figures were held to the truth"
 
 
 # The numbers of a report that are no figure of the boards' state, and the test file that holds each to its truth.

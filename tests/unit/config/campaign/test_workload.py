@@ -83,7 +83,7 @@ class WorkloadLab:
         self.boards = FakeBoardCluster(self.broker.port)
         self.workloads = []
 
-    def start_workload(self, seed=1, **plan):
+    def start_workload(self, seed=1, attempt_timeout_s=0.15, **plan):
         on_invoke = plan.pop("on_invoke", None)
         defaults = {"operations_per_s": 200.0, "rumours_per_s": 0.0, "operation_timeout_s": 0.6}
         workload = Workload(
@@ -92,7 +92,7 @@ class WorkloadLab:
             CLUSTER_ID,
             BOARDS,
             seed,
-            attempt_timeout_s=0.15,
+            attempt_timeout_s=attempt_timeout_s,
             on_invoke=on_invoke,
             names_by_number=dict(enumerate(BOARDS, 1)),
         )
@@ -145,7 +145,8 @@ def test_healthy_boards_answer_all_operations(lab):
 
 def test_workload_is_deterministic_per_seed(lab):
     def operation_choices(seed):
-        operations, workload = lab.run_workload(40, seed=seed, clients=1)
+        patient = {"spare_clients": 0, "attempt_timeout_s": 10, "operation_timeout_s": 20}  # a retry asks another board
+        operations, workload = lab.run_workload(40, seed=seed, clients=1, **patient)
         workload.close()
         lab.boards.registers.clear()
         lab.boards._sessions.clear()

@@ -75,7 +75,7 @@ def _render_with_fresh_environment() -> str:
     """As another process does it, which has nothing in memory."""
     environment = templates.create_environment()
     environment.bytecode_cache = templates.TemplateBytecodeCache()
-    return environment.get_template("comparison_parts.html").render()
+    return environment.get_template("table.html").render()
 
 
 def test_valid_run_report_is_complete_and_offline(tmp_path: Path) -> None:
