@@ -118,7 +118,10 @@ def test_outage_wizard_defaults_give_valid_run(plug_board: PlugBoard, capsys: An
     campaign = load_campaign("outage.toml")
     assert [fault.select for fault in campaign.faults if fault.kind == "isolate"] == [("b2", "b3")]
 
-    exit_code = main(["run", "outage.toml", "--rig", "rig.toml", "--seed", "1", "--for", "26s", "--json"])
+    # The first two network outages, without the long waits in which the campaign watches for endless reconnects.
+    kinds = [fault.kind for fault in campaign.faults]
+    starts = [f"--set=fault[{kinds.index(kind)}].at_s={at_s}" for kind, at_s in (("isolate", 8), ("broker_kill", 17))]
+    exit_code = main(["run", "outage.toml", "--rig", "rig.toml", "--seed", "1", "--for", "26s", "--json", *starts])
     output = capsys.readouterr().out
     assert exit_code == 0, output
     check_results = checks_by_name(output)

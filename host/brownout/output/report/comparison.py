@@ -63,7 +63,8 @@ def comparison_tables(comparison: Mapping[str, Any]) -> list[Table]:
     """One table for each cell and each group after the first; the page and the terminal share them."""
     first_group, tables = next(iter(comparison["groups"])), []
     for (group, cell), rows in groupby(comparison["metrics"], itemgetter("group", "cell")):
-        header = [cell or "metric", first_group, group, "shift", "in %", "95 % interval", "p-value", "significant"]
+        names = [name if cell else f"{name} ({comparison['groups'][name]})" for name in (first_group, group)]
+        header = [cell or "metric", *names, "shift", "in %", "95 % interval", "p-value", "significant"]
         tables.append(Table(header, [_format_row(row) for row in rows]))
     return tables
 
