@@ -2,7 +2,7 @@
 
 It may be given one bug. `has_misbehaved` says whether that ever made it act unlike sound firmware, and `has_shown_bug`
 whether a careful observer could have noticed. Nothing here imports the checks or the observer, and the limits are
-those that docs/guides/own-firmware.md states.
+those that docs/reference/outage-tests.md states.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The MQTT session of a modelled device (device_model.py), and the truth about it.
 
-The limits are those that docs/guides/own-firmware.md states. Nothing here imports the checks.
+The limits are those that docs/reference/outage-tests.md states. Nothing here imports the checks.
 """
 
 from __future__ import annotations
