@@ -1,0 +1,25 @@
+"""docs/tutorials/start.md works in a fresh copy of the repository, from the installation on."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(1200)]
+
+ROOT = Path(__file__).resolve().parents[2]
+
+
+def test_commands_lead_from_a_fresh_copy_to_a_faithful_replay(tmp_path):
+    clone = tmp_path / "clone"
+    shutil.copytree(ROOT, clone, ignore=shutil.ignore_patterns(".*", "runs", "build", "__pycache__", "node_modules"))
+    page = (ROOT / "docs/tutorials/start.md").read_text(encoding="utf-8")
+    script = "".join(re.findall(r"^```sh[^\n]*\n(.*?)^```$", page, re.MULTILINE | re.DOTALL))
+    result = subprocess.run(["bash", "-ec", script], cwd=clone, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert len(list(clone.glob("runs/*-demo-1/report.html"))) == 2  # on virtual boards, and in the simulator
+    assert result.stdout.splitlines()[-1].startswith("faithful")
