@@ -33,32 +33,32 @@ HELP = """\
 power off|on|cycle|state BOARD...            switch boards, or read their switches back
 power cut-mid-write BOARD OPERATION BYTE     lose power inside the OPERATION-th flash operation from now (0: disarm),
                                              after BYTE bytes of it
-supply set MILLIVOLTS WEAKNESS BOARD...      set the voltage; WEAKNESS: `reset`, or READS,PROGRAMS,ERASES: of so many
-                                             bits one goes wrong that is read, has to fall, or has to rise (0: none)
+supply set MILLIVOLTS WEAKNESS BOARD...      set the voltage; WEAKNESS: `reset`, or READS,PROGRAMS,ERASES: one in so
+                                             many bits fails when it is read, programmed or erased (0: none)
 supply state BOARD...                        read it back
 reset BOARD...                               pull the reset pin
 link apply JSON | clear [ID...] | counts     rules on the links: a list of {id, action, sources, targets, ...}
-link events                                  what users' own firmware has done at the broker since the last asking
-broker kill|stall|start|state [SITE]         one site's, where there are sites; without: all, bridges too
+link events                                  what users' own firmware has done at the broker since the last query
+broker kill|stall|start|state [SITE]         the broker of SITE; by default all brokers and bridges
 broker off                                   for such firmware: as `kill`, but its port does not answer at all
 broker refuse REASON                         for such firmware: refuse logins; REASON: not authorised, unavailable,
                                              no answer
 broker drop                                  for such firmware: reset its connections, and take new ones
-bridge cut|join|state SITE SITE              what joins the brokers of two sites
-uplink cut|join|state SITE BOARD...          what leads these boards to that site's broker
+bridge cut|join|state SITE SITE              the bridge between the brokers of two sites
+uplink cut|join|state SITE BOARD...          the links from these boards to that site's broker
 cable unplug|plug|state BOARD...
 flash wipe-journal BOARD                     only while the board is off
 flash headers BOARD...                       the first 16 bytes of each block of the journal
 flash refuse WAY MASK AFTER BOARD...         let erases and programs of the journal's sectors go wrong; WAY: none, full,
                                              fails, sticks; MASK: sectors as bits, in hex; AFTER: operations from now
-flash flip BITS BOARD...                     turn over bits of the journal; BITS: POSITION.BIT,POSITION.BIT,...
-clock adjust PPM MS BOARD...                 let clocks run so much faster, and be so much further ahead
-clock reset BOARD...                         let clocks run as they should; they stay as far ahead as they are
-clock look BOARD...                          what clocks counted at a look since the last asking, and when that was
+flash flip BITS BOARD...                     flip bits of the journal; BITS: POSITION.BIT,POSITION.BIT,...
+clock adjust PPM MS BOARD...                 speed clocks up by PPM, and move them ahead by MS
+clock reset BOARD...                         return clocks to their normal rate; they keep their offset
+clock look BOARD...                          a reading of each clock since the last query, and when it was taken
 clock set-uptime US BOARD...                 let clocks begin at that time at the next start, with ticks of 30 bits
-clock uptime BOARD...                        how far those clocks have got
-processor stop|go|state BOARD...             pause boards, or let them go on
-memory press KIB BOARD...                    take up the boards' heap but for KIB (0 to 128), in their current life
+clock uptime BOARD...                        the current uptime of those clocks
+processor stop|go|state BOARD...             pause boards, or resume them
+memory press KIB BOARD...                    fill all but KIB (0 to 128) of the boards' heap, until they restart
 memory release BOARD...                      give it back
 status                                       everything at once
 shutdown                                     end the lab

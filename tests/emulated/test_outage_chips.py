@@ -78,7 +78,7 @@ def test_mid_write_cut_happens_despite_rare_writes(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("flag", "check", "expected_detail"),
     [
-        ("-DFORGETS", "remembers", "b1 lost `count`: power went "),
+        ("-DFORGETS", "remembers", "b1 lost `count`: the power was cut "),
         ("-DHANGS", "comes back", "b1 did not work again within 2 s of the end of blackout at "),
         ("-DPANICS", "crashes", "the firmware of b1 ended with *** PANIC ***, at "),
     ],

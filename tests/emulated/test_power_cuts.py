@@ -181,7 +181,7 @@ class TestCPrograms:
         result = search_power_cuts(program_from_image(tmp_path / "settings.elf"), 5.0)
         crashes = [damaging_cut for damaging_cut in result.broken if damaging_cut.what == CRASHED]
         assert crashes
-        assert re.fullmatch(r"a fault at 0x\w+, which asked for 0x\w+", crashes[0].detail)
+        assert re.fullmatch(r"a fault at 0x\w+, which accessed 0x\w+", crashes[0].detail)
 
     @pytest.mark.parametrize(
         ("statement", "expected_message"),

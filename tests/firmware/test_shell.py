@@ -198,7 +198,7 @@ def test_ring_overflow_keeps_essential_events(start_board):
     check = telemetry.check(Run(History([], host_telemetry.events(), [], host_telemetry.gaps(), manifest, {})))
     round_event_count = sum(event.kind == "round" for event in host_telemetry.events())
     assert check.verdict == "valid", check.detail
-    assert f"left out what no safety check needs: {1200 - round_event_count} round" in check.detail
+    assert f"no safety check needs: {1200 - round_event_count} of kind round" in check.detail
 
 
 def test_fragmented_heap_shrinks_frames(start_board):

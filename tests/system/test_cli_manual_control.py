@@ -173,6 +173,6 @@ def test_run_locks_lab_and_clears_stale_faults(shell: CliSession) -> None:
             ("link", "clear"),
             ("backup", "--out", "saved"),
         ):
-            assert "another run has the lab" in shell.run(*refused_args, code=4).stderr, refused_args
+            assert "another run is using the lab" in shell.run(*refused_args, code=4).stderr, refused_args
         shell.run("link", "counts")  # who only looks may
     shell.run("power", "reset", "b1")

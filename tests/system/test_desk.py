@@ -102,8 +102,8 @@ def test_rig_new_flash_and_run_give_verdict(tmp_path: Path, monkeypatch: pytest.
     for command in ("check", "report", "bundle"):
         run_brownout(tmp_path, command, str(folder))
     stderr = run_brownout(tmp_path, "run", "blackout", "--rig", "rig.toml", code=2).stderr
-    assert "something has to switch the boards' power" in stderr
-    assert "split-brain" in stderr.partition("run as they are: ")[2]
+    assert "the boards need a power switch" in stderr
+    assert "split-brain" in stderr.partition("campaigns that it can run: ")[2]
 
 
 @pytest.mark.needs("sshd")

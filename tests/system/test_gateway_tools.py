@@ -91,7 +91,7 @@ def test_port_loss_without_reboot_is_unproven(bench: NamespaceBench) -> None:
             [result] = qualify.qualify_outlets(
                 outlets, power, lab.is_enumerated, lambda *_args: None, reboot_detector=reboot_detector
             )
-            verdicts[name] = (result.verdict, result.off_ms is not None, "ran on" in result.detail)
+            verdicts[name] = (result.verdict, result.off_ms is not None, "kept running" in result.detail)
         finally:
             lab.close()
     assert verdicts == {"half.toml": ("lies", True, True), "rig.toml": ("proven", True, False)}

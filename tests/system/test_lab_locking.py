@@ -90,11 +90,11 @@ def assert_only_read_only_commands_work(shell: CliSession, run: CampaignProcess)
         ("run", str(run.campaign_file), "--rig", "lab", "--no-live"),
     ):
         stderr = shell.run(*args, code=4).stderr
-        assert f"another run has the lab in {shell.home}" in stderr, args
+        assert f"another run is using the lab in {shell.home}" in stderr, args
         assert f"the run in {run.run_folder}, process {run.process.pid}" in stderr, args
     console_stderr = shell.run("console", "b1", code=4).stderr
     assert "is in use by another program" in console_stderr
-    assert f"the run in {run.run_folder} has the lab" in console_stderr
+    assert f"the run in {run.run_folder} is using the lab" in console_stderr
     assert (run.run_folder / "serial" / "b1.log").exists(), "where it is said to be"
     assert shell.run_json("link", "counts") == []
     assert shell.run_json("lab", "status")["running"]
@@ -151,7 +151,8 @@ def test_early_ended_faults_make_run_unknown(shell: CliSession) -> None:
     assert verdict["verdict"] == "unknown"
     (check,) = [check for check in verdict["checks"] if check["name"] == "faults"]
     assert (
-        f"(cut) was proven and ended by itself: {unproven_by_kind['cut']['evidence']['ended_early']}" in check["detail"]
+        f"(cut) took effect, but ended too early: {unproven_by_kind['cut']['evidence']['ended_early']}"
+        in check["detail"]
     )
     for kind, _extra_keys, _undo_args, expected_prefix in EARLY_RECOVERIES:
         reason = unproven_by_kind[kind]["evidence"]["ended_early"]

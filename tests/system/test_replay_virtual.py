@@ -62,7 +62,7 @@ def test_replay_finds_bit_flip_on_one_board(tmp_path: Path, root: Path, capsys: 
     assert [boot["boot"] for boot in replay["boots"] if boot["board"] == "b1"] == [1, 2]
     assert {difference["board"] for difference in replay["differences"]} == {"b2"}
     first_difference = replay["differences"][0]
-    assert first_difference["what"] in ("the state of gossip", "what was heard, stored and sent") or first_difference[
+    assert first_difference["what"] in ("the state of gossip", "what it received, stored and sent") or first_difference[
         "what"
     ].startswith("event ")
     assert 3000 <= first_difference["now_ms"] < 3000 + 1600 + 400

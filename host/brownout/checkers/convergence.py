@@ -75,7 +75,11 @@ def check_convergence(
 def _check_spread_deadline(run: Run, findings: Findings, meter: SpreadMeter) -> None:
     """Checks that the boards caught up in time after the last heal, and that each later update spread in time."""
     healed_ns = run.last_heal_ns
-    cases = [(healed_ns, meter.catch_up(healed_ns), "all that any had at the last heal")] if run.outages else []
+    cases = (
+        [(healed_ns, meter.catch_up(healed_ns), "the updates that they had missed before the last heal")]
+        if run.outages
+        else []
+    )
     if cases and not cases[0][1].is_unfinished:
         findings.metrics["caught_up_after_s"] = round(cases[0][1].ms / 1e3, 3)
     for index in meter.updates_between(healed_ns, run.ended_ns):

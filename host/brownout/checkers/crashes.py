@@ -22,8 +22,8 @@ LASTING_DAMAGE_KINDS = ("bitrot", "worn", "sag")
 OUT_OF_MEMORY_MARKERS = ("MemoryError", "no memory")
 WIFI_MEMORY_ERROR = re.compile(r"no memory for (Wi-Fi: \d+ bytes left)")  # firmware/brownout_node/shell.py
 FREE_MEMORY_HINT = (
-    'fewer protocols leave it more, as do its cable instead of Wi-Fi (mesh = "serial") and an image with the firmware'
-    " frozen in"
+    'to free memory, load fewer protocols, use its cable instead of Wi-Fi (mesh = "serial"), or use an image'
+    " with the firmware frozen in"
 )
 
 
@@ -91,4 +91,4 @@ def _describe_missing_peripherals(run: Run) -> str:
     """Names peripherals that a program used and the emulator lacks. On a real chip it may behave differently."""
     chips = run.history.manifest.get("chips", {})
     missing_peripherals = sorted({peripheral for chip in chips.values() for peripheral in chip["lacks"]})
-    return f"; it used what emulated chips lack: {', '.join(missing_peripherals)}" if missing_peripherals else ""
+    return f"; it used hardware that is not emulated: {', '.join(missing_peripherals)}" if missing_peripherals else ""

@@ -39,7 +39,7 @@ def check(run: Run) -> Check:
             continue
         detail = (
             f"{', '.join(divergent_boards)} hold{'s' * (len(divergent_boards) == 1)}"
-            f" another {state_label} than {reference_board}"
+            f" a different {state_label} from {reference_board}"
         )
         if final_state["same"]:
             evidence = [
@@ -47,7 +47,7 @@ def check(run: Run) -> Check:
                 for board in (reference_board, *divergent_boards)
             ]
             findings.overdue(run, quiet_since_ns, run.converge_ns, detail, *evidence)
-        summaries.append(f"{detail}, as they may")
+        summaries.append(f"{detail}, which the protocol allows")
     is_tested = any(
         final_state["same"] and len(final_state["boards"]) > 1
         for final_state in run.history.manifest["digests"].values()

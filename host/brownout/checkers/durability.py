@@ -71,7 +71,8 @@ def _check_log_writes_survive(run: Run, acknowledged_writes: list[Operation], fi
             if not _had_time_for_events_to_arrive(run, write):
                 continue
             detail = f"an acknowledged {write.operation} of key {write.key!r} at height {height} vanished:"
-            detail += f" the voters that run at the end reached {sorted(next_heights.items())}"
+            heights_text = ", ".join(f"{reached} on {board}" for board, reached in sorted(next_heights.items()))
+            detail += f" at the end, the next height of the running voters is {heights_text}"
             findings.wrong(
                 detail, write, *[max(run.boots[board][-1].events, key=implied_next_height) for board in voters]
             )
@@ -259,7 +260,7 @@ def _report_unmatched_writes(
     elif len(unmatched) > unreported_count:
         write = unmatched[-1]
         detail = f"{board} acknowledged a {write.operation} of {write.key!r}, and no board ever had it:"
-        detail += f" {len(unmatched)} such writes, {unreported_count} of its update numbers never reported"
+        detail += f" {len(unmatched)} writes are missing, and lost events can explain only {unreported_count}"
         findings.wrong(detail, write, last_boot.start)
 
 

@@ -123,7 +123,10 @@ class Findings:
         self.metrics["unseen"] = times
         if times and not judged:
             count_text = f"{times} time{'' if times == 1 else 's'}"
-            self.open(f"{what}: {count_text}, and the host was too slow to see any, or boards lost power unplanned")
+            self.open(
+                f"{what} {count_text}, but no case can be judged:"
+                " the host was too slow, or boards lost power unexpectedly"
+            )
 
     def add(self, *checks: Check) -> None:
         """Adds the findings of other checks."""

@@ -48,7 +48,7 @@ def agree(run: Run, event: str, *, by: str, on: str = "") -> Check:
                 break
     if not first_by_key:
         findings.open(f"no board reported {event}")
-    return findings.check(f"{len(first_by_key)} times {event}, the same by all")
+    return findings.check(f"{len(first_by_key)} reports of {event}, and all boards agree")
 
 
 def grows(run: Run, event: str, field: str, *, by: str = "") -> Check:
@@ -65,7 +65,7 @@ def grows(run: Run, event: str, field: str, *, by: str = "") -> Check:
             highest_by_group[group_key] = report
     if not highest_by_group:
         findings.open(f"no board reported {event}")
-    return findings.check(f"{field} of {event} never fell")
+    return findings.check(f"{field} of {event} never decreased")
 
 
 def _field_value(event: BoardEvent, name: str) -> Any:

@@ -85,8 +85,12 @@ class ProgressChecker:
         if until_ns - from_ns >= MIN_REPORTED_STALL_NS:
             stall_text = f"; {self._stall_words} {self._describe_span(from_ns, until_ns)}"
         if not tested_count:
-            return findings.not_tested(f"no fault left enough voters connected for {self._bound_text}{stall_text}")
-        return findings.check(f"progress went on during {tested_count} fault{'s' * (tested_count > 1)}{stall_text}")
+            return findings.not_tested(
+                f"this check needs a fault that lasts {self._bound_text} while a quorum stays connected{stall_text}"
+            )
+        return findings.check(
+            f"the cluster kept working during {tested_count} fault{'s' * (tested_count > 1)}{stall_text}"
+        )
 
     @property
     def _bound_text(self) -> str:

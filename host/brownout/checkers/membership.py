@@ -34,7 +34,7 @@ def check(run: Run) -> Check:
     if not run.by_kind.get("member"):
         findings.metrics["outages_checked"] = 0
         if any(_find_required_detections(run, run.seen_ns)):
-            findings.open("boards were without power for longer than the bound, and no board reported any change")
+            findings.open("boards were without power for long enough to be detected, but no board reported any change")
         return findings.not_tested("no board was ever suspected or declared dead")
     views = _membership_views(run)
     _check_no_live_board_marked_dead(run, views, findings)

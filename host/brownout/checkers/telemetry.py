@@ -87,8 +87,11 @@ def _describe_dropped_events(run: Run, findings: Findings) -> str:
     if not counts_by_kind:
         return ""
     findings.metrics["events_left_out"] = counts_by_kind.total()
-    counts_text = ", ".join(f"{count} {kind}" for kind, count in counts_by_kind.most_common())
-    return f"; boards were short of room and left out what no safety check needs: {counts_text}"
+    counts_text = ", ".join(
+        f"{count} {'from the recording for replay' if kind == 'flight' else f'of kind {kind}'}"
+        for kind, count in counts_by_kind.most_common()
+    )
+    return f"; boards with full buffers dropped events that no safety check needs: {counts_text}"
 
 
 def _describe_malformed_events(run: Run, findings: Findings) -> str:
@@ -224,6 +227,4 @@ def _check_operation_count(run: Run, findings: Findings) -> None:
     findings.metrics["operations_done"] = done_count
     min_count = int(run.history.manifest.get("checks", {}).get("operations_at_least", DEFAULT_MIN_OPERATIONS))
     if done_count < min_count:
-        findings.open(
-            f"only {done_count} operations were done, fewer than {min_count}: too short a run to say anything"
-        )
+        findings.open(f"only {done_count} operations were done, fewer than {min_count}: the run is too short to judge")

@@ -30,5 +30,5 @@ def run_checks_allowing_for_load(run: Run, run_checks: Callable[[Run], list[Chec
 
 
 def _downgrade_to_unknown(check: Check, idle_check: Check) -> Check:
-    detail = f"the host was too slow to say whose fault this is: {idle_check.detail}"
+    detail = f"the host was too slow, so the boards may not be at fault: {idle_check.detail}"
     return replace(check, verdict=Verdict.UNKNOWN, detail=detail, evidence=idle_check.evidence)

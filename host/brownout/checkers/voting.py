@@ -97,7 +97,7 @@ def _check_stale_admissions(run: Run, board: str, findings: Findings) -> None:
             decisions = run.at_height(event.fields["height"] - 1, "decided")
             earlier_decision = next((decision for decision in decisions if decision.received_ns < record.at_ns), None)
             if earlier_decision is not None:
-                detail = f"{board} took an admission for its own at boot {boot.number} that had been decided before"
+                detail = f"{board} relied at boot {boot.number} on an old admission, which had been decided before"
                 findings.wrong(
                     f"{detail} that boot began, at height {earlier_decision.fields['height']}", earlier_decision, event
                 )

@@ -255,7 +255,11 @@ class QuorumRuleChecker:
         """The boards that can have cast this vote by then, as text; empty for a majority, or if weights are unknown."""
         boards = self.vote_index.possible_voters(slot, value, by_ns)
         weight, total_weight = self._voting_weight_and_total(boards, slot[1])
-        return "" if 2 * weight > total_weight else f"{boards} (weight {weight} of {total_weight})"
+        return (
+            ""
+            if 2 * weight > total_weight
+            else f"{', '.join(boards) or '0 boards'} (weight {weight} of {total_weight})"
+        )
 
     def _describe_unsettled_vote(self, slot: VoteSlot, by_ns: float) -> str:
         """The boards that can have voted by then, as text; empty if the outcome was settled.

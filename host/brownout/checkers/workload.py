@@ -48,4 +48,4 @@ def check(run: Run) -> Check:
     findings.metrics["answers"] = len(answers)
     if not answers:
         return findings.not_tested("no operation was answered")
-    return findings.check(f"{len(answers)} answers are those of a {model.name}")
+    return findings.check(f"{len(answers)} answers are consistent with the model {model.name}")

@@ -81,4 +81,4 @@ def _format_ms_column(time_ms: float | None) -> str:
 
 def _format_sim_timing(spec: SimSpec) -> str:
     low_ms, high_ms = spec.latency_ms
-    return f"a hop {spec.latency} [{low_ms:g}, {high_ms:g}] ms, a message's work {spec.work_ms:g} ms"
+    return f"latency per hop {spec.latency} [{low_ms:g}, {high_ms:g}] ms, CPU time per message {spec.work_ms:g} ms"

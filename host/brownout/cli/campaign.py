@@ -101,7 +101,7 @@ def show(name: str, as_json: bool) -> None:
     if loaded_campaign.nemesis is not None:
         min_interval_s, max_interval_s = loaded_campaign.nemesis.every_s
         console.print(
-            f"  drawn by the seed, one every {min_interval_s:g} to {max_interval_s:g} s:"
+            f"  random faults, one every {min_interval_s:g} to {max_interval_s:g} s:"
             f" {', '.join(loaded_campaign.nemesis.kinds)}"
         )
 

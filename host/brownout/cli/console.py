@@ -48,7 +48,7 @@ def console(board: str | None, program: str | None, stay: bool, rig_name: str, w
             if not lock_holder:
                 raise
             raise RigError(
-                f"{error}; {lock_holder} has the lab: the output of {board} is in its folder, serial/{board}.log"
+                f"{error}; {lock_holder} is using the lab: the output of {board} is in its folder, serial/{board}.log"
             ) from None
 
 

@@ -96,7 +96,7 @@ def up(
     from ..labs import cluster_file
 
     if bare and (not bench or computers or weak_hub):
-        raise UsageError("--bare needs --bench, and goes with neither --pi nor --weak-hub")
+        raise UsageError("--bare needs --bench, and cannot be used with --pi or --weak-hub")
     if bench:
         features: dict[str, Any] = {
             "computers": split_names(computers),
@@ -145,7 +145,7 @@ def _start_bench(
     program = f"sudo {sys.argv[0]}" if "SUDO_USER" in os.environ else "brownout"
     next_command = f"{program} run demo --rig {document['rig']}"
     if options.bare:
-        next_command = f"in a shell of root, . {shlex.quote(document['env'])}"
+        next_command = f"in a root shell, run . {shlex.quote(document['env'])}"
     print_result(as_json, document, [f"the bench runs in {document['directory']}; next: {next_command}"])
 
 

@@ -132,7 +132,7 @@ link.add_command(partition)
 def cut(
     boards: tuple[str, ...], rig_name: str, as_json: bool, where: str | None = None, for_s: float | None = None
 ) -> None:
-    """Cut the links among BOARDS, or all of one.
+    """Cut the links between BOARDS.
 
     The boards can still talk to all others and to the host. A single BOARD is cut off from all other boards.
     """

@@ -57,9 +57,9 @@ NO_POWER_SWITCH_NOTE = (
 @click.option("--certificate", type=PEM_FILE, help="With --run or --program: the broker speaks TLS with this PEM file.")
 @click.option("--key", type=PEM_FILE, help="The key of that certificate.")
 @click.option("--long-outage", "long_outage_min", type=click.FloatRange(0.5, 50), metavar="MINUTES",
-              help="Make the longest network outage last this long; a night has one of 5 minutes.")  # fmt: skip
+              help="Make the longest network outage last this long; 5 minutes with --night.")  # fmt: skip
 @click.option("--boards", "board_count", type=click.IntRange(1, 60), metavar="N",
-              help="With --run or --program: how many boards; three show retries in lockstep.")  # fmt: skip
+              help="With --run or --program: how many boards. Detecting retries in lockstep takes three.")  # fmt: skip
 @click.option("--night", is_flag=True, help="Plan eight hours of random faults, about one a minute.")
 @click.option("--works", help="A regular expression for the console line that shows a board is working.")
 @click.option(
@@ -167,7 +167,7 @@ def outage(
         rig = replace(rig, boards=tuple(board for board in rig.boards if board.name not in idle_boards))
     for board in idle_boards:
         consequence = "is left out" if rig_name is None else "will fail; `brownout rig set-aside` leaves a board out"
-        echo_line(f"{board} repeats no line and no topic, and {consequence}", err=True)
+        echo_line(f"{board} shows no recurring console line or MQTT topic, and {consequence}", err=True)
     fault_targets = _find_fault_targets(
         rig,
         observations,
@@ -219,7 +219,7 @@ def _interview_user(observations: OutputCapture, given_patterns: PatternOptions)
     if observations.stand_ins:
         notes.append(f"the program used stand-ins, with steady values: {', '.join(observations.stand_ins)}")
     if observations.is_harmed_by_requests:
-        notes.append("each test message made the program raise an exception; write one that it takes into `ask`")
+        notes.append("each test message made the program raise an exception; put a message that it accepts in `ask`")
     if any(map(interview.under_test.works_by_delivery, observations.lines)):
         notes.append("a board shows no work, so the run checks only that the broker can pass it a message")
     if request := interview.under_test.ask:
@@ -282,7 +282,7 @@ def _add_project(trial: TrialOptions, path: Path, library: str, board_kind: str 
     project, bundled = load_project(path, library), load_campaign("outage").under_test
     assert bundled is not None
     board = board_kind or project.guess_board()
-    for note in [*project.notes, *([] if board_kind else [f"it is taken for a program for --board {board}"])]:
+    for note in [*project.notes, *([] if board_kind else [f"assuming --board {board}"])]:
         echo_line(f"note      {note}", err=True)
     # A settings.json is written for a program that reads one and has none, or has one with {host} or {port} in it.
     texts = {

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 PRINT_INTERVAL_S = 5.0  # interval between progress lines if there is no terminal
 MAX_SILENCE_S = 4.0  # after this much silence, print a line to show that work continues
-HEALING_NOTICE = b"\nbrownout: interrupted; healing, a second Ctrl-C ends now\n"
+HEALING_NOTICE = b"\nbrownout: interrupted; healing the faults (a second Ctrl-C quits at once)\n"
 CONCURRENCY_WINDOW_S = 2.0  # tasks that have reported within this time of each other run side by side
 MAX_TASKS_SHOWN = 4
 
@@ -64,14 +64,15 @@ class TaskTimer:
             ]
             tasks = tasks or [(name, times[0]) for name, times in self._running_tasks.items()][-1:] or [self._idle_task]
         tasks.sort(key=lambda task: task[1])
-        parts = [f"{name}, for {now_s - started_s:.0f} s" for name, started_s in tasks[:MAX_TASKS_SHOWN]]
+        parts = [f"{name} ({now_s - started_s:.0f} s so far)" for name, started_s in tasks[:MAX_TASKS_SHOWN]]
         return "; ".join(parts) + (f"; {len(tasks) - len(parts)} more" if len(tasks) > len(parts) else "")
 
 
 class LiveProgress:
     """Implements contracts.Progress; use as a context manager. A total of 0 means that the total is unknown."""
 
-    def __init__(self, *, live: bool = True) -> None:
+    def __init__(self, *, live: bool = True, max_silence_s: float = MAX_SILENCE_S) -> None:
+        self._max_silence_s = max_silence_s
         context = click.get_current_context(silent=True)
         is_plain = context is not None and context.meta.get(PLAIN_META_KEY, False)
         self._use_bars = live and not is_plain and sys.stderr.isatty()
@@ -129,7 +130,7 @@ class LiveProgress:
         """Prints the current tasks whenever nothing else has been printed for a while."""
         while not self._stopped.wait(0.5):
             now_s = time.monotonic()
-            if now_s - self._last_print_s >= MAX_SILENCE_S:
+            if now_s - self._last_print_s >= self._max_silence_s:
                 self._print_line(self._task_timer.describe_running_tasks(now_s))
 
     def __exit__(self, *_exception: object) -> None:
@@ -141,15 +142,15 @@ class LiveProgress:
 
 
 @contextmanager
-def announce_healing_on_interrupt() -> Iterator[None]:
-    """On the first Ctrl-C, prints at once that healing has begun. Does nothing outside the main thread."""
+def announce_interrupt(notice: bytes) -> Iterator[None]:
+    """On the first Ctrl-C, prints the notice at once. Does nothing outside the main thread."""
     if threading.current_thread() is not threading.main_thread() or signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         yield
         return
 
     def on_first_interrupt(_signal_number: int, _frame: FrameType | None) -> None:
         signal.signal(signal.SIGINT, previous_handler)
-        os.write(2, HEALING_NOTICE)  # not `print`, which the signal may have interrupted
+        os.write(2, notice)  # not `print`, which the signal may have interrupted
         raise KeyboardInterrupt
 
     previous_handler = signal.signal(signal.SIGINT, on_first_interrupt)

@@ -58,7 +58,7 @@ def print_difference(difference: ReplayDifference) -> None:
     console.print(
         f"{mismatch.board} differs at step {mismatch.step} (boot {mismatch.boot}, {mismatch.now_ms} ms,"
         f" after {mismatch.after}): "
-        f"{mismatch.what}; the same up to step {mismatch.since}"
+        f"{mismatch.what}; the replay matched up to step {mismatch.since}"
     )
     console.print(f"  the board    {mismatch.recorded}")
     console.print(f"  the replay   {mismatch.replayed}")

@@ -29,7 +29,7 @@ from .common import (
 from .firmware import firmware_option, import_firmware
 from .live import serve_live_page
 from .printing import align_columns, echo_line, print_path, print_result, rich_console, styled_text
-from .progress import LiveProgress, announce_healing_on_interrupt
+from .progress import HEALING_NOTICE, LiveProgress, announce_interrupt
 from .runs import VERDICT_COLOURS
 
 if TYPE_CHECKING:
@@ -168,7 +168,7 @@ def run(
             echo_line(f"{loaded_campaign.name}: {note}", err=True)
 
     def run_once(name: str, seed_number: int) -> RunResult:
-        with LiveProgress(live=not live_less) as progress, announce_healing_on_interrupt():
+        with LiveProgress(live=not live_less) as progress, announce_interrupt(HEALING_NOTICE):
             return runner.run(
                 campaigns[name],
                 rig,
@@ -240,14 +240,14 @@ def print_run_result(result: RunResult, campaign: Campaign | None = None) -> Non
 def _print_node_metrics(metrics: dict[str, Any]) -> None:
     """Prints the metrics by which Maelstrom nodes are compared."""
     console = rich_console()
-    console.print(f"messages  {metrics['messages_per_operation']:g} per operation, between nodes and with services")
+    console.print(f"messages   {metrics['messages_per_operation']:g} per operation, between nodes and with services")
     if (stable_latency := metrics.get("stable_latency_ms", {})).get("count"):
         console.print(
-            f"latency   median {stable_latency['p50']:.0f} ms,"
-            f" maximum {stable_latency['max']:.0f} ms until all hold a value"
+            f"latency    median {stable_latency['p50']:.0f} ms,"
+            f" maximum {stable_latency['max']:.0f} ms until all nodes have a value"
         )
         if metrics["starved"]:
-            console.print("          nodes had to wait for a processor, so both figures may be too high")
+            console.print("           nodes had to wait for a processor, so both figures may be too high")
 
 
 def _print_convergence(metrics: dict[str, Any]) -> None:
@@ -256,7 +256,7 @@ def _print_convergence(metrics: dict[str, Any]) -> None:
 
     console = rich_console()
     if summary := convergence.describe_convergence(metrics["overall"]):
-        console.print(f"spread   {console.wrap_with_hanging_indent(summary, 9, 9)}")
+        console.print(f"spread     {console.wrap_with_hanging_indent(summary, 11, 11)}")
     table = convergence.fault_table(metrics["faults"][:MAX_FAULTS_SHOWN], convergence.TERMINAL_COLUMNS)
     if table.rows:
         for line in align_columns([table.header, *table.rows]):
@@ -274,27 +274,27 @@ def print_verdict(document: dict[str, Any]) -> None:
     untested_checks = [check for check in document["checks"] if check_status(check) == NOT_TESTED]
     for check in (check for check in document["checks"] if check not in untested_checks):
         verdict = check["verdict"]
-        wrapped_text = console.wrap_with_hanging_indent(f"{check['name']:16} {check['detail']}", 9, 26)
-        console.print(styled_text(f"{verdict:8}", VERDICT_COLOURS[verdict]), wrapped_text)
+        wrapped_text = console.wrap_with_hanging_indent(f"{check['name']:16} {check['detail']}", 11, 28)
+        console.print(styled_text(f"{verdict:10}", VERDICT_COLOURS[verdict]), wrapped_text)
         if verdict != "valid":
             for entry in check["evidence"][:MAX_EVIDENCE_LINES]:
-                console.print(f"         {console.wrap_with_hanging_indent(format_evidence_line(entry), 9, 11)}")
+                console.print(f"           {console.wrap_with_hanging_indent(format_evidence_line(entry), 11, 13)}")
             omitted_count = len(check["evidence"]) - MAX_EVIDENCE_LINES
             if omitted_count > 0:
-                console.print(f"         and {omitted_count} more, in the report")
+                console.print(f"           and {omitted_count} more, in the report")
     for check in untested_checks:
         console.print(
             styled_text(NOT_TESTED, "dim"),
-            console.wrap_with_hanging_indent(f"{check['name']:14} {check['detail']}", 11, 26),
+            console.wrap_with_hanging_indent(f"{check['name']:16} {check['detail']}", 11, 28),
         )
     for anomaly in document.get("metrics", {}).get("anomalies", {}).get("found", ())[:MAX_ANOMALIES_SHOWN]:
         wrapped_text = console.wrap_with_hanging_indent(
-            f"{anomaly['board']:16} {anomaly['kind']}: {anomaly['detail']}", 9, 26
+            f"{anomaly['board']:16} {anomaly['kind']}: {anomaly['detail']}", 11, 28
         )
-        console.print(styled_text("anomaly ", "yellow"), wrapped_text)
+        console.print(styled_text("anomaly   ", "yellow"), wrapped_text)
     omitted_count = document.get("metrics", {}).get("anomalies", {}).get("count", 0) - MAX_ANOMALIES_SHOWN
     if omitted_count > 0:
-        console.print(f"         and {omitted_count} more anomalies, in the report")
+        console.print(f"           and {omitted_count} more anomalies, in the report")
     if node_metrics := document.get("metrics", {}).get("nodes"):
         _print_node_metrics(node_metrics)
     if "overall" in document.get("metrics", {}) and "provisions" not in document:

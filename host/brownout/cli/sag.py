@@ -115,4 +115,4 @@ def _describe_range_outcome(voltage_range: VoltageRange) -> str:
     parts: Sequence[str] = [f"forgot `{key}` {count} times" for key, count in voltage_range.forgot.items()]
     if voltage_range.dead:
         parts = [*parts, f"did not work again {voltage_range.dead} times"]
-    return f"{', '.join(parts)}, first at {voltage_range.first_v:.2f} V" if parts else "comes back, forgets nothing"
+    return f"{', '.join(parts)}, first at {voltage_range.first_v:.2f} V" if parts else "recovers, and loses no data"

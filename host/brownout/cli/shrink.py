@@ -85,7 +85,7 @@ def shrink(
             file, format_campaign(campaign, f"Shrunk by `brownout shrink` from {origin}: violates {violation_flags}.")
         )
 
-    current_step, size_note = "the run again", ""
+    current_step, size_note = "reproducing the violation", ""
 
     def on_step(step_name: str, size: dict[str, int]) -> None:
         nonlocal current_step, size_note

@@ -24,7 +24,7 @@ from .common import (
     plain_option,
 )
 from .printing import align_columns, echo_line, print_result
-from .progress import LiveProgress
+from .progress import LiveProgress, announce_interrupt
 from .series import combine_exit_codes
 
 if TYPE_CHECKING:
@@ -33,6 +33,8 @@ if TYPE_CHECKING:
     from ..search.sweep.runs import StudyRun
 
 STUDIES_FOLDER = Path("studies")
+MAX_SILENCE_S = 60.0  # finished runs show the progress, and one on real boards takes about this long
+STOPPING_NOTICE = b"\nbrownout: interrupted; ending the current runs and saving the results so far\n"
 MAX_FINDINGS_SHOWN = 3
 
 
@@ -44,7 +46,7 @@ MAX_FINDINGS_SHOWN = 3
               help="A shipped rig or a rig file; by default this folder's, or else sim. May be repeated.")  # fmt: skip
 @click.option("--firmware", "firmwares", metavar="FOLDER", multiple=True,
               help="A copy of `firmware/`, or `shipped` for the built-in one. May be repeated.")  # fmt: skip
-@click.option("--seeds", help="The seeds of every cell, inclusive: A-B; by default 1-10.")
+@click.option("--seeds", help="The seeds for each combination, inclusive: A-B; by default 1-10.")
 @click.option("--metric", "metrics", metavar="NAME", multiple=True,
               help="A column of runs.csv to print as a table. May be repeated.")  # fmt: skip
 @click.option("--out", "folder", type=PATH, show_default="studies/CAMPAIGN", help="The study's folder.")
@@ -114,15 +116,20 @@ def _execute_with_progress(
     echo_line(plan_text + (f", roughly {_format_estimate(total_s)}" if runs else ""), err=True)
     if other_count := store.count_other_rows(set(estimates_s)):
         echo_line(
-            f"{other_count} earlier runs are left out: they had another campaign, firmware, rig or Brownout", err=True
+            f"{other_count} earlier runs are left out: their campaign, firmware, rig or Brownout version differs",
+            err=True,
         )
     for note in dict.fromkeys(f"{cell.rig_name}: {note}" for cell in study.cells for note in cell.notes):
         echo_line(note, err=True)
     if not runs:
         return
     started_s, done_s = time.monotonic(), 0.0
-    with LiveProgress() as progress, closing(execute_runs(study, runs, store, jobs, dask)) as results:
-        progress("sweep", 0, len(runs))
+    with (
+        LiveProgress(max_silence_s=MAX_SILENCE_S) as progress,
+        closing(execute_runs(study, runs, store, jobs, dask)) as results,
+        announce_interrupt(STOPPING_NOTICE),
+    ):
+        progress("sweep", 0, len(runs), f"0 of {len(runs)} runs")
         for done_count, (fingerprint, _) in enumerate(results, 1):
             done_s += estimates_s[fingerprint]
             pace = (time.monotonic() - started_s) / done_s if done_s > total_s / 20 else 1.0

@@ -166,7 +166,7 @@ def check_switch(rig: Rig, spec: OutletsSpec) -> str:
     feeds = [(board.name, *board.outlet.rpartition("/")[::2]) for board in rig.boards]
     numbers = {name: int(number) for name, switch, number in feeds if switch == spec.name}
     if not numbers:
-        return "it feeds no board"
+        return "it powers no board"
     with closing(open_gateway(rig.gateways[spec.gateway]) if spec.gateway else LocalGateway()) as gateway:
         states = PowerSwitch(gateway, open_outlets(spec)).read_outlets(list(numbers.values()))
     return ", ".join(f"{name} {OUTLET_STATES[states[number]]}" for name, number in numbers.items())
@@ -193,7 +193,7 @@ def check_supply(rig: Rig, spec: OutletsSpec) -> str:
     summary = ", ".join(f"{name} has {reading.volts:.2f} V" for name, reading in readings.items())
     if any(min(reading.volts, abs(reading.volts - outlets.volts)) > TOLERANCE_V for reading in readings.values()):
         raise RigError(f"{summary}, but the rig file says {outlets.volts:g}: brownout heal restores that")
-    return summary or "it feeds no board"
+    return summary or "it powers no board"
 
 
 def check_netem(rig: Rig, gateway_name: str) -> str:

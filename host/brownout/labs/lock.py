@@ -91,7 +91,7 @@ def _format_busy_message(directory: Path, holder_entry: dict[str, Any]) -> str:
     holder_kind = "another command" if holder_entry.get("by_hand") else "another run"
     holder_details = f": {holder_entry['who']}, process {holder_entry['pid']}" if holder_entry else ""
     return (
-        f"{holder_kind} has the lab in {directory}{holder_details}; wait for it to end, or use a separate lab:"
+        f"{holder_kind} is using the lab in {directory}{holder_details}; wait for it to end, or use a separate lab:"
         " --rig virtual"
     )
 

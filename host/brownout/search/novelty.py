@@ -84,11 +84,11 @@ class CoverageGrowth:
         if self.should_continue is None:
             return f"Too early to say whether it is worth continuing: that takes {MIN_SEEDS} seeds."
         if not self.should_continue:
-            expected_gain = f"as many seeds again would hardly add one new state to the {self.state_count} seen"
+            expected_gain = f"doubling the seeds would hardly add one new state to the {self.state_count} seen"
             return f"It is not worth continuing: {expected_gain}; try another campaign."
         count = round(self.expected_new_states())
         expected_gain = f"{count} new state{'s' if count > 1 else ''} to the {self.state_count} seen"
-        return f"It is worth continuing: as many seeds again would add about {expected_gain}."
+        return f"It is worth continuing: doubling the seeds would add about {expected_gain}."
 
     def to_json(self) -> dict[str, Any]:
         return {

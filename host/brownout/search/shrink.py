@@ -350,7 +350,7 @@ class CampaignShrinker:
                 ("time", self._trim_duration),
                 # Operations come first: without its faults, a run with many operations may still fail by chance.
                 ("operations", self._remove_operations),
-                ("requests that come again", self._remove_repeated_requests),
+                ("repeated requests", self._remove_repeated_requests),
                 ("faults", self._remove_faults),
                 ("simpler faults", partial(self._replace_each_fault, simpler_faults)),
                 ("boards", self._remove_boards),

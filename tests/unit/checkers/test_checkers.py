@@ -383,7 +383,7 @@ def test_voting_detects_miscounted_quorum() -> None:
     builder.alter_events(event_matcher("b1", "decided", height=15, weight=2), weight=3)
     builder.alter_events(event_matcher("b2", "decided", height=15, weight=2), weight=3)
     builder.run_operation("put", "k0", "y")
-    assert_check_fails(voting.check, builder, "only ['b1', 'b2'] (weight 2 of 5) can have precommitted")
+    assert_check_fails(voting.check, builder, "only b1, b2 (weight 2 of 5) can have precommitted")
 
 
 def test_voting_tolerates_votes_lost_in_power_cut() -> None:
@@ -498,7 +498,7 @@ def test_durability_is_unknown_if_events_are_missing() -> None:
     assert_check_unknown(durability.check, builder, "1 events of the last boot of b2 are missing")
     builder.complete_operation(builder.invoke_operation("write", "lost", "x", board="b2"), "ok", None, None)
     builder.advance_time(9.0)
-    assert_check_fails(durability.check, builder, "b2 acknowledged a write of 'lost'", "2 such writes")
+    assert_check_fails(durability.check, builder, "b2 acknowledged a write of 'lost'", "2 writes are missing")
 
 
 def test_durability_detects_unreplicated_gossip_write() -> None:
@@ -599,7 +599,7 @@ def test_gossip_detects_missing_convergence() -> None:
     builder.advance_time(6.0)
     check = assert_check_fails(gossip.check, builder, "b3 hold a different gossip store")
     assert any(entry.get("key") == "late" for entry in check.evidence)
-    assert_check_unknown(gossip.check, builder, "ended before the bound", checks={"converge_within_s": 20.0})
+    assert_check_unknown(gossip.check, builder, "ended before the time limit", checks={"converge_within_s": 20.0})
 
 
 def test_gossip_detects_late_convergence() -> None:
@@ -708,7 +708,7 @@ def test_liveness_detects_no_progress_after_heal() -> None:
     builder.advance_time(6.0)
     check = assert_check_fails(liveness.check, builder, "none of 3 operations")
     assert check.evidence[0]["operation"] == "put"
-    assert_check_unknown(liveness.check, builder, "before the bound", checks={"progress_within_s": 60})
+    assert_check_unknown(liveness.check, builder, "before the time limit", checks={"progress_within_s": 60})
 
 
 def test_liveness_is_unknown_without_operations_after_heal() -> None:
@@ -796,7 +796,7 @@ def test_telemetry_gaps_make_run_unknown() -> None:
 def test_crashes_lists_unsupported_chip_features_used() -> None:
     chips = {"b1": {"lacks": ["DMA"]}, "b2": {"lacks": ["PIO", "DMA"]}, "b3": {"lacks": []}}
     detail = assert_check_passes(crashes.check, build_healthy_run(), chips=chips).detail
-    assert detail == "no board crashed; it used what emulated chips lack: DMA, PIO"
+    assert detail == "no board crashed; it used hardware that is not emulated: DMA, PIO"
     assert "lack" not in assert_check_passes(crashes.check, build_healthy_run(), chips={"b1": {"lacks": []}}).detail
 
 
@@ -828,7 +828,7 @@ def test_omitted_events_are_counted_and_excuse_membership() -> None:
         builder.advance_time(60)
         check = assert_check_passes(telemetry.check, builder)
         assert check.metrics["events_left_out"] == 1
-        assert check.detail.endswith(f"left out what no safety check needs: 1 {name}")
+        assert check.detail.endswith(f"dropped events that no safety check needs: 1 of kind {name}")
         assert_verdict(membership.check, builder)
 
 

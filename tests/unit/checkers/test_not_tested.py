@@ -45,7 +45,8 @@ def test_json_keeps_verdict_and_adds_tested(finished_run):
 
 def test_terminal_says_not_tested(finished_run):
     (line,) = [line for line in finished_run[0].splitlines() if " majority " in line[:27]]
-    assert line.startswith("not tested")
+    assert line.startswith("not tested majority         this check needs")
+    assert "\nvalid      agreement        " in f"\n{finished_run[0]}"
 
 
 def test_report_counts_only_tested_checks(finished_run):

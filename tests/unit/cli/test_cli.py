@@ -84,7 +84,7 @@ def test_unsupported_campaign_exits_2(tmp_path: Path, capsys: pytest.CaptureFixt
         '[rig]\nname = "poor"\nrung = "virtual"\n[virtual]\n[faults]\ncut = "physical"\n'
     )
     stderr = assert_command_fails(["run", "blackout", "--rig", "poor.toml"], 2, capsys)
-    assert "needs the faults blackout, which rig 'poor' cannot do; it has: cut" in stderr
+    assert "needs the faults blackout, which rig 'poor' cannot do; it can do: cut" in stderr
 
 
 def test_non_run_folder_exits_2(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -76,7 +76,7 @@ def assert_commands_reproduce_violation(workdir: Path, commands: Iterable[str]) 
         assert command.startswith("brownout ")
         shell_command = command.replace("brownout", shlex.join(BROWNOUT_ARGV), 1)
         output = command_output(workdir, "sh", "-c", shell_command)
-        assert "invalid  voting" in output and VIOLATION_MESSAGE in output, f"{command}: {output}"
+        assert "invalid    voting" in output and VIOLATION_MESSAGE in output, f"{command}: {output}"
 
 
 def test_terminal_and_report_commands_reproduce_run(
@@ -115,7 +115,7 @@ def test_explore_command_reproduces_seed(workdir: Path) -> None:
     (page_command, _check) = re.findall(r"<code>(brownout .*?)</code>", (run / "report.html").read_text())
     absolute_argv = [str(workdir / arg) if (workdir / arg).exists() else arg for arg in shlex.split(command)]
     assert shlex.split(html.unescape(page_command)) == absolute_argv
-    assert "invalid  voting" in output
+    assert "invalid    voting" in output
 
 
 def test_pytest_failure_command_reproduces_run(workdir: Path) -> None:

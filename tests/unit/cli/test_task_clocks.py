@@ -10,29 +10,29 @@ def test_boards_have_separate_clocks() -> None:
     for now_s in range(9):
         clocks.record_report("b1: reading", False, now_s)
         clocks.record_report("b2: reading" if now_s < 5 else "b2: writing", False, now_s)
-    assert clocks.describe_running_tasks(8.0) == "b1: reading, for 8 s; b2: writing, for 3 s"
+    assert clocks.describe_running_tasks(8.0) == "b1: reading (8 s so far); b2: writing (3 s so far)"
 
 
 def test_note_is_not_repeated_as_a_task() -> None:
     clocks = TaskTimer(0.0)
     clocks.record_report("booting", False, 1.0)
     clocks.record_report("the campaign is slowed down", True, 5.0)
-    assert clocks.describe_running_tasks(21.0) == "booting, for 20 s"
+    assert clocks.describe_running_tasks(21.0) == "booting (20 s so far)"
 
 
 def test_finished_and_replaced_tasks_are_dropped() -> None:
     clocks = TaskTimer(0.0)
     clocks.record_report("healing", False, 0.0)
     clocks.record_report("collecting", False, 0.5)
-    assert clocks.describe_running_tasks(4.5) == "collecting, for 4 s"
+    assert clocks.describe_running_tasks(4.5) == "collecting (4 s so far)"
     clocks.record_report("collecting", True, 6.0)
-    assert clocks.describe_running_tasks(10.0) == "working, for 4 s"
+    assert clocks.describe_running_tasks(10.0) == "working (4 s so far)"
     clocks.record_report("healing", False, 11.0)
-    assert clocks.describe_running_tasks(15.0) == "healing, for 4 s"
+    assert clocks.describe_running_tasks(15.0) == "healing (4 s so far)"
 
 
 def test_many_tasks_are_summarised() -> None:
     clocks = TaskTimer(0.0)
     for number in range(20):
         clocks.record_report(f"b{number}", False, 0.0)
-    assert clocks.describe_running_tasks(1.0).endswith("b3, for 1 s; 16 more")
+    assert clocks.describe_running_tasks(1.0).endswith("b3 (1 s so far); 16 more")

@@ -31,7 +31,9 @@ def test_campaign_fits_chips_over_serial() -> None:
     campaign, notes = fit_campaign_to_rig(load_campaign("blackout"), rig)
     original = load_campaign("blackout")
     assert campaign == replace(original, workload=replace(original.workload, spare_clients=0))
-    assert notes == ("no spare clients, for which a Pico is too slow: the load drops while clients wait",)
+    assert notes == (
+        "fewer requests are sent while clients wait for answers, because a Pico is too slow for extra clients",
+    )
     run_plan = plan(campaign, rig, 1)
     assert [(board.mesh, board.model) for board in run_plan.boards] == [("serial", "pico")] * 5
 

@@ -49,9 +49,9 @@ def test_pi_board_is_its_own_gateway(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("old_text", "new_text", "message"),
     [
-        ('model = "raspberry-pi"', 'model = "esp32"', "board.*ssh: does not go with a esp32"),
-        ('mqtt_port = 9002', 'gateway = "east"', "board.*gateway: does not go with"),
-        ('mqtt_port = 9002', 'port = "/dev/x"', "board.*port: does not go with"),
+        ('model = "raspberry-pi"', 'model = "esp32"', "board.*ssh: cannot be used with a esp32"),
+        ('mqtt_port = 9002', 'gateway = "east"', "board.*gateway: cannot be used with"),
+        ('mqtt_port = 9002', 'port = "/dev/x"', "board.*port: cannot be used with"),
         ('name = "b2"', 'name = "east"', "'east' is already the name of a gateway"),
         ('host = "192.0.2.7"', "", "ssh.host: is missing"),
         (PI_BOARD_TOML[PI_BOARD_TOML.index("[board.ssh]") :], "", "ssh: is missing"),

@@ -42,7 +42,7 @@ def test_lock_held_by_run_fails_fast(tmp_path: Path, is_manual: bool) -> None:
     assert current_holder(tmp_path) == ""
     with OtherLockHolder(tmp_path, "the run in runs/x", is_manual=False):
         started_s = time.monotonic()
-        with pytest.raises(RigError, match="another run has the lab in .*: the run in runs/x, process"):
+        with pytest.raises(RigError, match="another run is using the lab in .*: the run in runs/x, process"):
             lock_lab(tmp_path, "brownout flash", is_manual=is_manual).__enter__()
         assert time.monotonic() - started_s < lock.MANUAL_COMMAND_TIMEOUT_S / 3
         assert current_holder(tmp_path) == "the run in runs/x"
@@ -68,7 +68,7 @@ def test_anonymous_holder_counts_as_run(tmp_path: Path) -> None:
     """So do releases from before the lock had a text."""
     with (tmp_path / lock.LOCK_FILE).open("w") as lock_file:
         fcntl.flock(lock_file, fcntl.LOCK_EX)
-        with pytest.raises(RigError, match="another run has the lab in .*; wait for it to end"):
+        with pytest.raises(RigError, match="another run is using the lab in .*; wait for it to end"):
             lock_lab(tmp_path, is_manual=True).__enter__()
 
 

@@ -88,7 +88,7 @@ def test_weak_hub_is_reported_with_its_boards(tmp_path: Path, has_usb_bridge: bo
     assert {finding.board: finding.verdict for finding in findings} == {
         "b1": "proven", "b2": "proven", "b3": "weak", "b4": "weak", "b5": "proven",
     }  # fmt: skip
-    symptom = "told of a brown-out on its console" if has_usb_bridge else "dropped off the bus"
+    symptom = "reported a brown-out on its console" if has_usb_bridge else "dropped off the bus"
     assert f"b3 {symptom}" in findings[2].detail
     assert "1-2 browns out when its 2 boards get power together" in findings[3].detail
     assert boards.powered == {"b1", "b2", "b3", "b4", "b5"}
@@ -159,7 +159,7 @@ def test_only_new_boot_proves_outlet(tmp_path: Path) -> None:
         outlet_by_board, boards, boards.is_enumerated, ignore_progress, reboot_detector=boot_tracker
     )
     assert [finding.verdict for finding in findings] == ["proven", "lies", "failed", "lies"]
-    assert "its port went, and the board ran on" in findings[1].detail
+    assert "its port vanished, but the board kept running" in findings[1].detail
     assert "gives no prompt" in findings[2].detail
     assert findings[3].detail == "the switch says off, and the board is still there after 4 s"
 

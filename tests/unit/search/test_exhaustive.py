@@ -244,7 +244,7 @@ def test_erased_decision_violates_durability(tmp_path: Path) -> None:
     code, result = run_exhaustive_search(firmware, "--timeouts", "0", "--depth", "12")
     assert (code, result["broken"]["promise"]) == (1, "durability")
     assert "no longer holds what it decided at h1" in result["broken"]["detail"]
-    assert "power goes" in result["broken"]["steps"][-1]
+    assert "power fails" in result["broken"]["steps"][-1]
 
 
 def test_firmware_exception_is_violation(tmp_path: Path) -> None:

@@ -350,7 +350,7 @@ def test_shrunk_campaign_violates_same_check(tmp_path: Path) -> None:
     assert len(minimal.workload.operations) <= 4
     buggy_run = run_with_bug("run", "minimal.toml", "--rig", "sim", "--seed", "7", "--out", "again")
     assert buggy_run.returncode == 1, buggy_run.stdout
-    assert "invalid  promises" in buggy_run.stdout
+    assert "invalid    promises" in buggy_run.stdout
     correct_run = run_with_firmware(
         None, "run", "minimal.toml", "--rig", "sim", "--seed", "7", "--out", "good", folder=tmp_path
     )

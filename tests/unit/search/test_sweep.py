@@ -73,6 +73,7 @@ def test_table_shows_median_and_interval_of_the_rows(finished):
             values = [row["rumour_to_all_ms"] for row in cell]
             expected += [statistics.median(values), min(values), max(values)]
         assert list(map(float, re.findall(r"[\d.]+", line))) == pytest.approx(expected, rel=0.005)
+    assert re.search(r"the widest interval is ±[\d.]+ % \(.*boards [35], fan-out [12]\);", output.stdout)
     assert "18 more runs in a cell would halve it: --seeds 1-24" in output.stdout
 
 

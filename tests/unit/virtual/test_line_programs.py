@@ -66,4 +66,4 @@ def test_exiting_program_is_reported_with_stderr(tmp_path: Path) -> None:
     report = run_shell_program(tmp_path, script, "[checks]\nprogress_within_s = 0.5\nconverge_within_s = 0.5")
     crashes = next(check for check in report["checks"] if check["name"] == "crashes")
     assert report["verdict"] == crashes["verdict"] == "invalid"
-    assert "ended with exit code 3; its last words: no more, thank you" in crashes["detail"]
+    assert "ended with exit code 3; its last output: no more, thank you" in crashes["detail"]

@@ -83,7 +83,7 @@ def test_stale_cache_read_is_detected(tmp_path: Path, capsys: pytest.CaptureFixt
 def test_exiting_node_is_reported_with_stderr(tmp_path: Path) -> None:
     crashes = run_node_campaign_checks(tmp_path, "lin-kv", "", "ends")["crashes"]
     assert crashes["verdict"] == "invalid"
-    assert "the program ended with exit code 1; its last words: no more, thank you" in crashes["detail"]
+    assert "the program ended with exit code 1; its last output: no more, thank you" in crashes["detail"]
 
 
 class ShortTimeoutTestbed(MaelstromTestbed):
@@ -104,7 +104,7 @@ def test_protocol_violations_are_explained(tmp_path: Path) -> None:
     errors = [entry["error"] for entry in crashes["evidence"] if entry["board"] == "b1"]
     assert errors[0] == "the program wrote a line that is not a message with src, dest and body: ready"
     assert errors[1].startswith('the program answered `init` or `topology` with {"type": "init_ok"')
-    assert errors[2] == "the program wrote a message for 'nobody', whom nobody knows"
+    assert errors[2] == "the program wrote a message for 'nobody', which is not a node, client or service"
 
 
 def test_internal_faults_and_sim_rig_are_rejected(tmp_path: Path) -> None:

@@ -214,5 +214,5 @@ def _detect_crossed_bounds(lower_bound: _ClockBound, upper_bound: _ClockBound, d
         return None
     first_event, last_event = sorted((lower_bound[1], upper_bound[1]), key=lambda event: event.sequence)
     excess_ms, board_elapsed_ms = excess_ns // 1_000_000, abs(last_event.now_ms - first_event.now_ms)
-    detail = f"at least {excess_ms} ms {direction} after {board_elapsed_ms} ms of its own count"
+    detail = f"at least {excess_ms} ms {direction} after {board_elapsed_ms} ms on its own clock"
     return Anomaly(RUNAWAY_CLOCK, last_event.board, last_event.received_ns, detail, (first_event, last_event))

@@ -48,7 +48,7 @@ def compare_groups(groups: Groups) -> dict[str, Any]:
         "by": groups.key,
         "groups": {name: counts.total() for name, counts in verdicts.items()},
         "verdicts": {name: dict(sorted(counts.items())) for name, counts in verdicts.items()},
-        "too_few": f"too few runs to say what moved: {smallest_size}, {MIN_VALUES} of each are needed"
+        "too_few": f"too few runs to compare: one group has {smallest_size}, and each needs {MIN_VALUES}"
         if smallest_size < MIN_VALUES
         else None,
         "passed_over": groups.skipped,

@@ -144,13 +144,13 @@ class Run(RunIndex):
         starved = [period for period in self.starved_ns if period[1] >= self.healed_ns]
         if starved:
             return (
-                f"the host was too slow for {len(self.boards)} virtual boards to say, from"
-                f" {self.moment(starved[0][0])} to {self.moment(starved[-1][1])}; take fewer of them, or look for what"
+                f"the host was too slow for {len(self.boards)} virtual boards, from"
+                f" {self.moment(starved[0][0])} to {self.moment(starved[-1][1])}; use fewer boards, or check what"
                 " else runs on it"
             )
         if self.was_late(self.healed_ns, self.ended_ns):
             return "the host was too slow to say"
-        return "the run ended before the bound"
+        return "the run ended before the time limit had passed"
 
     def was_late(self, from_ns: int, until_ns: int) -> bool:
         """Whether in that period the host read events late, or boards lacked processor time or lost power unplanned."""

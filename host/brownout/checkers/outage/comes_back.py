@@ -84,7 +84,7 @@ def _report_limits(run: Run, timelines: dict[str, WorkTimeline], findings: Findi
     limits = [f"{longest_ns / 1e9:.0f} s without a network"] if longest_ns else []
     if most_reconnects:
         limits.append(f"{most_reconnects} reconnect{'' if most_reconnects == 1 else 's'} without a power cut")
-    return f"; tried up to {' and '.join(limits)}" if limits else ""
+    return f"; the run tested up to {' and '.join(limits)}" if limits else ""
 
 
 def _find_powered_network_outages(run: Run, board: str) -> Iterator[OutagePeriod]:

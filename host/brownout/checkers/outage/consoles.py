@@ -17,4 +17,4 @@ def format_sample_lines(run: Run) -> str:
         samples.setdefault(DIGITS.sub("0", event.fields["text"]), event.fields["text"])
         if len(samples) == MAX_SAMPLE_LINES:
             break
-    return f"they say {', '.join(map(repr, samples.values()))}" if samples else "they say nothing"
+    return f"the boards printed {', '.join(map(repr, samples.values()))}" if samples else "the boards printed nothing"

@@ -46,5 +46,5 @@ def find_logged_tracebacks(run: Run) -> list[Mapping[str, Any]]:
 def describe_caveats(run: Run, logged_count: int) -> str:
     """Clauses for the check `crashes`: the tracebacks that it left out, and the stand-ins that the program used."""
     stand_ins = run.history.manifest.get("stand_ins")
-    logged_text = f"; {logged_count} traceback{' was' if logged_count == 1 else 's were'} logged, and ended nothing"
+    logged_text = f"; {logged_count} traceback{' was' if logged_count == 1 else 's were'} logged without a crash"
     return (logged_text if logged_count else "") + (f"; stand-ins used: {', '.join(stand_ins)}" if stand_ins else "")

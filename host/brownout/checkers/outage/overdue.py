@@ -25,7 +25,7 @@ def report_if_overdue(
         last_periods = expectations.find_undisturbed_periods(expectation)[-1:] if expectation.met_ns is None else []
         if not any(until_ns == run.ended_ns for _from_ns, until_ns in last_periods):
             return False
-        detail = f"the run ended before {board} had to be back, so it is open whether {describe(last_periods[0][0])}"
+        detail = f"the run ended before {board} had to be back, so it is unknown whether {describe(last_periods[0][0])}"
         findings.open(detail, expectation.cause)
         return True
     evidence = {"board": board, "at_s": period[0] / 1e9}

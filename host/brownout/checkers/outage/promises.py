@@ -30,9 +30,9 @@ MAX_LINE_DELAY_NS = 1_000_000_000  # a line that was printed before a power cut 
 MAX_JUMP_FACTOR = 10  # a counter cannot plausibly jump by more than this many times its largest change in one boot
 MIN_COUNTER_STEPS = 10  # a value that wanders may go the same way a few times by chance
 REASON_VALUES_REPEAT = "its values repeat, so this one may be old or new"
-REASON_UNANNOUNCED = "it may have been written just then"
+REASON_UNANNOUNCED = "it may have been written just before the restart"
 REASON_LINES_LOST = "it may have been written while console lines were lost"
-REASON_NOT_REPORTED = "that line may have been lost with its port, or in a gap"
+REASON_NOT_REPORTED = "the line may have been lost while its serial port was gone, or in a gap of the console log"
 
 ComparisonOutcome = tuple[bool, str]  # whether data was lost; if that cannot be decided, the reason
 VALUE_KEPT: ComparisonOutcome = (False, "")

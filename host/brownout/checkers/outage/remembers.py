@@ -25,7 +25,7 @@ from .consoles import format_sample_lines
 from .promises import TRACKED_KINDS, ValueComparison, compare_stored_values, learn_value_patterns
 from .value_patterns import ValuePattern
 
-WRONG = "after a start a board did not know any more what it had promised to remember"
+WRONG = "after a restart, a board had lost a value that it had reported as stored"
 BUCKET_LIMITS_S = (0.1, 0.5, 1.0, 5.0, 30.0)  # bucket limits for the time from a promise to the next cut
 ANNOUNCE_HINT = "let it count up, or print `saving KEY VALUE` before each write"
 SIGKILL_CAVEAT = "a cut is a SIGKILL, which does not test files that were never synced"
@@ -124,7 +124,7 @@ def _describe_flash_cut_coverage(run: Run, findings: Findings) -> str:
         sum(board_counts[name] for board_counts in counts_by_board.values()) for name in ("seen", "cut")
     )
     findings.metrics |= {"flash_changes_seen": seen_count, "flash_changes_cut": cut_count}
-    coverage_text = f"{cut_count} of the {seen_count} flash changes seen while a cut was armed were cut"
+    coverage_text = f"power was cut in {cut_count} of the {seen_count} flash changes made while a cut was waiting"
     return f"; {coverage_text if seen_count else 'no flash change was seen, so none was cut'}; {SIGKILL_CAVEAT}"
 
 
@@ -166,12 +166,12 @@ def _report_comparison(
         and run.was_late(from_ns, comparison.report_event.received_ns)
     ):
         findings.open(
-            f"{board} was not seen to find `{key}` after {time_text}; the host was too slow to say",
+            f"{board} did not report loading `{key}` after {time_text}; the host was too slow to say",
             comparison.expected_event,
         )
     elif comparison.undecided_reason and found_value is None:
         findings.open(
-            f"{board} was not seen to find `{key}` after {time_text}: {comparison.undecided_reason}",
+            f"{board} did not report loading `{key}` after {time_text}: {comparison.undecided_reason}",
             comparison.expected_event,
             comparison.report_event,
         )
@@ -188,7 +188,7 @@ def _report_comparison(
     elif comparison.is_lost:
         after_s = (comparison.power_off_ns - comparison.expected_event.received_ns) / 1e9
         saved_text = (
-            f": power went {after_s:.1f} s after it was saved"
+            f": the power was cut {after_s:.1f} s after it was saved"
             if after_s >= 0 and comparison.expected_event.kind == "promised"
             else ""
         )
@@ -224,9 +224,7 @@ def _report_unchecked_key(
     if any(event.fields.get("unheard") for event in boot_events):
         hint = "its port disappears without power, so its first lines are lost; let it repeat them after a second"
     if boot_events:
-        description = (
-            f"{board} promised `{promise.fields['key']}`, but was not seen to report what it found after a restart"
-        )
+        description = f"{board} promised `{promise.fields['key']}`, but no line reported its value after a restart"
         findings.open(f"{description}: {hint}", promise, boot_events[0])
 
 

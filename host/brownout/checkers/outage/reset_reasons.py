@@ -13,7 +13,7 @@ from ..analysis.run import Run
 from ..analysis.uptime import find_unproven_power_cuts, sorted_board_events
 from ..evidence import Findings
 
-WRONG = "a board gave another reason for its start than the one that it had"
+WRONG = "a board reported a wrong reset reason after a power cut"
 
 
 def check(run: Run) -> Check:

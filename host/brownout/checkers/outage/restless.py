@@ -55,10 +55,12 @@ def report_restless_connections(run: Run, board: str, findings: Findings) -> Non
         longest_s = max(close.fields["age_s"] for close in closes)
         detail = (
             f"{board} kept reconnecting after the outage was over, from {run.moment(from_ns)}: {len(closes)}"
-            f" connections in a row ended within {longest_s:.1f} s, where it had held one for {held_s:.0f} s"
+            f" connections in a row ended within {longest_s:.1f} s, although an earlier one lasted {held_s:.0f} s"
         )
         if 2 * run.fair_ns(from_ns, last_ns) < last_ns - from_ns:
             findings.open(f"{detail}; the machine was too slow to say", *closes[:1])
         else:
-            findings.wrong(f"{detail}; usual cause: an unanswered ping is not forgotten", *closes[:MIN_CLOSES_IN_A_ROW])
+            findings.wrong(
+                f"{detail}; usual cause: a reconnect does not reset its ping timeout", *closes[:MIN_CLOSES_IN_A_ROW]
+            )
         return

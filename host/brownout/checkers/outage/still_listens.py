@@ -60,9 +60,8 @@ def _describe_deafness(run: Run, expectations: BoardExpectations, expectation: E
     assert channel is not None
     fault_kinds = find_fault_kinds(expectations.timeline, from_ns)
     outage_text = " and ".join(kind.replace("_", " ") for kind in fault_kinds) or "an outage"
-    detail = (
-        f"{board} stayed deaf for {expectation.timeout_ns / 1e9:g} s after {outage_text}, from {run.moment(from_ns)}"
-    )
+    detail = f"{board} answered no request for {expectation.timeout_ns / 1e9:g} s"
+    detail += f" after {outage_text}, from {run.moment(from_ns)}"
     if channel.method != DELIVERY:
         answer_text = f"lines like {channel.example!r}" if channel.is_on_console else channel.example
         return f"{detail}: it no longer answered with {answer_text}; usual cause: it stops receiving when it reconnects"

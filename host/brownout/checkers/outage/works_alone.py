@@ -130,4 +130,4 @@ def _report_work_pause(run: Run, board: str, pause: tuple[int, int], max_pause_n
     elif duration_excluding_ns(*pause, find_console_gaps(run, board)) <= max_pause_ns:
         findings.open(f"cannot tell whether {board} worked {times_text}: console lines were lost", *evidence)
     else:
-        findings.wrong(f"{board} did nothing {times_text}, while it had no network", *evidence)
+        findings.wrong(f"{board} showed no local work {times_text}, while it had no network", *evidence)

@@ -163,8 +163,8 @@ CAMPAIGN_KEYS = TableKeys(CAMPAIGN_FILE, "[campaign]", "The run's length and its
     "description": Key(TEXT, "what it tests, for lists and reports", ""),
     "duration_s": Key(NUMBER, "how long load and faults last"),
     "voters": Key(INTEGER, f"boards that vote, up to {MAX_VOTERS}", 5),
-    "learners": Key(INTEGER, "further boards, which only learn", 0),
-    "serial_only": Key(INTEGER, "how many of the last boards take part over their cables", 0),
+    "learners": Key(INTEGER, "further boards, which follow the log without voting", 0),
+    "serial_only": Key(INTEGER, "how many of the last boards communicate only over serial", 0),
     "protocols": Key(TEXTS, "shipped protocols, or Python files next to the campaign", registry.DEFAULT_PROTOCOLS),
     "expects": Key(TEXTS, "checks that are meant to find a violation", None),
     "boards": Key(INTEGER, "with `[under_test]`: how many boards, by default 3, instead of voters and protocols", None),
@@ -173,7 +173,7 @@ FAULT_KEYS = TableKeys(CAMPAIGN_FILE, "[[fault]]",
     "One fault. Its kind may have [keys of its own](#keys-of-single-kinds).", {
     "kind": Key(TEXT, "one of the [kinds of fault](faults.md)"),
     "at_s": Key(NUMBER, "its start, from the start of the load"),
-    "jitter_s": Key(NUMBER, "the seed delays the start by up to this", 0),
+    "jitter_s": Key(NUMBER, "the longest random delay that is added to the start", 0),
     "when": Key(kinds.TRIGGERS, "from `at_s` on, wait for this moment", None),
     "instead": Key((*FALLBACK_KINDS, "nothing"), "the substitute on a rig that cannot do this kind", None),
     "for_s": Key(NUMBER, "how long it lasts; some kinds have a default, or no duration", None),
@@ -187,15 +187,15 @@ NEMESIS_KEYS = TableKeys(CAMPAIGN_FILE, "[nemesis]", "Random faults, drawn by th
     "for_s": Key(INTERVAL, "how long each lasts"),
 })  # fmt: skip
 CHECK_KEYS = TableKeys(CAMPAIGN_FILE, "[checks]", "Limits of the checks. With `[under_test]` it takes only `file`.", {
-    "progress_within_s": Key(NUMBER, "from the last heal to the first success, and the longest stall of a majority",
+    "progress_within_s": Key(NUMBER, "the longest wait for a success after the last heal, or while a majority is up",
                              CheckLimits.progress_within_s),
-    "converge_within_s": Key(NUMBER, "from the last heal until the boards agree", CheckLimits.converge_within_s),
-    "operations_at_least": Key(INTEGER, "with fewer, the verdict is `unknown`", CheckLimits.operations_at_least),
+    "converge_within_s": Key(NUMBER, "the time to converge after the last heal", CheckLimits.converge_within_s),
+    "operations_at_least": Key(INTEGER, "fewer operations make the verdict `unknown`", CheckLimits.operations_at_least),
     "file": Key(PATH, "a Python file with a check of your own", None),
     "ranges": Key(TABLE, "the allowed values of registers, as `key = [least, most]`", None),
-    "reroute_within_s": Key(NUMBER, "from a broker's failure to a message by another route",
+    "reroute_within_s": Key(NUMBER, "the time allowed to switch routes after a broker fails",
                             CheckLimits.reroute_within_s),
-    "progress_needs": Key(TEXT, "who must be connected for progress to be due: `hub`, `majority` or `all`;"
+    "progress_needs": Key(TEXT, "who must be connected for progress to be required: `hub`, `majority` or `all`;"
                           " by default what the protocols promise, and `majority` for a program", None),
 })  # fmt: skip
 

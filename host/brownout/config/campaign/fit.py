@@ -55,8 +55,8 @@ def _fit_load_to_boards(campaign: Campaign, rig: Rig, notes: list[str]) -> Campa
     platforms = {model.platform for model in rig.board_models}
     platforms |= {"esp32" for board in rig.boards if not board.tls}  # the mock's boards have as little memory
     if platforms & {"esp32", "rp2"}:
-        reason = "an ESP32 has no memory" if "esp32" in platforms else "a Pico is too slow"
-        notes.append(f"no spare clients, for which {reason}: the load drops while clients wait")
+        reason = "an ESP32 has too little memory" if "esp32" in platforms else "a Pico is too slow"
+        notes.append(f"fewer requests are sent while clients wait for answers, because {reason} for extra clients")
         return replace(campaign, workload=replace(campaign.workload, spare_clients=0))
     return campaign
 

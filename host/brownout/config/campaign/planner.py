@@ -193,10 +193,10 @@ def require_fault_support(campaign: Campaign, rig: Rig) -> None:
             kinds_by_equipment.setdefault(equipment, []).append(kind)
     missing_text = "".join(f"for {', '.join(names)}: {equipment}; " for equipment, names in kinds_by_equipment.items())
     if rig.place.fits_campaigns:
-        alternatives_text = f"these run as they are: {', '.join(campaigns_that_fit(rig))}"
+        alternatives_text = f"campaigns that it can run: {', '.join(campaigns_that_fit(rig))}"
     else:
         alternatives_text = (
-            f"it has: {', '.join(kind for kind in kinds.KINDS if rig.support[kind] is not Support.ABSENT) or 'none'}"
+            f"it can do: {', '.join(kind for kind in kinds.KINDS if rig.support[kind] is not Support.ABSENT) or 'none'}"
         )
     raise UsageError(
         f"{rig.source}: campaign {campaign.name!r} needs the faults {', '.join(unsupported_kinds)}, "
@@ -297,7 +297,7 @@ class FaultPlanner:
             raise self._fault_error(spec, "select", problem, "other selectors, such a row, or `leads` in ABOUT")
         if spec.when is not None and not filter_protocols(lambda protocol: protocol.decides, self.campaign.protocols):
             raise self._fault_error(
-                spec, "when", f"no protocol here decides heights, so none has a {spec.when}", "no `when`"
+                spec, "when", f"no loaded protocol has a log, so none has a {spec.when}", "no `when`"
             )
         if spec.kind in kinds.SITE_KINDS:
             self._validate_fault_sites(spec)
@@ -344,7 +344,8 @@ class FaultPlanner:
             if total_drift_ms < MIN_DRIFT_MS:
                 min_ppm = int(MIN_DRIFT_MS * 1000 / max(spec.for_s, 0.001)) + 1
                 problem = (
-                    f"{spec.parameters['ppm']} comes to {total_drift_ms:.0f} ms in {spec.for_s} s, too little to prove"
+                    f"{spec.parameters['ppm']} comes to {total_drift_ms:.0f} ms in {spec.for_s} s,"
+                    " too little to measure"
                 )
                 raise self._fault_error(
                     spec, "ppm", problem, f"{min_ppm} or more (or {-min_ppm} or less) for that time, or more time"

@@ -173,7 +173,7 @@ class UnderTest:
 
 UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a test of your own firmware.", {
     "works": Key(TABLE, "the sign that a board works: see `[under_test.works]`"),
-    "alone": Key("table, or false", "the sign that it works without a network; by default `works`, if a line", None),
+    "alone": Key("table, or false", "the sign that it works offline; by default `works`, if that is a line", None),
     "every_s": Key(NUMBER, "a working board shows its sign at least this often", UnderTest.every_s),
     "back_within_s": Key(NUMBER, "how long it may take to work again after an outage", UnderTest.back_within_s),
     "attempts_per_s": Key(INTEGER, "the most connection attempts in any second", UnderTest.attempts_per_s),

@@ -96,7 +96,7 @@ class WorkloadPlan:
 
 
 WORKLOAD_KEYS = TableKeys(CAMPAIGN_FILE, "[workload]",
-    "What the clients do. Beside `[[operation]]` it takes only the last four keys.", {
+    "What the clients do. With `[[operation]]`, only the last four keys apply.", {
     "clients": Key(INTEGER, "how many there are, up to 31; each has one operation open", WorkloadPlan.clients),
     "spare_clients": Key(INTEGER, "how many more may step in to keep up the rate while clients wait for an answer",
                          WorkloadPlan.spare_clients),
@@ -109,9 +109,9 @@ WORKLOAD_KEYS = TableKeys(CAMPAIGN_FILE, "[workload]",
     "full_s": Key(NUMBER, "after this time the load drops to a trickle, so that boards can recover; 0: never", 0),
     "quiet_s": Key(NUMBER, "after `full_s`, clients start nothing for this long, so boards must catch up unasked", 0),
     "ebb": Key(NUMBER, "the share of the time in which clients mostly delete, so that stores run empty", 0),
-    "operation_timeout_s": Key(NUMBER, "when a client gives an operation up", WorkloadPlan.operation_timeout_s),
+    "operation_timeout_s": Key(NUMBER, "how long a client waits for an answer", WorkloadPlan.operation_timeout_s),
     "model": Key(TEXT, "the boards' [data type](../guides/campaigns.md#models); by default the protocols' own", None),
-    "consistency": Key(TEXT, "the level that answers are held to, if the model has several", None),
+    "consistency": Key(TEXT, "the consistency level to check, if the model has several", None),
     "availability": Key(NUMBER, "the share of operations that must succeed at once, even during faults", 0),
 })  # fmt: skip
 

@@ -187,7 +187,7 @@ _ALL_KINDS = (
     FaultKind("one_way", "link", "messages in one direction are lost",
               LINKS, cuts_pairs=True, parameters=(
                   FaultParameter("from", "ends", required=True, meaning="the senders"),
-                  FaultParameter("to", "ends", required=True, meaning="those that no longer hear them"),
+                  FaultParameter("to", "ends", required=True, meaning="the boards that no longer hear them"),
               )),
     FaultKind("loss", "link", "a percentage of the messages to and from the boards is lost",
               LINKS, "all", allowed_in_nemesis=True, parameters=(
@@ -257,14 +257,14 @@ _ALL_KINDS = (
     FaultKind("trap", "board", "the firmware halts or cuts its own power when it has reached `point` `count` times",
               TRAP, "one", 0.5, power_effect=OFF_WHEN_TRIGGERED, allowed_in_nemesis=True, parameters=(
                   FaultParameter("point", "choice", default="after persist", choices=tuple(TRAP_POINTS),
-                                 random_values=tuple(TRAP_POINTS), meaning="where in a step the trap is"),
+                                 random_values=tuple(TRAP_POINTS), meaning="where in a step the trap fires"),
                   FaultParameter("count", "integer", 1, 1_000_000, default=1,
                                  random_values=range(1, 31), is_varied_by_search=True,
                                  meaning="how many times the board reaches it first"),
                   FaultParameter("action", "choice", default="power off", choices=tuple(TRAP_ACTIONS),
                                  meaning="what the board then does"),
               )),
-    FaultKind("pause", "board", "the board stands still and then goes on, as in a long garbage collection or erase",
+    FaultKind("pause", "board", "the board freezes and then resumes, as in a long garbage collection or erase",
               PAUSE, "one", separation=ISOLATES_BOARDS),
     *(
         FaultKind(name, "board", f"a malicious board {summary}", MALICIOUS, "malicious", 2.0, _VICTIM_PARAMETERS)
@@ -315,7 +315,7 @@ _ALL_KINDS = (
     FaultKind("drift", "clock", "the board's clock runs fast, or slow if `ppm` is negative",
               CONDITION, "one", parameters=(
                   FaultParameter("ppm", "integer", -900_000, 9_000_000, required=True, unit="parts per million",
-                                 meaning="by how much"),
+                                 meaning="the clock's rate error"),
               )),
     FaultKind("jump", "clock", "the board's clock jumps forward and stays ahead",
               CONDITION, "one", 0.0, parameters=(

@@ -144,7 +144,7 @@ BOARD_KEYS = TableKeys(RIG_FILE, "[[board]]", "One real board. With `[links]` th
     "tags": Key(TEXTS, "words of your own, for `--where`", None),
     "clock_mhz": Key(INTEGER, "the processor clock of a Pico or Pico W, 48 to 200; by default MicroPython's", None),
     "flight": Key(BOOLEAN, "record its inputs for replays (3 KB of heap); by default on, except on an ESP32", None),
-    "baud_rate": Key(INTEGER, "of its console, if it keeps its own firmware; by default 115200", None, "bit/s"),
+    "baud_rate": Key(INTEGER, "its console's speed, if it keeps its own firmware; by default 115200", None, "bit/s"),
     "dtr": Key(BOOLEAN, "false for an adapter that wires DTR straight to IO0", True),
     "rts": Key(BOOLEAN, "false for an adapter that wires RTS straight to EN", True),
     **OVERRIDE_KEYS.keys,
@@ -155,7 +155,7 @@ MODEL_KEYS = TableKeys(MODEL_FILE, "[model]", "A board model, one file each.", {
     "platform": Key(TEXT, "the firmware's module for this chip, in `brownout_node/ports`"),
     "ports": Key(TEXTS, "further modules of that folder that it needs", None),
     "architecture": Key(TEXT, "`-march` of mpy-cross, for native code", None),
-    "baud_rate": Key(INTEGER, "of its console", 115_200, "bit/s"),
+    "baud_rate": Key(INTEGER, "the baud rate of its console", 115_200, "bit/s"),
     "block_bytes": Key(INTEGER, "how much of a file is written at a time over native USB", 96),
     "window_bytes": Key(INTEGER, "how much is sent over native USB before an answer is awaited", 200),
     "erase_cycles": Key(INTEGER, "erases that each block of its flash survives", 100_000),
@@ -208,12 +208,12 @@ def read_computer_gateways(document: TomlTable, gateways: Mapping[str, GatewaySp
         ssh_table.reject_unknown_keys(*SSH_KEYS)
         if read_model_name(table) != COMPUTER_MODEL:
             raise table.make_error(
-                "ssh", f"does not go with a {table.get_text('model')}", f'model = "{COMPUTER_MODEL}"'
+                "ssh", f"cannot be used with a {table.get_text('model')}", f'model = "{COMPUTER_MODEL}"'
             )
         for key in ("port", "gateway", "device", "dtr", "rts"):
             if key in table:
                 raise table.make_error(
-                    key, "does not go with [board.ssh]", "neither port, gateway, device, dtr nor rts"
+                    key, "cannot be used with [board.ssh]", "neither port, gateway, device, dtr nor rts"
                 )
         spec = replace(_read_ssh_gateway(name, ssh_table), gone_after_s=DEAD_PEER_TIMEOUT_S)
         if name in gateways:
@@ -268,15 +268,21 @@ def read_boards(
         if board.port.startswith(RFC2217_PREFIX) and not _RFC2217_PATTERN.fullmatch(board.port):
             raise table.make_error("port", repr(board.port), "a server such as rfc2217://127.0.0.1:4000")
         if board.port.startswith(RFC2217_PREFIX) and gateways.get(board.gateway, _NO_GATEWAY).transport != "ssh":
-            raise table.make_error("port", f"{board.port!r} is reached from a gateway", "a gateway by ssh beside it")
+            raise table.make_error(
+                "port", f"{board.port!r} can only be reached through a gateway", "a `gateway` that uses SSH"
+            )
         if not computer and board.port in [other.port for other in boards]:
             raise table.make_error("port", f"{board.port!r} belongs to another board", "each serial port once")
         if board.device and (board.gateway, board.device) in [(other.gateway, other.device) for other in boards]:
             raise table.make_error(
-                "device", f"{board.device!r} leads to another board too", "a device of one board alone"
+                "device",
+                f"{board.device!r} leads to another board too",
+                "a network interface that leads only to this board",
             )
         if bool(board.access_point) != bool(board.station):
-            raise table.make_error("station", "goes with an access point", "both access_point and station, or neither")
+            raise table.make_error(
+                "station", "must be set together with access_point", "both access_point and station, or neither"
+            )
         if board.access_point and computer:
             raise table.make_error(
                 "access_point", "would also cut the SSH connection to this computer", "boards with a cable"
@@ -287,7 +293,7 @@ def read_boards(
             )
         if board.unique_id and board.unique_id in [other.unique_id for other in boards]:
             raise table.make_error(
-                "id", f"{board.unique_id!r} belongs to another board", "no id where boards share one"
+                "id", f"{board.unique_id!r} belongs to another board", "no unique_id, if boards have the same one"
             )
         same_outlet_boards = [
             other.name
@@ -351,7 +357,7 @@ def read_clock_mhz(table: TomlTable, model: str) -> int:
     if load_board_model(model).chip != ADJUSTABLE_CLOCK_CHIP:
         raise table.make_error(
             "clock_mhz",
-            f"does not go with {model or 'a board without a model'}",
+            f"cannot be used with {model or 'a board without a model'}",
             f"a board with an {ADJUSTABLE_CLOCK_CHIP.upper()}: pico, pico-w",
         )
     mhz: int = table.get_integer("clock_mhz", *CLOCK_RANGE_MHZ)

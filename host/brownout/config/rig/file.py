@@ -265,7 +265,9 @@ def parse_rig(document: TomlTable) -> Rig:
     selected = [config_class for config_class in lab_config_classes() if config_class.is_selected_by(document)]
     if len(selected) != 1:
         key = selected[1].table_header.strip("[]") if selected else "board"
-        raise document.make_error(key, f"{len(selected)} kinds of boards", f"one of {', '.join(headers)}")
+        raise document.make_error(
+            key, f"the file describes {len(selected)} kinds of boards", f"one of {', '.join(headers)}"
+        )
     config_class = selected[0]
     rig_table = document.get_table("rig", {"name": config_class.rung, "rung": config_class.rung})
     rig_table.reject_unknown_keys(*RIG_KEYS)
@@ -278,7 +280,7 @@ def parse_rig(document: TomlTable) -> Rig:
         if name in document and name not in config_class.tables:
             raise document.make_error(
                 name,
-                f"does not go with {config_class.table_header}",
+                f"cannot be used with {config_class.table_header}",
                 f"rig, {config_class.table_header.strip('[]')}, faults",
             )
     rig = Rig(
@@ -291,7 +293,7 @@ def parse_rig(document: TomlTable) -> Rig:
     )
     if "sites" in document:
         if not config_class.creates_boards:
-            raise document.make_error("sites", "does not go with one broker for all", "[virtual] or [sim] beside it")
+            raise document.make_error("sites", "this rig has a single broker", "[sites] only with [virtual] or [sim]")
         rig = replace(rig, sites=read_sites(document.get_table("sites")))
     return config_class.read(document, rig)
 

@@ -214,7 +214,7 @@ class WearLedger:
             raise RigError(
                 f"{requester}: {board} would have {planned_count} {budget.description} close together,"
                 f" and {limit_text}; "
-                "a milder campaign, a larger budget, or --force"
+                "use a milder campaign, a larger budget, or --force"
             )
         available_at = time.strftime("%H:%M:%S", time.gmtime(now_s + wait_s))
         raise RigError(

@@ -211,7 +211,7 @@ def acquire_lock(
             and (next_entry.owner, next_entry.host) != (lock.owner, lock.host)
         ):
             raise BenchInUseError(
-                f"{rig_file}: {next_entry.owner} on {next_entry.host} is next; brownout rig lock --wait queues behind"
+                f"{rig_file}: {next_entry.owner} on {next_entry.host} is next; brownout rig lock --wait joins the queue"
             )
         path = _lock_paths(rig_file)[0 if is_under_manual_lock else 1]
         path.unlink(missing_ok=True)
@@ -249,7 +249,7 @@ def wait_for_lock(
             users = [f"{entry.owner} on {entry.host}" for entry in (held_lock, *entries_ahead) if entry is not None]
             if users != last_reported:
                 last_reported = users
-                status = f"in use by {describe_lock(held_lock)}" if held_lock else "free for who is next"
+                status = f"in use by {describe_lock(held_lock)}" if held_lock else "free for the next in the queue"
                 report_status(f"{status}; before you: {', '.join(users[bool(held_lock) :]) or 'nobody'}")
             os.utime(ticket)
             sleep(POLL_INTERVAL_S)

@@ -28,7 +28,7 @@ MAX_LATENCY_MS = 10_000.0
 SITE_KEYS = TableKeys(CAMPAIGN_FILE, "[sites]",
     "Groups of boards with a broker each. A rig with `[sim]` or `[virtual]` may have it too.", {
     "boards": Key(TABLE, "the names of each site's boards; all others are at the first site"),
-    "latency_ms": Key("number, or a list", "one way, for all bridges or for each", 0),
+    "latency_ms": Key("number, or a list", "the one-way delay, for all bridges or for each", 0),
     "second": Key(TEXTS, "the boards that know a second broker; by default all", None),
     "serial": Key(TEXTS, "the boards whose last route is their cable", []),
 })  # fmt: skip

@@ -47,7 +47,7 @@ BROKER_KEYS = TableKeys(RIG_FILE, "[broker]", "A bench's mosquitto. At a desk on
     "port": Key(INTEGER, "its TLS port, for the host; usually 8883", 1883),
     "gateway": Key(TEXT, "the gateway that runs it"),
     "unit": Key(TEXT, "its systemd unit", "mosquitto"),
-    "ca": Key(PATH, "the bench's certificate authority; `brownout rig setup` writes it, and all else, to its folder"),
+    "ca": Key(PATH, "the bench's certificate authority; `brownout rig setup` puts all secrets in its folder"),
     "passwords": Key(PATH, "the passwords of host and boards: `passwords.json` in that folder"),
 })  # fmt: skip
 SAFETY_KEYS = TableKeys(RIG_FILE, "[safety]", "Limits on the wear of each board, counted across runs.", {
@@ -79,12 +79,12 @@ def describe_missing_wiring(
         unsupplied_text = ", ".join(board.name for board in boards if not find_board_voltage_supply(board, outlets))
         return (
             unsupplied_text
-            and f"something has to set the boards' voltage: `outlet` of {unsupplied_text}, at a {SUPPLY_HINT}"
+            and f"the boards need an adjustable supply: give {unsupplied_text} an `outlet` of a {SUPPLY_HINT}"
         )
     missing = []
     if unswitched_boards := [board.name for board in boards if not board.outlet]:
         missing.append(
-            f"something has to switch the boards' power: `outlet` of {', '.join(unswitched_boards)}, at a {SWITCH_HINT}"
+            f"the boards need a power switch: give {', '.join(unswitched_boards)} an `outlet` of a {SWITCH_HINT}"
         )
     if missing_commands := [f"`{command}`" for command in JIG_COMMANDS_BY_FAULT.get(kind, ()) if command not in jig]:
         missing.append(f"[jig] needs {' and '.join(missing_commands)}")

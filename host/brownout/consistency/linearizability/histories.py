@@ -150,7 +150,7 @@ def result_to_json(result: LinearizabilityResult) -> dict[str, Any]:
     elif undecided_keys:
         detail = f"the search was given up for {len(undecided_keys)} keys, {format_value(undecided_keys[0])} first"
     elif not result.operation_count:
-        detail = "no operation took effect, so that nothing can be wrong"
+        detail = "no operation took effect, so there is nothing to check"
     else:
         detail = (
             f"{result.operation_count} operations on {len(result.key_results)} keys have an order that explains them"

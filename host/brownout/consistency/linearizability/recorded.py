@@ -254,10 +254,10 @@ def _validate_event(event: RecordedEvent, model: str) -> None:
     if value is UNSET:
         if event_type == "ok" and action in READ_ACTIONS:
             raise HistoryFormatError(
-                f"line {line}: no value says what this {action} returned; nothing is `null` or `nil`"
+                f"line {line}: the result of this {action} is missing; write `null` or `nil` if it was empty"
             )
         if event_type == "invoke" and action not in READ_ACTIONS:
-            raise HistoryFormatError(f"line {line}: no value says what this {action} is to do")
+            raise HistoryFormatError(f"line {line}: the value of this {action} is missing")
         return
     if type(value) not in SCALAR_TYPES:
         _require_readable(line, "value", value)

@@ -165,7 +165,7 @@ def result_to_json(result: TransactionsResult) -> dict[str, Any]:
     elif result.has_dependencies:
         detail = f"nothing in {len(result.transactions)} transactions contradicts {result.level}"
     else:
-        detail = "no transaction came before another, which proves nothing"
+        detail = "no transaction depends on another, so there is nothing to check"
     evidence = [_finding_to_json(result, finding) for findings in result.findings.values() for finding in findings]
     metrics = {
         "transactions": len(result.transactions),

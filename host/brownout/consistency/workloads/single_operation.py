@@ -25,7 +25,7 @@ def _check_unique_ids(operations: Sequence[Operation]) -> Iterator[WorkloadProbl
             continue
         first = first_by_result.setdefault(operation.result, operation)
         if first is not operation:
-            yield WorkloadProblem(f"{operation.result!r} was given twice", (first, operation))
+            yield WorkloadProblem(f"{operation.result!r} was handed out twice", (first, operation))
 
 
 UNIQUE = WorkloadModel(

@@ -29,7 +29,7 @@ def run_pause_fault(active: ActiveFault) -> None:
         # A watchdog may end a pause, as it would in the field. So may another fault that cuts the power.
         stopped = active.conditions.paused(active.boards)
         if woken := [board for board in active.boards if stopped[board] is False]:
-            active.record_proof(False, {ENDED_EARLY: f"something else let {', '.join(woken)} go on"})
+            active.record_proof(False, {ENDED_EARLY: f"something else resumed {', '.join(woken)}"})
     finally:
         if released := holds.release(fault.id, active.boards):
             active.conditions.pause(released, paused=False)

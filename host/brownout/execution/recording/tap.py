@@ -219,6 +219,4 @@ def read_tap(folder: Path, errors: list[str] | None = None) -> Iterator[TapRecor
                     raise EOFError
                 yield TapRecord(kind, at_ns, board, data)
         except (EOFError, struct.error, gzip.BadGzipFile, zlib.error):
-            errors.append(
-                f"{FLIGHT_FOLDER}/{TAP_FILE} is damaged, or was copied in part: what it has up to there was read"
-            )
+            errors.append(f"{FLIGHT_FOLDER}/{TAP_FILE} is damaged, or incomplete; only its intact part was read")

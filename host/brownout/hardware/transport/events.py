@@ -89,7 +89,7 @@ def _validated_header(item: Any) -> list[int]:
         raise ValueError("not an array with an event's header")
     header = item[:HEADER_FIELD_COUNT]
     if not all(map(_is_valid_field, header, _HEADER_SPECS)):
-        raise ValueError("a header that is not of unsigned integers")
+        raise ValueError("a header whose fields are not unsigned integers")
     return header
 
 

@@ -86,7 +86,7 @@ class HubFinder:
             missing = ", ".join(sorted(before - self._existing_boards()))
             raise RigError(f"{missing} did not come back after {candidate} was switched; plug the hub in again")
         if board not in gone:
-            self.problems[board] = f"it stays while {candidate} is off"
+            self.problems[board] = f"it stays connected while {candidate} is off"
         elif gone != {board}:
             self.problems[board] = f"{candidate} also switches {', '.join(sorted(gone - {board}))}"
         return gone == {board}

@@ -240,7 +240,7 @@ class BenchLab(Lab):
         if result.exit_code == UNKNOWN_COMMAND and subject == REPLICAS and not plain_boards:
             return {}  # installed by an earlier release
         if result.exit_code:
-            reason = "it is of an earlier release" if result.exit_code == UNKNOWN_COMMAND else result.stderr.strip()
+            reason = "it is from an earlier release" if result.exit_code == UNKNOWN_COMMAND else result.stderr.strip()
             raise RigError(f"the link proxy on gateway {gateway.name}: {reason}; {SETUP_ADVICE}")
         settings: dict[str, Any] = json.loads(result.stdout)
         for board in self.rig.boards:

@@ -162,20 +162,20 @@ def _test_outlet(
         finding.detail = f"the switch says off, and the board is still there after {off_timeout_s:.0f} s"
     elif also_lost_boards:
         finding.verdict, finding.also = "ganged", also_lost_boards
-        finding.detail = f"{', '.join(also_lost_boards)} went dark with it"
+        finding.detail = f"{', '.join(also_lost_boards)} lost power too"
     elif finding.on_ms is None:
         finding.verdict = "dead"
         finding.detail = f"its port did not come back within {on_timeout_s:.0f} s of power"
     elif has_rebooted is None:
         finding.verdict = "untried"
-        finding.detail = "its port stays, and its console says too little to tell; each run has to prove its cuts"
+        finding.detail = "its port stays, and its console does not show whether it restarted; each run checks its cuts"
     elif finding.off_ms is None:
         finding.port_stays = True
         finding.detail = "its port stays while it has no power; cuts are proven by the switch and by silence"
     elif not has_rebooted:
         finding.verdict = "lies"
         finding.detail = (
-            "its port went, and the board ran on: only its data lines are switched, or half of a USB 3 port"
+            "its port vanished, but the board kept running: only its data lines are switched, or half of a USB 3 port"
         )
     return finding
 
@@ -213,7 +213,7 @@ def run_hub_load_test(
         switch: switch_findings for switch, switch_findings in findings_by_switch.items() if len(switch_findings) > 1
     }
     for done_count, (switch, switch_findings) in enumerate(shared_switches.items()):
-        progress("loading the hubs", done_count, len(shared_switches))
+        progress("testing the hubs under full load", done_count, len(shared_switches))
         boards = [finding.board for finding in switch_findings]
         power.off(boards)
         with _BrownOutMonitor(boards, is_enumerated, port_for_board) as monitor:
@@ -226,10 +226,9 @@ def run_hub_load_test(
             finding.detail = (
                 f"{switch} browns out when its {len(switch_findings)} boards get power together "
                 f"({'; '.join(f'{board} {symptom}' for board, symptom in sorted(symptoms.items()))}):"
-                " a supply of its own "
-                "for the hub, fewer boards on it, or a longer stagger_s in [safety]"
+                " give the hub its own supply, put fewer boards on it, or raise stagger_s in [safety]"
             )
-    progress("loading the hubs", len(shared_switches), len(shared_switches))
+    progress("testing the hubs under full load", len(shared_switches), len(shared_switches))
 
 
 class _BrownOutMonitor:
@@ -289,7 +288,7 @@ class _BrownOutMonitor:
             return
         self._console_tails[board] = (self._console_tails.get(board, b"") + data)[-4096:]
         if BROWN_OUT_PATTERN.search(self._console_tails[board]):
-            self.symptoms.setdefault(board, "told of a brown-out on its console")
+            self.symptoms.setdefault(board, "reported a brown-out on its console")
         self._console_tails[board] = self._console_tails[board][-CONSOLE_TAIL_BYTES:]
 
     def _close_console(self, board: str) -> None:

@@ -104,7 +104,7 @@ class DeskLab(Lab):
     def __init__(self, rig: Rig) -> None:
         if rig.computers:
             raise UsageError(
-                f"{rig.source}: {', '.join(rig.computers)}: Raspberry Pis take [links]; see docs/guides/bench.md"
+                f"{rig.source}: {', '.join(rig.computers)}: Raspberry Pis need [links]; see docs/guides/bench.md"
             )
         self.rig = rig
         self._virtual_lab: VirtualLab | None = None

@@ -199,14 +199,14 @@ class ChipBoard(PoweredBoard):
             return
         if chip.halted == HaltReason.LOCKED_UP and not self._is_locked_up:
             program_counter, address = chip.fault
-            message = f"the processor has locked up after a fault at {program_counter:#x}, which asked for {address:#x}"
+            message = f"the processor has locked up after a fault at {program_counter:#x}, which accessed {address:#x}"
             self.crashes.append(Crash(self.name, self.engine.now_ns, message, self.console_tail))
         self._is_locked_up = chip.halted == HaltReason.LOCKED_UP  # until the watchdog resets it
         if chip.resets != self._reset_count:
             self._reset_count = chip.resets
             self.is_paused = False
             if self.powers_off_at_reset:
-                self.power_off("the board let go of its power")
+                self.power_off("the board switched itself off")
                 return
         self.due_ns = chip.now_ns if self._pending_input else chip.wakes_ns
 

@@ -221,7 +221,7 @@ class TrialRun:
         if elapsed_s > REPORT_TIMEOUT_S and not self._has_announced_wait:
             self._has_announced_wait = True
             self._notify(
-                "Nothing has repeated yet; listening on, for some minutes at most (--listen sets the time) ..."
+                "Nothing has repeated yet; listening for up to a few more minutes (--listen sets the time) ..."
             )
         return is_enough(elapsed_s)
 

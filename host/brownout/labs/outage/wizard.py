@@ -40,7 +40,7 @@ WRITE_CUTS = ((1, 130), (2, 3), (2, 200), (3, 140), (4, 40), (5, 160), (7, 131),
 WRITE_CUT = FaultSpec("fault", "cut_mid_write", 0.0, 0.5, select="all")
 SEARCH_S = 600.0
 FILE_HEADER = """\
-Power and network go and come back, while the boards run their firmware unchanged.
+Power and network fail and return, while the boards run their firmware unchanged.
 docs/guides/own-firmware.md explains the keys. Run it with: brownout run {file} --rig {rig}
 """
 

@@ -75,7 +75,7 @@ def require_sim_spec(rig: Rig, error_hint: str, *, allow_chips: bool = False) ->
 
 SIM_KEYS = TableKeys(RIG_FILE, "[sim]", "Simulated boards, in virtual time.", {
     "most_boards": Key(INTEGER, "the most boards that a campaign may ask for", SimSpec.most_boards),
-    "latency": Key(LATENCY_DISTRIBUTIONS, "how the time of a network hop is drawn", SimSpec.latency),
+    "latency": Key(LATENCY_DISTRIBUTIONS, "the distribution of a network hop's latency", SimSpec.latency),
     "latency_ms": Key(INTERVAL, "its range; `constant` takes the first, `exponential` adds a mean of the second",
                       SimSpec.latency_ms),
     "serial_ms": Key(NUMBER, "the time of a hop over a cable", SimSpec.serial_ms),

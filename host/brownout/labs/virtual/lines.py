@@ -80,7 +80,7 @@ class AsyncProgram:
 
     def stop_with_error(self, reason: str) -> ProgramError:
         self.stop()
-        error_suffix = f"; its last words: {self._log.last_error_line}" if self._log.last_error_line else ""
+        error_suffix = f"; its last output: {self._log.last_error_line}" if self._log.last_error_line else ""
         return ProgramError(f"`{self._name}` {reason}{error_suffix}", self._log.error_excerpt)
 
     @property

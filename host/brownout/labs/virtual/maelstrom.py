@@ -144,7 +144,7 @@ class MaelstromBoard(PoweredBoard):
     def record_misbehaviour(self, description: str) -> None:
         """Records a misbehaviour of the program as a crash."""
         last_error = self.log.last_error_line
-        message = f"the program {description}" + (f"; its last words: {last_error}" if last_error else "")
+        message = f"the program {description}" + (f"; its last output: {last_error}" if last_error else "")
         if len(self.crashes) < MAX_RECORDED_ERRORS:
             self.crashes.append(Crash(self.name, self.engine.now_ns, message, self.log.error_excerpt))
 
@@ -254,7 +254,7 @@ class MaelstromWorld(SimWorld):
                 reply_json = json.dumps([client, request, status, result, 0, board.name])
                 self.reply(sender, client, reply_json.encode(), now_ns)
         else:
-            raise ProgramError(f"wrote a message for {target!r}, whom nobody knows")
+            raise ProgramError(f"wrote a message for {target!r}, which is not a node, client or service")
 
     def _call_service(self, board: MaelstromBoard, message: MaelstromMessage, _line: bytes) -> None:
         answer = self._services[message.target](message.source, message.body)

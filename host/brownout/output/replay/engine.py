@@ -240,9 +240,9 @@ class BoardReplay:
         ]
         key_list = ", ".join(f"{key:#x}" for key in unknown_keys[:MAX_LISTED_KEYS])
         self.current_result.why = (
-            f"its stored state at boot is neither what the life before left nor told: keys {key_list}"
+            f"its journal at boot has unrecorded values that the previous boot did not store: keys {key_list}"
             if unknown_keys
-            else "its stored state at boot is not what the life before left: an older value was lost, or changed"
+            else "its journal at boot differs from what the previous boot stored: an older value was lost or changed"
         )
         self._previous_journal_content = content
 
@@ -300,12 +300,12 @@ class BoardReplay:
         crc_bytes = 4
         replayed = bytes(node.stream[entry.end_offset - crc_bytes : entry.end_offset]).hex()
         recorded = boot.stream[entry.end_offset - crc_bytes : entry.end_offset].hex()
-        subject, last_matching_step = "an input was taken in another way", self._last_matching_step
+        subject, last_matching_step = "an input was handled differently", self._last_matching_step
         if entry.kind == STATE:
             target, last_matching_step = self._find_checksummed_target(node, boot, entry)
             subject = f"the state of {target}"
         elif entry.kind == OUTPUT:
-            subject, last_matching_step = "what was heard, stored and sent", max(1, self._last_matching_step - 1)
+            subject, last_matching_step = "what it received, stored and sent", max(1, self._last_matching_step - 1)
         if self.current_result.difference is None:
             self.current_result.difference = ReplayDifference(
                 self.record.name,
@@ -382,10 +382,10 @@ def _is_same_event(recorded: BoardEvent, array: list[Any]) -> bool:
 def _describe_entry(entry: StreamEntry) -> str:
     descriptions = {
         TICK: "a tick",
-        RECEIVED: f"a message of {'the host' if entry.source == schema.HOST else f'board {entry.source}'}",
-        STATE: "a look at the state",
-        OUTPUT: "a look at the outputs",
-        EMITTED: "an event of the shell",
+        RECEIVED: f"a message from {'the host' if entry.source == schema.HOST else f'board {entry.source}'}",
+        STATE: "a checksum of the state",
+        OUTPUT: "a checksum of the outputs",
+        EMITTED: "an event from outside the protocols",
         STORED: "the boot",
     }
     return f"{descriptions.get(entry.kind, 'a message that was refused')} at {entry.now_ms} ms"
@@ -485,7 +485,7 @@ class RunReplay:
                 source = missing.entry.source
                 sender = "the host" if source == schema.HOST else f"board {source}"
                 board.abandon_boot(
-                    f"the content of a message of {sender} at {missing.entry.now_ms} ms did not pass the tap, "
+                    f"a message from {sender} at {missing.entry.now_ms} ms was not captured by the host, "
                     "and its sender's recording ends before it"
                 )
 

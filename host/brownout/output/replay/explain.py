@@ -103,7 +103,7 @@ class BitFlipSearch:
                 setter(value)
                 if is_match:
                     return (
-                        f"one bit would explain it: {path} was {flipped_value!r} on the board at {now_ms} ms,"
+                        f"one flipped bit would explain it: {path} was {flipped_value!r} on the board at {now_ms} ms,"
                         f" not {value!r}"
                     )
             if time.monotonic() > self._deadline_s:

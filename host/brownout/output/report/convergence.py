@@ -151,7 +151,7 @@ def describe_convergence(overall: Figures) -> str:
     return (
         f"{spread['count']} update{'s' * (spread['count'] != 1)} reached all boards: median"
         f" {format_statistic(spread, 'p50')}, longest {format_statistic(spread, 'max')};"
-        f" stores differed {_format_divergence(overall)} of the time"
+        f" stores differed {_format_divergence(overall)} of the time (normal while updates spread)"
     )
 
 

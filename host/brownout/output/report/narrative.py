@@ -31,7 +31,7 @@ def describe_run(run: Run, faults: Sequence[Mapping[str, Any]], decided_height_c
     if operations:
         results.append(f"clients got an answer to {answered_count} of {len(operations)} operations")
     if decided_height_count:
-        results.append(f"{decided_height_count} heights were decided")
+        results.append(f"{decided_height_count} log positions (heights) were decided")
     if results:
         parts.append(", and ".join(results))
     return "; ".join(parts) + "."

@@ -122,16 +122,20 @@ def describe_precision(summary: Summary) -> str:
             f" --seeds {first_seed}-{first_seed + MIN_VALUES - 1}"
         )
     half_widths = [
-        (figure["high"] - figure["low"]) / 2 / figure["median"]
+        ((figure["high"] - figure["low"]) / 2 / figure["median"], name, cell)
         for cell in summary["cells"]
-        for figure in map(cell["metrics"].get, summary["main_metrics"])
-        if figure and figure["median"] and figure["high"] is not None
+        for name in summary["main_metrics"]
+        if (figure := cell["metrics"].get(name)) and figure["median"] and figure["high"] is not None
     ]
-    if not any(half_widths):
+    if not any(half_width for half_width, _, _ in half_widths):
         return ""
+    half_width, name, cell = max(half_widths, key=lambda entry: entry[0])
+    labels = [metric_label(name)] if len(summary["main_metrics"]) > 1 else []
+    labels += [describe_cell(summary, cell, list_varied_keys(summary))] if len(summary["cells"]) > 1 else []
+    location = f" ({'; '.join(labels)})" if labels else ""
     return (
-        f"the widest interval is ±{format_number(100 * max(half_widths), 2)} %; about {3 * count} more runs in a cell"
-        f" would halve it: --seeds {first_seed}-{first_seed + 4 * count - 1}"
+        f"the widest interval is ±{format_number(100 * half_width, 2)} %{location};"
+        f" about {3 * count} more runs in a cell would halve it: --seeds {first_seed}-{first_seed + 4 * count - 1}"
     )
 
 

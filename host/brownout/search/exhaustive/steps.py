@@ -75,7 +75,7 @@ class ModelCluster:
         if sent_text := ", ".join(dict.fromkeys(str(self.messages.by_number[number]) for number in step.outcome.sent)):
             parts.append(f"{name} sends {sent_text}")
         if step.cut[0]:
-            parts.append(f"power goes at {name} after effect {step.cut[0]} of {step.cut[1]}, and comes back")
+            parts.append(f"power fails at {name} after effect {step.cut[0]} of {step.cut[1]}, and comes back")
         return "; ".join(filter(None, parts))
 
 
@@ -126,7 +126,7 @@ class AsynchronousCluster(ModelCluster):
             if may_crash:
                 crashed = state._replace(crash_count=state.crash_count + 1)
                 yield from self._steps_for_outcomes(
-                    crashed, board_index, (board.restart_outcome(state_number),), "power goes at {}, and comes back"
+                    crashed, board_index, (board.restart_outcome(state_number),), "power fails at {}, and comes back"
                 )
             for number, command in enumerate(self.commands):
                 if command.board == board_index + 1 and not state.arrived_mask >> number & 1:
@@ -283,12 +283,12 @@ class LockstepCluster(ModelCluster):
                     self._pass_turn(powered_off),
                     board_index,
                     InputOutcome(state_number),
-                    "power goes at {} for good",
+                    "power fails at {} for good",
                 )
         if may_crash:
             crashed = state._replace(crash_count=state.crash_count + 1)
             yield from self._steps_for_outcomes(
-                crashed, board_index, (board.restart_outcome(state_number),), "power goes at {}, and comes back"
+                crashed, board_index, (board.restart_outcome(state_number),), "power fails at {}, and comes back"
             )
         if state.timeout_count < self.scope.timeouts:
             timed_out = state._replace(timeout_count=state.timeout_count + 1)

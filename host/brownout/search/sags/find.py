@@ -25,7 +25,7 @@ from .sag_run import FALL_TIME_S, SagSearchSession, trial_faults
 TRIAL_REPEAT_COUNT = 5  # of the worst trial, in the campaign that repeats it
 PAUSE_BEFORE_TRIAL_S, PAUSE_AT_END_S = 3.0, 1.0
 HEADER_TEMPLATE = """\
-{board} lost something near {volts:.2f} V: its supply sags, and the power is cut before it recovers.
+{board} lost data near {volts:.2f} V: its supply sags, and the power is cut before it recovers.
 brownout run {file} --rig {rig}
 """
 
@@ -94,7 +94,7 @@ def make_repeated_trial_campaign(
     return replace(
         campaign,
         name=f"sag-{board}",
-        description=f"the supply of {board} sinks to {volts:.2f} V",
+        description=f"the supply of {board} drops to {volts:.2f} V",
         duration_s=at_s + PAUSE_AT_END_S,
         voters=_required_board_count(rig, [board]),
         faults=tuple(faults),

@@ -83,7 +83,7 @@ class SagSearchSession(OutageSession):
         parts = []
         for band in self._bands:
             bad_count = sum(outcome.is_bad for outcome in band.outcomes)
-            parts.append(f"{band.board} off at {band.off_v:.2f} V, lost something {bad_count} times")
+            parts.append(f"{band.board} off at {band.off_v:.2f} V, failed {bad_count} times")
         cut_count, max_cuts = sum(band.cut_count for band in self._bands), sum(band.max_cuts for band in self._bands)
         self.progress("; ".join(parts), cut_count, max_cuts)
 
@@ -94,7 +94,7 @@ class SagSearchSession(OutageSession):
                 band.start(round(self.testbed.supply.read([band.board])[band.board].volts, 2))
             while not (self._stop_signal.is_set() or self._has_dead_board) and (trial := band.next_trial()) is not None:
                 if time.monotonic() > self._deadline_s:
-                    band.stop_reason = "the time was over"
+                    band.stop_reason = "the time limit was reached"
                     return
                 outcome = self._run_trial(band, trial)
                 if not self._stop_signal.is_set():

@@ -110,7 +110,7 @@ PROGRAM_KEYS = TableKeys(CAMPAIGN_FILE, "[program]", "A program that each board 
     "folder": Key(PATH, "its working directory", "."),
     "speaks": Key(tuple(BACKENDS_BY_LINE_PROTOCOL), "Brownout's JSON lines, or Maelstrom's messages", LINES),
     "latency_ms": Key(NUMBER, "for Maelstrom nodes: the delay of each message", Program.latency_ms),
-    "topology": Key(tuple(TOPOLOGIES), "for Maelstrom nodes: the neighbours that they are told", Program.topology),
+    "topology": Key(tuple(TOPOLOGIES), "for Maelstrom nodes: which nodes are neighbours", Program.topology),
     "same": Key(BOOLEAN, "whether all boards must end with one digest; by default only if they report any", None),
     "operations": Key(TEXTS, "operations of your own, which clients request", None),
     "store_bytes": Key(INTEGER, "the size of each board's durable store", DEFAULT_STORE_BYTES),

@@ -130,7 +130,7 @@ class ProgramProcess:
         size = self._stderr.seek(0, os.SEEK_END)
         self._stderr.seek(max(0, size - STDERR_TAIL_BYTES))
         stderr = self._stderr.read().decode(errors="replace").strip()
-        exit_note = f"; its last words: {find_exit_reason(stderr)}" if stderr else ""
+        exit_note = f"; its last output: {find_exit_reason(stderr)}" if stderr else ""
         return ProgramError(
             f"`{self.name}` {reason}{exit_note}",
             stderr_excerpt(stderr or answer.decode(errors="replace")),

@@ -180,10 +180,12 @@ class ProgramReplica:
 
     def _emit_program_event(self, tell: str, **fields: Any) -> None:
         if not lines.is_valid_name(tell) or tell in RESERVED_EVENT_NAMES:
-            raise ValueError(f"tells {lines.encode_json(tell)}, which is not a valid name, or is used by Brownout")
+            raise ValueError(
+                f"reports the event {lines.encode_json(tell)}, which is not a valid name, or is used by Brownout"
+            )
         data = lines.encode_json(fields).encode()
         if len(data) > lines.MAX_EVENT_BYTES:
-            raise ValueError(f"tells {tell} with {len(data)} bytes; {lines.MAX_EVENT_BYTES} are allowed")
+            raise ValueError(f"reports the event {tell} with {len(data)} bytes; {lines.MAX_EVENT_BYTES} are allowed")
         self.node.emit(PROGRAM_KIND, (tell, data))
 
 

@@ -229,7 +229,7 @@ def test_anomalies_are_reported_without_changing_verdict(tmp_path: Path, capsys:
     (anomaly,) = report["metrics"]["anomalies"]["found"]
     assert anomaly["kind"] == OUT_OF_RANGE and anomaly["evidence"][0]["step"] == "applied"
     print_verdict(verdict)
-    assert f"anomaly  {anomaly['board']:16} {OUT_OF_RANGE}: level = 101" in capsys.readouterr().out
+    assert f"anomaly    {anomaly['board']:16} {OUT_OF_RANGE}: level = 101" in capsys.readouterr().out
     assert main(["report", str(run)]) == 0
     page = Path(capsys.readouterr().out.strip()).read_text(encoding="utf-8")
     assert '<h2 id="anomalies">' in page and "level = 101" in page

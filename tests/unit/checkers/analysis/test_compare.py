@@ -105,7 +105,7 @@ def test_single_run_group_is_charted_without_interval(tmp_path: Path) -> None:
         [save_synthetic_run(tmp_path, rng, 100, 20.0), save_synthetic_run(tmp_path, rng, 200, 26.0)],
         "timing.gossip_period_ms",
     )
-    expected = "100: not judged; 200: not judged. Too few runs to say what moved: 1, 6 of each are needed."
+    expected = "100: not judged; 200: not judged. Too few runs to compare: one group has 1, and each needs 6."
     assert summarize_comparison(document) == expected
     for chart in metric_charts(document).values():
         assert "interval" not in str(chart) and str(chart).count("<circle") == 2

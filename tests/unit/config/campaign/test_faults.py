@@ -163,7 +163,7 @@ def test_proposer_selector_is_resolved_at_run_time() -> None:
     ("fault", "message"),
     [
         ("select = 'proposer'", "fault[0].select: the proposer is unknown: no VOTES row of membership, mirror is a"),
-        ("when = 'proposal in flight'", "fault[0].when: no protocol here decides heights"),
+        ("when = 'proposal in flight'", "fault[0].when: no loaded protocol has a log"),
     ],
 )
 def test_proposer_selector_requires_voting_protocol(fault: str, message: str) -> None:

@@ -92,7 +92,7 @@ def test_abandoned_blocks_get_no_bit_flips() -> None:
 def test_undetectably_small_drift_is_rejected() -> None:
     small_drift = campaign_with_fault("kind = 'drift'\nppm = 100\nat_s = 1\nfor_s = 2")
     with pytest.raises(
-        UsageError, match=r"fault\[0\].ppm: 100 comes to 0 ms in 2.0 s, too little to prove; allowed: 25001 or"
+        UsageError, match=r"fault\[0\].ppm: 100 comes to 0 ms in 2.0 s, too little to measure; allowed: 25001 or"
     ):
         plan(small_drift, SIM_RIG, 1)
 

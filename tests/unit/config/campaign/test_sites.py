@@ -357,9 +357,7 @@ def test_overloaded_host_makes_sites_check_unknown() -> None:
     builder.manifest["processor"] = {"spells": [[applied_ns, applied_ns + 1_000_000_000, 80]]}
     result = run_sites_check(builder)
     assert result.verdict is Verdict.UNKNOWN
-    assert result.detail.startswith(
-        "a board's route to its broker failed: 2 times, and the host was too slow to see any"
-    )
+    assert result.detail.startswith("a board's route to its broker failed 2 times, but no case can be judged")
 
 
 def test_sites_check_runs_only_with_sites() -> None:

@@ -130,12 +130,12 @@ def test_unknown_rig_or_model_lists_choices() -> None:
         (
             'model = "esp32"',
             'model = "esp32"\nclock_mhz = 200',
-            "board[1].clock_mhz: does not go with esp32; allowed: a bo",
+            "board[1].clock_mhz: cannot be used with esp32; allowed: a bo",
         ),
         (
             'model = "esp32"',
             'model = "pico-2-w"\nclock_mhz = 200',
-            "board[1].clock_mhz: does not go with pico-2-w; allowed",
+            "board[1].clock_mhz: cannot be used with pico-2-w; allowed",
         ),
         (
             'model = "esp32"',

@@ -196,10 +196,10 @@ CAS_INVOKE = {"f": "cas", "type": "invoke", "value": [1, 2]}
             json_lines(WRITE_INVOKE, {"type": "ok", "value": None}),
             "line 2: the write of nil ends what began at line 1 with 3",
         ),
-        (json_lines({"type": "invoke"}), "line 1: no value says what this write is to do"),
+        (json_lines({"type": "invoke"}), "line 1: the value of this write is missing"),
         (
             json_lines({"f": "read", "type": "invoke"}, {"f": "read", "type": "ok"}),
-            "line 2: no value says what this read",
+            "line 2: the result of this read",
         ),
         (
             json_lines(CAS_INVOKE, CAS_INVOKE | {"type": "fail", "found": 1}),

@@ -83,4 +83,7 @@ def test_diverged_final_states_are_detected(tmp_path: Path, about_source: str, v
     (tmp_path / "tally.py").write_text((tmp_path / "tally.py").read_text() + about_source)
     run = simulate(plan(read_campaign(path), RIG, 1), RIG)
     (check,) = (check for check in run.checks if check["name"] == "digests")
-    assert (check["verdict"], check["detail"].partition(",")[0]) == (verdict, "b2 holds another state of tally than b1")
+    assert (check["verdict"], check["detail"].partition(",")[0]) == (
+        verdict,
+        "b2 holds a different state of tally from b1",
+    )

@@ -184,7 +184,7 @@ def test_duplicate_id_is_detected() -> None:
     builder.add_answered_operation("next", result="b2-1", board="b2")
     assert builder.run_check().verdict is Verdict.VALID
     builder.add_answered_operation("next", result="b1-1", board="b2")
-    assert builder.run_check().detail == "'b1-1' was given twice"
+    assert builder.run_check().detail == "'b1-1' was handed out twice"
 
 
 def test_echo_must_match_request() -> None:

@@ -95,5 +95,5 @@ def test_network_outage_counts_only_if_work_stops():
         script.at((step + 1) / 4)
     assert recovery_verdict(script) == (
         "valid",
-        "1 power cut on 1 board, recovered within 0.2 s; tried up to 3 s without a network",
+        "1 power cut on 1 board, recovered within 0.2 s; the run tested up to 3 s without a network",
     )

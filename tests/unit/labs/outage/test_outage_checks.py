@@ -48,7 +48,7 @@ def test_lost_value_is_reported_with_time(lines_after_cut: list[str], expected_d
     cut_power(script, "b1", 3.4, 5).at(5.5).print_lines("b1", *lines_after_cut).print_heartbeats("b1", 6, 12)
     verdict, detail = verdicts_by_check(script)["remembers"]
     assert verdict == "invalid"
-    assert detail.startswith("b1 lost `site`: power went 0.4 s after it was saved, at 3.4 s"), detail
+    assert detail.startswith("b1 lost `site`: the power was cut 0.4 s after it was saved, at 3.4 s"), detail
     assert expected_detail in detail
 
 
@@ -221,7 +221,7 @@ def test_board_not_reporting_found_values_is_named() -> None:
     cut_power(script, "b2", 4, 5).print_heartbeats("b2", 6, 12)
     verdict, detail = verdicts_by_check(script)["remembers"]
     assert verdict == "unknown"
-    assert detail.startswith("b1 promised `site`, but was not seen to report what it found after a restart"), detail
+    assert detail.startswith("b1 promised `site`, but no line reported its value after a restart"), detail
     assert detail.endswith("(and 1 more)")
 
 
@@ -485,7 +485,10 @@ def test_local_work_must_continue_without_network() -> None:
         return result
 
     assert works_alone_verdict(15)[0] == "valid"
-    assert works_alone_verdict(7) == ("invalid", "b1 did nothing from 7.0 s to 15.0 s, while it had no network")
+    assert works_alone_verdict(7) == (
+        "invalid",
+        "b1 showed no local work from 7.0 s to 15.0 s, while it had no network",
+    )
 
 
 def test_unmatched_alone_pattern_gives_unknown() -> None:
@@ -498,7 +501,7 @@ def test_unmatched_alone_pattern_gives_unknown() -> None:
     )
     assert verdicts_by_check(script.set_network(True, "b1").print_heartbeats("b1", 15, 18))["works alone"] == (
         "unknown",
-        "`alone` in [under_test], '^measures ', matches no line of any console; they say 'sent 20'",
+        "`alone` in [under_test], '^measures ', matches no line of any console; the boards printed 'sent 20'",
     )
 
 

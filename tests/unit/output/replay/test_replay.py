@@ -209,7 +209,7 @@ def test_ram_bit_flip_is_located(protocol: str, field: str, tmp_path: Path) -> N
         next(number for number, entries in enumerate(record.steps) if entries[-1].now_ms >= 500) + first_boot_steps + 1
     )
     assert flip_step <= first.step and first.since < first.step
-    assert first.what == "what was heard, stored and sent" or first.since <= flip_step
+    assert first.what == "what it received, stored and sent" or first.since <= flip_step
     assert first.recorded != first.replayed
     # Only the register's flip has changed no other field by the next checksum; gossip's has started a repair, for one.
     assert first.found is not None or protocol != "register"
@@ -252,7 +252,7 @@ def test_lost_write_is_reported_at_next_boot(tmp_path: Path) -> None:
     results = [
         result for result in replay_boots(record_run_with_node_class(tmp_path, WriteLosingNode)) if result.board == "b3"
     ]
-    assert results[1].why is not None and "stored state at boot is not what the life before left" in results[1].why
+    assert results[1].why is not None and "journal at boot differs from what the previous boot stored" in results[1].why
     assert results[1].replayed == 0 and results[0].replayed == results[0].steps
 
 
@@ -281,7 +281,7 @@ def test_only_unreproducible_missing_messages_are_reported(recorded_run: Path, t
     late_request = host_messages[len(host_messages) * 9 // 10]  # after the power cuts, so that its board got it
     rewrite_tap(tmp_path, [record for record in records if record is not late_request])
     reasons = [result.why for result in replay_boots(tmp_path) if result.why is not None]
-    assert len(reasons) == 1 and "did not pass the tap" in reasons[0]
+    assert len(reasons) == 1 and "was not captured by the host" in reasons[0]
 
 
 def rewrite_tap(folder: Path, records: list[tap.TapRecord]) -> None:

@@ -83,6 +83,12 @@ def test_false_and_empty_fields_are_omitted() -> None:
     assert format_fields(fields) == "height 6, value bb60, weight 3, late"
 
 
+def test_period_is_shown_in_seconds() -> None:
+    period = {"from_ns": 803_000_000, "until_ns": 3_303_000_000}
+    assert format_evidence_line(period) == "lasted 2.5 s"
+    assert format_evidence_line({**period, "said": "the broker was gone"}) == "the broker was gone: lasted 2.5 s"
+
+
 def test_evidence_accepts_integer_seconds() -> None:
     step = {"board": "b1", "boot": 1, "sequence": 2, "step": "decided", "at_s": 3}
     assert format_evidence_line(step) == format_evidence_line({**step, "at_s": 3.0})

@@ -64,8 +64,8 @@ def run_until_crash(folder: Path, source: str) -> dict[str, str]:
         ("print(json.dumps({'send': 'all', 'body': 30000 * 'x'}))", "sends 30002 bytes; 25600 are allowed"),
         ("print(json.dumps({'store': {'a': 50000 * 'x'}}))", "50004 bytes; store_bytes in [program] allows 40000"),
         ("print(json.dumps({'tell': 'decided'}))", "or is used by Brownout"),
-        ("sys.exit('no term')", "ended with exit code 1; its last words: no term"),
-        ("[][1]", "its last words: IndexError: list index out of range"),
+        ("sys.exit('no term')", "ended with exit code 1; its last output: no term"),
+        ("[][1]", "its last output: IndexError: list index out of range"),
         ("while True: print(2000 * ' ')", "answered one input with more than 4 MiB"),
     ],
 )  # fmt: skip

@@ -102,8 +102,8 @@ LATE_CONVERGING_DIGEST = """if kind == "boot": say(digest=me); say(wake_ms=2200)
 @pytest.mark.parametrize(
     ("statement", "same_option", "verdict", "expected_detail"),
     [
-        (DIVERGING_DIGEST, "", "invalid", "b2 holds another state than b1"),
-        (DIVERGING_DIGEST, "same = true", "invalid", "b2 holds another state than b1"),
+        (DIVERGING_DIGEST, "", "invalid", "b2 holds a different state from b1"),
+        (DIVERGING_DIGEST, "same = true", "invalid", "b2 holds a different state from b1"),
         (DIVERGING_DIGEST, "same = false", "valid", ""),
         (LATE_CONVERGING_DIGEST, "same = true", "valid", "3 boards hold the same state"),
         ("pass", "same = true", "unknown", "no board gave a digest"),

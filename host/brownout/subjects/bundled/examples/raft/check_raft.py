@@ -23,8 +23,8 @@ def check(run):
         index = event.fields["index"]
         first = entries.setdefault(index, event)
         if first.fields != event.fields:
-            detail = f"{event.board} did something else at index {index} than {first.board} had done there"
+            detail = f"{event.board} and {first.board} applied different entries at index {index}"
             findings.wrong(detail, step(first), step(event))
     if not entries:
-        findings.open("nothing was done")
+        findings.open("no entry was applied")
     return findings.check(f"{len(leaders)} terms with a leader, {len(entries)} entries, the same on all boards")
