@@ -216,7 +216,7 @@ def test_weak_hub_is_detected_and_stagger_helps(tmp_path: Path) -> None:
             "b2": "weak",
         }
         assert "browns out when its 2 boards get power together" in result.stdout
-        assert "a longer stagger_s in [safety]" in result.stdout
+        assert "raise stagger_s in [safety]" in result.stdout
         rig.write_text(rig.read_text().replace("[faults]", "[safety]\nstagger_s = 1.5\n[faults]"))
         staggered_result = run_brownout("rig", "qualify", "--rig", str(rig))
         assert staggered_result.returncode == 0, staggered_result

@@ -83,7 +83,7 @@ class ProgressChecker:
         )
         stall_text = ""
         if until_ns - from_ns >= MIN_REPORTED_STALL_NS:
-            stall_text = f"; {self._stall_words} {self._describe_span(from_ns, until_ns)}"
+            stall_text = f"; the longest pause was {self._describe_span(from_ns, until_ns)}"
         if not tested_count:
             return findings.not_tested(
                 f"this check needs a fault that lasts {self._bound_text} while a quorum stays connected{stall_text}"

@@ -276,7 +276,9 @@ def _first_failing_campaign(
         make_explicit_campaign(run, run_plan, include_after_heal=include_after_heal, spread_clients=spread_clients)
         for include_after_heal, spread_clients in EXPLICIT_VARIANTS
     ]
-    failing_campaign = _most_reliably_failing_campaign(campaigns, oracle, lambda size: progress("calm weather", size))
+    failing_campaign = _most_reliably_failing_campaign(
+        campaigns, oracle, lambda size: progress("without network noise", size)
+    )
     if failing_campaign is None and simulated is not None and not run.noise.is_disabled and not oracle.is_out_of_time:
         started_ns = int(simulated.history.manifest["began_ns"])
         faults = noise_to_faults(simulated.struck, started_ns, run_plan.duration_s)
@@ -361,7 +363,7 @@ class CampaignShrinker:
                 run_stage()
                 self.oracle.increase_required_failures(self.campaign)
             if repr(self.campaign) == previous_repr and len(self.campaign.faults) > READABLE_FAULT_COUNT:
-                self._progress("other times", campaign_size(self.campaign))
+                self._progress("faults at other times", campaign_size(self.campaign))
                 self._accept_candidate_if_failing(
                     try_dropping_one_fault(self.campaign, self.oracle.simulate_each_seed, self.oracle.required_failures)
                 )

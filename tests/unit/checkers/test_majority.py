@@ -164,7 +164,7 @@ def test_stall_without_a_quorum_is_reported_with_its_length() -> None:
     gap_s = max(later - earlier for earlier, later in pairwise(decided_ns)) / 1e9
     stall_s = check["metrics"]["longest_stall_s"]
     assert 7.0 - 0.2 < stall_s == pytest.approx(gap_s, abs=0.1)
-    assert f"nothing was decided for {stall_s:.1f} s" in check["detail"]
+    assert f"the longest pause was {stall_s:.1f} s" in check["detail"]
 
 
 @pytest.mark.parametrize("shape", ["ring", "bridge", "star", "chain"])
@@ -257,7 +257,8 @@ def judge_roll_call(folder: Path, needed: int, about: dict, fault: dict, limits:
 def test_own_protocol_is_held_to_its_promise(tmp_path, needed, about, fault, limits, expected) -> None:
     check = judge_roll_call(tmp_path, needed, about, fault, limits)
     assert (check["verdict"], check["tested"]) == expected
-    assert ("no operation succeeded for" in check["detail"]) == (needed > 3)
+    stall_words = "no operation succeeded for" if expected[0] == "invalid" else "the longest pause was"
+    assert (stall_words in check["detail"]) == (needed > 3)
 
 
 def test_unknown_promise_is_refused(tmp_path: Path) -> None:

@@ -150,7 +150,8 @@ def test_each_firmware_runs_its_own_code(folder):
 
 # Signals itself when the tenth result has been stored, and prints its workers first.
 SIGNALLING_SCRIPT = """
-import itertools, multiprocessing, os, sys
+import itertools, multiprocessing, os, signal, sys
+signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job inherits SIG_IGN
 from brownout.cli import main
 from brownout.history.study_folder import ResultStore
 add_row, counter = ResultStore.add_row, itertools.count(1)
@@ -164,13 +165,16 @@ sys.exit(main(sys.argv[2:]))
 """
 
 
-@pytest.mark.parametrize(("signal_number", "exit_code"), [(signal.SIGKILL, -9), (signal.SIGTERM, 130)])
+@pytest.mark.parametrize(
+    ("signal_number", "exit_code"), [(signal.SIGKILL, -9), (signal.SIGTERM, 130), (signal.SIGINT, 130)]
+)
 def test_killed_study_continues_to_the_same_csv(folder, finished, signal_number, exit_code):
     arguments = f"{signal_number:d} sweep g.toml --out s --jobs 2 {GRID}".split()
     # A worker that outlived the study would keep these pipes open.
     killed = subprocess.run([sys.executable, "-c", SIGNALLING_SCRIPT, *arguments], cwd=folder, capture_output=True)
     assert killed.returncode == exit_code and len(killed.stdout.split()) == 1
     assert signal_number == signal.SIGKILL or len(read_study(folder / "s")) == 10
+    assert signal_number != signal.SIGINT or b"interrupted; ending the current runs" in killed.stderr
     assert "14 of them left" in run_sweep(folder, GRID).stderr
     assert (folder / "s/runs.csv").read_text() == (finished[0] / "runs.csv").read_text()
 

@@ -69,7 +69,7 @@ def restore_boards(
 ) -> list[FlashResult]:
     """Removes Brownout's files from the boards, and restores the owners' files to their original names."""
     return _run_sessions_in_parallel(
-        targets, FlashSession.restore_board, "giving back", rescue, progress, MAX_PARALLEL_BOARDS
+        targets, FlashSession.restore_board, "restoring the boards' files", rescue, progress, MAX_PARALLEL_BOARDS
     )
 
 

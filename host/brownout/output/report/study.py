@@ -130,7 +130,7 @@ def describe_precision(summary: Summary) -> str:
     if not any(half_width for half_width, _, _ in half_widths):
         return ""
     half_width, name, cell = max(half_widths, key=lambda entry: entry[0])
-    labels = [metric_label(name)] if len(summary["main_metrics"]) > 1 else []
+    labels = [metric_label(name) or name] if len(summary["main_metrics"]) > 1 else []
     labels += [describe_cell(summary, cell, list_varied_keys(summary))] if len(summary["cells"]) > 1 else []
     location = f" ({'; '.join(labels)})" if labels else ""
     return (
