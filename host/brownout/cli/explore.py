@@ -175,7 +175,8 @@ def print_exploration_result(result: ExplorationResult, campaign: str, rig: str,
         console.print(f"seeds in which each kind of fault did something: {effective_faults}")
     seeds_per_s = result.tried / result.seconds if result.seconds else 0.0
     console.print(
-        f"{result.tried} seeds of {result.campaign}: {len(result.violations)} violations,"
+        f"{result.tried} seed{'s' * (result.tried != 1)} of {result.campaign}:"
+        f" {len(result.violations)} violation{'s' * (len(result.violations) != 1)},"
         f" {len(result.unknown)} unknown, "
         f"in {result.seconds:.1f} s ({seeds_per_s:.1f} a second); ended by: {result.ended}"
     )

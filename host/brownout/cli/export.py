@@ -23,9 +23,7 @@ FORMATS = ("test", *EXPORTER_MODULES)
 @run_argument
 @click.option("--as", "form", type=click.Choice(FORMATS), required=True, help="The format.")
 @click.option("--out", type=PATH, help="The file to write; by default named after the run.")
-@click.option(
-    "--check", help="With --as test: the check that must fail; by default the first one that the run violated."
-)
+@click.option("--check", help="With --as test: the check that must fail; by default the one that `shrink` chooses.")
 @click.option("--time-limit", default="2m", show_default=True, help="With --as test: stop shrinking after this time.")
 @firmware_option("With --as test: shrink with this firmware instead of the run's")
 @plain_option

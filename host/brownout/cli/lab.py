@@ -47,8 +47,7 @@ def lab() -> None:
     "--heap",
     default="224k",
     show_default=True,
-    help="The heap size of each board; objects are twice as large as on a 32-bit chip. `esp32` models an ESP32's "
-    "memory.",
+    help="The heap size of each board; a 32-bit chip needs about 70 % as much. `esp32` models an ESP32's memory.",
 )
 @click.option("--real-timings", is_flag=True, help="Make flash operations as slow as on a real board.")
 @click.option("--erase", is_flag=True, help="Erase any flash contents that an earlier lab left.")

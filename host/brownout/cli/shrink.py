@@ -27,7 +27,10 @@ DEFAULT_TIME_LIMIT = "5m"
 @click.option(
     "--out", "file", type=PATH, default=Path("minimal.toml"), show_default=True, help="The campaign to write."
 )
-@click.option("--check", help="The check that must fail; by default the first one that the run violated.")
+@click.option(
+    "--check",
+    help="The check that must fail. By default one that the run violated, preferably crashes, promises or voting.",
+)
 @click.option(
     "--time-limit",
     default=DEFAULT_TIME_LIMIT,

@@ -188,11 +188,15 @@ def test(
         return EXIT_CODES[result.verdict]
     if not result.violations:
         print_exploration_result(result, str(campaign_file), "sim")
-        rich_console().print(f"{result.verdict.upper()} ({name}, {result.tried} seeds of {campaign_file})")
+        rich_console().print(
+            f"{result.verdict.upper()} ({name}, {result.tried} seed{'s' * (result.tried != 1)} of {campaign_file})"
+        )
         return EXIT_CODES[result.verdict]
     warn_if_nondeterministic(result)
     seed = result.violations[0].seed
-    rich_console().print(f"seed {seed} found a violation, after {result.tried} seeds; running it again")
+    rich_console().print(
+        f"seed {seed} found a violation, after {result.tried} seed{'s' * (result.tried != 1)}; running it again"
+    )
     return rerun_seed(campaign, rig, seed, folder, as_json)
 
 

@@ -23,7 +23,7 @@ def check(run):
         index = event.fields["index"]
         first = entries.setdefault(index, event)
         if first.fields != event.fields:
-            detail = f"{event.board} and {first.board} applied different entries at index {index}"
+            detail = f"two different entries were applied at index {index}: by {first.board}, later by {event.board}"
             findings.wrong(detail, step(first), step(event))
     if not entries:
         findings.open("no entry was applied")
