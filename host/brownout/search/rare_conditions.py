@@ -32,6 +32,7 @@ from .custom_protocols import custom_protocol_names
 SESSIONS_THEME = "more clients than a store keeps sessions for"
 STATE_COPIES_THEME = "a board that is away again and again, and copies states"
 RUMOURS_THEME = "writes and deletes of few items"
+BURST_THEME = "boards that write the same items at the same moment"
 JOURNAL_THEME = "a journal that goes round, of boards that lose power"
 DISPUTES_THEME = "rounds that some boards see and others do not"
 OPERATORS_THEME = "operators who do not wait for each other"
@@ -72,6 +73,9 @@ HAND_OVER_OPERATION = "hand_over"
 MIN_JOURNAL_BLOCKS = 6
 MIN_SESSIONS = 9  # one more than a decision has commands
 OPERATIONS_PER_S = 50.0  # 50 % more would find little more, and take 50 % longer
+BURST_RUMOURS_PER_S = 1000.0  # so that some writes fall into the same millisecond
+BURST_PERIOD = 3  # in rotations: how often a burst takes the place of RUMOURS_THEME
+MIN_WRAP_S = 2.6  # a shorter run does not write its way round the smallest journal, whatever the load
 VALUE_BYTES, ROW_BYTES = 150, 45  # typical sizes of a decided value, and of a register, session or item
 
 
@@ -108,6 +112,8 @@ def choose_theme(campaign: Campaign, seed: int, random: Random) -> SeedTheme:
     themes, shared_themes = _applicable_themes(campaign), _slot_sharing_themes(campaign)
     rotation, slot = divmod(seed, len(themes) + bool(shared_themes))
     name = themes[slot] if slot < len(themes) else shared_themes[rotation % len(shared_themes)]
+    if name == RUMOURS_THEME and rotation % BURST_PERIOD == 1 and not campaign.workload.operations:
+        return SeedTheme(BURST_THEME, runs_alone=True)
     uses_few_boards = name != MIXED_THEME and not campaign.workload.operations
     return SeedTheme(
         name,
@@ -132,7 +138,7 @@ def draw_rare_conditions(
         )
     elif theme in (TORN_STEPS_THEME, MERGES_THEME):
         load_theme = random.choice([name for name in _applicable_themes(campaign) if name in LOAD_THEMES])
-    workload = _theme_workload(run_campaign.workload, load_theme, campaign.protocols, random)
+    workload = _theme_workload(run_campaign.workload, load_theme, campaign.protocols, faulty_s, random)
     workload = _add_operator_requests(workload, load_theme, campaign.protocols, random)
     timing = _draw_board_limits(campaign, run_campaign.voters, theme, random)
     board_names = [f"b{number}" for number in range(1, run_campaign.boards + 1)]
@@ -330,7 +336,9 @@ def _min_journal_blocks(config: Mapping[str, int]) -> int:
     return block_count
 
 
-def _theme_workload(workload: WorkloadPlan, theme: str, protocols: Sequence[str], random: Random) -> WorkloadPlan:
+def _theme_workload(
+    workload: WorkloadPlan, theme: str, protocols: Sequence[str], faulty_s: float, random: Random
+) -> WorkloadPlan:
     """Returns a load that fills the part that the theme stresses. In most seeds, some clients behave unusually."""
     workload = replace(workload, odd=random.choice(EDGE_CASE_FRACTIONS))
     if workload.operations or not workload.clients:
@@ -356,11 +364,16 @@ def _theme_workload(workload: WorkloadPlan, theme: str, protocols: Sequence[str]
         return replace(
             workload, clients=9, operations_per_s=theme_rate_per_s, keys=min(workload.keys, 4), odd=0.5, ebb=0.8
         )
-    if theme == JOURNAL_THEME:  # enough writes, to few keys, that the journal wraps around between two restarts
+    if theme == JOURNAL_THEME and "gossip" in protocols and faulty_s >= MIN_WRAP_S:
+        # long values, in transactions of several pages, until the journal wraps around
+        return replace(workload, clients=31, keys=8, operations_per_s=30.0, rumours_per_s=180.0, odd=0.9)
+    if theme == JOURNAL_THEME:  # enough writes, to few keys, that the journal has to reclaim blocks
         operations_per_s, rumours_per_s = (30.0, 60.0) if "gossip" in protocols else (80.0, 0.0)
         return replace(
             workload, clients=9, keys=8, operations_per_s=operations_per_s, rumours_per_s=rumours_per_s, odd=0.5
         )
+    if theme == BURST_THEME:
+        return replace(workload, rumours_per_s=BURST_RUMOURS_PER_S, odd=0.0)
     if theme == RUMOURS_THEME:
         return replace(
             workload, operations_per_s=min(5.0, workload.operations_per_s), rumours_per_s=OPERATIONS_PER_S, deletes=0.5

@@ -25,6 +25,7 @@ from . import custom_protocols, endings, extremes, rare_conditions
 # How long the faults go on. Two short runs find more than one twice as long; themes that fill nothing need even less.
 MIN_FAULTY_S, MAX_FAULTY_S = 1.6, 3.6
 MIN_SHORT_FAULTY_S, MAX_SHORT_FAULTY_S = 1.3, 2.7
+BURST_S = 0.08  # only the last writes to each item decide what the boards end with
 PROGRESS_TIMEOUT_S = 5.0  # in simulated time, so a slow machine does not matter
 # For protocols whose answers depend on luck. After eight quick blocks, `work` makes the next ones four times as hard to
 # find, and absent boards find none. An answer, which waits for eight more blocks, then takes 20 s on average.
@@ -75,6 +76,8 @@ def draw_swarm_run(campaign: Campaign, seed: int) -> SwarmRun:
     chosen_extremes = extremes.choose_extremes(extremes_random)
     min_boards = campaign.boards if extremes.MOST_BOARDS in chosen_extremes else endings.min_voter_count(original, seed)
     run = _RunGenerator(campaign, Random(f"swarm {campaign.name}:{seed}"), theme, slowdown, min_boards).draw_run()
+    if theme.name == rare_conditions.BURST_THEME:
+        run = _shorten_to_burst(run)
     run = _with_rare_conditions(
         _without_faults_or_loss(run, random) if theme.runs_alone else run, campaign, theme.name, random
     )
@@ -82,6 +85,11 @@ def draw_swarm_run(campaign: Campaign, seed: int) -> SwarmRun:
     if custom_protocols.custom_protocol_names(campaign):
         drawn = custom_protocols.restore_campaign_settings(original, drawn)
     return replace(run, campaign=endings.with_ending(original, drawn, run.faulty_s, seed))
+
+
+def _shorten_to_burst(run: SwarmRun) -> SwarmRun:
+    campaign = replace(run.campaign, faults=(), workload=replace(run.campaign.workload, full_s=BURST_S))
+    return replace(run, campaign=campaign, faulty_s=BURST_S)
 
 
 def _without_faults_or_loss(run: SwarmRun, random: Random) -> SwarmRun:

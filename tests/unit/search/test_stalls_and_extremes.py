@@ -10,11 +10,12 @@ import pytest
 from brownout.cli import main
 from brownout.config.campaign.file import load_campaign
 from brownout.labs.simulated.runs import simulate
-from brownout.search import endings, extremes
+from brownout.search import endings, extremes, rare_conditions
 from brownout.search.explore import explore_seeds, plan_seed
 from brownout.search.limits import watch_limits
 from brownout.search.swarm import draw_swarm_run
-from brownout_node.core import vote
+from brownout_node.core import gossip, vote
+from brownout_node.storage.journal import Journal
 from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim
 from vote_cluster import make_vote_cluster
 
@@ -107,6 +108,41 @@ def test_limit_is_reached_when_it_turns_something_away(vote_count: int, is_reach
     assert (limits["vote._MAX_EARLY_VOTES"], limits["vote._MAX_VALUES"]) == (is_reached, False)
     assert not any(name.startswith("gossip.") for name in limits)
     assert type(vote._MAX_EARLY_VOTES) is int
+
+
+def seeds_with_theme(theme):
+    return [seed for seed in range(200) if rare_conditions.choose_theme(SPLIT_BRAIN, seed, Random(0)).name == theme]
+
+
+def test_long_runs_of_the_journal_theme_wrap_around(monkeypatch):
+    program, written_blocks, wrap_count = Journal._program_and_verify, {}, 0
+
+    def record_block(journal, sequence, *position):
+        written_blocks.setdefault(journal, []).append(journal._block(sequence))
+        program(journal, sequence, *position)
+
+    monkeypatch.setattr(Journal, "_program_and_verify", record_block)
+    seeds = seeds_with_theme(rare_conditions.JOURNAL_THEME)
+    for seed in [seed for seed in seeds if draw_swarm_run(SPLIT_BRAIN, seed).faulty_s >= rare_conditions.MIN_WRAP_S][
+        :4
+    ]:
+        written_blocks.clear()
+        assert simulate_seed(seed).verdict == "valid"
+        wrap_count += any(blocks != sorted(blocks) for blocks in written_blocks.values())
+    assert wrap_count >= 3
+
+
+def test_bursts_give_writes_to_one_item_the_same_stamp(monkeypatch):
+    merge, ties = gossip.Gossip.merge, []
+
+    def record_tie(protocol, update, repair):
+        if entry := protocol.items.get(update[0]):
+            ties.append(entry[gossip._UPDATE][2] == update[2] and entry[gossip._UPDATE][3] != update[3])
+        return merge(protocol, update, repair)
+
+    monkeypatch.setattr(gossip.Gossip, "merge", record_tie)
+    assert "invalid" not in {simulate_seed(seed).verdict for seed in seeds_with_theme(rare_conditions.BURST_THEME)}
+    assert any(ties)
 
 
 def test_watching_limits_does_not_change_a_run() -> None:
