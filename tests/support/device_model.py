@@ -85,7 +85,8 @@ class ConsoleModel:
 
     @property
     def is_delivering(self):
-        return self._arrival_s > self.rig.now_s
+        """Whether a line was under way when the host gave the command that a slow switch carries out now."""
+        return self._arrival_s > self.rig.now_s - self.rig.switch_delay_s
 
     def report_loss(self):
         """As the lab does when the cable has room again, or the run ends."""
@@ -159,7 +160,7 @@ class DeviceModel:
             self.powered_s = self.rig.now_s
             # Without a startup line, a write that arrives after this looks like a default that the new boot has stored.
             is_ambiguous = self.firmware.writes_defaults and not self.firmware.has_banner
-            self.has_unobserved_write |= is_ambiguous and self.console.is_delivering
+            self.has_unobserved_write |= is_ambiguous and self.boot_number >= 0 and self.console.is_delivering
             if self.boot_number >= 0:
                 self.end_disruption("power")
             self.boot_number += 1

@@ -166,6 +166,8 @@ def _run_cut_mid_write(active: ActiveFault) -> None:
         [board for board in active.boards if board not in powered_off] if active.testbed.may_store_nothing else []
     )
     if idle_boards and not active.shared.stop.is_set():
+        for board in idle_boards:  # disarm, or a board behind a stuck switch would lose power later, unnoticed
+            active.testbed.power.cut_mid_write(board, operation=0, byte=0)
         active.power_off(idle_boards)
         powered_off += idle_boards
     states = active.switch_states = active.testbed.power.state(active.boards)
@@ -177,7 +179,8 @@ def _run_cut_mid_write(active: ActiveFault) -> None:
         }
         for board, state in states.items()
     }
-    active.record_proof(len(powered_off) == len(active.boards), evidence)
+    is_still_on = any(states[board].on for board in idle_boards)
+    active.record_proof(len(powered_off) == len(active.boards) and not is_still_on, evidence)
     active.hold_for_duration()
     for board in active.boards:  # including boards that are off, since another fault may have cut their power
         active.testbed.power.cut_mid_write(board, operation=0, byte=0)  # disarm

@@ -3,7 +3,7 @@
     [jig]
     unplug = ["usbswitch", "off", "{board}"]
     plug = ["usbswitch", "on", "{board}"]
-    wipe = ["esptool", "--port", "{port}", "erase-region", "0x310000", "0x20000"]
+    wipe = ["erase-journal", "{board}"]  # runs while the board's power is off
 
 A cable counts as unplugged while its port is gone. Must not run a shell.
 """

@@ -111,7 +111,7 @@ class RecoveryAwareInjector(FaultInjector):
             super()._run_fault(fault)
         finally:
             if fault.kind in DISTURBING_KINDS:
-                self.recovery.expect_recovery(fault.boards)
+                self.recovery.expect_recovery(fault.boards, self._started_ns[fault.id])
             with self._lock:
                 self._active_faults.remove(fault)
 

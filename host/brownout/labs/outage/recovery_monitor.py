@@ -29,6 +29,7 @@ class BoardRecoveryState:
     tracker: ExpectationTracker
     recovery: RecoveryTimeout
     overdue: set[Expectation] = field(default_factory=set)  # those that the run no longer waits for
+    misses_ns: dict[int, int] = field(default_factory=dict)  # the end of an outage -> when the run gave up waiting
     has_power: bool = True
     powered_ns: int = 0  # when its power last returned
     network_failures: set[str] = field(default_factory=set)
@@ -44,7 +45,6 @@ class RecoveryMonitor:
         self._now_ns = observer.now_ns
         self._max_pause_ns = max_work_pause_ns(under_test.every_s)
         self._steady_ns = required_steady_work_ns(under_test.every_s)
-        self._misses: set[tuple[int, int]] = set()  # a board's identity, and the outage after which it was too late
         self._board_states = {
             board: BoardRecoveryState(
                 under_test.needs_network(board),
@@ -59,19 +59,20 @@ class RecoveryMonitor:
         observer.follow(self._on_events)
         self._has_begun = True
 
-    def expect_recovery(self, boards: Iterable[str]) -> None:
+    def expect_recovery(self, boards: Iterable[str], started_ns: int) -> None:
         """Records the end of a fault that took away neither power nor network, such as packet loss."""
         with self._lock:
             for board in boards:
                 state = self._board_states[board]
-                self._misses.discard((id(state), state.restored_ns))  # that fault may have hidden its work
-                self._board_states[board].restored_ns, self._board_states[board].first_healthy_ns = self._now_ns(), None
-                self._board_states[board].overdue.clear()
+                # that fault may have hidden its work
+                state.misses_ns = {end_ns: at_ns for end_ns, at_ns in state.misses_ns.items() if at_ns <= started_ns}
+                state.restored_ns, state.first_healthy_ns = self._now_ns(), None
+                state.overdue.clear()
 
     @property
     def miss_count(self) -> int:
         """After how many outages the run has waited in vain for something."""
-        return len(self._misses)
+        return sum(len(state.misses_ns) for state in self._board_states.values())
 
     def power_on_times_ns(self, boards: Iterable[str]) -> list[int]:
         with self._lock:
@@ -93,7 +94,7 @@ class RecoveryMonitor:
             if self._now_ns() > max(ready_ns, expectation.since_ns) + expectation.timeout_ns + DEADLINE_MARGIN_NS:
                 state.overdue.add(expectation)
                 if expectation.kind != CONNECT or not state.needs_network:  # otherwise its sign of work tells
-                    self._misses.add((id(state), state.restored_ns))
+                    state.misses_ns.setdefault(state.restored_ns, self._now_ns())
         return not state.overdue.issuperset(pending)
 
     def _is_board_undecided(self, state: BoardRecoveryState, healthy_since_ns: int) -> bool:
@@ -108,7 +109,7 @@ class RecoveryMonitor:
             return False
         if self._now_ns() > deadline_ns:
             if not state.network_failures:
-                self._misses.add((id(state), state.restored_ns))
+                state.misses_ns.setdefault(state.restored_ns, self._now_ns())
             return False
         if state.first_healthy_ns is None or state.last_healthy_ns - state.first_healthy_ns < self._steady_ns:
             return True
