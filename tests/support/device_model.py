@@ -248,7 +248,9 @@ class DeviceModel:
             until_s > arrival_s and kind == "cable" for _, until_s, kind in self.disruptions
         ):
             self._is_reloading = True
-        if self.firmware.bug in STORAGE_BUGS and promise != value and arrival_s < powered_s and self.console.is_plugged:
+        # Without a startup line, a promise that arrives while a slow switch closes may be the new boot's.
+        is_earlier = arrival_s < powered_s - (0 if self.firmware.has_banner else self.rig.switch_delay_s)
+        if self.firmware.bug in STORAGE_BUGS and promise != value and is_earlier and self.console.is_plugged:
             self._value_lost_at_s = self._value_lost_at_s or self.rig.now_s
 
     def _trigger_bug(self):

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from ...config.campaign.under_test import UnderTest
 from ...config.faults.kinds import POWER_FAULTS
 from ...history.consoles.parser import classify_reset_reason
-from ...history.types import DEAD_CONNECTION, BoardEvent
+from ...history.types import DEAD_CONNECTION, BoardEvent, MqttEventKind
 from .run import Run
 
 POWER, NETWORK = "power", "network"
@@ -32,7 +32,7 @@ class PowerNetworkInterval:
 class RecoveryTimeout:
     """How long a board may take to work again: `back_within_s`, plus what its back-off may have grown to.
 
-    A delay that doubles is never longer than the outage so far. Feed it the board's POWER and NETWORK events.
+    A delay that doubles is never longer than the outage so far. Feed it the board's POWER, NETWORK and LOGIN events.
     """
 
     def __init__(self, under_test: UnderTest) -> None:
@@ -40,11 +40,14 @@ class RecoveryTimeout:
         self._max_backoff_ns = int(under_test.backoff_s * 1e9)
         self._failures: set[str] = set()
         self._offline_since_ns = 0
+        self._retry_due_ns = 0  # a short outage does not wake a board that still backs off from a long one
 
     def feed(self, event: BoardEvent) -> None:
-        reason = event.fields["why"]
-        if event.kind == POWER:
-            self.timeout_ns, self._offline_since_ns = self._usual_ns, event.received_ns
+        reason = event.fields.get("why", "")
+        if event.kind == MqttEventKind.LOGIN:
+            self._retry_due_ns = 0 if event.fields["accepted"] else self._retry_due_ns
+        elif event.kind == POWER:
+            self.timeout_ns, self._offline_since_ns, self._retry_due_ns = self._usual_ns, event.received_ns, 0
         elif reason == DEAD_CONNECTION:
             return
         elif not event.fields["there"]:
@@ -52,7 +55,9 @@ class RecoveryTimeout:
             self._failures.add(reason)
         elif reason in self._failures:
             self._failures.remove(reason)
-            self.timeout_ns = self._usual_ns + min(self._max_backoff_ns, event.received_ns - self._offline_since_ns)
+            backoff_ns = min(self._max_backoff_ns, event.received_ns - self._offline_since_ns)
+            self._retry_due_ns = max(self._retry_due_ns, event.received_ns + backoff_ns)
+            self.timeout_ns = self._usual_ns + self._retry_due_ns - event.received_ns
 
 
 def under_test_config(run: Run) -> UnderTest:

@@ -20,7 +20,7 @@ from itertools import pairwise
 from ...config.campaign.under_test import LINE, TOPIC
 from ...config.faults.kinds import KINDS
 from ...config.faults.planned import AMOUNT_PARAMETERS
-from ...history.types import ANNOUNCED_RESTART, FaultStage
+from ...history.types import ANNOUNCED_RESTART, FaultStage, MqttEventKind
 from .boots import Outage
 from .run import Run
 from .run_index import TRIGGERED_POWER_OFF_KINDS
@@ -127,7 +127,9 @@ class WorkTimeline:
         self._required_steady_ns = required_steady_work_ns(under_test.every_s)
         timeout = RecoveryTimeout(under_test)
         self._timeouts_ns = [(0, timeout.timeout_ns)]  # from when on each applies
-        for event in sorted_board_events(run, board, POWER, NETWORK) if under_test.backoff_s else ():
+        for event in (
+            sorted_board_events(run, board, POWER, NETWORK, MqttEventKind.LOGIN) if under_test.backoff_s else ()
+        ):
             timeout.feed(event)
             self._timeouts_ns.append((event.received_ns, timeout.timeout_ns))
         self._work_times_ns = [event.received_ns for event in sorted_board_events(run, board, "works")]
@@ -351,10 +353,17 @@ class WorkTimeline:
             )
             if silence.from_ns >= until_ns or (has_settled and self._is_work_steady(first_index, silence.from_ns)):
                 break
+            if silence.is_in_grace_period and self._was_steady_before_last_fault(first_index, silence.from_ns):
+                break  # that pause belongs to the other fault's recovery
             has_failed = has_failed or not silence.is_in_grace_period
             first_index = bisect_left(self._work_times_ns, silence.until_ns)
         is_steady = first_index < end_index and self._is_work_steady(first_index, self._work_times_ns[end_index - 1])
         return self._work_times_ns[first_index] if is_steady else None, has_failed
+
+    def _was_steady_before_last_fault(self, first_index: int, at_ns: int) -> bool:
+        period = self.find_excused_period(at_ns)
+        last_index = bisect_right(self._work_times_ns, period.from_ns) - 1 if period else -1
+        return last_index > first_index and self._is_work_steady(first_index, self._work_times_ns[last_index])
 
     def _is_work_steady(self, first_index: int, last_work_ns: int) -> bool:
         return last_work_ns - self._work_times_ns[first_index] >= self._required_steady_ns

@@ -147,6 +147,7 @@ class ConsoleParser:
         # that list includes power, so its other reasons may be left over from earlier resets
         self._reason_list_has_power = False
         self._crash_messages: set[str] = set()  # the messages of the current crash
+        self._has_only_tracebacks = False  # among those messages
         self._possibly_earlier_crash: ConsoleCrash | None = None  # a crash message that may refer to an earlier crash
         self._lines_since_crash = NEW_CRASH_GAP_LINES  # lines since then
         self._earlier_crash_lines_left = 0  # lines in which crash messages refer to an earlier crash
@@ -291,7 +292,7 @@ class ConsoleParser:
         address_count = len(_ADDRESS.findall(text)) or int(_REGISTER_DUMP.match(text) is not None)
         self._record_line_shape(text, address_count)
         if traceback:
-            return self._report_crash_once(*traceback)
+            return self._report_crash_once(*traceback, is_traceback=True)
         if crash_match is not None:
             return self._report_crash_once(ConsoleCrash(line, text.strip()))
         if address_count:
@@ -308,7 +309,9 @@ class ConsoleParser:
             return []
         if _EARLIER_CRASH_MENTION.search(text, 0, MAX_MATCH_LENGTH):
             self._earlier_crash_lines_left = 3
-        elif not self._earlier_crash_lines_left and self._lines_since_crash >= REPEAT_GAP_LINES:
+        elif not self._earlier_crash_lines_left and (
+            self._lines_since_crash >= REPEAT_GAP_LINES or self._has_only_tracebacks
+        ):
             suspicious_match = _MID_LINE_CRASH.search(text) or _SUSPICIOUS_WORDS.match(text)
             if suspicious_match is not None:
                 self._suspected_crash, self._lines_since_suspicion = (
@@ -325,12 +328,17 @@ class ConsoleParser:
             return None
         return (ConsoleCrash(self._traceback_line or line, traceback[0]),)
 
-    def _report_crash_once(self, crash: ConsoleCrash) -> list[ConsoleFinding]:
-        """Reports a crash once, although it usually prints several messages."""
+    def _report_crash_once(self, crash: ConsoleCrash, *, is_traceback: bool = False) -> list[ConsoleFinding]:
+        """Reports a crash once, although it usually prints several messages.
+
+        The program may have caught and logged a traceback, so a crash of another kind after it is a new one.
+        """
         message_shape = re.sub(r"\d+", "0", crash.message)
         is_new = self._lines_since_crash >= (
             REPEAT_GAP_LINES if message_shape in self._crash_messages else NEW_CRASH_GAP_LINES
         )
+        is_new |= self._has_only_tracebacks and not is_traceback
+        self._has_only_tracebacks = is_traceback and (is_new or self._has_only_tracebacks)
         self._crash_messages = {message_shape} if is_new else self._crash_messages | {message_shape}
         self._lines_since_crash, self._suspected_crash = 0, None
         if self._earlier_crash_lines_left:
@@ -395,5 +403,5 @@ class ConsoleParser:
         self._earlier_crash_lines_left, self._lines_since_crash = 0, NEW_CRASH_GAP_LINES
         self._crash_messages = set()
         self._possibly_earlier_crash = self._suspected_crash = None
-        self._is_clear_fault = False
+        self._is_clear_fault = self._has_only_tracebacks = False
         self._recent_line_shapes.clear()

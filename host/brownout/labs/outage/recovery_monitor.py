@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from ...checkers.analysis.expectations import CONNECT, EVENT_KINDS, Expectation, ExpectationTracker
 from ...checkers.analysis.uptime import RecoveryTimeout, max_work_pause_ns, required_steady_work_ns
 from ...config.campaign.under_test import UnderTest
-from ...history.types import DEAD_CONNECTION, BoardEvent
+from ...history.types import DEAD_CONNECTION, BoardEvent, MqttEventKind
 from .observer import BoardObserver
 
 DEADLINE_MARGIN_NS = 500_000_000  # added to each deadline, so that a board is sure to get all of its time
@@ -121,6 +121,8 @@ class RecoveryMonitor:
                 state = self._board_states[event.board]
                 if event.kind in EVENT_KINDS:
                     state.tracker.feed(event)
+                if event.kind == MqttEventKind.LOGIN:
+                    state.recovery.feed(event)
                 if event.kind == "works" or (self._has_begun and event.kind in ("power", "network", "restarting")):
                     self._update_board_state(state, event)
 
