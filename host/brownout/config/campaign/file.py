@@ -33,33 +33,67 @@ from .workload import PlannedOperation, WorkloadPlan, read_workload
 MAX_DURATION_S = 86_400.0
 # Board timings that a campaign may set: (minimum, maximum, description). Defaults are in the firmware's config.py.
 TIMING_SETTINGS = {
-    "tick_ms": (1, 1000, "interval between calls of `on_tick`"),
+    "tick_ms": (1, 1000, "interval at which the firmware calls each protocol's timer function, `on_tick`"),
     "gossip_period_ms": (10, 60_000, "interval between gossip rounds"),
-    "gossip_fanout": (1, 8, "number of boards that each gossip round pushes to"),
-    "gossip_rounds": (0, 1000, "rounds for which an update is pushed; 0 derives it from the cluster size"),
-    "gossip_feedback": (0, 1, "if 1, receivers report which updates were new to them"),
-    "gossip_early": (0, 1, "if 0, a new update waits for the next gossip round"),
+    "gossip_fanout": (1, 8, "number of peers to which a board sends its recent updates in each gossip round"),
+    "gossip_rounds": (
+        0,
+        1000,
+        "for how many gossip rounds a board passes an update on; 0 derives it from the number of"
+        " boards and `gossip_fanout`",
+    ),
+    "gossip_feedback": (
+        0,
+        1,
+        "if 1, receivers of gossip report which updates were new to them, and the sender then"
+        " passes those on for longer",
+    ),
+    "gossip_early": (0, 1, "if 1, a board may send a new update at once; if 0, it waits for the next gossip round"),
     "random_order": (0, 1, "if 1, peers are picked at random each time instead of from a shuffled list"),
-    "sync_period_ms": (10, 86_400_000, "interval between state comparisons (anti-entropy)"),
-    "probe_period_ms": (10, 60_000, "interval between membership probes"),
+    "sync_period_ms": (
+        10,
+        86_400_000,
+        "interval at which a board compares its gossip store with a peer's, to repair"
+        " what gossip missed (anti-entropy)",
+    ),
+    "probe_period_ms": (10, 60_000, "interval at which a board probes a peer, to see whether it is alive"),
     "probe_timeout_ms": (5, 60_000, "timeout for the reply to a probe; must be less than the probe period"),
-    "suspicion_ms": (10, 600_000, "time until a suspect is declared dead"),
+    "suspicion_ms": (10, 600_000, "time until a peer that is suspected, because it missed a probe, is declared dead"),
     "propose_timeout_ms": (10, 60_000, "how long a voter waits for a proposal"),
     "vote_timeout_ms": (10, 60_000, "how long a voter waits for more votes after a quorum has voted"),
-    "timeout_step_ms": (0, 60_000, "added to both of these timeouts in each further round"),
-    "resend_ms": (10, 60_000, "retransmission interval"),
-    "fetch_period_ms": (10, 60_000, "interval between the catch-up requests of a board that is behind"),
-    "digest_period_ms": (10, 600_000, "interval between `digest` events"),
-    "metrics_period_ms": (10, 600_000, "interval between `metrics` events"),
+    "timeout_step_ms": (
+        0,
+        60_000,
+        "how much `propose_timeout_ms` and `vote_timeout_ms` grow when a round of voting fails",
+    ),
+    "resend_ms": (
+        10,
+        60_000,
+        "interval at which a board repeats its votes, and its requests for decisions that it knows it has missed",
+    ),
+    "fetch_period_ms": (
+        10,
+        60_000,
+        "interval at which a board polls its peers for decisions that it may have missed. A"
+        " voter that keeps finding none polls less often; a board that knows that it is behind asks"
+        " every `resend_ms`",
+    ),
+    "digest_period_ms": (10, 600_000, "interval at which a board reports a hash of its state, if that has changed"),
+    "metrics_period_ms": (10, 600_000, "interval at which a board reports its counters in a `metrics` event"),
     "seed": (0, MAX_SEED, "seeds the boards' random numbers, and so random timeouts; defaults to the run's seed"),
 }
 BOUND_SETTINGS = {  # limits on what a board stores, in the same format
-    "log_entries": (2, 64, "decisions that the log keeps for boards that are behind"),
+    "log_entries": (2, 64, "number of past decisions that a board keeps for peers that have fallen behind"),
     "store_keys": (8, 64, "maximum number of keys in a store"),
-    "sessions": (9, 32, "number of clients whose last reply is remembered"),
+    "sessions": (9, 32, "number of clients whose last reply a board remembers, to recognise repeated requests"),
     "pool": (8, 64, "maximum number of commands waiting to enter the log"),
-    "journal_blocks": (6, 32, "size of the journal in flash blocks"),
-    "fetch_bytes": (1, 420, "bytes of missed decisions after which a catch-up step ends; 96 on an ESP32 with Wi-Fi"),
+    "journal_blocks": (6, 32, "size of the journal, in which a board stores its state, in flash blocks"),
+    "fetch_bytes": (
+        1,
+        420,
+        "a board that helps a peer to catch up stops adding decisions to a reply at this size; the"
+        " default is 96 on an ESP32 with Wi-Fi",
+    ),
 }
 MAX_VOTERS = 16
 MAX_MAELSTROM_NODES = 60  # Maelstrom nodes do not run Brownout's firmware, so its limit does not apply
@@ -159,44 +193,70 @@ class Campaign:
 
 
 CAMPAIGN_KEYS = TableKeys(CAMPAIGN_FILE, "[campaign]", "The run's length and its boards.", {
-    "name": Key(TEXT, "names the run's folder; lower-case letters, digits, - and _"),
-    "description": Key(TEXT, "what it tests, for lists and reports", ""),
-    "duration_s": Key(NUMBER, "how long load and faults last"),
-    "voters": Key(INTEGER, f"boards that vote, up to {MAX_VOTERS}", 5),
-    "learners": Key(INTEGER, "further boards, which follow the log without voting", 0),
-    "serial_only": Key(INTEGER, "how many of the last boards communicate only over serial", 0),
-    "protocols": Key(TEXTS, "shipped protocols, or Python files next to the campaign", registry.DEFAULT_PROTOCOLS),
-    "expects": Key(TEXTS, "checks that are meant to find a violation", None),
-    "boards": Key(INTEGER, "with `[under_test]`: how many boards, by default 3, instead of voters and protocols", None),
+    "name": Key(TEXT, "the campaign's name, used in the name of each run's folder; lower-case letters, digits, - and"
+                " _"),
+    "description": Key(TEXT, "what the campaign tests; shown in lists and reports", ""),
+    "duration_s": Key(NUMBER, "the planned length of the run, in which clients send requests and faults occur"),
+    "voters": Key(INTEGER, f"how many boards vote on the replicated log: up to {MAX_VOTERS}, or {MAX_MAELSTROM_NODES}"
+                  " for a program that speaks `maelstrom`", 5),
+    "learners": Key(INTEGER, "how many further boards follow the log without voting", 0),
+    "serial_only": Key(INTEGER, "how many boards communicate only over their serial cable, without a network", 0),
+    "protocols": Key(TEXTS, "the protocols that the boards run: names of shipped ones, or your own Python files",
+                     registry.DEFAULT_PROTOCOLS),
+    "expects": Key(TEXTS, "for a campaign that is meant to fail: the names of the checks that should find a"
+                   " violation", None),
+    "boards": Key(INTEGER, "the number of boards in a test of your own firmware, by default 3. Such a campaign has an"
+                  " `[under_test]` table, and no `voters`, `learners`, `serial_only` or `protocols`", None),
 })  # fmt: skip
 FAULT_KEYS = TableKeys(CAMPAIGN_FILE, "[[fault]]",
     "One fault. Its kind may have [keys of its own](#keys-of-single-kinds).", {
     "kind": Key(TEXT, "one of the [kinds of fault](faults.md)"),
-    "at_s": Key(NUMBER, "its start, from the start of the load"),
+    "at_s": Key(NUMBER, "when the fault starts, counted from the start of the campaign"),
     "jitter_s": Key(NUMBER, "the longest random delay that is added to the start", 0),
-    "when": Key(kinds.TRIGGERS, "from `at_s` on, wait for this moment", None),
-    "instead": Key((*FALLBACK_KINDS, "nothing"), "the substitute on a rig that cannot do this kind", None),
-    "for_s": Key(NUMBER, "how long it lasts; some kinds have a default, or no duration", None),
-    "select": Key("text, or a list", f"its boards: {kinds.SELECTOR_HELP}; the default depends on the kind", None),
-    "shape": Key(kinds.SHAPES, "for `split`: how the boards are divided", None),
-    "groups": Key("list of lists", "for `split`, instead of `shape`: the boards of each side", None),
+    "when": Key(kinds.TRIGGERS, "delays the fault beyond `at_s`, by up to 5 s, until the boards are in the middle of a"
+                " vote: a log entry has been proposed but not yet decided", None),
+    "instead": Key((*FALLBACK_KINDS, "nothing"), "what to do if the rig (the boards and their equipment) cannot cause"
+                   " this kind of fault. `reset` resets the selected boards, `isolate` cuts their network for `for_s`,"
+                   " `link_flap` cuts it three times within `for_s`, and `nothing` skips the fault. Without this key,"
+                   " such a rig refuses the campaign", None),
+    "for_s": Key(NUMBER, "how long the fault lasts. It is required, unless the kind has a default or takes no"
+                 " duration", None),
+    "select": Key("text, or a list", "which boards the fault hits: a list of board names, or a selector such as `all`,"
+                  " `one` (a random voter) or `random:2` (two random boards)."
+                  " [Faults](faults.md#choosing-boards-and-times) explains every selector, and gives each kind's"
+                  " default", None),
+    "shape": Key(kinds.SHAPES, "how the fault `split` partitions the network. `halves`: two groups of about equal size."
+                 " `majority-minority`: a bare majority of the voters, and the rest. `ring`: each voter reaches only"
+                 " its neighbours in a circle. `chain`: the same in a line. `bridge`: two groups that only one voter"
+                 " connects. `star`: the voters reach only one central voter", None),
+    "groups": Key("list of lists", "for the fault `split`, in place of `shape`: one list of board names for each side"
+                  " of the partition. A board that is in no list stays connected to all", None),
 })  # fmt: skip
-NEMESIS_KEYS = TableKeys(CAMPAIGN_FILE, "[nemesis]", "Random faults, drawn by the seed.", {
-    "kinds": Key(TEXTS, "the kinds to draw from"),
-    "every_s": Key(INTERVAL, "the time between two faults"),
-    "for_s": Key(INTERVAL, "how long each lasts"),
+NEMESIS_KEYS = TableKeys(CAMPAIGN_FILE, "[nemesis]", "Adds random faults throughout the run. The run's seed decides"
+    " their kinds, times and boards.", {
+    "kinds": Key(TEXTS, "the kinds of fault to choose from"),
+    "every_s": Key(INTERVAL, "the range of the time from the start of one fault to the start of the next"),
+    "for_s": Key(INTERVAL, "the range of each fault's duration"),
 })  # fmt: skip
-CHECK_KEYS = TableKeys(CAMPAIGN_FILE, "[checks]", "Limits of the checks. With `[under_test]` it takes only `file`.", {
-    "progress_within_s": Key(NUMBER, "the longest wait for a success after the last heal, or while a majority is up",
+CHECK_KEYS = TableKeys(CAMPAIGN_FILE, "[checks]", "The limits by which a run is judged. A test of your own firmware"
+    " (`[under_test]`) takes only `file`.", {
+    "progress_within_s": Key(NUMBER, "how long the boards may take to complete a client operation, after the last fault"
+                             " has ended and whenever enough voters are connected (see `progress_needs`)",
                              CheckLimits.progress_within_s),
-    "converge_within_s": Key(NUMBER, "the time to converge after the last heal", CheckLimits.converge_within_s),
-    "operations_at_least": Key(INTEGER, "fewer operations make the verdict `unknown`", CheckLimits.operations_at_least),
+    "converge_within_s": Key(NUMBER, "how long the boards may take to reach the same state after the last fault has"
+                             " ended", CheckLimits.converge_within_s),
+    "operations_at_least": Key(INTEGER, "if fewer client operations than this succeed, the run is too short to be"
+                               " `valid`", CheckLimits.operations_at_least),
     "file": Key(PATH, "a Python file with a check of your own", None),
-    "ranges": Key(TABLE, "the allowed values of registers, as `key = [least, most]`", None),
-    "reroute_within_s": Key(NUMBER, "the time allowed to switch routes after a broker fails",
+    "ranges": Key(TABLE, "the expected range of the value under each key, as `key = [least, most]`. A write outside it"
+                  " is listed as an anomaly, and does not change the verdict", None),
+    "reroute_within_s": Key(NUMBER, "with `[sites]`: how long a board may take to switch to another broker, or to its"
+                            " serial cable, after its own broker fails",
                             CheckLimits.reroute_within_s),
-    "progress_needs": Key(TEXT, "who must be connected for progress to be required: `hub`, `majority` or `all`;"
-                          " by default what the protocols promise, and `majority` for a program", None),
+    "progress_needs": Key(TEXT, "when the boards must keep working during faults. `hub`: while one voter reaches a"
+                          " majority. `majority`: while a majority of the voters all reach each other. `all`: only"
+                          " while all voters do. The default is what the protocols declare, or `majority` for your own"
+                          " protocol or program", None),
 })  # fmt: skip
 
 

@@ -14,13 +14,19 @@ from ...util.toml_reader import TomlTable, short_repr
 
 DEFAULT_SEEDS = "1-10"
 SWEEP_KEYS = TableKeys(CAMPAIGN_FILE, "[sweep]",
-    "The study that `brownout sweep` runs; other commands ignore it. Any further key is a key of the campaign with the"
-    " values to try, such as `timing.gossip_fanout = [1, 2, 3]`.", {
-    "seeds": Key(TEXT, "the first and the last seed of every cell", DEFAULT_SEEDS),
-    "metrics": Key(TEXTS, "the metrics to show first; by default spread, catch-up and outage", None),
-    "against": Key(TEXT, "the x axis of the charts: `boards` or a metric, instead of the first varied key", None),
-    RIG: Key(TEXTS, "shipped rigs, or rig files", ("sim",)),
-    FIRMWARE: Key(TEXTS, f"firmware folders, or `{BUNDLED_FIRMWARE}`", (BUNDLED_FIRMWARE,)),
+    "Settings for `brownout sweep`, which runs the campaign with every combination of the values that you list, and"
+    " compares the results. To vary a key of the campaign, add it here with its values, such as `timing.gossip_fanout ="
+    " [1, 2, 3]`. `brownout run` ignores this table.", {
+    "seeds": Key(TEXT, "the range of random seeds; each combination of values runs once with each seed", DEFAULT_SEEDS),
+    "metrics": Key(TEXTS, "the [metrics](metrics.md) to show first; by default how long updates take to spread, how"
+                   " long boards take to agree and catch up after a fault, and how long a fault interrupts"
+                   " service", None),
+    "against": Key(TEXT, "what the x axis of the charts shows: `boards` (their number) or a metric; by default the"
+                   " first varied key", None),
+    RIG: Key(TEXTS, "the rigs to compare: names of shipped ones, such as `sim` (the simulator), or rig"
+             " files", ("sim",)),
+    FIRMWARE: Key(TEXTS, f"the firmware versions to compare: folders, or `{BUNDLED_FIRMWARE}` for the built-in one",
+                  (BUNDLED_FIRMWARE,)),
 })  # fmt: skip
 
 

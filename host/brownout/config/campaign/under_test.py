@@ -172,37 +172,63 @@ class UnderTest:
 
 
 UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a test of your own firmware.", {
-    "works": Key(TABLE, "the sign that a board works: see `[under_test.works]`"),
-    "alone": Key("table, or false", "the sign that it works offline; by default `works`, if that is a line", None),
-    "every_s": Key(NUMBER, "a working board shows its sign at least this often", UnderTest.every_s),
-    "back_within_s": Key(NUMBER, "how long it may take to work again after an outage", UnderTest.back_within_s),
-    "attempts_per_s": Key(INTEGER, "the most connection attempts in any second", UnderTest.attempts_per_s),
-    "promised": Key(PATTERN, "a console line whose value must survive a power cut", DEFAULT_PROMISED_PATTERN),
-    "found": Key(PATTERN, "a line with a value that the board has after a boot", DEFAULT_FOUND_PATTERN),
-    "saving": Key(PATTERN, "a line that announces a write before it happens", DEFAULT_SAVING_PATTERN),
-    "forgot": Key(PATTERN, "the line of a boot that finds nothing stored", None),
-    "starts": Key(PATTERN, "the line that marks a boot, if Brownout does not know the system's banner", None),
-    "reason": Key(PATTERN, "a line with the cause of a reset, in the group `reason`", None),
-    "restarts": Key(PATTERN, "a line that announces an intended restart", DEFAULT_RESTARTS_PATTERN),
-    "program": Key(PATH, "for virtual or emulated boards: a MicroPython folder or file, or an image", None),
-    "files": Key(TABLE, "further files for each such board, by name; its name and broker are filled in", None),
-    "certificate": Key(PATH, "a PEM file with which the run's broker offers TLS; not on a bench", None),
-    "key": Key(PATH, "the PEM file with that certificate's key", None),
-    "ask": Key(TABLE, "a request that the host repeats: see `[under_test.ask]`", None),
-    "writes_within_s": Key(NUMBER, "how long `cut_mid_write` waits for a write", UnderTest.writes_within_s),
-    "search_s": Key(NUMBER, "the time for trying every state that a cut can leave in flash", UnderTest.search_s),
-    "staggered": Key(BOOLEAN, "it is a violation if boards retry at the same instants", UnderTest.staggered),
-    "library": Key(TEXT, "a folder with micropython-lib, or an index for `mip`; by default `mip`'s own", None),
-    "board": Key(TEXT, "`esp32` or `pico-w`: what `program` runs on; by default guessed from its code", None),
-    "backoff_s": Key(NUMBER, "after a network outage, its length is added to `back_within_s`, up to this", 0),
-    "stop_after_misses": Key(INTEGER, "begin no further fault once boards have missed this many deadlines", None),
-    "boards": Key(TABLE, "what differs for single boards: see `[under_test.boards.NAME]`", None),
+    "works": Key(TABLE, "the *sign of work*: the console line, MQTT topic, TCP port or URL that shows that a board is"
+                 " working; see `[under_test.works]`"),
+    "alone": Key("table, or false", "the sign that a board keeps doing its local work without a network, in the same"
+                 " form as `works`. By default it is `works`, if that is a console line; `false` turns the check"
+                 " off", None),
+    "every_s": Key(NUMBER, "the longest usual interval between two signs of work; a board fails if it pauses for more"
+                   " than twice this time plus 1 s", UnderTest.every_s),
+    "back_within_s": Key(NUMBER, "how long a board may take to show its sign of work again after an outage",
+                         UnderTest.back_within_s),
+    "attempts_per_s": Key(INTEGER, "how many times a board may try to connect to the broker within one second",
+                          UnderTest.attempts_per_s),
+    "promised": Key(PATTERN, "matches the console line that the firmware prints once it has stored a value, which must"
+                    " then survive power cuts", DEFAULT_PROMISED_PATTERN),
+    "found": Key(PATTERN, "matches the console line that reports a value that the firmware loaded at startup",
+                 DEFAULT_FOUND_PATTERN),
+    "saving": Key(PATTERN, "matches a console line that announces a value before it is written; if the power fails in"
+                  " that write, the board may load the old or the new value", DEFAULT_SAVING_PATTERN),
+    "forgot": Key(PATTERN, "matches the console line that the firmware prints if it finds no stored data at"
+                  " startup", None),
+    "starts": Key(PATTERN, "matches a console line that is printed once at each boot; needed only if Brownout does not"
+                  " recognise your system's boot messages", None),
+    "reason": Key(PATTERN, "matches the console line that gives the cause of a reset, and captures it with"
+                  " `(?P<reason>...)`", None),
+    "restarts": Key(PATTERN, "matches a console line with which the firmware announces that it restarts on purpose",
+                    DEFAULT_RESTARTS_PATTERN),
+    "program": Key(PATH, "the firmware to run without hardware: a MicroPython folder or file for virtual boards, or a"
+                   " UF2 image or MicroPython folder for emulated chips", None),
+    "files": Key(TABLE, "extra files for each virtual board, as pairs of file name and contents. In the contents,"
+                 " `{board}` becomes the board's name, and `{host}` and `{port}` the broker's address", None),
+    "certificate": Key(PATH, "a certificate (PEM) that makes the broker that Brownout starts use TLS; not allowed on a"
+                       " bench, which has its own broker", None),
+    "key": Key(PATH, "the private key (PEM) for `certificate`", None),
+    "ask": Key(TABLE, "a test message that Brownout keeps sending to each board; see `[under_test.ask]`", None),
+    "writes_within_s": Key(NUMBER, "how long the fault `cut_mid_write` waits for any flash write, if the write that it"
+                           " aims at has not come; then it cuts the power anyway", UnderTest.writes_within_s),
+    "search_s": Key(NUMBER, "the time limit of an extra check after the faults, which boots the firmware from the"
+                    " states that a power cut can leave in flash; 0 turns it off. Only for a board that is an emulator"
+                    " or program with a flash file", UnderTest.search_s),
+    "staggered": Key(BOOLEAN, "if true, the run fails when three or more boards keep retrying the broker at the same"
+                     " instants", UnderTest.staggered),
+    "library": Key(TEXT, "where to get packages such as `umqtt` that `program` imports: a checkout of micropython-lib,"
+                   " or the URL of a package index; by default the index of `mip`, MicroPython's installer", None),
+    "board": Key(TEXT, "the hardware that a virtual board imitates, `esp32` or `pico-w`; by default guessed from"
+                 " `program`", None),
+    "backoff_s": Key(NUMBER, "extra recovery time for firmware that waits longer after each failed connection attempt."
+                     " The length of a network outage, but at most this value, is added to `back_within_s`", 0),
+    "stop_after_misses": Key(INTEGER, "skips the remaining faults once boards have failed this many times to recover in"
+                             " time; by default there is no limit", None),
+    "boards": Key(TABLE, "settings for individual boards; see `[under_test.boards.NAME]`", None),
 })  # fmt: skip
-REQUEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.ask]", "Text that the host sends to each board again and again.", {
-    "every_s": Key(NUMBER, "the interval"),
-    "text": Key(TEXT, "what to send; `{count}` is a new number each time"),
-    "topic": Key(TEXT, "where to publish it, with `{board}`; by default it is a line on the cable", None),
-    "retain": Key(BOOLEAN, "publish it as a retained message", False),
+REQUEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.ask]", "A test message that Brownout keeps sending to each board,"
+    " to check that it still takes commands after an outage.", {
+    "every_s": Key(NUMBER, "the average interval between two messages"),
+    "text": Key(TEXT, "the text of the message; `{count}` becomes a number that grows by one with each message"),
+    "topic": Key(TEXT, "the MQTT topic to publish to, in which `{board}` becomes the board's name; without it, the text"
+                 " is sent as a line to the serial console", None),
+    "retain": Key(BOOLEAN, "whether the message is published with MQTT's retain flag", False),
 })  # fmt: skip
 
 

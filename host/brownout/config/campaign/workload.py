@@ -17,16 +17,24 @@ from ...util.toml_reader import TomlTable, short_repr
 MAX_OPERATIONS = 100_000
 MAX_RESEND_DELAY_S = 86_400  # the longest delay before a request is repeated
 OPERATION_KEYS = TableKeys(CAMPAIGN_FILE, "[[operation]]",
-                           "One client operation. A campaign with these generates no random load.", {
-    "at_s": Key(NUMBER, "its start; it waits if the client's previous operation has not finished"),
-    "client": Key(INTEGER, "1 to 31; each client runs one operation at a time", 1),
-    "operation": Key(TEXT, "`put`, `get` or `cas` for the log, `write` or `delete` for gossip, or a protocol's own"),
-    "key": Key(TEXT, "up to 32 characters"),
-    "value": Key(TEXT, "up to 64 characters, by default a unique value; only for operations that take one", None),
+                           "Each `[[operation]]` table of a campaign scripts one request from a client to the boards. A"
+                           " campaign that has such tables generates no random load.", {
+    "at_s": Key(NUMBER, "when the operation starts, counted from the start of the campaign; later if the client's"
+                " previous operation has not finished by then"),
+    "client": Key(INTEGER, "the number of the client that sends it, 1 to 31; each client runs one operation at a"
+                  " time", 1),
+    "operation": Key(TEXT, "what the client requests: `put`, `get` or `cas` (compare and set) on the replicated log,"
+                     " `write` or `delete` on the gossip store, or an operation that another loaded protocol defines"),
+    "key": Key(TEXT, "the key to read or write, up to 32 characters"),
+    "value": Key(TEXT, "the value to write, up to 64 characters; by default a generated one. Operations that take no"
+                 " value, such as `get`, refuse it", None),
     "null": Key(BOOLEAN, "sends null instead of a value, so that a `put` deletes the key", False),
-    "expected": Key(TEXT, "for operations such as `cas`; by default the value that the client last saw", None),
-    "boards": Key(TEXTS, "the boards to try first, in this order; the others follow in random order", None),
-    "again": Key(TABLE, "`{ b2 = 0.4 }` sends it to b2 0.4 s after the start as well, even if it was answered", None),
+    "expected": Key(TEXT, "for a conditional write such as `cas`: the value that the key must have for the write to"
+                    " happen; by default the value that the client last saw", None),
+    "boards": Key(TEXTS, "the boards to send the request to, in the order of the attempts; the other boards follow in"
+                  " random order", None),
+    "again": Key(TABLE, "sends duplicates of the request, even if it was answered. Each entry is a board and a delay in"
+                 " seconds from the operation's start, such as `{ b2 = 0.4 }`", None),
 })  # fmt: skip
 
 
@@ -96,23 +104,37 @@ class WorkloadPlan:
 
 
 WORKLOAD_KEYS = TableKeys(CAMPAIGN_FILE, "[workload]",
-    "What the clients do. With `[[operation]]`, only the last four keys apply.", {
-    "clients": Key(INTEGER, "how many there are, up to 31; each has one operation open", WorkloadPlan.clients),
-    "spare_clients": Key(INTEGER, "how many more may step in to keep up the rate while clients wait for an answer",
+    "The requests that clients on your computer send to the boards. If the campaign scripts them with `[[operation]]`"
+    " tables, only the last four keys are allowed.", {
+    "clients": Key(INTEGER, "the number of clients, up to 31; each runs one operation at a time", WorkloadPlan.clients),
+    "spare_clients": Key(INTEGER, "how many extra clients may keep up the rate of operations while the regular ones"
+                         " wait for answers; by default 0 on rigs with an ESP32 or a Pico",
                          WorkloadPlan.spare_clients),
-    "operations_per_s": Key(NUMBER, "operations of all clients together", WorkloadPlan.operations_per_s),
-    "keys": Key(INTEGER, "how many keys they use", WorkloadPlan.keys),
-    "mix": Key(TABLE, "the weight of each operation, such as `{ put = 3, get = 1 }`; by default the protocols'", None),
-    "rumours_per_s": Key(NUMBER, "updates that are spread by gossip", WorkloadPlan.rumours_per_s),
-    "deletes": Key(NUMBER, "the share of those that delete a key, 0 to 1", WorkloadPlan.deletes),
-    "odd": Key(NUMBER, "the share of unusual operations: empty or longest values, new clients, old requests", 0),
-    "full_s": Key(NUMBER, "after this time the load drops to a trickle, so that boards can recover; 0: never", 0),
-    "quiet_s": Key(NUMBER, "after `full_s`, clients start nothing for this long, so boards must catch up unasked", 0),
-    "ebb": Key(NUMBER, "the share of the time in which clients mostly delete, so that stores run empty", 0),
-    "operation_timeout_s": Key(NUMBER, "how long a client waits for an answer", WorkloadPlan.operation_timeout_s),
-    "model": Key(TEXT, "the boards' [data type](../guides/campaigns.md#models); by default the protocols' own", None),
-    "consistency": Key(TEXT, "the consistency level to check, if the model has several", None),
-    "availability": Key(NUMBER, "the share of operations that must succeed at once, even during faults", 0),
+    "operations_per_s": Key(NUMBER, "the average rate of operations, for all clients together",
+                            WorkloadPlan.operations_per_s),
+    "keys": Key(INTEGER, "how many different keys the operations use", WorkloadPlan.keys),
+    "mix": Key(TABLE, "the relative frequency of each operation, such as `{ put = 3, get = 1 }`; by default the"
+               " frequencies that the protocols or the `model` define", None),
+    "rumours_per_s": Key(NUMBER, "the average rate of updates that the boards spread by gossip, in addition to"
+                         " `operations_per_s`", WorkloadPlan.rumours_per_s),
+    "deletes": Key(NUMBER, "the share of the gossip updates that delete a key, 0 to 1", WorkloadPlan.deletes),
+    "odd": Key(NUMBER, "the share of operations, 0 to 1, that test an edge case, such as an empty or maximum-length"
+               " value, a new client, or a repeat of an old request", 0),
+    "full_s": Key(NUMBER, "how long the full load lasts; 0 means the whole run. Afterwards, operations and gossip"
+                  " updates each drop to at most 3 a second, so that overloaded boards can recover", 0),
+    "quiet_s": Key(NUMBER, "a pause without any requests that begins when `full_s` is over, to test that boards catch"
+                   " up without new traffic", 0),
+    "ebb": Key(NUMBER, "the share of each second, 0 to 1, in which most writes are deletions, so that the boards'"
+               " stores run empty", 0),
+    "operation_timeout_s": Key(NUMBER, "how long a client waits for an answer, including retries, before it gives up",
+                               WorkloadPlan.operation_timeout_s),
+    "model": Key(TEXT, "the [data type](../guides/campaigns.md#models) that the boards implement, such as `counter` or"
+                 " `set`. It decides which operations are sent and how the answers are checked. Without it, clients"
+                 " send the operations that the protocols define", None),
+    "consistency": Key(TEXT, "the guarantee against which the answers are checked: `eventual` or `strong` if `model` is"
+                       " a counter or a set, or an isolation level such as `serializable` for transactions", None),
+    "availability": Key(NUMBER, "the share of all operations, 0 to 1, that must succeed at the first board asked, even"
+                        " during faults", 0),
 })  # fmt: skip
 
 

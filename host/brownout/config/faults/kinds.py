@@ -113,20 +113,41 @@ class FaultKind:
 
 
 _MESSAGE_FILTER_PARAMETERS = (
-    FaultParameter("kinds", "kinds", meaning="only these kinds of message"),
-    FaultParameter("height", "integer", 0, 2**31, meaning="only messages about this height of the log"),
-    FaultParameter("body", "pattern", meaning="only a program's messages with these fields"),
-    FaultParameter("nth", "integer", 1, 1_000_000, meaning="only the n-th message that matches"),
-    FaultParameter("from", "ends", meaning="only messages from these"),
-    FaultParameter("to", "ends", meaning="only messages to these"),
+    FaultParameter("kinds", "kinds", meaning="limits the fault to these types of message, such as `proposal`"),
+    FaultParameter(
+        "height", "integer", 0, 2**31, meaning="limits the fault to messages about this position in the replicated log"
+    ),
+    FaultParameter(
+        "body",
+        "pattern",
+        meaning="with `[program]`: limits the fault to messages whose JSON body has these fields and values",
+    ),
+    FaultParameter(
+        "nth",
+        "integer",
+        1,
+        1_000_000,
+        meaning="limits the fault to the n-th matching message of each pair of sender and receiver",
+    ),
+    FaultParameter("from", "ends", meaning="limits the fault to messages from these senders"),
+    FaultParameter("to", "ends", meaning="limits the fault to messages to these receivers"),
 )
 
 _VICTIM_PARAMETERS = (
-    FaultParameter("to", "ends", meaning="the boards that it deceives; by default half of the others"),
+    FaultParameter(
+        "to",
+        "ends",
+        meaning="the boards to which `equivocate` sends the false value, by default half of"
+        " the honest ones; the other kinds ignore this key",
+    ),
 )
 _HAND_OVER_PARAMETERS = (
     FaultParameter(
-        "first", "choice", choices=(HAND_OVER,), meaning="the boards get the chance to hand their work over first"
+        "first",
+        "choice",
+        choices=(HAND_OVER,),
+        meaning="before the cut, each board is asked to pass its turns as"
+        " proposer to other boards; needs the protocol `hand_over`",
     ),
 )  # a planned restart, not a crash
 
@@ -139,17 +160,17 @@ _ALL_KINDS = (
     FaultKind("cycle", "power", "a power cycle: off, then straight back on",
               POWER, "one", 0.3, power_effect=POWERS_OFF, random_selectors=MINORITY_SELECTORS, measures_failover=True,
               allowed_in_nemesis=True, parameters=_HAND_OVER_PARAMETERS),
-    FaultKind("power_flap", "power", "several rapid power cycles: a brownout",
+    FaultKind("power_flap", "power", "the power goes off and on several times in quick succession",
               POWER, "one", 0.0, power_effect=RESTARTS, random_selectors=MINORITY_SELECTORS,
               allowed_in_nemesis=True, parameters=(
                   FaultParameter("times", "integer", 1, 50, default=3, meaning="the number of power cycles"),
                   FaultParameter("period_s", "number", 0.02, 60, default=0.3, unit="seconds",
-                                 meaning="the time from one cycle to the next"),
+                                 meaning="the length of one cycle; the power is off for half of it"),
               )),
     FaultKind("blackout", "power", "all boards lose power, together or `stagger_s` apart",
               POWER, "all", power_effect=POWERS_OFF, allowed_in_nemesis=True, parameters=(
                   FaultParameter("stagger_s", "number", 0, 60, default=0, unit="seconds",
-                                 meaning="the time between two boards"),
+                                 meaning="the delay from switching off one board to switching off the next"),
               )),
     FaultKind("reset", "power", "the reset pin is asserted while the power stays on",
               POWER, "one", 0.0, power_effect=RESTARTS, random_selectors=MINORITY_SELECTORS, allowed_in_nemesis=True),
@@ -157,27 +178,28 @@ _ALL_KINDS = (
               POWER, "one", 0.5, power_effect=OFF_WHEN_TRIGGERED, allowed_in_nemesis=True, needs_chip=True, parameters=(
                   FaultParameter("operation", "integer", 1, 100_000, default=1,
                                  random_values=range(1, 21), is_varied_by_search=True,
-                                 meaning="which flash operation from now on is cut"),
+                                 meaning="which flash write or erase is interrupted, counted from the start of the"
+                                 " fault"),
                   FaultParameter("byte", "integer", 0, 4096, default=7,
                                  random_values=range(256), is_varied_by_search=True,
-                                 meaning="how many of its bytes are written"),
+                                 meaning="how many bytes of that flash operation are done before the power fails"),
               )),
     FaultKind("sag", "power",
               "the supply voltage drops to `to_v` and recovers; the boards may keep running or restart",
               SUPPLY, "one", 0.5, power_effect=RESTARTS, allowed_in_nemesis=True, parameters=(
                   FaultParameter("to_v", "number", 0, 5.25, required=True, unit="volts", random_values=SAG_LEVELS_V,
-                                 meaning="the voltage during `for_s`"),
+                                 meaning="the lowered supply voltage, which is held for `for_s`"),
                   FaultParameter("down_s", "number", 0, 3600, default=0.1, unit="seconds",
-                                 meaning="the time in which the voltage falls"),
+                                 meaning="how long the voltage takes to fall to `to_v`"),
                   FaultParameter("up_s", "number", 0, 3600, default=0.1, unit="seconds",
-                                 meaning="the time in which it recovers"),
+                                 meaning="how long the voltage takes to rise back to normal"),
                   FaultParameter("dip_v", "number", 0, 5.25, unit="volts",
                                  meaning="the voltage of a short dip in the middle of the sag"),
                   FaultParameter("dip_s", "number", 0.001, 60, default=0.02, unit="seconds",
-                                 meaning="the length of that dip"),
+                                 meaning="the length of the dip to `dip_v`"),
                   FaultParameter("times", "integer", 1, 100_000, default=1, meaning="the number of sags"),
                   FaultParameter("period_s", "number", 0, 3600, default=1, unit="seconds",
-                                 meaning="the time from one sag to the next"),
+                                 meaning="the time from the start of one sag to the start of the next"),
               )),
     FaultKind("isolate", "link", "all messages to and from the boards are dropped, including the host's",
               LINKS, "one", separation=ISOLATES_BOARDS, random_selectors=MINORITY_SELECTORS, cuts_pairs=True,
@@ -186,18 +208,19 @@ _ALL_KINDS = (
               LINKS, separation=SPLITS_GROUPS, cuts_pairs=True, allowed_in_nemesis=True),
     FaultKind("one_way", "link", "messages in one direction are lost",
               LINKS, cuts_pairs=True, parameters=(
-                  FaultParameter("from", "ends", required=True, meaning="the senders"),
-                  FaultParameter("to", "ends", required=True, meaning="the boards that no longer hear them"),
+                  FaultParameter("from", "ends", required=True, meaning="the senders whose messages are lost"),
+                  FaultParameter("to", "ends", required=True,
+                                 meaning="the receivers that no longer get messages from those senders"),
               )),
     FaultKind("loss", "link", "a percentage of the messages to and from the boards is lost",
               LINKS, "all", allowed_in_nemesis=True, parameters=(
                   FaultParameter("percent", "number", 0.1, 100, required=True, unit="percent", random_values=(5.0,
-                                 10.0, 20.0), meaning="the share that is lost"),
+                                 10.0, 20.0), meaning="the share of the messages that is lost"),
               )),
     FaultKind("delay", "link", "messages to and from the boards are delayed",
               LINKS, "all", allowed_in_nemesis=True, parameters=(
                   FaultParameter("ms", "number", 1, 60_000, required=True, unit="milliseconds", random_values=(20.0,
-                                 50.0, 100.0), meaning="the delay"),
+                                 50.0, 100.0), meaning="the delay that is added to each message"),
               )),
     FaultKind("bandwidth", "link", "messages to and from the boards share a rate-limited link",
               LINKS, "all", allowed_in_nemesis=True, parameters=(
@@ -206,7 +229,8 @@ _ALL_KINDS = (
               )),
     FaultKind("link_flap", "link", "the boards are isolated and reconnected several times",
               LINKS, "one", random_selectors=MINORITY_SELECTORS, allowed_in_nemesis=True, parameters=(
-                  FaultParameter("times", "integer", 1, 50, default=3, meaning="how often within `for_s`"),
+                  FaultParameter("times", "integer", 1, 50, default=3,
+                                 meaning="how many times the network is cut within `for_s`"),
               )),
     FaultKind("roaming", "link", "an access point goes down, and all its boards lose Wi-Fi until it returns",
               LINKS, "all", separation=ISOLATES_BOARDS, random_selectors=("minority", "all"), allowed_in_nemesis=True),
@@ -219,13 +243,16 @@ _ALL_KINDS = (
     FaultKind("broker_refuse", "broker", "the broker drops its clients and refuses their logins",
               DEVICE, parameters=(
                   FaultParameter("reason", "choice", default=LOGIN_REFUSALS[0], choices=LOGIN_REFUSALS,
-                                 meaning="what the broker answers"),
+                                 meaning="the error with which the broker answers an MQTT login, or no answer at all"),
                   FaultParameter("tries", "integer", 1, 1000, default=1,
-                                 meaning="it lasts until each board was refused this often, for at most 180 s"),
+                                 meaning="extends the fault until each board has been refused this many times, but not"
+                                 " beyond 180 s from its start"),
               )),
-    FaultKind("broker_drop", "broker", "the broker resets its clients' connections, each time once all are back",
+    FaultKind("broker_drop", "broker", "the boards' connections to the broker are reset repeatedly, each time after all"
+              " boards have reconnected",
               DEVICE, None, 25.0, parameters=(
-                  FaultParameter("times", "integer", 1, 10_000, default=25, meaning="how often"),
+                  FaultParameter("times", "integer", 1, 10_000, default=25,
+                                 meaning="how many times the connections are reset"),
               )),
     FaultKind("broker", "broker", "one site's broker is killed, and restarts without its state; the others stay up",
               SITES, stops_broker=True, parameters=(
@@ -233,12 +260,14 @@ _ALL_KINDS = (
               )),
     FaultKind("bridge", "broker", "the bridge between the brokers of two sites is cut; each site runs on its own",
               SITES, stops_broker=True, parameters=(
-                  FaultParameter("between", "sites", required=True, meaning="the bridge's two sites"),
+                  FaultParameter("between", "sites", required=True,
+                                 meaning="the sites whose brokers are disconnected from each other"),
               )),
     FaultKind("uplink", "link",
               "the boards lose their direct links to one site's broker; the broker and other routes to it stay up",
               SITES, "one", parameters=(
-                  FaultParameter("site", "site", required=True, meaning="the site whose broker they lose"),
+                  FaultParameter("site", "site", required=True,
+                                 meaning="the site whose broker the selected boards can no longer reach"),
               )),
     FaultKind("drop", "message", "matching messages are dropped",
               LINKS, withholds_messages=True, parameters=_MESSAGE_FILTER_PARAMETERS),
@@ -251,18 +280,23 @@ _ALL_KINDS = (
               )),
     FaultKind("retained_command", "message", "a message stays retained on `topic`, so each new subscription gets it",
               DEVICE, "all", parameters=(
-                  FaultParameter("topic", "topic", required=True, meaning="where the command is left"),
-                  FaultParameter("text", "text", required=True, meaning="the command"),
+                  FaultParameter("topic", "topic", required=True,
+                                 meaning="the MQTT topic on which the command is retained; `{board}` becomes the"
+                                 " board's name"),
+                  FaultParameter("text", "text", required=True, meaning="the payload of the retained message"),
               )),
-    FaultKind("trap", "board", "the firmware halts or cuts its own power when it has reached `point` `count` times",
+    FaultKind("trap", "board", "the firmware halts or cuts its own power at an exact point: right after it has written"
+              " to flash, or has sent messages",
               TRAP, "one", 0.5, power_effect=OFF_WHEN_TRIGGERED, allowed_in_nemesis=True, parameters=(
                   FaultParameter("point", "choice", default="after persist", choices=tuple(TRAP_POINTS),
-                                 random_values=tuple(TRAP_POINTS), meaning="where in a step the trap fires"),
+                                 random_values=tuple(TRAP_POINTS),
+                                 meaning="when the board stops: right after it has written its state to flash, or has"
+                                 " sent messages"),
                   FaultParameter("count", "integer", 1, 1_000_000, default=1,
                                  random_values=range(1, 31), is_varied_by_search=True,
-                                 meaning="how many times the board reaches it first"),
+                                 meaning="the board stops when it has reached `point` this many times"),
                   FaultParameter("action", "choice", default="power off", choices=tuple(TRAP_ACTIONS),
-                                 meaning="what the board then does"),
+                                 meaning="whether the board hangs with its power on, or cuts its own power"),
               )),
     FaultKind("pause", "board", "the board freezes and then resumes, as in a long garbage collection or erase",
               PAUSE, "one", separation=ISOLATES_BOARDS),
@@ -271,9 +305,9 @@ _ALL_KINDS = (
         for name, summary in (
             ("silent", "sends nothing"),
             ("equivocate", "sends different values to different boards"),
-            ("lie", "sends false digests and ids"),
+            ("lie", "sends false hashes and values"),
             ("replay_old", "resends old messages"),
-            ("delay_votes", "delays every message that carries a value or its id"),
+            ("delay_votes", "delays its proposals and votes"),
             ("corrupt", "sends messages with flipped bytes"),
         )
     ),
@@ -286,14 +320,15 @@ _ALL_KINDS = (
               "like `wipe`, but the board then gets a backup of its state that the host took `age_s` earlier",
               RESTORE, "one", 0.5, power_effect=POWERS_OFF, journal_effect=JOURNAL_LOST, needs_chip=True, parameters=(
                   FaultParameter("age_s", "number", 0, 3600, default=1.0, unit="seconds",
-                                 meaning="the age of the backup"),
+                                 meaning="how long before the power cut the backup is taken"),
               )),
     FaultKind("bitrot", "storage", "bits flip in the journal's older blocks, and the board restarts",
               CONDITION, "one", 0.5, power_effect=RESTARTS, journal_effect=JOURNAL_LOST, parameters=(
                   FaultParameter("bits", "integer", 1, 4096, default=16, random_values=BITROT_BIT_COUNTS,
-                                 is_varied_by_search=True, meaning="how many bits flip"),
+                                 is_varied_by_search=True, meaning="how many random bits flip, besides one that is"
+                                 " aimed at a stored record"),
                   FaultParameter("board", "choice", default="off", choices=BITROT_BOARD_STATES,
-                                 meaning="whether the board has power meanwhile"),
+                                 meaning="whether the board is off or running while the bits flip"),
               )),
     FaultKind("full", "storage", "every flash erase and write fails because there is no space left",
               CONDITION, "one"),
@@ -302,7 +337,8 @@ _ALL_KINDS = (
               CONDITION, "one", journal_effect=JOURNAL_AT_RISK, parameters=(
                   FaultParameter("sectors", "integer", 1, 32, default=24, meaning="how many sectors wear out"),
                   FaultParameter("after", "integer", 0, 1_000_000, default=0,
-                                 meaning="the flash operation, from now on, at which they begin to fail"),
+                                 meaning="how many more flash operations succeed before the worn sectors begin to"
+                                 " fail"),
                   FaultParameter("way", "choice", default="fails", choices=WEAR_MODES,
                                  meaning="whether a worn sector reports an error, or silently keeps its content"),
               )),
@@ -310,7 +346,7 @@ _ALL_KINDS = (
               "the board's clock jumps ahead; after `for_s` it stands still until real time catches up",
               CONDITION, "one", parameters=(
                   FaultParameter("ms", "integer", 20, 3_600_000, required=True, unit="milliseconds",
-                                 meaning="how far ahead"),
+                                 meaning="how far the clock is set ahead"),
               )),
     FaultKind("drift", "clock", "the board's clock runs fast, or slow if `ppm` is negative",
               CONDITION, "one", parameters=(
@@ -320,18 +356,19 @@ _ALL_KINDS = (
     FaultKind("jump", "clock", "the board's clock jumps forward and stays ahead",
               CONDITION, "one", 0.0, parameters=(
                   FaultParameter("ms", "integer", 20, 3_600_000, required=True, unit="milliseconds",
-                                 meaning="how far forward"),
+                                 meaning="how far the clock jumps forward"),
               )),
     FaultKind("uptime", "clock", "the board restarts as if it had run for so long that `counter` wraps after `for_s`",
               UPTIME, "one", 5.0, power_effect=RESTARTS, parameters=(
                   FaultParameter("counter", "choice", default="millis", choices=tuple(WRAP_US_BY_COUNTER),
-                                 meaning="the counter that wraps; those that are named before it wrap with it"),
+                                 meaning="the time counter that overflows; the counters earlier in this list overflow"
+                                 " at the same moment"),
               )),
     FaultKind("pressure", "memory",
-              "all but `kib` of the boards' heap is taken, until the fault is healed or they restart",
+              "the boards' heap is filled until only `kib` KiB are free; a restart frees it",
               CONDITION, "one", parameters=(
                   FaultParameter("kib", "integer", 0, 128, default=8, unit="kibibytes",
-                                 meaning="the heap that is left"),
+                                 meaning="how much heap memory stays free"),
               )),
 )
 # fmt: on

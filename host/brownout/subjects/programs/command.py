@@ -105,15 +105,22 @@ class Program:
         return cls(**{**document, "run": tuple(document["run"]), "operations": tuple(document.get("operations", ()))})
 
 
-PROGRAM_KEYS = TableKeys(CAMPAIGN_FILE, "[program]", "A program that each board runs instead of protocols.", {
+PROGRAM_KEYS = TableKeys(CAMPAIGN_FILE, "[program]", "Runs your own program, in any language, as each board, in place"
+    " of Brownout's protocols.", {
     "run": Key(TEXTS, "the command and its arguments; `{board}` is the board's number"),
-    "folder": Key(PATH, "its working directory", "."),
-    "speaks": Key(tuple(BACKENDS_BY_LINE_PROTOCOL), "Brownout's JSON lines, or Maelstrom's messages", LINES),
-    "latency_ms": Key(NUMBER, "for Maelstrom nodes: the delay of each message", Program.latency_ms),
-    "topology": Key(tuple(TOPOLOGIES), "for Maelstrom nodes: which nodes are neighbours", Program.topology),
-    "same": Key(BOOLEAN, "whether all boards must end with one digest; by default only if they report any", None),
-    "operations": Key(TEXTS, "operations of your own, which clients request", None),
-    "store_bytes": Key(INTEGER, "the size of each board's durable store", DEFAULT_STORE_BYTES),
+    "folder": Key(PATH, "the program's working directory", "."),
+    "speaks": Key(tuple(BACKENDS_BY_LINE_PROTOCOL), "the message format on the program's standard input and output:"
+                  " Brownout's JSON lines, or that of Maelstrom, Jepsen's workbench for distributed systems", LINES),
+    "latency_ms": Key(NUMBER, "only with `maelstrom`: the network delay of each message between boards",
+                      Program.latency_ms),
+    "topology": Key(tuple(TOPOLOGIES), "only with `maelstrom`: the neighbours that the `broadcast` model suggests to"
+                    " each board. They form a grid, a line, or a tree with 2 (also `tree`), 3 or 4 children per node;"
+                    " with `total`, all boards are neighbours", Program.topology),
+    "same": Key(BOOLEAN, "whether all boards must report the same digest (a hash of their state) at the end; by default"
+                " this is required only if the program reports digests", None),
+    "operations": Key(TEXTS, "the names of further operations that your program serves, for clients to request", None),
+    "store_bytes": Key(INTEGER, "how much data the program may keep across power cuts, on each board",
+                       DEFAULT_STORE_BYTES),
 })  # fmt: skip
 
 
