@@ -193,8 +193,7 @@ class Campaign:
 
 
 CAMPAIGN_KEYS = TableKeys(CAMPAIGN_FILE, "[campaign]", "The run's length and its boards.", {
-    "name": Key(TEXT, "the campaign's name, used in the name of each run's folder; lower-case letters, digits, - and"
-                " _"),
+    "name": Key(TEXT, "the campaign's name, which run folders carry; lower-case letters, digits, - and _"),
     "description": Key(TEXT, "what the campaign tests; shown in lists and reports", ""),
     "duration_s": Key(NUMBER, "the planned length of the run, in which clients send requests and faults occur"),
     "voters": Key(INTEGER, f"how many boards vote on the replicated log: up to {MAX_VOTERS}, or {MAX_MAELSTROM_NODES}"

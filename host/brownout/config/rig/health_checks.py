@@ -47,15 +47,17 @@ class BoardOverrides:
         return replace(defaults, **overrides)
 
 
-OVERRIDE_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.boards.NAME]", "What differs for one board.", {
+OVERRIDE_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.boards.NAME]", "Settings for the board NAME alone.", {
     "works": Key(TABLE, "this board's own sign that it works, instead of `works` in `[under_test]`", None),
     "alone": Key(TABLE, "its own sign that it works without a network; only together with `works`", None),
     "topic_name": Key(TEXT, "what `{board}` stands for in topics; by default the board's name", None),
-    "client_id": Key(TEXT, "its MQTT client identifier, which tells boards on a shared port apart", None),
-    "address": Key(TEXT, "its IPv4 address: for `{address}`, for a shared port, and for nftables", None),
+    "client_id": Key(TEXT, "the board's MQTT client identifier, which tells it from other boards that connect to the"
+                     " same TCP port of the broker", None),
+    "address": Key(TEXT, "the board's IPv4 address. It replaces `{address}` in `works`, and identifies the board at the"
+                   " broker and in firewall rules", None),
 })  # fmt: skip
 SIGN_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.works]",
-    "A sign of life, for `works` or `alone`: exactly one of these keys.", {
+    "How Brownout sees that a board is working. Give exactly one of these keys; `alone` takes the same ones.", {
     kind: Key(TEXT, meaning, None) for kind, meaning in HEALTH_CHECK_KINDS.items()
 })  # fmt: skip
 

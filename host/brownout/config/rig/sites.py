@@ -26,11 +26,15 @@ from ...util.toml_reader import TomlTable
 MIN_SITES, MAX_SITES = 2, 8
 MAX_LATENCY_MS = 10_000.0
 SITE_KEYS = TableKeys(CAMPAIGN_FILE, "[sites]",
-    "Groups of boards with a broker each. A rig with `[sim]` or `[virtual]` may have it too.", {
-    "boards": Key(TABLE, "the names of each site's boards; all others are at the first site"),
-    "latency_ms": Key("number, or a list", "the one-way delay, for all bridges or for each", 0),
-    "second": Key(TEXTS, "the boards that know a second broker; by default all", None),
-    "serial": Key(TEXTS, "the boards whose last route is their cable", []),
+    "Divides the boards into *sites*, each with its own MQTT broker. MQTT bridges join the brokers in a line, in the"
+    " order of the sites. The rig file of simulated or virtual boards may have this table too.", {
+    "boards": Key(TABLE, "each site's name with its boards, such as `{ north = [\"b1\"], south = [\"b2\"] }`; boards"
+                  " that are not listed are at the first site"),
+    "latency_ms": Key("number, or a list", "the one-way delay between neighbouring sites: one number for all bridges,"
+                      " or a list with one for each", 0),
+    "second": Key(TEXTS, "the boards that switch to the nearest other site's broker if they lose their own; by default"
+                  " all", None),
+    "serial": Key(TEXTS, "the boards that fall back to their serial cable if they can reach no broker", []),
 })  # fmt: skip
 
 
