@@ -5,7 +5,7 @@
 
 Sources: core/schema.py and the protocols (messages, events, journal keys), config/faults/kinds.py, the bundled
 campaigns, config/campaign/workload.py (listed operations), the power drivers, and the click commands of brownout.cli.
-This tool must not hold facts of its own: everything on a page comes from those sources. In a hand-written page, only
+Apart from introductions, everything on a page must come from those sources. In a hand-written page, only
 the text between the two TABLE_MARKS is replaced.
 """
 
@@ -28,6 +28,7 @@ GENERATED_NOTE = (
 )
 TABLE_MARKS = ("<!-- {}: written by tools/reference.py (`make docs`) -->\n", "<!-- /{} -->\n")
 JOURNAL_CONSTANT = re.compile(r"^(JOURNAL_[A-Z_]+) = (0x[0-9A-Fa-f]+|\d+)(?:\s+# (.*))?$", re.MULTILINE)
+MEANING_COMMENT = re.compile(r"^# (message|event|operation|status|option|bound) (\w+): (.*(?:\n#   .*)*)", re.MULTILINE)
 BOOT_CONDITIONS = ("JOURNAL_VALID", "JOURNAL_MISSING", "JOURNAL_INVALID")
 
 
@@ -44,21 +45,48 @@ def inline_code(text: object) -> str:
 # The schema.
 
 
+SCHEMA_INTRODUCTION = """
+This page lists what Brownout's own firmware sends and stores. *Messages* travel between boards, or between a board and
+the host (your computer). *Events* are a board's reports to the host, from which a run is judged. Messages, events and
+operations are numbered separately, so the same id can appear in each table. A later release never reuses an id.
+
+Boards keep two key-value stores. The *gossip store* accepts a write on any board and spreads it afterwards. The *voted
+store* changes through a log, on whose entries the boards vote; a `height` is a position in that log. A meaning that
+begins with a name in brackets belongs to that optional protocol.
+
+"""
+
+
+def read_meanings() -> dict[tuple[str, str], str]:
+    """Reads the firmware's comments of the form `# message ping: ...`. Options are named PROTOCOL.OPTION."""
+    meanings = {}
+    for path in sorted(PACKAGE_JSON.parent.rglob("*.py")):
+        for kind, name, comment in MEANING_COMMENT.findall(path.read_text(encoding="utf-8")):
+            text = comment.replace("\n#   ", " ")
+            if kind == "option":
+                meanings[kind, f"{path.stem}.{name}"] = text
+            else:
+                meanings[kind, name] = f"(`{path.stem}`) {text}" if path.parents[1].name == "protocols" else text
+    return meanings
+
+
 def schema_page() -> str:
     from brownout.subjects.protocols import registry
     from brownout_node.core import schema
 
     registry.PROTOCOLS.load_all()
-    messages = [
-        (number, inline_code(name), inline_code(fields)) for number, name, fields in sorted(registry.MESSAGES.values())
-    ]
-    events = [
-        (number, inline_code(name), inline_code(fields)) for number, name, fields in sorted(registry.EVENTS.values())
-    ]
+    meanings = read_meanings()
+
+    def numbered_table(kind: str, rows: Iterable[Sequence[Any]], *headers: str) -> str:
+        return markdown_table(
+            ("id", *headers, "meaning"),
+            [(row[0], *map(inline_code, row[1:]), meanings.get((kind, row[1]), "")) for row in sorted(rows)],
+        )
+
     options = [
-        (inline_code(name), *row.split(":"))
+        (inline_code(name), inline_code(option), *values, meanings.get(("option", f"{name}.{option}"), ""))
         for name, protocol in registry.PROTOCOLS.items()
-        for row in protocol.options.split()
+        for option, *values in (row.split(":") for row in protocol.options.split())
     ]
     keys = [
         (inline_code(name), value, comment or "")
@@ -71,24 +99,35 @@ def schema_page() -> str:
             "# Schema\n\n"
             + GENERATED_NOTE
             + "\nSource: `firmware/brownout_node/core/schema.py` and the protocols' own "
-            "files in `firmware/protocols`. The table is append-only.\n\n",
+            "files in `firmware/protocols`.\n",
+            SCHEMA_INTRODUCTION,
             "## Types\n\n```text\n" + types[types.index("A row is") :] + "\n```\n\n",
             f"A protocol message is the CBOR array `{schema.HEADER}` followed by its fields, at most "
             f"{schema.MAX_MESSAGE} bytes. An event is the CBOR array `{schema.EVENT_HEADER}` followed by its fields.\n",
-            "\n## Messages\n\n" + markdown_table(("id", "name", "fields"), messages),
-            "\n## Operations and statuses\n\n"
-            + markdown_table(("id", "operation"), sorted(registry.OPERATIONS.items())),
-            "\n" + markdown_table(("id", "status of a reply"), schema.STATUSES),
-            f"\nA batch, the value that is voted on, is `{schema.BATCH}`: (client, request, operation, key, value, "
-            f"expected), at most {schema.MAX_BATCH_BYTES} bytes.\n",
-            "\n## Events\n\n" + markdown_table(("id", "name", "fields"), events),
+            "CBOR is a binary format similar to JSON. `kind` is the id in the tables below, `source` the sender, "
+            "`boot` the count of its starts, and `sequence` a running number within that boot. `now_ms` is the "
+            "board's uptime, and `stamp` its logical clock.\n",
+            "\n## Messages\n\n" + numbered_table("message", registry.MESSAGES.values(), "name", "fields"),
+            "\n## Operations and statuses\n\nA client's `command` names an operation, and the `reply` has a status.\n\n"
+            + numbered_table("operation", registry.OPERATIONS.items(), "operation"),
+            "\n" + numbered_table("status", schema.STATUSES, "status of a reply"),
+            f"\nEach log entry is a *batch* of commands, of type `{schema.BATCH}`. A command is (client, request, "
+            f"operation, key, value, expected), and a batch takes at most {schema.MAX_BATCH_BYTES} bytes.\n",
+            "\n## Events\n\n" + numbered_table("event", registry.EVENTS.values(), "name", "fields"),
             "\n## Options of protocols\n\nA campaign sets them in `[protocol.NAME]`; they are integers.\n\n"
-            + markdown_table(("protocol", "option", "default", "minimum", "maximum"), options),
-            "\n## Journal keys\n\n" + markdown_table(("constant", "key", "record"), keys),
+            + markdown_table(("protocol", "option", "default", "minimum", "maximum", "meaning"), options),
+            "\n## Journal keys\n\nThe journal is the area of flash in which a board keeps records, each under a numeric "
+            "key. The last column gives a record's fields and purpose. `+ slot` or `+ page` means that there are "
+            "several such records, whose index is added to the key.\n\n"
+            + markdown_table(("constant", "key", "record"), keys),
             "\n## Bounds\n\n"
             + markdown_table(
-                ("constant", "value"),
-                [(inline_code(name), getattr(schema, name)) for name in ("LOG_ENTRIES", "MAX_KEYS", "MAX_SESSIONS")],
+                ("constant", "value", "meaning"),
+                [
+                    (inline_code(name), getattr(schema, name), text)
+                    for (kind, name), text in meanings.items()
+                    if kind == "bound"
+                ],
             ),
         )
     )
@@ -424,11 +463,23 @@ def drivers_page() -> str:
 # The command line.
 
 
+CLI_TERMS = """
+| term | meaning |
+| --- | --- |
+| campaign | A TOML file that describes a test: boards, load and faults. *Shipped* ones come with Brownout. |
+| rig | The boards that a campaign runs on: simulated, virtual (MicroPython processes), emulated or real. |
+| bench | A rig of real boards, plugged into *gateways*: computers that switch their power and links. |
+| seed | The number from which a run's random choices are derived. |
+| RUN | The folder that one run of a campaign wrote; by default the newest in `runs`. |
+| verdict | `valid` if the checks passed, `invalid` if one found a violation, `unknown` if they could not tell. |
+"""
+
+
 def cli_page() -> str:
     from brownout.cli import brownout
 
     header = f"# Command line\n\n{GENERATED_NOTE}\nSource: `host/brownout/cli/`.\n\n"
-    return f"{header}{_format_command_help(brownout)}\n{brownout.epilog or ''}\n" + "".join(
+    return f"{header}{_format_command_help(brownout)}\n{brownout.epilog or ''}\n{CLI_TERMS}" + "".join(
         _command_sections(brownout, "brownout")
     )
 
@@ -475,11 +526,30 @@ def _format_command_help(command: Any) -> str:
 
 
 def _option_row(option: Any) -> tuple[str, str, str]:
-    names = ", ".join([*option.opts, *option.secondary_opts])
-    if not option.is_flag:
-        names += " " + (option.metavar or option.type.name.upper())
-    has_printable_default = isinstance(option.default, str | int | float) and not isinstance(option.default, bool)
-    return inline_code(names), option.help or "", inline_code(option.default) if has_printable_default else ""
+    names, text = ", ".join([*option.opts, *option.secondary_opts]), option.help or ""
+    choices = getattr(option.type, "choices", ())
+    if choices:
+        names += " " + "NAME"
+        if not all(choice in text for choice in choices):
+            text += f" One of {', '.join(map(inline_code, choices))}."
+    elif not option.is_flag:
+        names += " " + (option.metavar or option.type.name.removesuffix(" range").upper())
+    if getattr(option.type, "max", None) is not None:
+        lowest = f"{'above ' * option.type.min_open}{_format_number(option.type.min)}"
+        text += f" Range: {lowest} to {_format_number(option.type.max)}."
+    return inline_code(names), text, _format_option_default(option)
+
+
+def _format_option_default(option: Any) -> str:
+    if option.required:
+        return "required"
+    if isinstance(option.show_default, str):
+        return option.show_default
+    if option.is_flag or option.show_default is False:
+        return ""
+    if isinstance(option.default, Path):
+        return inline_code(option.default.as_posix())
+    return inline_code(option.default) if isinstance(option.default, str | int | float) else ""
 
 
 # Writing and checking.

@@ -93,6 +93,11 @@ def test_board_resets_only_after_verification() -> None:
     assert after_options == ["no-reset", "hard-reset"]
 
 
+def test_pico_stays_in_boot_loader_without_reset(tmp_path: Path) -> None:
+    pico = ImageTarget("b1", "e66038b7", "rp2040", tmp_path / "firmware.uf2", None, reset=False)
+    assert not {"-x", "-f"} & set(picotool_command(pico))
+
+
 def test_image_is_written_at_given_offset(tmp_path: Path) -> None:
     image = tmp_path / "b1.littlefs"
     target = ImageTarget("b1", "/dev/x", "esp32s3", image, 0x200000, reset=True)

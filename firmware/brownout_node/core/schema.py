@@ -219,20 +219,95 @@ EVENTS = (
 
 # Journal keys. A record's value is the given fields, encoded with codec.pack().
 JOURNAL_GENESIS = 1  # cluster:u board:u ; written by the flasher, never by a board
-JOURNAL_BOOT = 2  # boot:u
+JOURNAL_BOOT = 2  # boot:u ; how often the board has started
 JOURNAL_CLOCK = 3  # ceiling:u ; upper limit of all timestamps issued so far
-JOURNAL_INCARNATION = 4  # incarnation:u
+JOURNAL_INCARNATION = 4  # incarnation:u ; a counter that the board raises when it is wrongly suspected to be dead
 JOURNAL_STANDING = 5  # may_vote:o from_height:u ; absent if the board has never lost its journal
-JOURNAL_VOTE = 16  # height:u round:u prevote_round:i prevoted:d precommit_round:i precommitted:d
-JOURNAL_LOCK = 17  # height:u locked_round:i locked:d valid_round:i valid:d
-JOURNAL_HEIGHT = 18  # next_height:u state_digest... ; see vote.py
+JOURNAL_VOTE = 16  # height:u round:u prevote_round:i prevoted:d precommit_round:i precommitted:d ; its latest votes
+JOURNAL_LOCK = 17  # height:u locked_round:i locked:d valid_round:i valid:d ; the batch that it is bound to
+JOURNAL_HEIGHT = 18  # next_height:u base:u floor:u bank:u ; the first undecided log position, and store bookkeeping
 JOURNAL_GOSSIP_NUMBER = 32  # number:u ; how many updates this board has written
-JOURNAL_GOSSIP_VECTOR = 33  # + page (up to 46): versions:[uu]40 ; version vector when an item was last purged
+JOURNAL_GOSSIP_VECTOR = 33  # + page (up to 46): versions:[uu]40 ; writes seen when a deleted key was last purged
 JOURNAL_PROPOSED = 0x40  # + slot: proposal values of the undecided height that a vote refers to
-JOURNAL_SESSION = 0x100  # + slot: client sessions
-JOURNAL_REGISTER = 0x200  # + slot: registers of the voted store
+JOURNAL_SESSION = 0x100  # + slot: a client's last request and its answer
+JOURNAL_REGISTER = 0x200  # + slot: a key and value of the voted store
 JOURNAL_ITEM = 0x300  # + slot: items of the gossip store; + 96 + slot: an older update that the item shadows
 JOURNAL_LOG = 0x10000  # + height modulo config.log_entries: decided values, kept for boards that catch up
 LOG_ENTRIES = 64
 MAX_KEYS = 64  # registers of the voted store; and, separately, items of the gossip store, tombstones included
 MAX_SESSIONS = 32
+
+
+# Meanings, for docs/reference/schema.md:
+# message ping: Asks whether a board is alive. `updates` carries news about other boards, as in the event `member`.
+# message ping_request: Asks a board to ping `target`, which has not answered the sender.
+# message ack: Answers a ping: `target` is alive.
+# message rumour: Spreads recent gossip writes, each as (key, value, timestamp, writer, the writer's count of writes).
+# message sync: Says which gossip writes the sender has, so that the receiver can send the missing ones.
+# message repair: Answers `sync` with the missing writes.
+# message news: Tells the sender of a `rumour` which of its writes were new. Sent only if `gossip_feedback` is set.
+# message request: Passes a client's command to the voters, to be put into the log.
+# message proposal: Proposes a batch of commands for a log position.
+# message prevote: The first of a round's two votes. `value_id` is the hash of a batch, or null to vote for none.
+# message precommit: The second of a round's two votes. A quorum of these for one batch decides the log position.
+# message fetch: Asks for the decided log entries from `height` on.
+# message entries: Answers `fetch` with the entries from position `first` on. `next` is the sender's first undecided
+#   position.
+# message state_fetch: Asks for a page of the voted store, when the sender is too far behind to catch up from the log.
+# message state_page: Carries one page of a copy of the voted store.
+# message ask_proposal: Asks for a round's proposal, which the sender has missed.
+# message command: A client asks a board to carry out an operation.
+# message reply: A board answers a client's `command`.
+# message trap: The host tells a board to halt (`action` 1) or lose power (2) after it has stored (`point` 1) or sent
+#   (2) something `count` times.
+# message describe: The host asks a board to list its firmware files, as `file` events.
+# message telemetry_ack: The host acknowledges a board's events up to number `sequence`; 0 asks for them again.
+# operation put: Sets a key of the voted store.
+# operation get: Reads a key of the voted store.
+# operation cas: Compare-and-set: sets a key of the voted store if it holds the `expected` value.
+# operation admit: Lets a board that lost its journal vote again. Boards request this themselves.
+# operation write: Sets a key of the gossip store.
+# operation delete: Deletes a key of the gossip store.
+# operation read: Reads the board's own copy of a key of the gossip store.
+# status ok: The operation succeeded.
+# status mismatch: The operation's condition was not met, as when a compare-and-set finds another value.
+# status busy: Not carried out for now, for example because the board's queue of requests is full.
+# status full: Not carried out, because the store has no room.
+# status expired: Not carried out, because the boards no longer remember this client. It must take a new id.
+# status refused: Not carried out, for example because the board does not know the operation or is catching up.
+# status stale: A read was answered from the board's own state, which may be out of date.
+# event boot: The board has started, with this firmware and stored state. `journal` is 0 if valid, 1 if missing, 2 if
+#   invalid.
+# event file: The name and hash of one firmware file.
+# event connected: The board has connected to the MQTT broker.
+# event rejected: The board discarded a message that was malformed, forged or from another cluster.
+# event metrics: Periodic figures: memory in bytes, and counts of late passes of the main loop, messages and flash
+#   operations.
+# event trapped: The board has reached the point that a `trap` message set.
+# event safe_mode: The board does not run its protocols, for the given reason.
+# event lost_events: The events numbered `first` to `last` were dropped, because the board's buffer was full.
+# event described: The answer to a `describe` message is complete.
+# event digest: A hash of one protocol's state, by which the host compares boards.
+# event flight: A piece of the recording that `brownout replay` uses; `at` is its offset.
+# event newer: The board has received `count` messages with fields from a later release.
+# event degraded: The flash has failed or memory has run out. The board takes no part until it can restart.
+# event left_out: Lists events that no verdict needs, which the board omitted because its buffer was filling up.
+# event waited: The board waited this long for a steady supply, because flash operations were failing.
+# event member: The board now considers `board` alive (`state` 0), suspect (1) or dead (2). `incarnation` is a counter
+#   that a board raises to refute a suspicion.
+# event written: The board has stored a gossip write or deletion of its own.
+# event merged: The board has applied another board's gossip write.
+# event forgotten: The board has dropped the last record of a deleted gossip key.
+# event proposed: The board has proposed a batch of commands for a log position.
+# event prevoted: The board has cast the first of a round's two votes.
+# event precommitted: The board has cast the second of a round's two votes.
+# event decided: The board knows the batch for a log position. `weight` is the voting weight of the precommits that it
+#   saw.
+# event applied: The board has carried out a command from the log, with this result.
+# event round: The board has entered a voting round after the first for this log position.
+# event admitted: `board`, which had lost its journal, may vote again from log position `height` on.
+# event caught_up: The board has advanced from log position `first` to `next` with data from the board `source`.
+# event submitted: The board has accepted a client's command for the log.
+# bound LOG_ENTRIES: The most decided log entries that a board keeps for others to catch up from.
+# bound MAX_KEYS: The number of keys at which the voted store, or the gossip store, refuses a client's new key.
+# bound MAX_SESSIONS: The most clients whose last answer is kept, so that a repeated request is not carried out twice.

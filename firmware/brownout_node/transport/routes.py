@@ -238,3 +238,8 @@ def _wait_for_io(tcp, event):
             return ready[1] == event
         yield _PROBE_POLL_MS
     return False
+
+
+# Meanings, for docs/reference/schema.md:
+# event rerouted: The board has changed to another route, such as a second broker, `gap_ms` after it lost the previous
+#   one.

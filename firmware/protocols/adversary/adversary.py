@@ -211,3 +211,11 @@ class Adversary:
 
 
 PROTOCOL = Adversary
+
+
+# Meanings, for docs/reference/schema.md:
+# message adversary_turn: The host tells a board how to misbehave. `split` divides the other boards in two, with a bit
+#   for each.
+# event adversary: The board has changed how it misbehaves. `acted` counts the messages tampered with since the last
+#   change.
+# option delay_ms: How long a misbehaving board holds the messages that it delays.

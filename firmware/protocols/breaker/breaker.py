@@ -217,3 +217,20 @@ class Breaker:
 
 
 PROTOCOL = Breaker
+
+
+# Meanings, for docs/reference/schema.md:
+# message breaker_digest: A hash of the sender's state at a log position, by which boards notice that they have
+#   diverged.
+# event breaker: The circuit breaker is closed (`state` 0), open and refusing writes (1), or half open (2). `cause` is a
+#   lost quorum (1), divergence (2), errors (3), an operator (4) or a value out of range (5).
+# operation trip: Opens the circuit breaker, so that the board refuses writes.
+# operation reset: Releases an open circuit breaker.
+# option quorum_ms: How long too few voters may be alive before the circuit breaker opens and refuses writes.
+# option answer_ms: The time after which an unanswered operation counts as failed.
+# option window: The number of recent operations over which failures are counted.
+# option errors_percent: The share of failed operations at which the breaker opens.
+# option cooldown_ms: How long the breaker stays open before it may let a trial operation through.
+# option least: The lowest stored value that does not open the breaker. Values are not checked if `least` is above
+#   `most`.
+# option most: The highest stored value that does not open the breaker.

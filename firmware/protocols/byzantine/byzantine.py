@@ -392,3 +392,39 @@ class Byzantine:
 
 
 PROTOCOL = Byzantine
+
+
+# Meanings, for docs/reference/schema.md:
+# message byzantine_request: Passes on a client's command. `mac` authenticates the sender, in all messages of this
+#   protocol.
+# message byzantine_proposal: The leader of a view (a voting round) proposes a batch of commands.
+# message byzantine_vote: A vote for a batch, in one of a view's four phases.
+# message byzantine_ask: Asks the other boards to move to this view.
+# message byzantine_proof: Reports the sender's earlier votes of phases 1 and 4, from which boards judge whether a
+#   proposal is safe.
+# message byzantine_suggestion: Reports the sender's earlier votes of phases 2 and 3, from which a new leader chooses a
+#   batch.
+# message byzantine_value_fetch: Asks for the batch that has this hash.
+# message byzantine_value: Answers `byzantine_value_fetch` with the batch.
+# message byzantine_fetch: Asks for the decided log entries from `height` on.
+# message byzantine_entries: Carries decided log entries, from position `first` on.
+# message byzantine_state_fetch: Asks for a page of the store, when the sender is too far behind to catch up from the
+#   log.
+# message byzantine_state_page: Carries one page of a copy of the store.
+# event byzantine_proposed: The board has proposed a batch, as the leader of a view (a voting round).
+# event byzantine_voted: The board has voted in one of a view's four phases.
+# event byzantine_decided: The board knows the batch for a log position.
+# event byzantine_applied: The board has carried out a command from the log; `origin` is the board that the client
+#   asked.
+# event byzantine_view: The board has entered a view after the first for this log position.
+# event contradiction: `board` has sent two conflicting proposals (`phase` 0) or votes.
+# event byzantine_heard: `board` proposed (`phase` 0) or voted for another batch than the one decided in that view.
+# event byzantine_caught_up: The board has advanced from log position `first` to `next` with data from other boards.
+# event byzantine_admitted: `board` may vote again from log position `height` on.
+# event byzantine_submitted: The board has accepted a client's command for the log.
+# event byzantine_standing: After a boot: whether the board may vote, and its first undecided log position.
+# operation bput: Sets a key in the store that tolerates lying boards.
+# operation bget: Reads a key of the store that tolerates lying boards.
+# option view_timeout_ms: How long a board waits for a decision in the first view (voting round) before it asks for the
+#   next.
+# option view_step_ms: How much longer a board waits in each further view.

@@ -405,3 +405,28 @@ class Commit:
 
 
 PROTOCOL = Commit
+
+
+# Meanings, for docs/reference/schema.md:
+# message commit_prepare: The board that coordinates a transfer asks a board that holds one of its accounts to prepare
+#   it.
+# message commit_vote: Answers `commit_prepare` with yes or no; `status` is the reason for a no.
+# message commit_decision: Says whether transfer `number` is committed or aborted.
+# message commit_ack: Tells the coordinator that the sender has applied a committed transfer.
+# message commit_inquire: Asks for the outcome of a transfer that the sender has prepared.
+# message commit_forward: Passes a client's command to the one board that holds its accounts.
+# event commit_prepared: The board has locked its account for a transfer.
+# event commit_applied: The board has stored a change to an account; `balance` is the new balance.
+# event commit_aborted: The board has dropped a transfer that it had prepared.
+# event commit_decided: The coordinator reports whether a transfer is committed or aborted.
+# event commit_blocked: The board has waited longer than `doubt_timeout_ms` for a transfer's outcome.
+# event commit_resolved: The board has learned the outcome of a transfer that it was waiting for.
+# event commit_shard: The sum of the balances on this board, and its numbers of accounts and prepared transfers.
+# operation transfer: Moves an amount from one account to another.
+# operation balance: Reads the balance of an account.
+# option initial: The opening balance of an account.
+# option slots: The number of transfers that a board coordinates at a time.
+# option vote_timeout_ms: How long a transfer's coordinator waits for votes before it aborts.
+# option doubt_timeout_ms: How long a board that has prepared a transfer waits before it asks for the outcome.
+# option non_blocking: With 1, outcomes are decided in the voted log, so that a failed coordinator does not block
+#   accounts.

@@ -277,3 +277,15 @@ class HandOver:
 
 
 PROTOCOL = HandOver
+
+
+# Meanings, for docs/reference/schema.md:
+# message pass: Announces that `board` stops proposing at log position `from_height`, or, with 0, that it has resumed.
+# message promise: Answers `pass`: the sender will skip that board's turns to propose.
+# event passing: The board proposes nothing from log position `from_height` on.
+# event promised: The board has promised to skip the turns of `board` to propose.
+# event handed_over: The board has passed its turns to propose to `successor`, and can be switched off.
+# event resumed: The board proposes again, because the hand-over timed out or its power was never cut.
+# operation hand_over: Asks a board to give up its turns to propose, before a planned power cut.
+# option patience_ms: How long a board tries to hand over its turns before it answers `refused`.
+# option hold_ms: How long a board that has handed over waits for its power cut before it proposes again.

@@ -145,3 +145,10 @@ class Lifeguard(Membership):
 
 
 PROTOCOL = Lifeguard
+
+
+# Meanings, for docs/reference/schema.md:
+# message nack: Answers `ping_request`: `target` has not answered the sender either.
+# option suspicion_most: The longest time that a suspected board gets to show that it is alive, in multiples of
+#   `suspicion_ms`.
+# option health_most: The limit of the score by which a board lengthens its timeouts when it seems to be slow itself.

@@ -560,3 +560,23 @@ def _row_hash(row):
 
 
 PROTOCOL = Mirror
+
+
+# Meanings, for docs/reference/schema.md:
+# message mirror_sync: Says which updates of counters, sets and registers the sender has, and asks for the others.
+# message mirror_page: Answers `mirror_sync` with a page of updates.
+# message mirror_update: Spreads a new update, and names the earlier ones that it removes.
+# event incremented: The board has added `amount` to a counter. `line` identifies the writer, and `number` counts its
+#   updates.
+# event added: The board has added an element to a set.
+# event removed: The board has removed an element from a set or, if `replaced`, has added the same element anew.
+# event assigned: The board has set a register.
+# event mirrored: The board has merged another board's update of a counter, set or register.
+# operation increment: Adds an amount, which may be negative, to a counter.
+# operation add: Adds an element to a set.
+# operation remove: Removes an element from a set.
+# operation assign: Sets a register: a single value, of which the latest write wins.
+# operation count: Reads a counter.
+# operation members: Reads as many elements of a set as fit into a reply.
+# operation recall: Reads a register that `assign` has set.
+# option rows: The number of stored entries of counters, sets and registers at which a board answers `full`.

@@ -136,3 +136,13 @@ class Recovery:
 
 
 PROTOCOL = Recovery
+
+
+# Meanings, for docs/reference/schema.md:
+# message restore: The host sends one page of a backup; `check` is a hash of all pages.
+# message restore_answer: The board asks for the next page of a backup, or refuses the backup.
+# event restored: The board has taken over the state from a backup.
+# event restore_refused: The board has refused a backup, for the given reason.
+# option from_height: The log position of the backup that the cluster starts from, or 0 for none. `brownout restore`
+#   sets it.
+# option from_check: The first 62 bits of the hash of the backup that the cluster starts from.

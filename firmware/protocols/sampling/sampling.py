@@ -268,3 +268,18 @@ class Sampling:
 
 
 PROTOCOL = Sampling
+
+
+# Meanings, for docs/reference/schema.md:
+# message sample_query: Asks which value a board prefers for a key; `value` is the sender's preference.
+# message sample_answer: Answers `sample_query` with the preferred value.
+# message sample_known: Lists keys and preferred values, for boards that have not heard of those keys.
+# event preferred: The board now prefers this value for the key.
+# event accepted: The board has accepted this value as final, after `polls` polls of which `unclear` had no result.
+# operation choose: Proposes a value for a key. The status is `mismatch` if another value is accepted.
+# operation chosen: Reads the value that was accepted for a key.
+# option k: The number of boards that a poll asks for their preferred value.
+# option alpha: The number of boards that must name the same value for it to win a poll.
+# option beta: The number of polls in a row that a value must win to be accepted.
+# option query_ms: The initial timeout of a poll.
+# option keys: The most keys that a board holds.

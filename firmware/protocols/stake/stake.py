@@ -224,3 +224,15 @@ class Stake(Vote):
 
 
 PROTOCOL = Stake
+
+
+# Meanings, for docs/reference/schema.md:
+# event bonded: The stake (voting weight) of `board` changes by `amount`, from log position `since` on.
+# event staked: The stake of `board` in this epoch, and in the next one (`coming`).
+# event purse: The stake that no board holds (`free`), and the stake that boards are about to return (`leaving`).
+# event turn: `board` is the first to propose for this log position.
+# operation bond: Raises a board's stake, which is its voting weight.
+# operation unbond: Lowers a board's stake.
+# option epoch: The number of log positions in an epoch, during which stakes (voting weights) are fixed.
+# option unit: A voter's initial stake for each unit of its configured weight.
+# option purse: The stake that no board holds at the start.

@@ -512,3 +512,23 @@ class Work:
 
 
 PROTOCOL = Work
+
+
+# Meanings, for docs/reference/schema.md:
+# message work_block: Announces a block of the proof-of-work chain.
+# message work_post: Spreads a client's value, to be included in a block.
+# message work_tip: Announces the last block of the sender's chain, and the chain's total work.
+# message work_locate: Asks for missing blocks; `known` lists some that the sender has, as (height, id).
+# message work_blocks: Answers `work_locate` with blocks.
+# event mined: The board has mined a block.
+# event adopted: A block has become part of the board's chain.
+# event reorganised: The board has changed to another branch, and undone `depth` blocks above `height`.
+# event included: A block in the board's chain contains this client's value.
+# event fork_refused: The board has rejected a branch that forks too far back or shares no block with its chain.
+# operation post: Adds a value to the proof-of-work chain.
+# option bits: The initial difficulty, as the number of leading zero bits that a block's hash needs.
+# option hashes: The number of hashes that a board tries in each pass of its main loop.
+# option interval_ms: The desired time between blocks.
+# option retarget: The number of blocks between adjustments of the difficulty, or 0 for none.
+# option window: The most blocks that a board undoes to change to another branch.
+# option confirmations: How many blocks deep a client's value must be before it is acknowledged.

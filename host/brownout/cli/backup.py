@@ -8,28 +8,39 @@ from typing import Any
 
 import click
 
-from .common import PATH, json_option, plain_option, rig_option, split_names
+from .common import PATH, json_option, plain_option, split_names
 from .firmware import firmware_option, import_firmware
 from .printing import print_result
 from .progress import LiveProgress
 
 EXIT_RESTORED, EXIT_NOT_RESTORED = 0, 4
+lab_option = click.option(
+    "--rig",
+    "rig_name",
+    default="lab",
+    show_default=True,
+    help="The virtual lab: `lab`, or a rig file with a `[lab]` table.",
+)
 boards_option = click.option("--boards", default="", help="Only these boards, separated by commas.")
 
 
 @click.command()
-@rig_option("lab")
+@lab_option
 @boards_option
 @click.option("--out", "folder", type=PATH, required=True, help="The folder to create.")
 @click.option(
-    "--cluster", type=click.IntRange(0), help="The cluster number, if a campaign flashed the boards (its seed + 1)."
+    "--cluster",
+    type=click.IntRange(0),
+    help="The number that identifies the cluster in the boards' messages. Needed if a campaign flashed the boards "
+    "last; it is then that run's seed plus 1.",
 )
 @json_option
 def backup(rig_name: str, boards: str, folder: Path, cluster: int | None, as_json: bool) -> None:
-    """Save the state of the boards.
+    """Save the state of a virtual lab's boards.
 
-    Saves the replicated state of each board, with its height, while the boards keep running. Boards that do not answer
-    are skipped and listed in the manifest.
+    Works only in the virtual lab that `brownout lab up` starts. While the boards keep running, the command saves the
+    keys and values that they have voted on, and each board's position in the log. Boards that do not answer are skipped
+    and listed.
     """
     import tempfile
 
@@ -52,10 +63,18 @@ def backup(rig_name: str, boards: str, folder: Path, cluster: int | None, as_jso
 
 @click.command()
 @click.argument("folder", type=PATH)
-@rig_option("lab")
+@lab_option
 @boards_option
-@click.option("--from", "source", help="The board whose state to use [default: the most recent one].")
-@click.option("--discard-later", is_flag=True, help="Discard any data on the boards that is newer than the backup.")
+@click.option(
+    "--from",
+    "source",
+    help="The board whose saved state to use; by default the one that was furthest ahead in the log.",
+)
+@click.option(
+    "--discard-later",
+    is_flag=True,
+    help="Restore the whole cluster even if its boards have newer data than the backup. That data is lost.",
+)
 @firmware_option("Flash this firmware instead of the built-in one")
 @plain_option
 @json_option
@@ -70,9 +89,11 @@ def restore(
 ) -> int:
     """Restore boards from the backup in FOLDER.
 
-    Without --boards, the whole cluster restarts as a new cluster from one saved state, and every journal is recreated.
-    With --boards, only those boards lose their journals and get the saved state. They cannot vote until the others
-    readmit them through the log.
+    Works only in the virtual lab that `brownout lab up` starts. Without --boards, every board loses its journal (the
+    data that it keeps in flash), and all start as a new cluster from one saved state.
+
+    With --boards, only the named boards lose their journals and get the saved state. They cannot vote until the other
+    boards have voted to admit them again.
     """
     import_firmware(firmware)
     import tempfile

@@ -14,13 +14,20 @@ from .printing import rich_console
 
 @click.command()
 @click.argument("names", nargs=-1)
-@click.option("--histories", type=FOLDER, metavar="FOLDER", help="For `checkers`: porcupine's test_data/kv folder.")
-@click.option("--image", type=FILE, help="For `chip`: the MicroPython UF2 image for the Raspberry Pi Pico.")
+@click.option(
+    "--histories",
+    type=FOLDER,
+    metavar="FOLDER",
+    help="For the benchmark `checkers`: the folder `test_data/kv` of Porcupine, another linearizability checker.",
+)
+@click.option(
+    "--image", type=FILE, help="For the benchmark `chip`: the MicroPython UF2 image for the Raspberry Pi Pico."
+)
 @click.option(
     "--beside",
     type=FOLDER,
     metavar="FOLDER",
-    help="For `sim`: a checkout of another commit to compare with. The two take turns on the same seeds.",
+    help="For the benchmark `sim`: a checkout of another commit to compare with. The two take turns on the same seeds.",
 )
 @firmware_option("Measure this firmware instead of the built-in one")
 @json_option
@@ -34,8 +41,11 @@ def benchmark(
 ) -> int:
     """Run the benchmarks on this machine.
 
-    Runs the benchmarks in NAMES, or all of them, and prints each result next to its baseline as soon as it is measured.
-    If one fails, the others still run, and the exit code is 4.
+    Measures Brownout's own speed and memory use, and prints the results next to their targets. NAMES selects
+    benchmarks, such as `sim` for the simulator; by default all run. docs/performance.md describes them.
+
+    If a benchmark cannot be completed, the others still run. The exit code is then 4 for a rig failure, or 70 for any
+    other error. A missed target does not change the exit code.
     """
     import_firmware(firmware)
     from .benchmarks import main

@@ -32,11 +32,12 @@ if TYPE_CHECKING:
 def calibrate(run: Path, rig_name: str, file: Path, as_json: bool, firmware: Path | None = None) -> int:
     """Calibrate the simulator's timing to a RUN.
 
-    RUN must come from virtual or real boards. The command simulates its campaign and seed a few dozen times, and writes
-    the timings that fit best to a rig file.
+    RUN must come from virtual or real boards. The command simulates the same campaign and seed with different network
+    latencies and processing times, and writes those that fit best to a rig file.
 
-    It prints the Kolmogorov-Smirnov distance between the measured and the simulated distributions, before and after: 0
-    means identical, 1 means no overlap.
+    For durations such as that of a client's operation, it prints how far the simulated distribution is from the
+    measured one, before and after the fit. The figure is the Kolmogorov-Smirnov distance: 0 means identical, 1 means no
+    overlap.
     """
     import_firmware(firmware)
     from ..config.rig.file import load_rig

@@ -15,7 +15,10 @@ if TYPE_CHECKING:
 
 @click.group()
 def campaign() -> None:
-    """List or show campaigns."""
+    """List or show campaigns.
+
+    A campaign is a TOML file that describes a test: the number of boards, their load, and the faults to inject.
+    """
 
 
 @campaign.command("list")
@@ -24,7 +27,7 @@ def campaign() -> None:
 def list_campaigns(as_json: bool, rig_name: str = "") -> None:
     """List the shipped campaigns.
 
-    With a rig, shows which of them it can run, and what it lacks for each of the others.
+    If a rig is selected, the list shows which campaigns its boards can run, and what they lack for each of the others.
     """
     from ..config.campaign.file import load_campaign
     from ..util import resources
@@ -63,7 +66,8 @@ def list_campaigns(as_json: bool, rig_name: str = "") -> None:
 def show(name: str, as_json: bool) -> None:
     """Show the plan of campaign NAME.
 
-    NAME: a shipped campaign, or a campaign file.
+    Prints the campaign's number of boards, duration and faults. NAME is a campaign file, or a name from `brownout
+    campaign list`.
     """
     from ..config.campaign.file import load_campaign
 

@@ -18,23 +18,32 @@ from .progress import LiveProgress
 def chip() -> None:
     """Write images to chips.
 
-    An image can hold MicroPython itself, a file system or a journal.
+    An image can hold MicroPython itself, a file system, or a journal: the area of flash in which Brownout's firmware
+    keeps its data.
     """
 
 
 @chip.command()
 @click.argument("image", type=FILE)
 @click.argument("boards", nargs=-1, required=True, metavar="BOARD=PORT...")
-@click.option("--chip", "family", required=True, help="esp32, esp32s2, esp32s3, esp32c3, esp32c6, rp2040 or rp2350.")
+@click.option(
+    "--chip",
+    "family",
+    required=True,
+    help="The boards' chip: esp32, esp32s2, esp32s3, esp32c3, esp32c6, rp2040 or rp2350.",
+)
 @click.option("--offset", help="The flash offset, such as 0x200000; by default where the chip's firmware starts.")
 @click.option(
     "--jobs", type=click.IntRange(1, 64), default=8, show_default=True, help="Number of boards written in parallel."
 )
 @click.option("--no-reset", is_flag=True, help="The boards are already in their boot loaders; leave them there.")
 @click.option(
-    "--done", "record", type=NEW_FILE,
-    help="A progress file, for resuming: boards that it lists with this image are skipped.",
-)  # fmt: skip
+    "--done",
+    "record",
+    type=NEW_FILE,
+    help="A file in which to record the boards that have been written, so that you can resume. Boards that it lists "
+    "with the same image are skipped.",
+)
 @plain_option
 @json_option
 def write(
@@ -43,9 +52,11 @@ def write(
 ) -> None:  # fmt: skip
     """Write IMAGE to boards and verify it.
 
-    Uses esptool for a serial port, and picotool for a USB serial number. The command first puts the boards into their
-    boot loaders, whether or not they run MicroPython. You can also name a Pico by its port,
-    /dev/serial/by-id/usb-MicroPython_..., which contains the serial number.
+    BOARD is a name for the board in the output. For an ESP32, PORT is its serial port, and esptool writes the image.
+    For a Pico, PORT is its USB serial number or its path in /dev/serial/by-id, and picotool writes the image.
+
+    The command first puts the boards into their boot loaders. If a Pico's firmware does not allow that, hold its
+    BOOTSEL button while you power it up.
     """
     from dataclasses import asdict
 
@@ -90,8 +101,9 @@ def _parse_int_option(option: str, text: str, example: str) -> int:
 def journal(image: Path, target: Path) -> None:
     """Add a journal partition to IMAGE.
 
-    IMAGE is a stock MicroPython image for an ESP32. The new image has an empty file system, so writing it erases a
-    board's files and journal. Run `brownout flash` afterwards.
+    The journal is the area of flash in which Brownout's firmware keeps its data. IMAGE is a stock MicroPython image for
+    an ESP32. The new image has an empty file system, so writing it erases a board's files and journal. Run `brownout
+    flash` afterwards.
     """
     from ..hardware.flashing.partitions import add_journal_partition
 
@@ -111,13 +123,16 @@ def journal(image: Path, target: Path) -> None:
 @chip.command()
 @click.argument("image", type=FILE)
 @click.option(
-    "--drive", type=FOLDER,
-    help="The mount point of the board's drive; by default every drive under /media, /run/media and /mnt.",
-)  # fmt: skip
+    "--drive",
+    type=FOLDER,
+    help="The mount point of the board's drive. By default, the image goes to each drive of the right chip that is "
+    "found under /media, /run/media or /mnt.",
+)
 def uf2(image: Path, drive: Path | None) -> None:
     """Copy a UF2 IMAGE to boards in BOOTSEL mode.
 
-    The image is verified block by block. A board that is powered up with BOOTSEL held appears as a USB drive.
+    A Pico that is powered up with its BOOTSEL button held appears as a USB drive. The command checks that IMAGE is a
+    well-formed UF2 file for that chip, copies it, and waits for the board to restart. It does not read the flash back.
     """
     from ..hardware.flashing.uf2 import MOUNT_ROOTS, copy_to_drive, find_uf2_drives, validate_uf2
 

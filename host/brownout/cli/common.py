@@ -54,7 +54,10 @@ FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
 FOLDER = click.Path(path_type=Path, exists=True, file_okay=False)
 
 force_option = click.option(
-    "--force", is_flag=True, help="Continue even if a budget of the bench ([safety]) is exhausted."
+    "--force",
+    is_flag=True,
+    help="Continue even if a board exceeds its wear budget: the limits on power cycles and flash erases in the rig "
+    "file's `[safety]` table.",
 )
 NO_POWER_SWITCH_MESSAGE = (
     "the boards have no power switch: each needs an `outlet` of a [power.NAME] (docs/guides/boards.md)"
@@ -71,9 +74,11 @@ plain_option = click.option(
     is_flag=True,
     expose_value=False,
     callback=_store_plain_flag,
-    help="Plain lines of text instead of progress bars.",
+    help="Show progress as plain lines of text instead of progress bars.",
 )
-json_option = click.option("--json", "as_json", is_flag=True, help="Print only a JSON document.")
+json_option = click.option(
+    "--json", "as_json", is_flag=True, help="Print the result as a JSON document instead of text."
+)
 
 
 def _complete_name_or_file(list_bundled: Callable[[], Iterable[str]], incomplete: str) -> list[CompletionItem]:
@@ -165,8 +170,9 @@ def rig_option(default: str, *, is_chosen_later: bool = False) -> Callable[[Comm
 
     is_chosen_later: the command calls `choose_local_rig` itself.
     """
-    help_text = "A shipped rig's name, or a rig file."
+    help_text = "The boards to use: a rig file, or a name from `brownout rig list`."
     if default == "sim":  # the command is about simulated boards
+        help_text = "The simulated rig to start from: `sim`, or a rig file with a `[sim]` table."
         return _rig_option(default=default, show_default=True, callback=_resolve_rig_name, help=help_text)
 
     def resolve_rig(context: click.Context, parameter: click.Parameter, option_value: str) -> str | None:
@@ -175,8 +181,12 @@ def rig_option(default: str, *, is_chosen_later: bool = False) -> Callable[[Comm
             return default if is_chosen_later else choose_local_rig(default)
         return _resolve_rig_name(context, parameter, option_value)
 
-    help_text += " By default the rig file with real boards in this folder, if there is one."
-    return _rig_option(default=default, show_default=bool(default), callback=resolve_rig, help=help_text)
+    default_text = "this folder's only rig file with real boards"
+    if default == "lab":
+        default_text = f"the virtual lab if it is running, otherwise {default_text}"
+    elif default:
+        default_text += f", otherwise `{default}`"
+    return _rig_option(default=default, show_default=default_text, callback=resolve_rig, help=help_text)
 
 
 def choose_local_rig(default: str) -> str:
@@ -194,7 +204,9 @@ def choose_local_rig(default: str) -> str:
 
 
 where_option = click.option(
-    "--where", metavar="TAGS", help='Only boards with these tags, models or connections: "esp32 and wifi".'
+    "--where",
+    metavar="TAGS",
+    help="Select boards by model, connection (`wifi` or `serial`) or tag in the rig file, such as `esp32 and wifi`.",
 )
 
 
@@ -254,7 +266,11 @@ def bench_rig_option(*, optional: bool = False) -> Callable[[CommandFunction], C
         name = _resolve_rig_name(context, parameter, option_value)
         return require_single_rig_file() if name is None and (not optional or find_local_rig_files()) else name
 
-    return _rig_option(callback=resolve_rig_file, show_default="the rig file in this folder", help="A rig file.")
+    return _rig_option(
+        callback=resolve_rig_file,
+        show_default="this folder's only rig file with real boards",
+        help="The rig file that describes the boards.",
+    )
 
 
 def find_local_rig_files() -> list[str]:

@@ -24,19 +24,34 @@ def _parse_percent(_context: click.Context, _parameter: click.Parameter, text: s
 
 @click.command()
 @click.argument("runs", type=PATH, nargs=-1)
-@click.option("--by", default="firmware", metavar="KEY",
-              help="The key that separates the groups; by default the folders, or the firmware.")  # fmt: skip
-@click.option("--fail-above", metavar="PERCENT", callback=_parse_percent,
-              help="Exit with 1 if a metric rose significantly by more than this, such as 20%.")  # fmt: skip
+@click.option(
+    "--by",
+    default="firmware",
+    show_default=False,
+    metavar="KEY",
+    help="What to group the runs by: `firmware`, `folder`, or a setting such as timing.gossip_period_ms.",
+)
+@click.option(
+    "--fail-above",
+    metavar="PERCENT",
+    callback=_parse_percent,
+    help="Exit with 1 if a metric shows a statistically significant rise of more than this, such as 20%. Exit with 3 "
+    "if there is too little data to tell.",
+)
 @click.option("--out", "page", type=PATH, help="Write an HTML page with charts to this file.")
 @json_option
 def compare(runs: tuple[Path, ...], by: str, page: Path | None, as_json: bool, fail_above: float | None = None) -> int:
     """Show what a change did to the figures.
 
-    RUNS: studies, folders that contain runs (default: runs), or run folders. Each group is compared with the first.
+    Divides runs into groups, and compares the metrics of each group with those of the first. RUNS are single runs,
+    folders that contain runs (by default `runs`), or studies, which are the folders that `brownout sweep` writes.
 
-    --by divides the runs by a key of their manifests or of their study, such as timing.gossip_period_ms. Each run
-    counts once, and runs with equal seeds are paired. A group needs at least six runs; twelve find far more.
+    Each run is one sample, and runs with equal seeds are paired. A group needs at least six runs; more runs reveal
+    smaller changes.
+
+    Without --by, runs are grouped by firmware. Several folders of runs are one group each, unless they hold exactly two
+    versions of the firmware. Several studies are one group each, and a single study that varies one setting is grouped
+    by that setting.
     """
     from ..checkers.analysis.compare import compare_groups, explain_inconclusive, find_regressions
     from ..checkers.analysis.groups import read_groups

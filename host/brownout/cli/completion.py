@@ -24,7 +24,8 @@ ZSH_PREAMBLE = "(( $+functions[compdef] )) || { autoload -Uz compinit && compini
 def completion(context: click.Context, shell: str | None, show: bool) -> None:
     """Install shell completion.
 
-    SHELL defaults to your current shell. Completion takes effect in new terminals.
+    By default the shell is the one in the environment variable SHELL. For bash and zsh, the command adds a line to
+    .bashrc or .zshrc. Completion takes effect in new terminals.
     """
     shell_name = shell or Path(os.environ.get("SHELL", "")).name
     if shell_name not in SHELLS:

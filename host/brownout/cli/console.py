@@ -19,13 +19,15 @@ MAX_EVENTS_SHOWN, MAX_LINE_WIDTH = 5, 110
 @click.argument("board", required=False)
 @where_option
 @click.option("--exec", "program", help="Run this Python code on the board, print its output, and restart the board.")
-@click.option("--stay", is_flag=True, help="Leave the board at its prompt after --exec.")
+@click.option(
+    "--stay", is_flag=True, help="After --exec, leave the board at the MicroPython prompt instead of restarting it."
+)
 @rig_option("lab")
 def console(board: str | None, program: str | None, stay: bool, rig_name: str, where: str | None = None) -> int:
     """Open the console of BOARD.
 
-    Shows the board's state and latest output first. Ctrl-] quits. Ctrl-C interrupts the firmware; Ctrl-D then restarts
-    it.
+    Shows the board's state and latest output first. Ctrl-] quits. On a MicroPython board, Ctrl-C interrupts the
+    firmware, and Ctrl-D then restarts it.
     """
     from ..config.rig.file import load_rig
     from ..labs.kinds import lab_kind_for

@@ -29,16 +29,28 @@ PLOT_WIDTH, PLOT_HEIGHT = 60, 6  # size of the plotted curve, in characters
 @click.command()
 @click.argument("campaign", shell_complete=complete_campaigns)
 @click.option("--seeds", default="1..1000", show_default=True, help="The seeds to try, inclusive: A..B or A-B.")
-@click.option("--seed", type=click.IntRange(0), help="Run only this seed, and store it as a run.")
+@click.option(
+    "--seed", type=click.IntRange(0), help="Run only this seed's variation, and save it as a run with a report."
+)
 @click.option("--jobs", type=click.IntRange(1, 1024), help="Number of processes, by default one per core.")
 @click.option(
-    "--time-limit", help="Stop after this time: 90s, 20m, 8h. Without --seeds the search continues until then."
+    "--time-limit",
+    help="Stop after this time, such as 90s, 20m or 8h. Unless you also give --seeds, there is then no last seed.",
 )
 @click.option("--all", "collect_all", is_flag=True, help="Collect all violations instead of stopping at the first.")
 @click.option(
-    "--dask", metavar="ADDRESS", help="Distribute the search over a Dask cluster with this scheduler: tcp://host:8786."
+    "--dask",
+    metavar="ADDRESS",
+    help="Spread the search over several computers with Dask, a Python library for that. ADDRESS is its scheduler, "
+    "such as tcp://host:8786.",
 )
-@click.option("--rig", "rig_name", default="sim", show_default=True, help="A simulated rig.")
+@click.option(
+    "--rig",
+    "rig_name",
+    default="sim",
+    show_default=True,
+    help="The boards to use: `sim` (the simulator), `chip` (emulated Picos), or a rig file of either kind.",
+)
 @click.option("--image", type=NEW_FILE, help="The MicroPython UF2 image for emulated chips (--rig chip).")
 @firmware_option("Search this firmware instead of the built-in one")
 @out_option
@@ -50,7 +62,8 @@ def explore(
 ) -> int:  # fmt: skip
     """Vary CAMPAIGN at random to find bugs.
 
-    Each seed varies the boards, faults, load, timing and network conditions.
+    Simulates one variation of the campaign for each seed, until one fails a check. The seed determines the boards,
+    faults, load, timing and network conditions.
     """
     time_limit_s = None if time_limit is None else parse_positive_duration(time_limit)
     if firmware is not None and dask is not None:

@@ -21,9 +21,13 @@ FORMATS = ("test", *EXPORTER_MODULES)
 
 @click.command()
 @run_argument
-@click.option("--as", "form", type=click.Choice(FORMATS), required=True, help="The format.")
+@click.option(
+    "--as", "form", type=click.Choice(FORMATS), required=True, help="The format to write, as described above."
+)
 @click.option("--out", type=PATH, help="The file to write; by default named after the run.")
-@click.option("--check", help="With --as test: the check that must fail; by default the one that `shrink` chooses.")
+@click.option(
+    "--check", help="With --as test: the name of the check that must fail; by default one that the run failed."
+)
 @click.option("--time-limit", default="2m", show_default=True, help="With --as test: stop shrinking after this time.")
 @firmware_option("With --as test: shrink with this firmware instead of the run's")
 @plain_option
@@ -32,14 +36,19 @@ def export(
 ) -> int:
     """Export a RUN to another format.
 
-    Prints the path of the file.
+    Writes a file in the format that --as selects, and prints its path.
 
-    test: a pytest file that runs the smallest campaign that reproduces the violation, on simulated boards. The test
-    fails with the run's firmware, and passes once the bug is fixed.
+    `test` is a regression test for a run that failed a check. The campaign is reduced as by `brownout shrink`, and
+    written as a pytest file for simulated boards. The test fails with the run's firmware, and passes once the bug is
+    fixed.
 
-    jepsen-edn, jsonl: the operations on registers, for `brownout check FILE --model cas-register`. elle-edn: the same
-    as transactions. csv, parquet: every event, with its board's timestamp converted to host time. shiviz: vector
-    clocks. perfetto: a trace of boards, clients and faults.
+    `jepsen-edn` and `jsonl` hold the clients' reads and writes of keys, for the test tool Jepsen or for `brownout check
+    FILE --model cas-register`. `elle-edn` holds them as transactions, for Jepsen's checker Elle.
+
+    `csv` and `parquet` are tables of the boards' events, with timestamps converted to this computer's clock.
+
+    `shiviz` is a log with vector clocks, from which the viewer ShiViz draws the order of events. `perfetto` is a
+    timeline of boards, clients and faults for the trace viewer Perfetto.
     """
     if form != "test":
         for option, value in (("--check", check), ("--firmware", firmware)):

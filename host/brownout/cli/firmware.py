@@ -24,7 +24,7 @@ def firmware_option(help_sentence: str) -> Callable[[CommandFunction], CommandFu
         "--firmware",
         type=FOLDER,
         metavar="FOLDER",
-        help=f"{help_sentence}. FOLDER is a copy of `firmware/`, or a run whose firmware you want.",
+        help=f"{help_sentence}. FOLDER is a copy of Brownout's `firmware/`, or a run that recorded its firmware.",
     )
 
 

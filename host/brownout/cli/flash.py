@@ -39,16 +39,18 @@ if TYPE_CHECKING:
     help="Remove the firmware from the boards, and restore the files that it replaced.",
 )  # fmt: skip
 @click.option(
-    "--as-image", "folder", type=click.Path(path_type=Path, file_okay=False),
-    help="Instead of flashing, save each board's file system and a new journal to this folder, as images for "
-    "`brownout chip write`.",
-)  # fmt: skip
+    "--as-image",
+    "folder",
+    type=click.Path(path_type=Path, file_okay=False),
+    help="Instead of flashing, save two images for each board to this folder, for `brownout chip write`: its file "
+    "system, and a new journal (the firmware's data area).",
+)
 @click.option(
     "--blocks",
     type=click.IntRange(8, 65536),
     default=512,
     show_default=True,
-    help="The size of the file system, in blocks of 4096 bytes.",
+    help="With --as-image: the size of the file system, in blocks of 4096 bytes.",
 )
 def flash(
     boards: tuple[str, ...],
@@ -63,8 +65,8 @@ def flash(
 ) -> None:
     """Flash the firmware to BOARDS, or all.
 
-    Unchanged files are skipped, and written files are verified. Your own main.py, boot.py and config.json are kept on
-    the board as main.py.before etc.
+    Copies Brownout's firmware to boards that already run MicroPython. Unchanged files are skipped, and written files
+    are verified. Your own main.py, boot.py and config.json stay on the board, with `.before` added to their names.
     """
     import_firmware(firmware)
     if folder is not None and backwards:

@@ -17,7 +17,10 @@ from .common import PATH, json_option, split_names
 from .printing import echo_line, print_json, print_result, rich_console
 
 directory_option = click.option(
-    "--directory", type=PATH, help="The lab's folder [default: where the rig `lab` looks for it]."
+    "--directory",
+    type=PATH,
+    help="The folder for the lab's state. By default it is `brownout/lab` in XDG_STATE_HOME or `~/.local/state`, "
+    "where `--rig lab` looks for it.",
 )
 
 
@@ -31,7 +34,8 @@ def _lab_directory(override: Path | None) -> Path:
 def lab() -> None:
     """Start and stop a persistent virtual lab.
 
-    Use it to experiment by hand. Other commands reach it with `--rig lab`.
+    A virtual lab is a set of MicroPython processes that act as boards, with an MQTT broker. It keeps running between
+    commands, so that you can experiment by hand. Other commands reach it with `--rig lab`.
     """
 
 
@@ -42,12 +46,15 @@ def lab() -> None:
     show_default=True,
     help="The number of boards (named b1, b2, ..), or their names separated by commas.",
 )
-@click.option("--serial-only", default="", help="Boards without a network, separated by commas.")
+@click.option(
+    "--serial-only", default="", help="The boards that have only a serial cable and no network, separated by commas."
+)
 @click.option(
     "--heap",
     default="224k",
     show_default=True,
-    help="The heap size of each board; a 32-bit chip needs about 70 % as much. `esp32` models an ESP32's memory.",
+    help="The size of each board's MicroPython heap, in bytes. The same program needs about 70 % as much on a 32-bit "
+    "chip. The value `esp32` models an ESP32's memory.",
 )
 @click.option("--real-timings", is_flag=True, help="Make flash operations as slow as on a real board.")
 @click.option("--erase", is_flag=True, help="Erase any flash contents that an earlier lab left.")
@@ -55,12 +62,13 @@ def lab() -> None:
 @click.option(
     "--bench",
     is_flag=True,
-    help="Build a bench from network namespaces, with sshd, a TLS broker and nftables. Needs root.",
+    help="Imitate a bench in network namespaces, with SSH servers, a TLS broker and a firewall. Needs root.",
 )
 @click.option(
     "--bare",
     is_flag=True,
-    help="With --bench: the tutorial's bench, with nothing set up yet, and boards that have an ESP32's memory.",
+    help="With --bench: start with one gateway that is not set up and no rig file, to practise the bench tutorial. "
+    "The boards have an ESP32's memory.",
 )
 @click.option(
     "--gateways", type=click.IntRange(1, 4), default=2, show_default=True, help="With --bench: the number of gateways."
@@ -68,10 +76,13 @@ def lab() -> None:
 @click.option(
     "--pi", "computers", default="", help="With --bench: the boards that are Raspberry Pis, separated by commas."
 )
-@click.option("--liar", help="With --bench: a board whose hub reports off but keeps powering it.")
+@click.option(
+    "--liar",
+    help="With --bench: give this board a faulty USB hub, which reports that the power is off but leaves it on.",
+)
 @click.option(
     "--weak-hub",
-    help="With --bench: a gateway whose boards share a hub that browns out when two of them start at once.",
+    help="With --bench: give this gateway a weak USB hub, which browns out when two of its boards start at once.",
 )
 @directory_option
 @json_option
@@ -91,7 +102,11 @@ def up(
     as_json: bool,
     bare: bool = False,
 ) -> None:
-    """Start a lab and leave it running."""
+    """Start a lab and leave it running.
+
+    With --bench, the lab imitates a bench of real boards, with its gateways: the computers that the boards are plugged
+    into. --serial-only, --heap, --erase and --local-gateway then have no effect.
+    """
     from ..labs import cluster_file
 
     if bare and (not bench or computers or weak_hub):

@@ -35,8 +35,9 @@ for_option = click.option(
 def link() -> None:
     """Cut or degrade the links between boards.
 
-    With --for, a fault lasts that long. Without it, the command returns at once: a virtual lab keeps the fault until
-    `link clear`, and a bench for its `lease_s`, because gateways undo what the host does not renew.
+    With --for, the command waits that long and then undoes the fault. Without it, the command returns at once. A
+    virtual lab then keeps the fault until `brownout link clear`. A bench of real boards undoes it after the time that
+    `lease_s` sets in the rig file, so that a crashed host leaves no fault behind.
     """
 
 
@@ -149,8 +150,15 @@ def cut(
 
 
 @link.command("one-way")
-@click.option("--from", "sources", required=True, help="The senders, separated by commas; or host.")
-@click.option("--to", "targets", required=True, help="The boards that no longer receive their messages.")
+@click.option(
+    "--from",
+    "sources",
+    required=True,
+    help="The boards whose messages are dropped, separated by commas. `host` stands for this computer.",
+)
+@click.option(
+    "--to", "targets", required=True, help="The boards that no longer receive those messages, separated by commas."
+)
 @rig_option("lab")
 @json_option
 @for_option
@@ -162,7 +170,12 @@ def one_way(sources: str, targets: str, rig_name: str, as_json: bool, for_s: flo
 @boards_command_decorator(
     link,
     for_option,
-    click.option("--percent", type=click.FloatRange(0.1, 100), required=True, help="The share to drop."),
+    click.option(
+        "--percent",
+        type=click.FloatRange(0.1, 100),
+        required=True,
+        help="The percentage of messages to drop, both to and from the boards.",
+    ),
 )
 def loss(
     boards: tuple[str, ...],
@@ -180,7 +193,10 @@ def loss(
     link,
     for_option,
     click.option(
-        "--ms", type=TimeParamType(1, 60_000, "ms"), required=True, help="The delay, in milliseconds or with a unit."
+        "--ms",
+        type=TimeParamType(1, 60_000, "ms"),
+        required=True,
+        help="The delay of messages to and from the boards, in milliseconds or with a unit.",
     ),
 )
 def delay(
@@ -199,7 +215,11 @@ def delay(
 @click.argument("ids", nargs=-1)
 @rig_option("lab")
 def clear(ids: tuple[str, ...], rig_name: str) -> None:
-    """Remove the rules with these IDS, or all."""
+    """Undo link faults.
+
+    A link fault consists of rules, whose IDs are printed when you apply it. The command removes the rules in IDS, or
+    all rules if you name none.
+    """
     with open_rig_for_command(rig_name) as open_rig:
         open_rig.link.clear(list(ids) or None)
     echo_line("cleared")
@@ -209,7 +229,11 @@ def clear(ids: tuple[str, ...], rig_name: str) -> None:
 @rig_option("lab")
 @json_option
 def counts(rig_name: str, as_json: bool) -> None:
-    """Show how many messages each rule matched."""
+    """Show how many messages each rule matched.
+
+    A link fault consists of rules that drop or delay messages. For each rule in effect, the command shows how many
+    messages it applied to, and how many of those got through.
+    """
     from dataclasses import asdict
 
     with open_rig_for_command(rig_name, read_only=True) as open_rig:

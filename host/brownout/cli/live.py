@@ -40,7 +40,11 @@ def serve_live_page(folder: Path, enabled: bool, port: int) -> Iterator[None]:
 @click.command()
 @click.argument("runs", type=PATH, default=RUNS_FOLDER)
 @click.option(
-    "--port", type=click.IntRange(0, 65535), default=8600, show_default=True, help="The port; 0 picks a free one."
+    "--port",
+    type=click.IntRange(0, 65535),
+    default=8600,
+    show_default=True,
+    help="The TCP port of the web server; 0 picks a free one.",
 )
 @click.option(
     "--bind",
@@ -48,14 +52,15 @@ def serve_live_page(folder: Path, enabled: bool, port: int) -> Iterator[None]:
     show_default=True,
     help="The address to listen on. The default keeps other machines out.",
 )
-@click.option("--rig", "rig_name", help="The rig whose power and links --control switches.")
+@click.option("--rig", "rig_name", help="With --control: the rig whose power and links the page's buttons switch.")
 @click.option(
     "--control", is_flag=True, help="Add buttons that switch the power and links of --rig, protected by a token."
 )
 def serve(runs: Path, port: int, bind: str, rig_name: str | None, control: bool) -> None:
     """Show RUNS on a live web page.
 
-    Shows current and past runs, compares groups of runs, and serves /metrics. Ctrl-C stops it. Needs the `live` extra.
+    RUNS is a folder that contains runs, by default `runs`. The page shows current and past runs, and compares groups of
+    runs; /metrics has figures for Prometheus. Ctrl-C stops the server. Brownout must be installed as `brownout[live]`.
     """
     if control != (rig_name is not None):
         raise UsageError("serve: --control and --rig must be used together; the buttons switch that rig")

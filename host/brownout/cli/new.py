@@ -24,13 +24,15 @@ def new() -> None:
 @new.command()
 @click.argument("name")
 @click.option("--out", "folder", type=PATH, help="The new folder; by default NAME.")
-@click.option("--language", type=click.Choice(LANGUAGES), help="Write replicated registers in this language.")
+@click.option("--language", type=click.Choice(LANGUAGES), help="Write a replicated key-value store in this language.")
 def protocol(name: str, folder: Path | None, language: str | None = None) -> int:
     """Create a working protocol NAME.
 
-    Writes a starting point for your own protocol, with a campaign, a check and a test. With --language, it writes
-    majority-replicated registers and a campaign instead, which need no check of their own. In MicroPython that is a
-    file for boards; in any other language it is a program for simulated boards.
+    Writes a starting point for your own protocol, with a campaign, a check and a test.
+
+    With --language, it writes a small key-value store that keeps each value on a majority of the boards, and a
+    campaign. Brownout's own checks judge that store. In MicroPython it is a file for boards; in any other language it
+    is a program for simulated boards.
     """
     from ..subjects.protocols.skeleton import create_starter_protocol
 
@@ -45,12 +47,15 @@ def protocol(name: str, folder: Path | None, language: str | None = None) -> int
 
 @new.command()
 @click.argument("name")
-@click.option("--bug", help="Plant this known bug.")
+@click.option(
+    "--bug", help="Put a known bug into the example, such as `votes-twice`; docs/tutorials/raft.md lists them."
+)
 @click.option("--out", "folder", type=PATH, help="The new folder; by default NAME.")
 def example(name: str, bug: str | None, folder: Path | None) -> int:
     """Create an example protocol: raft.
 
-    It comes with its campaigns and its check. --bug plants a bug that real implementations have had.
+    NAME must be `raft`. The command writes an implementation of the Raft consensus algorithm, with campaigns and a
+    check.
     """
     from ..subjects.protocols.examples import create_example
 
@@ -64,7 +69,8 @@ def example(name: str, bug: str | None, folder: Path | None) -> int:
 def power_cuts(name: str, folder: Path | None) -> int:
     """Create a harness in C for a flash library.
 
-    It has a NOR flash driver and a workload for `brownout power-cuts`. Fill in the three functions of store.c.
+    The harness lets `brownout power-cuts` test a storage library on this computer. It has a NOR flash driver and a
+    workload. Fill in the three functions of store.c with calls to your library. NAME is `power-cuts` by default.
     """
     from ..subjects.protocols.skeleton import create_new_folder
 

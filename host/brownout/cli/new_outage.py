@@ -42,33 +42,70 @@ NO_POWER_SWITCH_NOTE = (
 @bench_rig_option(optional=True)
 @click.option("--port", "places", multiple=True, help="For a new rig file: a serial port, or a folder of ports.")
 @click.option(
-    "--broker", metavar="[HOST:]PORT", help="For a new rig file: the port on which the boards expect their broker."
+    "--broker",
+    metavar="[HOST:]PORT",
+    help="For a new rig file: the TCP port, and optionally the address, at which the boards expect their MQTT "
+    "broker; by default port 1883.",
 )
 @click.option(
     "--run", "command", metavar="COMMAND", help="For a new rig file: run this emulator or program as the board."
 )
-@click.option("--flash", metavar="FILE|SIZE", help="With --run: an image to copy to {flash}, or a size such as 64k.")
+@click.option(
+    "--flash", metavar="FILE|SIZE", help="With --run: the board's flash, as an image to copy or as a size such as 64k."
+)
 @click.option("--program", type=click.Path(exists=True, path_type=Path), metavar="FOLDER|FILE",
               help="Run this MicroPython project, as it was published, on virtual boards.")  # fmt: skip
-@click.option("--library", metavar="FOLDER|URL", default="",
-              help="With --program: take micropython-lib's packages from there, not from mip's index.")  # fmt: skip
-@click.option("--board", "board_kind", type=click.Choice(["esp32", "pico-w"]),
-              help="With --program: the board that it is written for, if the guess is wrong.")  # fmt: skip
-@click.option("--certificate", type=PEM_FILE, help="With --run or --program: the broker speaks TLS with this PEM file.")
-@click.option("--key", type=PEM_FILE, help="The key of that certificate.")
-@click.option("--long-outage", "long_outage_min", type=click.FloatRange(0.5, 50), metavar="MINUTES",
-              help="Make the longest network outage last this long; 5 minutes with --night.")  # fmt: skip
-@click.option("--boards", "board_count", type=click.IntRange(1, 60), metavar="N",
-              help="With --run or --program: how many boards. Detecting retries in lockstep takes three.")  # fmt: skip
+@click.option(
+    "--library",
+    metavar="FOLDER|URL",
+    default="",
+    help="With --program: where to get the micropython-lib packages that the project imports; by default from the "
+    "index of mip, MicroPython's package installer.",
+)
+@click.option(
+    "--board",
+    "board_kind",
+    type=click.Choice(["esp32", "pico-w"]),
+    help="With --program: the board that the project is written for; by default guessed from its code.",
+)
+@click.option(
+    "--certificate",
+    type=PEM_FILE,
+    help="With --run or --program: make the broker use TLS, with the certificate in this PEM file.",
+)
+@click.option("--key", type=PEM_FILE, help="The private key for --certificate, as a PEM file.")
+@click.option(
+    "--long-outage",
+    "long_outage_min",
+    type=click.FloatRange(0.5, 50),
+    metavar="MINUTES",
+    help="Include a network outage of this length. With --night, the default is 5 minutes.",
+)
+@click.option(
+    "--boards",
+    "board_count",
+    type=click.IntRange(1, 60),
+    metavar="N",
+    help="With --run or --program: the number of boards, by default 1. It takes three to detect that boards all "
+    "retry their connections at the same moments.",
+)
 @click.option("--night", is_flag=True, help="Plan eight hours of random faults, about one a minute.")
 @click.option("--works", help="A regular expression for the console line that shows a board is working.")
 @click.option(
     "--promised",
-    help="A regular expression for the line that reports a stored value, with (?P<key>...) and (?P<value>...).",
+    help="A regular expression for the console line that reports a stored value, with the groups `(?P<key>...)` and "
+    "`(?P<value>...)`.",
 )
 @click.option("--found", help="A regular expression for the line that reports the value loaded after a restart.")
-@click.option("--listen", "for_s", type=click.FloatRange(0.1, 3600), default=DEFAULT_LISTEN_S, show_default=True,
-              help="How many seconds to listen. By default, slow virtual boards get longer.")  # fmt: skip
+@click.option(
+    "--listen",
+    "for_s",
+    type=click.FloatRange(0.1, 3600),
+    default=DEFAULT_LISTEN_S,
+    show_default=True,
+    help="How many seconds to listen to the boards. Without this option and --works, the command listens longer to "
+    "virtual boards that are slow to show activity.",
+)
 @click.option("--out", "path", type=NEW_FILE, default=Path("outage.toml"),
               show_default=True, help="The campaign to write.")  # fmt: skip
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
@@ -95,11 +132,13 @@ def outage(
 ) -> None:
     """Create a campaign for your own firmware.
 
-    Listens to the boards' consoles and MQTT topics, and asks which line or topic shows that a board is working. If
-    there is no rig file, it writes one for this machine's serial ports. Nothing is sent to a console.
+    The campaign tests whether unmodified firmware recovers from power and network outages. Listens to the boards'
+    consoles and MQTT topics, and asks which line or topic shows that a board is working. If there is no rig file, it
+    writes one for this machine's serial ports. Nothing is sent to a console.
 
-    With --run or --program you need no board. COMMAND may use {flash}, {host}, {port}, {name}, {number} and {free}; see
-    docs/guides/emulators.md.
+    With --run or --program you need no board. In the command of --run, {flash} stands for the file that holds the
+    board's flash, {host} and {port} for the MQTT broker, {name} and {number} for the board (b1 and 1), and {free} for a
+    free TCP port. See docs/guides/emulators.md.
     """
     from ..config.campaign.under_test import UnderTest
     from ..config.rig.file import load_rig

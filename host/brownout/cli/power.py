@@ -24,7 +24,11 @@ if TYPE_CHECKING:
     from ..labs.open_rig import OpenRig
 
 off_time_option = click.option(
-    "--off-s", type=TimeParamType(0, 3600), default=0.3, show_default=True, help="How long the power stays off."
+    "--off-s",
+    type=TimeParamType(0, 3600),
+    default=0.3,
+    show_default=True,
+    help="How long the power stays off, in seconds or with a unit.",
 )
 
 STILL_POWERED_NOTE = (
@@ -37,7 +41,7 @@ STILL_POWERED_NOTE = (
 def power() -> None:
     """Switch the power of boards.
 
-    `all` selects every board.
+    Name the boards, such as `b1 b2`, or write `all` for every board.
     """
 
 
@@ -114,9 +118,11 @@ def cycle(
 
 @boards_command_decorator(power)
 def reset(boards: tuple[str, ...], rig_name: str, as_json: bool, where: str | None = None) -> None:
-    """Assert the reset pin of BOARDS.
+    """Restart BOARDS.
 
-    The power stays on.
+    A bench runs the `reset` command in its rig file's `[jig]` table, which should pull the reset pin. Other real boards
+    are restarted from the MicroPython prompt if possible, or else by their power switch or their serial port's control
+    lines.
     """
     _run_power_actions(boards, where, rig_name, as_json, "reset")
 

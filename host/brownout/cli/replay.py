@@ -25,22 +25,39 @@ EXIT_FAITHFUL, EXIT_DIFFERS, EXIT_UNKNOWN = 0, 1, 3
 @click.command()
 @run_argument
 @click.option("--board", help="Follow only this board, and show its state.")
-@click.option("--until", help="Stop at this time of the campaign, as shown in reports: 12.4s.")
-@click.option("--lines", is_flag=True, help="Print the lines that programs read (<) and wrote (>); ! marks evidence.")
 @click.option(
-    "--break", "expression", help="Stop at the first step that changes this expression or makes it true: 'vote.locked'."
+    "--until", help="With --board or --lines: stop at this time since the start of the campaign, such as 12.4s."
 )
 @click.option(
-    "--interactive", is_flag=True, help="Open a prompt to inspect the board's state and step forward and back."
+    "--lines",
+    is_flag=True,
+    help="For a run of a replica program (see `brownout test`): instead of replaying, print the lines that it read "
+    "(`<`) and wrote (`>`). `!` marks those that the verdict cites.",
 )
-@click.option("--pdb", "debug", is_flag=True, help="Open Python's debugger inside the protocol at that step.")
+@click.option(
+    "--break",
+    "expression",
+    help="With --board: stop when this Python expression on the board's state, such as `vote.locked`, changes its "
+    "value. A condition stops the replay only when it becomes true.",
+)
+@click.option(
+    "--interactive",
+    is_flag=True,
+    help="With --board: open a prompt to inspect the board's state and to step forward and back.",
+)
+@click.option(
+    "--pdb",
+    "debug",
+    is_flag=True,
+    help="With --board: open Python's debugger in the protocol's code, at the step where --until or --break stops.",
+)
 @click.option("--own-firmware", is_flag=True, help="Use the installed firmware instead of the run's.")
 @firmware_option("Replay with this firmware instead of the run's")
 @click.option(
     "--program-folder",
     type=FOLDER,
     metavar="FOLDER",
-    help="For a run of a program: the folder that holds the program now, such as on another machine.",
+    help="For a run of a replica program: the folder that holds the program, if it has moved since the run.",
 )
 @plain_option
 @json_option

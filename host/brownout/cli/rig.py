@@ -65,7 +65,8 @@ def list_rigs(as_json: bool) -> None:
 def show(rig_name: str, as_json: bool, where: str | None = None) -> None:
     """Show the boards and faults of rig NAME.
 
-    Lists which faults the rig can inject, and how. NAME: a shipped rig or a rig file.
+    Lists the rig's boards, and which kinds of fault it can inject. NAME is a rig file, or a name from `brownout rig
+    list`.
     """
     from ..config.rig.file import load_rig
     from ..config.rig.tags import board_tags
@@ -133,7 +134,7 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
     """Verify the power switch of each board.
 
     Cuts each board's power to check that the switch really turns it off, and that the hub can power all boards. Exits
-    with code 4 if not.
+    with code 4 if not. The result is saved, because campaigns refuse to use a switch that has not been verified.
     """
     from dataclasses import asdict
 
@@ -205,8 +206,8 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
 def discover(rig_name: str) -> None:
     """Find the boards connected to the gateways.
 
-    Identifies boards by their USB serial numbers and Raspberry Pis by their MAC addresses, and prints them as tables
-    for the rig file.
+    Gateways are the computers in the rig file that boards are plugged into. Identifies boards by their USB serial
+    numbers and Raspberry Pis by their MAC addresses, and prints them as tables for the rig file.
     """
     from ..config.rig.file import load_rig
     from ..hardware.gateway.connection import open_gateway
@@ -226,19 +227,21 @@ def discover(rig_name: str) -> None:
 @rig.command()
 @rig_argument
 @bench_rig_option()
-@click.option("--purpose", default="", help="The purpose, shown to others.")
+@click.option("--purpose", default="", help="What you need the bench for; others see this text.")
 @click.option(
     "--hours",
     type=TimeParamType(0.01, 168, "h"),
     default=4.0,
     show_default=True,
-    help="How long, in hours or with a unit.",
+    help="How long the reservation lasts, in hours or with a unit.",
 )
-@click.option("--wait", is_flag=True, help="Wait in the queue if somebody else has it; Ctrl-C leaves the queue.")
+@click.option(
+    "--wait", is_flag=True, help="If somebody else has the bench, wait in a queue for it. Ctrl-C leaves the queue."
+)
 def lock(rig_name: str, purpose: str, hours: float, wait: bool = False) -> None:
     """Reserve the bench.
 
-    The reservation lasts until you unlock it or it expires.
+    Keeps other users off a shared set of real boards, until `brownout rig unlock` or until the reservation expires.
     """
     from ..config.rig.lock import acquire_lock, describe_lock, wait_for_lock
 

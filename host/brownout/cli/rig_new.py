@@ -30,12 +30,20 @@ UNKNOWN_MODEL_MESSAGE = "MicroPython answered, but not on a board that Brownout 
 
 @click.command()
 @click.option("--wifi", "ssid", help="The Wi-Fi network for the boards; prompts for its password.")
-@click.option("--port", "places", multiple=True, help="A serial port, or a folder of ports, instead of all ports.")
+@click.option(
+    "--port", "places", multiple=True, help="Look only at this serial port, or folder of serial ports. May be repeated."
+)
 @click.option(
     "--ask", is_flag=True, help="Also interrupt boards that are printing, to detect MicroPython. --wifi implies this."
 )
-@click.option("--gateway", "where", help="The machine that has the boards, as USER@HOST or USER@HOST:PORT.")
-@click.option("--key", type=PATH, help="The private SSH key for --gateway; by default the one in ~/.ssh.")
+@click.option(
+    "--gateway", "where", help="Look for the boards on another computer, reached by SSH as USER@HOST or USER@HOST:PORT."
+)
+@click.option(
+    "--key",
+    type=PATH,
+    help="The private SSH key for --gateway; by default the first of id_ed25519, id_ecdsa and id_rsa in ~/.ssh.",
+)
 @click.option(
     "--known-hosts",
     type=PATH,
@@ -49,10 +57,15 @@ UNKNOWN_MODEL_MESSAGE = "MicroPython answered, but not on a board that Brownout 
 @click.option(
     "--bench",
     is_flag=True,
-    help="With --gateway: make that machine a bench, with its own broker, and find the hub that switches its boards.",
+    help="With --gateway: describe a permanent bench, in which that computer runs the MQTT broker and switches the "
+    "boards' power through a USB hub.",
 )
 @click.option(
-    "--yes", "assume_yes", is_flag=True, help="With --bench: agree to switching the boards' ports, and to plain MQTT."
+    "--yes",
+    "assume_yes",
+    is_flag=True,
+    help="With --bench: do not ask before switching USB hub ports, or before letting boards with too little memory "
+    "for TLS connect without it.",
 )
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
 def new(
@@ -69,11 +82,13 @@ def new(
 ) -> None:
     """Write a rig file for this machine's boards.
 
-    If other firmware is printing on a port, the command only listens. It sends Ctrl-C to all other ports to detect
-    MicroPython. Afterwards, try `brownout run demo`.
+    The command first listens on each USB serial port. It sends nothing to a board that is printing and does not look
+    like MicroPython, unless you give --ask, --wifi or --bench. To all other boards it sends Ctrl-C, to detect
+    MicroPython.
 
-    With --bench it interrupts every board, and asks for the Wi-Fi network. After asking, it switches off and on each
-    hub port that has a board on it, and no other. docs/tutorials/bench-tutorial.md has all steps.
+    With --bench, it also asks for the Wi-Fi network and finds out which USB hub port powers each board. For that, it
+    asks your permission, and then switches each hub port that has a board on it off and on.
+    docs/tutorials/bench-tutorial.md has all steps.
     """
     from ..config.campaign.fit import MIN_VOTERS
     from ..config.rig.file import parse_rig

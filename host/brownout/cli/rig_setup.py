@@ -38,8 +38,11 @@ def _load_shared_bench(rig_name: str) -> tuple[Rig, BenchSpec]:
 def setup_gateway(rig_name: str, dry_run: bool, names: tuple[str, ...]) -> None:
     """Install software on gateways NAMES, or all.
 
-    Also starts the link proxy. Anything that is already installed is left alone. Raspberry Pis that serve as boards
-    count as gateways here, and get the systemd unit that runs them as boards.
+    Gateways are the computers that the boards are plugged into. The command installs Brownout's helper programs there,
+    unless they are up to date. On a bench it also starts the link proxy, which drops and delays the boards' MQTT
+    messages during faults.
+
+    NAMES may include Raspberry Pis that serve as boards. They get a systemd unit that runs the firmware.
     """
     from ..config.rig.file import load_rig
 
@@ -90,8 +93,9 @@ def _install_programs(loaded_rig: Rig, names: tuple[str, ...] = (), *, dry_run: 
 def setup(rig_name: str, install: bool = False) -> None:
     """Create certificates and passwords.
 
-    Creates the certificate authority, the broker's certificate, a password for each board, and a script for each
-    gateway that grants what the rig needs there.
+    For a bench with its own MQTT broker, creates a certificate authority, the broker's certificate and a password for
+    each board. It also writes a setup script for each gateway (a computer that boards are plugged into), with the steps
+    that need root there.
     """
     from ..hardware.gateway import certificates
     from ..labs.bench.owner_script import write_owner_scripts

@@ -44,18 +44,25 @@ MAX_ANOMALIES_SHOWN = 5
 DEMO_SEED = "1"
 
 out_option = click.option(
-    "--out", "folder", type=PATH, default=Path("runs"), show_default=True, help="The folder for runs."
+    "--out",
+    "folder",
+    type=PATH,
+    default=Path("runs"),
+    show_default=True,
+    help="The folder in which runs are saved, each in a subfolder.",
 )
 _legacy_plain_option = click.option("--live-less", "--no-live", "live_less", is_flag=True, hidden=True)
 live_page_option = click.option(
-    "--live", is_flag=True, help="Show the run live on a web page (needs the extra `live`)."
+    "--live",
+    is_flag=True,
+    help="Show the run on a web page while it lasts. Brownout must be installed as `brownout[live]`.",
 )
 live_port_option = click.option(
     "--live-port",
     type=click.IntRange(0, 65535),
     default=0,
     show_default="any free one",
-    help="The port of the live page; 0 picks a free one.",
+    help="With --live: the TCP port of the web page.",
 )
 
 
@@ -63,7 +70,12 @@ plain_option_with_aliases = combine_options(plain_option, _legacy_plain_option) 
 
 
 @click.command()
-@click.option("--seed", default=DEMO_SEED, show_default=True, help="A different seed varies the run.")
+@click.option(
+    "--seed",
+    default=DEMO_SEED,
+    show_default=True,
+    help="The seed for the run's random choices, a non-negative integer.",
+)
 @out_option
 @firmware_option("Run this firmware instead of the built-in one")
 @json_option
@@ -89,29 +101,43 @@ def demo(
 @rig_option("virtual", is_chosen_later=True)
 @click.option(
     "--seed",
-    help="A non-negative integer. The same seed gives the same plan; by default a random one is chosen and shown.",
+    help="The seed for the run's random choices, a non-negative integer. The same seed gives the same plan of "
+    "faults. By default a random seed is chosen and shown.",
 )
 @click.option(
-    "--seeds", help="A range of seeds, inclusive: A-B. Prints one table and returns one exit code for all runs."
+    "--seeds",
+    help="Run once for each seed in this range, such as 1-10. Prints one table and returns one exit code for all runs.",
 )
 @click.option(
-    "--notify", metavar="COMMAND", help="Run this shell command if a run is not valid; BROWNOUT_FOUND has the reason."
+    "--notify",
+    metavar="COMMAND",
+    help="Run this shell command once at the end, if a run's verdict is not valid. The environment variable "
+    "BROWNOUT_FOUND holds the reason.",
 )
 @click.option(
-    "--for", "how_long", metavar="TIME", help="Override the campaign's duration, such as 8h; its faults repeat."
+    "--for",
+    "how_long",
+    metavar="TIME",
+    help="Override the campaign's duration, such as 8h. Its faults repeat in a longer run, and those that do not fit "
+    "are left out.",
 )
 @click.option(
     "--set",
     "settings",
     metavar="KEY=VALUE",
     multiple=True,
-    help="Change a key of the campaign, such as timing.gossip_fanout=3.",
+    help="Override a setting of the campaign file, written as TABLE.KEY=VALUE, such as campaign.voters=3. May be "
+    "repeated.",
 )
 @where_option
 @out_option
 @firmware_option("Run this firmware instead of the built-in one")
 @click.option("--image", type=NEW_FILE, help="The MicroPython UF2 image for emulated chips (--rig chip).")
-@click.option("--trust-switches", is_flag=True, help="Also use power switches that `rig qualify` could not verify.")
+@click.option(
+    "--trust-switches",
+    is_flag=True,
+    help="Also use power switches that `brownout rig qualify` has not shown to cut the power.",
+)
 @force_option
 @json_option
 @plain_option_with_aliases
@@ -138,7 +164,10 @@ def run(
 ) -> int:
     """Run CAMPAIGN as written, and judge it.
 
-    CAMPAIGN: a shipped campaign or a campaign file. Several campaigns run one after the other.
+    CAMPAIGN is a campaign file, or a name from `brownout campaign list`. Several campaigns run one after the other.
+
+    Without --rig, a campaign that brings its own program or brokers runs on virtual boards, even if this folder has a
+    rig file.
     """
     firmware = _firmware_to_flash(firmware, rig_name)
     from .. import load_rig
@@ -323,7 +352,8 @@ def print_verdict(document: dict[str, Any]) -> None:
     type=click.Choice(REPORT_FORMATS),
     default="html",
     show_default=True,
-    help="html writes report.html to the run's folder; other formats are printed.",
+    help="`html` writes report.html to the run's folder. The others are printed: Markdown, JSON, JUnit XML, or "
+    "annotations for GitHub Actions.",
 )
 def report(run: Path, form: str) -> None:
     """Write or print the report of a RUN.
@@ -346,7 +376,12 @@ def report(run: Path, form: str) -> None:
 
 @click.command()
 @click.argument("runs", type=PATH, required=False)
-@click.option("--rig", "rig_name", help="Heal this whole rig instead: its links, broker, cables and power.")
+@click.option(
+    "--rig",
+    "rig_name",
+    help="Instead of one run's faults, undo those on this whole rig: restore its links, broker, serial cables and "
+    "power.",
+)
 @json_option
 def heal(runs: Path | None, rig_name: str | None, as_json: bool) -> None:
     """Undo faults that a killed run left behind.

@@ -22,11 +22,21 @@ MAX_AGE_H = 24.0 * 365 * 10
 @click.command()
 @click.argument("folder", type=PATH, default=Path("runs"))
 @click.option("--campaign", help="Only runs of this campaign.")
-@click.option("--firmware", help="Only runs with this firmware: the name of its folder, or `shipped`.")
-@click.option("--verdict", type=click.Choice(VERDICTS), help="Only runs with this verdict.")
+@click.option(
+    "--firmware", help="Only runs with this firmware: the name of its folder, or `shipped` for the built-in one."
+)
+@click.option(
+    "--verdict",
+    type=click.Choice(VERDICTS),
+    help="Only runs with this verdict. `running` selects runs in progress, and `none` those that ended without a "
+    "verdict.",
+)
 @click.option("--since", type=TimeParamType(0, MAX_AGE_H, "h"), help="Only runs newer than this, such as 12h.")
 @click.option(
-    "--by-campaign", is_flag=True, help="Show per campaign how often it fails, since when, and its flaky seeds."
+    "--by-campaign",
+    is_flag=True,
+    help="Show a row for each campaign and firmware: how many runs failed, since when, and which seeds have both "
+    "passed and failed.",
 )
 @click.option("--all", "every", is_flag=True, help=f"List all runs, not just the newest {MAX_RUNS_SHOWN}.")
 @json_option
@@ -42,7 +52,7 @@ def runs(
 ) -> None:
     """List the runs in FOLDER, newest first.
 
-    Commands that take a RUN use the newest by default; `latest` names it too.
+    FOLDER is `runs` by default. Commands that take a RUN use the newest run in `runs` if you name none.
     """
     from ..history.runs import summarize_campaigns, summarize_runs
 

@@ -21,7 +21,13 @@ if TYPE_CHECKING:
 
 @click.command()
 @click.argument("campaign", default="outage", shell_complete=complete_campaigns)
-@click.option("--rig", "rig_name", default="virtual", show_default=True, help="A shipped rig's name, or a rig file.")
+@click.option(
+    "--rig",
+    "rig_name",
+    default="virtual",
+    show_default=True,
+    help="The boards to use: a rig file, or a name from `brownout rig list`.",
+)
 @click.option("--image", type=NEW_FILE, help="The UF2 image for emulated chips (--rig chip).")
 @click.option("--boards", default="", help="The boards to test, such as b1,b2; by default all.")
 @click.option(
@@ -31,7 +37,7 @@ if TYPE_CHECKING:
     show_default=True,
     help="The number of power cuts per board.",
 )
-@click.option("--lasts", default="2s", show_default=True, help="How long the voltage stays low.")
+@click.option("--lasts", default="2s", show_default=True, help="How long the voltage stays low in each trial.")
 @click.option("--time-limit", help="Stop after this time: 90s, 20m, 8h.")
 @out_option
 @plain_option
@@ -42,8 +48,11 @@ def sag(
 ) -> int:  # fmt: skip
     """Find the voltages at which boards lose data.
 
-    The [under_test] table of CAMPAIGN describes how the firmware reports stored data. Exit code 3 means that no board
-    lost data, but not all trials were run.
+    In each trial, the command lowers a board's supply voltage for a while, cuts the power, and checks that the board
+    still has the data that it reported as stored.
+
+    CAMPAIGN is `outage` by default. Its `[under_test]` table describes the console lines with which the firmware
+    reports stored data. Exit code 3 means that no board lost data, but not all trials were run.
     """
     from .. import load_campaign, load_rig, runner
     from ..search.sags import find

@@ -29,7 +29,8 @@ DEFAULT_TIME_LIMIT = "5m"
 )
 @click.option(
     "--check",
-    help="The check that must fail. By default one that the run violated, preferably crashes, promises or voting.",
+    help="The name of the check that must keep failing; by default one that the run failed. The checks `crashes`, "
+    "`promises` and `voting` are preferred, because they show one board's mistake and not its consequences.",
 )
 @click.option(
     "--time-limit",
@@ -41,7 +42,7 @@ DEFAULT_TIME_LIMIT = "5m"
     "--verify",
     type=click.IntRange(0, 1000),
     default=0,
-    help="Run the result this many times on --rig, and count the failures.",
+    help="Afterwards, run the reduced campaign this many times on --rig, and count how often the check fails.",
 )
 @click.option("--rig", "rig_name", default="virtual", show_default=True, help="The rig for --verify.")
 @firmware_option("The firmware for --verify, and for shrinking if the run did not record its own")
@@ -61,9 +62,9 @@ def shrink(
 ) -> int:
     """Reduce a failing RUN to a minimal campaign.
 
-    Removes as many faults, operations, boards and seconds as it can while the check still fails. It uses the firmware
-    stored in the run's recording. The exit code is 1 if the campaign that it writes violates the check, and 2 if the
-    simulator cannot reproduce the violation.
+    Removes as many faults, operations, boards and seconds as it can while a check that RUN failed still fails in the
+    simulator. It uses the firmware stored in the run's recording. The exit code is 1 if the campaign that it writes
+    violates the check, and 2 if the simulator cannot reproduce the violation.
     """
     import_firmware(recorded_firmware_source(run) or firmware)
     from ..config.campaign.toml_format import format_campaign

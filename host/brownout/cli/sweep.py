@@ -40,20 +40,56 @@ MAX_FINDINGS_SHOWN = 3
 
 @click.command()
 @click.argument("campaign", shell_complete=complete_campaigns)
-@click.option("--set", "settings", metavar="KEY=A,B", multiple=True,
-              help="A key of the campaign and the values to try. The first is the x axis of the charts.")  # fmt: skip
-@click.option("--rig", "rigs", metavar="RIG", multiple=True, shell_complete=complete_rigs,
-              help="A shipped rig or a rig file; by default this folder's, or else sim. May be repeated.")  # fmt: skip
-@click.option("--firmware", "firmwares", metavar="FOLDER", multiple=True,
-              help="A copy of `firmware/`, or `shipped` for the built-in one. May be repeated.")  # fmt: skip
-@click.option("--seeds", help="The seeds for each combination, inclusive: A-B; by default 1-10.")
-@click.option("--metric", "metrics", metavar="NAME", multiple=True,
-              help="A column of runs.csv to print as a table. May be repeated.")  # fmt: skip
+@click.option(
+    "--set",
+    "settings",
+    metavar="KEY=A,B",
+    multiple=True,
+    help="A setting of the campaign and the values to try, such as campaign.voters=3,5. May be repeated. The first "
+    "setting that the study varies is the x axis of the charts.",
+)
+@click.option(
+    "--rig",
+    "rigs",
+    metavar="RIG",
+    multiple=True,
+    shell_complete=complete_rigs,
+    help="A rig file, or a name from `brownout rig list`. May be repeated. By default the rigs in the campaign's "
+    "`[sweep]` table, otherwise this folder's only rig file with real boards, otherwise `sim`.",
+)
+@click.option(
+    "--firmware",
+    "firmwares",
+    metavar="FOLDER",
+    multiple=True,
+    help="The firmware to run: a copy of Brownout's `firmware/`, or `shipped` for the built-in one. May be repeated.",
+)
+@click.option(
+    "--seeds",
+    help="The range of seeds for each combination, as A-B; by default that in the campaign's `[sweep]` table, "
+    "otherwise 1-10.",
+)
+@click.option(
+    "--metric",
+    "metrics",
+    metavar="NAME",
+    multiple=True,
+    help="A metric to print as a table, named like its column in runs.csv. May be repeated.",
+)
 @click.option("--out", "folder", type=PATH, show_default="studies/CAMPAIGN", help="The study's folder.")
 @click.option("--jobs", type=click.IntRange(1, 1024), help="Processes for simulated runs, by default one per core.")
-@click.option("--dask", metavar="ADDRESS", help="Simulate on a Dask cluster with this scheduler: tcp://host:8786.")
+@click.option(
+    "--dask",
+    metavar="ADDRESS",
+    help="Simulate on several computers with Dask, a Python library for that. ADDRESS is its scheduler, such as "
+    "tcp://host:8786.",
+)
 @click.option("--image", type=NEW_FILE, help="The MicroPython UF2 image for emulated chips (--rig chip).")
-@click.option("--trust-switches", is_flag=True, help="Also use power switches that `rig qualify` could not verify.")
+@click.option(
+    "--trust-switches",
+    is_flag=True,
+    help="Also use power switches that `brownout rig qualify` has not shown to cut the power.",
+)
 @force_option
 @json_option
 @plain_option
@@ -64,11 +100,16 @@ def sweep(
 ) -> int:  # fmt: skip
     """Measure how figures change with settings.
 
-    Runs CAMPAIGN with every combination of the given values, rigs and firmware, each with the same seeds, and writes
-    a table of all runs and a report with charts. The same command continues a study that was interrupted or has grown.
+    Runs CAMPAIGN with every combination of the given values, rigs and firmware, each with the same seeds. The result is
+    a study: a folder with a table of all runs (runs.csv) and a report with charts. If you repeat the command after an
+    interruption, or with more values or seeds, it does only the missing runs.
 
-    CAMPAIGN: a campaign file, a shipped campaign, or a shipped study: spread-by-size, spread-under-loss,
-    residue-and-traffic, detection-by-size, false-suspicions, catch-up. Options override its [sweep] table.
+    CAMPAIGN is a campaign file, a shipped campaign or a shipped study. Options override the `[sweep]` table in its
+    file.
+
+    The shipped studies measure how fast an update spreads (spread-by-size, spread-under-loss), how many boards it
+    misses for the messages sent (residue-and-traffic), how soon a failed board is noticed (detection-by-size), how
+    often a working board is taken for failed (false-suspicions), and the recovery after a partition (catch-up).
     """
     from ..config.campaign.file import find_campaign_file
     from ..config.campaign.settings import parse_settings

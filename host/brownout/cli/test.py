@@ -43,21 +43,23 @@ MAELSTROM_FAULTS = ("partition", "kill", "none")
     "-w",
     default="lin-kv",
     show_default=True,
-    help="The client operations, and the model that checks the answers.",
+    help="What the clients request, and so how the answers are checked. `lin-kv` reads, writes and compares-and-sets "
+    "keys, which must behave like a single copy. docs/guides/campaigns.md lists the others.",
 )
 @click.option(
     "--speaks",
     type=click.Choice(WIRE_FORMATS),
     default=WIRE_FORMATS[0],
     show_default=True,
-    help="The format that the program reads and writes.",
+    help="The format that the program reads and writes: Brownout's own JSON `lines`, or Maelstrom's messages.",
 )
 @click.option(
     "--faults",
     "--nemesis",
     type=click.Choice(MAELSTROM_FAULTS),
     multiple=True,
-    help="A fault to inject into Maelstrom nodes; repeatable. The default is partition.",
+    help="For Maelstrom nodes: `partition` splits the network, `kill` cuts the power of nodes, and `none` injects no "
+    "faults. May be repeated. The default is `partition` if there are several nodes.",
 )
 @click.option("--time-limit", help="How long Maelstrom nodes run, such as 90s; 30s by default.")
 @click.option(
@@ -70,15 +72,29 @@ MAELSTROM_FAULTS = ("partition", "kill", "none")
     metavar="N|Nn",
     help="The number of clients for Maelstrom nodes, at most 31; 2n means two per node.",
 )
-@click.option("--latency", metavar="MS", type=click.FloatRange(0, 10_000), help="Delay between Maelstrom nodes.")
-@click.option("--topology", help="Neighbours for broadcast: grid (the default), line, tree2, tree3, tree4 or total.")
+@click.option(
+    "--latency",
+    metavar="MS",
+    type=click.FloatRange(0, 10_000),
+    help="The delay of each message between Maelstrom nodes, in milliseconds; 0 by default.",
+)
+@click.option(
+    "--topology",
+    help="For Maelstrom's workload `broadcast`: how the nodes are arranged as neighbours. One of `grid` (the "
+    "default), `line`, `tree2` to `tree4` (a tree with that many children per node), or `total` (all are "
+    "neighbours).",
+)
 @click.option(
     "--consistency",
     "--consistency-models",
     metavar="LEVEL",
     help="The isolation level of Maelstrom's transactions, strict-serializable by default.",
 )
-@click.option("--availability", metavar="SHARE", help="The share of requests that must succeed: 0 to 1, or total.")
+@click.option(
+    "--availability",
+    metavar="SHARE",
+    help="For Maelstrom nodes: the share of requests that must succeed, from 0 (the default) to 1. `total` means 1.",
+)
 @click.option(
     "--voters",
     "--node-count",
@@ -107,12 +123,14 @@ def test(
 ) -> int:
     """Explore a replica program, with no campaign.
 
-    Runs the program on simulated boards under power cuts, network faults and load, which vary with each seed.
-    docs/guides/programs.md describes its input and output. The command prints the verdict of the first seed that finds
-    a violation, and how to repeat it. It keeps the campaign file so that you can edit it.
+    A replica program is one node of a distributed system, in any language, that talks through its standard input and
+    output (docs/guides/programs.md). The command runs it on simulated boards under power cuts, network faults and load,
+    which vary with each seed. It stops when a seed fails a check, and prints how to repeat that run.
 
-    With --speaks maelstrom, the program is an unmodified Maelstrom node. It runs in real time on virtual boards, once
-    per seed.
+    The campaign that it generates is saved in --out. Copy it before you edit it, because the next test overwrites it.
+
+    With --speaks maelstrom, the program is an unmodified node for Maelstrom, Jepsen's workbench for distributed
+    systems. It runs in real time on virtual boards, once per seed.
     """
     from .. import UsageError, load_campaign, load_rig
     from ..search.explore import explore_seeds

@@ -35,6 +35,14 @@ def test_every_schema_row_is_documented(root: Path) -> None:
     assert len(rows) > 60
     for number, name, fields in rows:
         assert f"| {number} | `{name}` | `{fields}`" in page
+    assert not [line for line in page.splitlines() if line.endswith("|  |")], "add `# message NAME: ...` to its source"
+
+
+def test_options_show_choices_and_defaults() -> None:
+    page = reference.cli_page()
+    assert "CHOICE" not in page and " RANGE`" not in page
+    assert "One of `rp2040`, `rp2350`. | required |" in page
+    assert "| `calibrated.toml` |" in page and "| studies/CAMPAIGN |" in page
 
 
 def test_unknown_argument_is_usage_error() -> None:

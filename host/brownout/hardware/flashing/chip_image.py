@@ -156,7 +156,7 @@ def esptool_write_and_verify_commands(target: ImageTarget) -> dict[str, list[str
 
 
 def picotool_command(target: ImageTarget) -> list[str]:
-    """Returns the picotool command (https://github.com/raspberrypi/picotool) that loads, verifies and restarts.
+    """Returns the picotool command (https://github.com/raspberrypi/picotool) that loads and verifies; `-x` restarts.
 
     `-f` forces a program built with the Raspberry Pi SDK into the boot loader. It leaves a board already there alone.
     """
@@ -164,7 +164,8 @@ def picotool_command(target: ImageTarget) -> list[str]:
     offset_args = [] if target.offset is None else ["-o", hex(target.offset)]
     # MicroPython reports the serial number in lower case, the boot loader in upper case; picotool is case-sensitive.
     board_args = ["--ser", target.port.upper(), *(["-f"] if target.reset else [])]
-    return ["picotool", "load", "-v", "-x", str(target.image.absolute()), "-t", file_type, *offset_args, *board_args]
+    load_args = ["load", "-v", *(["-x"] if target.reset else [])]
+    return ["picotool", *load_args, str(target.image.absolute()), "-t", file_type, *offset_args, *board_args]
 
 
 def enter_boot_loader(target: ImageTarget, ports_folder: Path = PORTS_FOLDER) -> bool:
