@@ -111,12 +111,12 @@ def schema_page() -> str:
             "\n## Operations and statuses\n\nA client's `command` names an operation, and the `reply` has a status.\n\n"
             + numbered_table("operation", registry.OPERATIONS.items(), "operation"),
             "\n" + numbered_table("status", schema.STATUSES, "status of a reply"),
-            f"\nEach log entry is a *batch* of commands, of type `{schema.BATCH}`. A command is (client, request, "
-            f"operation, key, value, expected), and a batch takes at most {schema.MAX_BATCH_BYTES} bytes.\n",
+            f"\nEach log entry is a *batch* of commands, of type `{schema.BATCH}`. A command is (client, "
+            f"request, operation, key, value, expected), and a batch takes at most {schema.MAX_BATCH_BYTES} bytes.\n",
             "\n## Events\n\n" + numbered_table("event", registry.EVENTS.values(), "name", "fields"),
             "\n## Options of protocols\n\nA campaign sets them in `[protocol.NAME]`; they are integers.\n\n"
             + markdown_table(("protocol", "option", "default", "minimum", "maximum", "meaning"), options),
-            "\n## Journal keys\n\nThe journal is the area of flash in which a board keeps records, each under a numeric "
+            "\n## Journal keys\n\nThe journal is the flash area in which a board keeps records, each under a numeric "
             "key. The last column gives a record's fields and purpose. `+ slot` or `+ page` means that there are "
             "several such records, whose index is added to the key.\n\n"
             + markdown_table(("constant", "key", "record"), keys),

@@ -427,4 +427,4 @@ PROTOCOL = Byzantine
 # operation bget: Reads a key of the store that tolerates lying boards.
 # option view_timeout_ms: How long a board waits for a decision in the first view (voting round) before it asks for the
 #   next.
-# option view_step_ms: How much longer a board waits in each further view.
+# option view_step_ms: How much longer a board waits in each further view, up to a limit.

@@ -46,12 +46,14 @@ OPTIONS_BY_TARGET = {
     help="Instead of PROGRAM, a Linux command that stores its data in the file {flash} or in {folder}.",
 )  # fmt: skip
 @click.option("--flash", metavar="FILE|SIZE", help="An image to copy to {flash}, or a size such as 64k.")
-@click.option("--sector", metavar="SIZE", help="The unit in which {flash} is erased; by default 4k.")
-@click.option("--page", metavar="SIZE", help="The most that {flash} programs at once; by default 256.")
+@click.option("--sector", metavar="SIZE", help="The number of bytes that {flash} erases at once; by default 4k.")
+@click.option("--page", metavar="SIZE", help="The most bytes that {flash} programs at once; by default 256.")
 @click.option(
-    "--model", type=click.Choice(["ext4", "posix"]),
-    help="The file system of {folder}: ext4 with default options, which is the default, or the strict posix.",
-)  # fmt: skip
+    "--model",
+    type=click.Choice(["ext4", "posix"]),
+    help="Which changes to {folder} a power cut can lose. `ext4`, the default, behaves like that file system with "
+    "its default options. With `posix`, any change that was not synced may be lost.",
+)
 @click.option(
     "--folder", "fixed_path", type=click.Path(path_type=Path), metavar="PATH",
     help="Let the command see its folder at this path, such as /var/lib/app. What is really there stays untouched.",
@@ -81,43 +83,64 @@ OPTIONS_BY_TARGET = {
     help="A regular expression for the line that announces a restart; by default one that begins or ends with "
     "`restarting`.",
 )  # fmt: skip
-@click.option("--may-forget", is_flag=True, help="Accept that recent promises are forgotten, but no destroyed data.")
+@click.option(
+    "--may-forget",
+    is_flag=True,
+    help="Accept the loss of values that the program reported as stored since its last boot. The loss of older data "
+    "still fails the test.",
+)
 @click.option(
     "--ask",
     "asks",
     multiple=True,
     metavar="LINE",
-    help="Type LINE whenever the program is idle. {count} in it stands for a number that grows.",
+    help="Type LINE on the program's console whenever it is idle. {count} in LINE stands for a number that grows. "
+    "May be repeated.",
 )
-@click.option("--setup", multiple=True, metavar="LINE", help="Type LINE once, right after the first boot.")
 @click.option(
-    "--enter", type=click.Choice(list(LINE_ENDINGS)),
-    help="The line ending for typed lines; by default lf for {folder}, and otherwise crlf.",
-)  # fmt: skip
+    "--setup",
+    multiple=True,
+    metavar="LINE",
+    help="Type LINE on the program's console once, after the first boot. May be repeated.",
+)
 @click.option(
-    "--press", "presses", multiple=True, type=click.IntRange(0, 29), metavar="GPIO", help="Press the button at GPIO."
+    "--enter",
+    type=click.Choice(list(LINE_ENDINGS)),
+    help="The line ending for --ask and --setup; by default lf for {folder}, and otherwise crlf.",
+)
+@click.option(
+    "--press",
+    "presses",
+    multiple=True,
+    type=click.IntRange(0, 29),
+    metavar="GPIO",
+    help="Repeatedly press a button on this GPIO pin of the emulated Pico.",
 )
 @click.option(
     "--lasts",
-    help="The longest that the program runs after each boot; by default 5s, and for {flash} 20s, or up to 60s "
-    "until it erases. A Pico counts emulated time.",
+    help="The time limit for recording the program's writes. The default is 5s; with {flash} it is 20s, extended to "
+    "at most 60s while the program keeps writing and has not yet erased. On a Pico this is emulated time.",
 )
 @click.option(
     "--depth",
     type=click.IntRange(1, 2),
     default=1,
     show_default=True,
-    help="With 2, also cut the writes that follow each cut.",
+    help="The number of power cuts in a row. With 2, power is also cut in the writes that the program makes while it "
+    "recovers from the first cut.",
 )
 @click.option(
     "--cut",
     "cut_name",
     metavar="CUT",
-    help="Repeat only this cut, such as 14.5, and show the program's output after it.",
+    help="Repeat only one cut from an earlier result, and show the program's output after it. 14.5 means storage "
+    "operation 14, and number 5 of the states that a cut there can leave.",
 )
 @click.option("--time-limit", help="Stop after this time: 90s, 20m.")
 @click.option(
-    "--jobs", type=click.IntRange(1, 1024), help="Cores to use, by default all. With 1, no two starts run at once."
+    "--jobs",
+    type=click.IntRange(1, 1024),
+    help="The number of processor cores to use, by default all. With 1, only one copy of the program runs at a time.",
 )
 @out_option
 @click.option("--junit", type=NEW_FILE, help="Also write the result to this file, as JUnit XML.")
@@ -128,11 +151,16 @@ def power_cuts(
     cut_name: str | None, depth: int, may_forget: bool, time_limit: str | None, jobs: int | None, folder: Path,
     junit: Path | None, as_json: bool, **program_options: Any,
 ) -> int:  # fmt: skip
-    """Cut power inside each write of PROGRAM.
+    """Cut power inside the writes of PROGRAM.
 
-    PROGRAM is an image for the Raspberry Pi Pico (UF2, ELF or BIN), or a MicroPython program together with the --image
-    that it runs on. It runs on an emulated chip. With --run, it is a Linux program or another chip's emulator. It
-    should print `promised KEY VALUE` once a value is durable, and `found KEY VALUE` after each boot.
+    Tests whether a program's stored data survives power cuts. The program should print `promised KEY VALUE` once it has
+    stored a value durably, and `found KEY VALUE` for each value that it loads after a boot.
+
+    PROGRAM runs on an emulated Raspberry Pi Pico. It is an image (UF2, ELF or BIN), or a MicroPython program together
+    with the --image that it runs on.
+
+    With --run, the command tests a Linux program or another chip's emulator instead. In COMMAND, write {flash} for a
+    file that is treated as NOR flash, or {folder} for a folder in which the program keeps its files.
     """
     from ..power_cuts.engine import SearchOptions
     from ..power_cuts.planned_cuts import parse_cut_name

@@ -48,8 +48,8 @@ def sag(
 ) -> int:  # fmt: skip
     """Find the voltages at which boards lose data.
 
-    In each trial, the command lowers a board's supply voltage for a while, cuts the power, and checks that the board
-    still has the data that it reported as stored.
+    The command repeatedly lowers a board's supply voltage for a while, cuts the power, and checks that the board still
+    has the data that it reported as stored.
 
     CAMPAIGN is `outage` by default. Its `[under_test]` table describes the console lines with which the firmware
     reports stored data. Exit code 3 means that no board lost data, but not all trials were run.
