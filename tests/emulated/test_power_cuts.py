@@ -160,7 +160,9 @@ class TestCPrograms:
         assert search_power_cuts(program, 5.0).verdict == "valid"
         result = search_power_cuts(program, 5.0, depth=2)
         assert {damaging_cut.what for damaging_cut in result.broken} == {FORGOTTEN}
-        losing_cut = next(damaging_cut for damaging_cut in result.broken if "anew" in damaging_cut.detail)
+        losing_cut = next(
+            damaging_cut for damaging_cut in result.broken if "without reporting it" in damaging_cut.detail
+        )
         cut_path = tuple(tuple(int(number) for number in cut.split(".")) for cut in losing_cut.cut.split(","))
         assert search_power_cuts(program, 5.0, only_path=cut_path).broken == [losing_cut]  # type: ignore[arg-type]
 
@@ -168,7 +170,7 @@ class TestCPrograms:
         compile_image("settings", tmp_path, "-DKIND=TORN")
         result = search_power_cuts(program_from_image(tmp_path / "settings.elf"), 5.0)
         assert result.broken
-        assert {"bits had fallen" in cut.told for cut in result.broken if cut.kind == "write"} == {True}
+        assert {"bits programmed" in cut.told for cut in result.broken if cut.kind == "write"} == {True}
 
     def test_finding_in_elf_file_has_its_stack(self, tmp_path: Path) -> None:
         compile_image("settings", tmp_path, "-DKIND=PLAIN", "-DTIMES=2", "-g")
@@ -198,8 +200,8 @@ class TestCPrograms:
         [
             (["-DTIMES=0"], [], "wrote nothing to its flash"),
             ([], ["--promised", "never"], "it promised nothing"),
-            ([], ["--found", "never"], "a start without any cut says nothing of what was promised"),
-            (["-DLACKING"], [], "lacks: the interpolators"),
+            ([], ["--found", "never"], "a start without any cut does not report what was promised"),
+            (["-DLACKING"], [], "not emulated: the interpolators"),
             ([], ["--lasts", "300ms"], "still writing after 0.3 s"),
         ],
     )
@@ -369,7 +371,7 @@ class TestComparisonWithUncutBoots:
     @pytest.mark.parametrize(
         ("behaviour", "expected_message"),
         [
-            ("SILENT", "it says nothing, with or without a cut"),
+            ("SILENT", "it prints nothing, with or without a cut"),
             ("ONCE", "no cut could have broken a promise"),
             ("ASKED", "wrote nothing to its flash"),
         ],
@@ -484,7 +486,7 @@ class TestMicroPythonPrograms:
             ("if __name__ != '__main__': open('kept', 'w').close()", "wrote nothing to its flash"),
             (
                 "import rp2\n@rp2.asm_pio()\ndef wait(): nop()\nrp2.StateMachine(0, wait).active(1)",
-                "lacks: PIO",
+                "not emulated: PIO",
             ),
             ("open('kept', 'w').close()\nwhile True: pass", "still running after 2 s"),
         ],

@@ -81,4 +81,7 @@ class TestHabits:
 
     def test_program_stalled_by_pio_is_unknown(self) -> None:
         result = self.search("WAITS_FOR_PIO")
-        assert (result["verdict"], result["unsure"]) == ("unknown", ["the program used what this chip lacks: PIO"])
+        assert (result["verdict"], result["unsure"]) == (
+            "unknown",
+            ["the program used hardware that is not emulated: PIO"],
+        )

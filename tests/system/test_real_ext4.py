@@ -2,7 +2,7 @@
 
 Seeded programs run on a new ext4 in a loop device, which needs root. After each system call the device is copied; the
 copy holds what the kernel has really written, and mounting it replays the journal as the next boot would.
-BROWNOUT_EXT4_CUTS sets the number of cuts.
+BROWNOUT_EXT4_CUTS sets the number of cuts. The test is skipped only if that is 0; without root, it fails.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import os
 import random
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -24,11 +25,7 @@ import pytest
 from brownout.power_cuts.folder import FolderTarget
 from brownout.power_cuts.linux.folder_model import MAX_EXHAUSTIVE_STATES, FolderRecording
 
-pytestmark = [
-    pytest.mark.long,
-    pytest.mark.needs("mkfs.ext4", "mount"),
-    pytest.mark.skipif(os.geteuid() != 0 or not Path("/dev/loop-control").exists(), reason="mounts a loop device"),
-]
+pytestmark = pytest.mark.long
 
 Contents = frozenset[tuple[str, bytes]]
 OLD_FILES = {"a": b"A" * 5000, "b": b"B" * 100}
@@ -176,6 +173,11 @@ def list_states(recording: FolderRecording, call_count: int, max_states: int) ->
 
 
 def test_model_has_every_state_that_a_real_ext4_leaves() -> None:
+    if not CUT_COUNT:
+        pytest.skip("BROWNOUT_EXT4_CUTS is 0")
+    assert os.geteuid() == 0 and Path("/dev/loop-control").exists() and shutil.which("mkfs.ext4"), (
+        "a real ext4 needs root, loop devices and mkfs.ext4; set BROWNOUT_EXT4_CUTS=0 to leave this test out"
+    )
     cut_count = lossy_count = tried_count = 0
     lacking = []
     for seed in range(-(-CUT_COUNT // CALL_COUNT)):

@@ -95,3 +95,22 @@ def test_late_compaction_is_cut(tmp_path: Path, compacts_at: int, verdict: str) 
     result = search_command(FolderTarget(f"{tmp_path}/app {{folder}}"), Dialogue(), SearchOptions())
     assert result.verdict == verdict
     assert result.skipped_operations == sum(not operation.tried for operation in result.timeline) > 1000
+
+
+def test_storage_that_many_cuts_lead_to_is_checked_once(tmp_path: Path) -> None:
+    """Each cut leaves the old count or the new, and some `new`. The next save removes that difference."""
+    script = f"""cd $0; echo >> {tmp_path}/starts; n=0
+    if [ -e count ]; then read -r n < count; echo found n $n; fi
+    echo $((n + 1)) > new; sync new; mv new count; sync .; echo promised n $((n + 1))"""
+    target = FolderTarget(shlex.join(["sh", "-c", script, "{folder}"]))
+    result = search_command(target, Dialogue(), SearchOptions(jobs=1))
+    assert result.verdict == "valid"
+    assert len((tmp_path / "starts").read_text().splitlines()) <= result.cuts + 6, "three without a cut, three checks"
+
+
+@pytest.mark.parametrize(("harm", "verdict"), [(":", "valid"), ("rm count", "invalid")])
+def test_clean_up_after_last_line_is_run_through(harm: str, verdict: str) -> None:
+    script = f"""cd $0; n=0; if [ -e count ]; then read -r n < count; echo found n $n; fi
+    mkdir lock || stale=1; echo $((n + 1)) > new; sync new; mv new count; sync .; echo promised n $((n + 1))
+    rmdir lock; [ -z "$stale" ] || {harm}"""
+    assert search_script(script).verdict == verdict

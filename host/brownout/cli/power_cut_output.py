@@ -40,9 +40,8 @@ def print_search_result(
     if report_path is not None:
         _print_line("report", str(report_path))
     if result.verdict == "valid":
-        run_on_text = f", and after {result.run_on_cuts:,} of them its next erase or compaction" * bool(
-            result.run_on_cuts
-        )
+        count = result.run_on_cuts
+        run_on_text = f"; from {count:,} of them it also ran through its next erase or compaction" if count else ""
         _print_line("valid", f"it survives each of these states{run_on_text}")
     _print_line(result.verdict.upper(), _describe_coverage(result))
 
@@ -57,7 +56,8 @@ def _describe_evidence(
     cut: DamagingCut, count: int, storage: str, rerun_command: str, *, shows_lines_after: bool
 ) -> list[str]:
     if not cut.cut:
-        return [f"{cut.told}: starting twice is enough"]
+        output = [f"its last lines are {_quote_lines(cut.lines_after[-SHOWN_LINE_COUNT:])}"] if cut.lines_after else []
+        return [f"{cut.told}: it already fails after an ordinary restart", *output]
     last_line_text = f", after {_quote_lines(cut.lines_before[-1:])}" if cut.lines_before else ""
     lines = [f"power fails in the {cut.told}, at {cut.at_s:.3f} s{last_line_text}"]
     if cut.cause:
@@ -66,9 +66,9 @@ def _describe_evidence(
         lines.append(f"written by {format_stack(cut.stack, cut.stack_hint)}")
     if shows_lines_after and cut.lines_after:
         has_last_words = cut.what in ENDING_KINDS and len(cut.lines_after) > SHOWN_LINE_COUNT
-        last_text = f", and at last {_quote_lines(cut.lines_after[-1:])}" if has_last_words else ""
+        last_text = f", and finally {_quote_lines(cut.lines_after[-1:])}" if has_last_words else ""
         lines.append(f"then it prints {_quote_lines(cut.lines_after[:SHOWN_LINE_COUNT])}{last_text}")
-    rerun_label = f"{count:,} states fail for this reason; repeat one" if count > 1 else "again"
+    rerun_label = f"{count:,} states fail for this reason; repeat one" if count > 1 else "repeat it"
     lines.append(f"{rerun_label}: {rerun_command} --cut {cut.cut}")
     if cut.saved_as:
         lines.append(f"that {storage} is saved as {cut.saved_as}")

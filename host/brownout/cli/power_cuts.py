@@ -179,7 +179,7 @@ def power_cuts(
         options = SearchOptions(
             depth, only_path, time_limit_s, may_forget, jobs, run_folder, may_fork=True,
             progress=lambda done, total: progress("power cuts", done, total),
-            baseline_progress=lambda done, total: progress("starts without a cut, in ms", done, total),
+            baseline_progress=lambda done, total: progress("recording the program", done, total),
         )  # fmt: skip
         result = search(options, first_start_operations)
     rerun_command = _format_rerun_command()

@@ -244,7 +244,7 @@ class CommandRunner:
         elif start.chosen_indexes is not None:
             start.notes.append(
                 f"the program was still writing after {seen[-1].at_s:.1f} s and {len(seen):,} operations; "
-                f"those after the first {len(start.operations):,} were of no new sort, and were not cut"
+                f"those after the first {len(start.operations):,} resembled earlier ones, and were not cut"
             )
         else:
             start.notes.append(f"the program was still writing when the recording ended, after {recorded_text}")

@@ -6,7 +6,7 @@ Must not decide which cuts to make. Runs in several threads at once.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from concurrent.futures import ThreadPoolExecutor
 from copy import copy
 from dataclasses import dataclass, field, replace
@@ -14,6 +14,7 @@ from enum import IntEnum
 
 from .expected_values import PROMISED, RESTART, SAVING, ExpectedValues
 from .judge import STEP_S, Recovery, RecoveryJudge, RecoveryRules
+from .passed_checks import PassedChecks
 from .planned_cuts import PlannedCut, StartToCut
 from .run_on import Cleanings, RunOn
 from .runner import ENDLESS_RESTARTS, MAX_RESTARTS, RecordedStart, Runner, Start, StartMode
@@ -23,7 +24,7 @@ from .uncut_starts import MARGIN_S, SLOWDOWN_FACTOR, UncutStarts
 
 MAX_UNPROMISED_STEP = 64  # how far a number may be ahead of its last promise, where no later promise is known
 RECOVERS_PREFIX = "it recovers, but "
-STORED_AGAIN_PREFIX = f"{RECOVERS_PREFIX}after the next start "
+STORED_AGAIN_PREFIX = f"{RECOVERS_PREFIX}after the next start: "
 NO_CLEANING_NOTE = "it did not get to another erase or compaction, so harm that shows only then was not looked for"
 PAIR_COUNT, MIN_FAILED_PAIRS = 6, 2  # of starts side by side, to show that the program cannot run twice at once
 
@@ -73,6 +74,7 @@ class CutTrialRunner:
             SLOWDOWN_FACTOR * max([0, *(report.at_ns for report in first_promises)]) / 1e9 + MARGIN_S
         )
         self._found_without_cut: dict[tuple[StartToCut, int, str, str], bool] = {}
+        self._passed_checks = PassedChecks()
         self._has_seen_hang = False  # from then on no timeout is extended, since many states may hang
 
     def run(self, cut: PlannedCut, rules: RecoveryRules, effort: Effort) -> CutTrial:
@@ -86,7 +88,7 @@ class CutTrialRunner:
                 break
             expected = replace(expected, in_flight=expected.in_flight | {unexpected})
         if trial.damage is None and self.has_become_blank(cut):
-            trial.recovery.damage = DESTROYED, f"the {self._runner.storage_name} is as blank as it was delivered"
+            trial.recovery.damage = DESTROYED, f"the {self._runner.storage_name} is as blank as before the first start"
         if trial.damage is None and (whole_start := trial.recovery_start) is not None:
             trial.recovery_start = _keep_first_promise(whole_start, trial.recovery)
             self._check_stored_value(trial, trial.recovery_start, expected, rules, boot_number + 1)
@@ -164,29 +166,37 @@ class CutTrialRunner:
         run_on: RunOn,
     ) -> None:  # fmt: skip
         """Checks the data at each checkpoint. A program that has ended too soon is started again."""
-        recovery, earlier_saves = trial.recovery, 0
+        recovery, earlier_saves, checks = trial.recovery, 0, []
         while True:
             for count in dict.fromkeys([*run_on.checkpoints, run_on.last_promise]):
                 part = copy(start)
                 part.keep_reports(count)
                 if (saves := earlier_saves + len(part.promises)) > 1:
-                    prefix = f"{RECOVERS_PREFIX}after {_count_saves(saves)} and another start "
-                    self._check_stored_value(trial, part, before, rules, boot_number, recovery, prefix)
+                    self._check_stored_value(trial, part, before, rules, boot_number, recovery, _after_saves(saves))
                 if trial.damage is not None:
                     return
             if not (start.has_ended and run_on.needs_another_start):
-                return
+                break
             index = self._starts.index_promises(start, expected_after_recovery(before, recovery))
-            before, earlier_saves, boot_number = index.expected_after(len(start.reports)), saves, boot_number + 1
+            after, earlier_saves, boot_number = index.expected_after(len(start.reports)), saves, boot_number + 1
+            operations = list(zip(start.operations, start.report_counts, strict=True))
+            run_on.follow(operations[run_on.operation_count :], start.reports)  # those after its last line
             run_on.begin_start()
-            later = self._run_start(
-                start.recording.storage_after(start.complete_count), before, rules, boot_number, True, run_on
-            )
+            storage = start.recording.storage_after(start.complete_count)
+            checks.append(self._identify_check(storage, after, boot_number, rules, after.in_flight, run_on.progress))
+            if checks[-1] in self._passed_checks:
+                run_on.has_cleaned = True
+                break
+            later = self._run_start(storage, after, rules, boot_number, True, run_on)
             if later.recovery_start is None:
                 if later.damage is not None and later.damage[1].startswith(RECOVERS_PREFIX):
                     _adopt_damage(trial, later, "")
+                else:  # it may have lost data while it ended, or just have saved without a promise
+                    self._check_stored_value(trial, start, before, rules, boot_number, recovery, _after_saves(saves))
                 return
-            start, recovery = later.recovery_start, later.recovery
+            start, recovery, before = later.recovery_start, later.recovery, after
+        for check in checks if run_on.has_cleaned else ():
+            self._passed_checks.add(check)
 
     def _check_torn_cells(
         self, trial: CutTrial, flash: FlashCells, cut: PlannedCut, expected: ExpectedValues, rules: RecoveryRules
@@ -256,6 +266,8 @@ class CutTrialRunner:
             index.expected_after(len(start.reports)),
             start.recording.storage_after(start.complete_count),
         )
+        if (check := self._identify_check(storage, expected, boot_number, rules)) in self._passed_checks:
+            return
         while (later := self._run_start(storage, expected, rules, boot_number)).recovery.unexpected is not None:
             key, value = later.recovery.unexpected
             if not (expected.may_be_valid(key, value) and self._is_plausible(expected, key, value)):
@@ -264,6 +276,17 @@ class CutTrialRunner:
         trial.recovery.corrected_values |= later.recovery.corrected_values
         if later.damage is not None:
             _adopt_damage(trial, later, prefix)
+        elif later.recovery.found_values == expected.required and not later.recovery.corrected_values:
+            self._passed_checks.add(check)
+
+    def _identify_check(
+        self, storage: Storage, expected: ExpectedValues, boot_number: int, *conditions: Hashable
+    ) -> int | None:
+        """Returns None for a storage that has no `key` for its contents. `boot_number` affects only typed lines."""
+        if (key := getattr(storage, "key", None)) is None:
+            return None
+        values = frozenset(expected.required.items()), expected.on_trial, expected.has_promise
+        return hash((key, values, boot_number if self._runner.dialogue.typed_lines else 0, conditions))
 
     def _is_valid_without_promise(
         self, cut: PlannedCut, expected: ExpectedValues, rules: RecoveryRules, key: str, value: str
@@ -322,7 +345,11 @@ def _adopt_damage(trial: CutTrial, later: CutTrial, prefix: str) -> None:
 
 
 def _quote_last_line(start: Start) -> str:
-    return f"its last line is `{start.lines[-1]}`" if start.lines else "it says nothing"
+    return f"its last line is `{start.lines[-1]}`" if start.lines else "it prints nothing"
+
+
+def _after_saves(count: int) -> str:
+    return f"{RECOVERS_PREFIX}after {_count_saves(count)} and another start: "
 
 
 def _count_saves(count: int) -> str:

@@ -369,7 +369,7 @@ class _CutSearch:
         if result.ended != "all":
             is_exact = not self._queue and self._depth == 1
             total_text = f"{'' if is_exact else 'about ' if self._depth == 1 else 'at least '}{result.states:,}"
-            result.unsure.append(f"{result.states_tried:,} of {total_text} states were tried, the telling ones first")
+            result.unsure.append(f"{result.states_tried:,} of {total_text} states were tried, the riskiest first")
         elif options.only_path is not None:
             if result.cuts < len(options.only_path) and not any(cut.cut for cut in result.broken):
                 raise UsageError(f"there is no such cut: the program writes {len(result.timeline)} times")
@@ -377,7 +377,7 @@ class _CutSearch:
             result.unsure.append("no cut could have broken a promise: it wrote nothing after the first one")
         if not starts.has_promises and self._runner.needs_promises:
             behaviour = (
-                "says nothing, with or without a cut"
+                "prints nothing, with or without a cut"
                 if self._rules.is_silent and not starts.first.lines
                 else "promised nothing"
             )

@@ -65,7 +65,7 @@ def torn_states(is_erase: bool, before: bytes, after: bytes, tears_bytes: bool =
     changed_offsets = [offset for offset, (old, new) in enumerate(zip(before, after, strict=True)) if old != new]
     states = _partial_erase_states(before) if is_erase else _partial_program_states(before, after, changed_offsets)
     states += _torn_program_states(before, after) if tears_bytes and not is_erase else []
-    states.append(TornState(after, "when it was over", len(changed_offsets)))
+    states.append(TornState(after, "just after it had finished", len(changed_offsets)))
     by_cells = {state.cells: state for state in reversed(states)}  # of equal states, keep the first
     return tuple(state for state in states if state.cells != before and by_cells[state.cells] is state)
 
@@ -76,7 +76,7 @@ def _partial_erase_states(before: bytes) -> list[TornState]:
         cells = torn_cells(before, None, progress, seed)
         unerased_bits = 8 * len(cells) - int.from_bytes(cells, "little").bit_count()
         states.append(
-            TornState(cells, f"when all but {unerased_bits} bits had risen", progress * len(before) // ERASE_PARTS)
+            TornState(cells, f"with {unerased_bits} of its bits not yet erased", progress * len(before) // ERASE_PARTS)
         )
     return states
 
@@ -92,9 +92,9 @@ def begun_erase_states(before: bytes) -> tuple[TornState, ...]:
     if bits == ones:
         return ()
     states = [
-        TornState(bytes(size), "when all its cells had been programmed to zero", 0),
-        TornState(bytes(half) + before[half:], "when its first half had been programmed to zero", 0),
-        TornState(before[:half] + bytes(size - half), "when its second half had been programmed to zero", 0),
+        TornState(bytes(size), "when the chip had zeroed the sector to prepare it", 0),
+        TornState(bytes(half) + before[half:], "when the chip had zeroed the sector's first half", 0),
+        TornState(before[:half] + bytes(size - half), "when the chip had zeroed the sector's second half", 0),
     ]
     zero_bits, generator = ones & ~bits, random.Random(before)
     words = [offset for offset in range(0, size, 4) if before[offset : offset + 4].strip(b"\xff")]
@@ -108,7 +108,7 @@ def begun_erase_states(before: bytes) -> tuple[TornState, ...]:
     for risen_bits in risen_sets:
         count = risen_bits.bit_count()
         offset = (risen_bits.bit_length() - 1) // 8
-        description = f"when one bit of byte {offset} had risen" if count == 1 else f"when {count} bits had risen"
+        description = f"with only one bit erased, in byte {offset}" if count == 1 else f"with {count} bits erased"
         states.append(TornState((bits | risen_bits).to_bytes(size, "little"), description, 0))
     unique_states = {state.cells: state for state in states if state.cells not in (before, b"\xff" * size)}
     return tuple(unique_states.values())
@@ -125,7 +125,7 @@ def _partial_program_states(before: bytes, after: bytes, changed_offsets: list[i
     for cut_point in cut_points:
         end = changed_offsets[cut_point - 1] + 1
         states.append(
-            TornState(after[:end] + before[end:], f"when {cut_point} of {changed_count} bytes had changed", cut_point)
+            TornState(after[:end] + before[end:], f"with {cut_point} of {changed_count} bytes programmed", cut_point)
         )
     return states
 
@@ -142,7 +142,7 @@ def _torn_program_states(before: bytes, after: bytes) -> list[TornState]:
         changed_byte_count = sum(old != new for old, new in zip(before, cells, strict=True))
         states.append(
             TornState(
-                cells, f"when {falling_bits - remaining_bits} of {falling_bits} bits had fallen", changed_byte_count
+                cells, f"with {falling_bits - remaining_bits} of {falling_bits} bits programmed", changed_byte_count
             )
         )
     return states

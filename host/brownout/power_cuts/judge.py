@@ -144,7 +144,7 @@ class RecoveryJudge:
                 keys = [*self._doubtful_values, *sorted(self._missing_keys)] if self._rules.finds_first else [key]
                 self._settle_doubts(keys)
                 for missing_key in [other for other in keys if other in self._missing_keys]:
-                    self._record_loss(missing_key, None, "; it stores anew without having found it")
+                    self._record_loss(missing_key, None, "; the program goes on to save without reporting it")
                 self._written_keys.add(key)
             elif key not in self._written_keys:
                 self._read_found_value(key, value)
@@ -190,7 +190,7 @@ class RecoveryJudge:
     def _conclude_without_answer(self, has_ended: bool) -> None:
         """The program has ended or its time is over, and a value or sign of life is missing."""
         rules, recovery, lines = self._rules, self._recovery, list(self._start.lines)
-        last_line = f"its last line is `{lines[-1]}`" if lines else "it says nothing"
+        last_line = f"its last line is `{lines[-1]}`" if lines else "it prints nothing"
         lacks_life_sign = bool(rules.life_signs) and not self._has_shown_life
         if crash := crash_output(lines):
             recovery.damage = CRASHED, crash

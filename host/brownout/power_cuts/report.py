@@ -118,7 +118,7 @@ def command_for_cut(cut: DamagingCut, command: str) -> str:
 
 def _cut_facts(cut: DamagingCut, count: int) -> list[tuple[str, str]]:
     if not cut.cut:
-        return [("Cut", "none; starting twice is enough")]
+        return [("Cut", "none; it already fails after an ordinary restart")]
     facts = [
         ("Cut", f"power fails in the {cut.told}, at {cut.at_s:.3f} s"),
         ("Cause", cut.cause),

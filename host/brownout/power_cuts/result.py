@@ -103,7 +103,7 @@ def describe_sampling(result: PowerCutResult) -> str:
     if result.storage == FLASH:
         parts.append("torn bits are sampled")
     elif result.sampled_operations:
-        parts.append(f"sampled at {result.sampled_operations:,} of them")
+        parts.append(f"the states of {result.sampled_operations:,} of them are sampled")
     if result.has_later_operations:
         parts.append("later operations were not cut")
     return ", ".join(parts) or "none sampled"

@@ -78,6 +78,13 @@ class RunOn:
     def needs_another_start(self) -> bool:
         return not self.is_over and self.last_promise > 0 and self._start_count < MAX_STARTS
 
+    @property
+    def progress(self) -> Hashable:
+        """All that decides how far the next start runs."""
+        address = self._address if OWN_ERASE in self._awaited else None
+        counts = self.promise_count, self._start_count
+        return frozenset(self._awaited), address, counts, self._is_check_due, self.has_cleaned
+
     def begin_start(self) -> None:
         self._start_count += 1
         self.checkpoints: list[int] = []

@@ -72,7 +72,7 @@ class Moment(NamedTuple):
 class CutState:
     """What a cut in or after an operation can leave.
 
-    description: follows that of the operation, such as "when 3 of 8 bytes had changed".
+    description: follows that of the operation, such as "with 3 of 8 bytes programmed".
     key: equal only for equal contents, also across recordings. Such states are started once.
     is_torn: it exists only during the operation. Any other state can be left until the next operation begins, and so
     must keep the promises that are made until then.

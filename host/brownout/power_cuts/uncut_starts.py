@@ -80,7 +80,8 @@ class UncutStarts:
             must_report=bool(self.first.promises and reports) and not has_setup,
             finds_first=first_write > 0 and all(report.kind != FOUND for report in reports[first_write:]),
             life_signs=frozenset() if self.has_promises or has_setup else _life_signs(self.first, self.second),
-            is_silent=not self.second.lines,
+            # a first start that was stopped before its first line, as in a long formatting, may be repeated after a cut
+            is_silent=not self.second.lines or bool(self.first.incomplete_reasons and not self.first.lines),
             ends_by_itself=self.second.has_ended,
             awaits_promise=self.second.saves_at_once and self.has_promises,
             skips_sleeps=self.first.slept_s > MIN_SLEEP_S,
@@ -107,7 +108,7 @@ def record_uncut_starts(runner: Runner, may_forget: bool, progress: StartProgres
     )
     if first.damage is not None:
         if first.incomplete_reasons:
-            starts.incomplete_reasons.append(f"so it may have ended: {', '.join(first.damage)}")
+            starts.incomplete_reasons.append(f"that may be why it fails without a cut: {', '.join(first.damage)}")
             return starts
         shows_output = first.damage[0] == CRASHED or not runner.is_emulated
         output_note = f"; before that it printed: {'; '.join(first.lines[-3:])}" if shows_output and first.lines else ""
@@ -236,7 +237,7 @@ class _SecondStartCheck:
             key_list = f" ({', '.join(unreported_keys[:MAX_LISTED_KEYS])})" if keys_by_fate[KEPT] else ""
             usb_advice = " (by USB, once the host is connected)" if self._runner.is_emulated else ""
             starts.incomplete_reasons.append(
-                f"a start without any cut says nothing of what was promised{key_list}; "
+                f"a start without any cut does not report what was promised{key_list}; "
                 f"print it at startup{usb_advice}, or request it with --ask"
             )
         starts.required_keys = frozenset(keys_by_fate[KEPT] + keys_by_fate[COUNTED])

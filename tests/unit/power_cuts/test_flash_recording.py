@@ -69,7 +69,7 @@ def test_torn_bits_move_only_one_way_within_operation() -> None:
         assert before & after == (before if operation.kind == "erase" else after)
         for state in recording.cut_states(index):
             cells = int.from_bytes(state.storage.read(0, 2048))
-            assert "programmed to zero" in state.description or not (cells ^ before) & ~(before ^ after)
+            assert "zeroed" in state.description or not (cells ^ before) & ~(before ^ after)
             assert state.is_torn == (cells != after)
 
 

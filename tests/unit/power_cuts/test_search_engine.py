@@ -205,7 +205,7 @@ def test_interrupted_search_has_tried_telling_states_first() -> None:
 
     result = search(program, 40, progress=interrupt, jobs=1)
     assert (result.verdict, result.ended, result.states_tried, result.states) == ("unknown", "interrupted", 16, 176)
-    assert result.unsure == ["16 of 176 states were tried, the telling ones first"]
+    assert result.unsure == ["16 of 176 states were tried, the riskiest first"]
     assert [row.tried for row in result.timeline if row.kind == "erase"] == [0] * 40 + [2] * 4
 
 
@@ -264,7 +264,7 @@ def test_program_must_store_after_recovery() -> None:
 
     assert UNABLE_TO_STORE in damage_kinds(search(after_torn_cell(stop_storing)))
     result = search(after_torn_cell(store_in_vain))
-    assert "it recovers, but after the next start count was promised to be 2, and is 1" in {
+    assert "it recovers, but after the next start: count was promised to be 2, and is 1" in {
         cut.detail for cut in result.broken
     }
 
@@ -529,3 +529,16 @@ def test_failures_until_the_next_write_are_one_finding() -> None:
     result = search(counter(6, {4: "erases all"}))
     assert len({cut.operation for cut in result.broken}) > 1
     assert {cut.finding for cut in result.broken} == {1} and result.broken[0].kind == "erase"
+
+
+def test_silent_formatting_that_outlasts_the_recording_is_no_hang() -> None:
+    def program(cells: list[object], _typed: list[str]) -> Steps:
+        if cells[0] != "formatted":
+            yield 0, "formatted"
+            for number in range(30):
+                yield 1, number
+                yield 1.0
+        yield "ready"
+
+    result = search(program)
+    assert (result.verdict, result.broken) == ("unknown", [])

@@ -29,6 +29,7 @@ SHORT_SAVE_COUNT, LONG_SAVE_COUNT = 25, 250
 FLASH_BYTES = 64 * 1024
 BARE_START_COUNT = 300
 PAIR_COUNT = 5  # of searches on one core and on two; a shared machine's speed varies by a fifth from one to the next
+PAIRS_TIMEOUT_S = 60.0  # no pair begins after that; each is 6,500 starts, which take minutes on a busy machine
 MAX_START_FACTOR, MAX_EXTRA_MS = 1.3, 2.0
 MAX_MEMORY_MB = 300.0
 UNTOUCHED_FILE_COUNT, UNTOUCHED_FILE_BYTES = 10, 10_000_000
@@ -81,13 +82,14 @@ def measure(workbench: Workbench) -> list[Measurement]:
         return [Measurement("a power-cut state", None, "ms", 1.0, 0, note="needs a C compiler, cc")]
     program = workbench.folder / "flash_log"
     subprocess.run(["cc", "-O2", "-x", "c", "-o", program, "-"], input=PROGRAM_SOURCE.encode(), check=True)
-    workbench.progress("power-cut states", 0, 1)
+    workbench.progress("power-cut states on one core", 0, 1)
     bare_ms = _measure_bare_start_ms(program)
     short_ms, _ = _measure_state_ms(program, SHORT_SAVE_COUNT, job_count=1)
     long_ms, state_count = _measure_state_ms(program, LONG_SAVE_COUNT, job_count=1)
     bare_ms = fmean((bare_ms, _measure_bare_start_ms(program)))
-    pairs_ms = _measure_pairs_ms(program) if count_usable_cores() > 1 else []
-    one_core_ms, two_cores_ms = pairs_ms[len(pairs_ms) // 2] if pairs_ms else (long_ms, None)
+    pairs_ms = _measure_pairs_ms(workbench, program) if count_usable_cores() > 1 else []
+    workbench.progress("power cuts of a large flash and a large folder", 0, 1)
+    one_core_ms, two_cores_ms = pairs_ms[(len(pairs_ms) - 1) // 2] if pairs_ms else (long_ms, None)
     ratios_text = ", ".join(f"{one_ms / two_ms:.2f}" for one_ms, two_ms in pairs_ms)
     memory = run_script_in_subprocess(MEMORY_SCRIPT, program, 600)
     return [
@@ -148,12 +150,14 @@ def _measure_bare_start_ms(program: Path) -> float:
     return (time.perf_counter() - started_s) / BARE_START_COUNT * 1000
 
 
-def _measure_pairs_ms(program: Path) -> list[tuple[float, float]]:
+def _measure_pairs_ms(workbench: Workbench, program: Path) -> list[tuple[float, float]]:
     """Searches on one core and on two, in turn. Returns each pair's times for a state, sorted by their ratio."""
-    pairs_ms = [
-        (_measure_state_ms(program, LONG_SAVE_COUNT, 1)[0], _measure_state_ms(program, LONG_SAVE_COUNT, 2)[0])
-        for _ in range(PAIR_COUNT)
-    ]
+    pairs_ms: list[tuple[float, float]] = []
+    deadline_s = time.monotonic() + PAIRS_TIMEOUT_S
+    while len(pairs_ms) < PAIR_COUNT and time.monotonic() < deadline_s:
+        workbench.progress("power-cut states on one core and on two", len(pairs_ms), PAIR_COUNT)
+        one_ms, two_ms = (_measure_state_ms(program, LONG_SAVE_COUNT, job_count)[0] for job_count in (1, 2))
+        pairs_ms.append((one_ms, two_ms))
     return sorted(pairs_ms, key=lambda pair: pair[0] / pair[1])
 
 

@@ -18,7 +18,7 @@ from .file_image import FileImage, split_range
 ERASED = b"\xff"
 BYTEWISE_PIECE_BYTES = 256
 RISING_BITS_NOTE = (
-    "a write raised bits without an erase, which NOR flash cannot do; "
+    "a write turned bits from 0 to 1 without an erase, which NOR flash cannot do; "
     "let the driver AND the new bytes with the old ones, or it hides writes over cells that are not erased"
 )
 

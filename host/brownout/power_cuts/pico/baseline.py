@@ -20,7 +20,7 @@ ERASE_NS, PROGRAM_NS = 45_000_000, 400_000  # see docs/guides/chips.md
 
 
 def format_missing_features(features: Sequence[str]) -> list[str]:
-    return [f"the program used what this chip lacks: {', '.join(features)}"] if features else []
+    return [f"the program used hardware that is not emulated: {', '.join(features)}"] if features else []
 
 
 def explain_first_boot(boot: ChipBoot) -> list[str]:

@@ -89,7 +89,7 @@ class ChipBoot:
         self.text_before_input = ""  # the last text that it printed before the first input
         self._last_busy_ns = 0
         self._has_greeted = not program.greeting
-        self._pio_used_ns = 0
+        self._ungreeted_line_count = self._pio_used_ns = 0
         self._has_outlived_pio = program.works_without_pio
         self._output_ports: set[int] = set()  # the ports on which it has printed
         self._records_writes = record_writes
@@ -131,7 +131,10 @@ class ChipBoot:
         program = self.program
         if program.is_micropython and START_MARKER not in self.console.lines:
             return False
-        self._has_greeted = self._has_greeted or program.greeting in self.console.text
+        if not self._has_greeted:  # each line is read once, since a broken program may print without end
+            new_lines = [*self.console.lines[self._ungreeted_line_count :], self.console.unfinished_line]
+            self._has_greeted = any(program.greeting in line for line in new_lines)
+            self._ungreeted_line_count = len(self.console.lines)
         return self._has_greeted or self.chip.now_ns > program.listens_ns + program.lasts_ns // 2
 
     @property
@@ -296,4 +299,4 @@ def _describe_processor_fault(chip: Any) -> str:
         return f"it runs into erased flash at {program_counter:#x}"
     if instruction[1:] == UDF_UPPER_BYTE:
         return f"an undefined instruction at {program_counter:#x}"
-    return f"a fault at {program_counter:#x}, which asked for {address:#x}"
+    return f"a fault at {program_counter:#x}, which accessed {address:#x}"

@@ -180,7 +180,7 @@ class PicoRunner:
         if first_start is None:
             start.incomplete_reasons, start.advice = explain_first_boot(boot), suggest_input(boot)
         elif len(self._uncut_boots) == 2 and learn_from_boots(*self._uncut_boots).works_without_pio:
-            start.notes.append("the program uses PIO, which this chip lacks, and goes on working without it")
+            start.notes.append("the program uses PIO, which is not emulated, and goes on working without it")
         return start
 
     def prepare_restarts(self, first_start: RecordedStart, second_start: RecordedStart, job_count: int) -> int:
