@@ -35,7 +35,6 @@ MaxStartups 100
 {CONFIGURATION}"""
 
 MOSQUITTO = """\
-persistence false
 log_dest stderr
 log_type error
 user root

@@ -119,6 +119,8 @@ fi
 def mosquitto_configuration(folder: str, port: int, plain_port: int) -> str:
     """mosquitto's configuration, with its files in `folder`. Boards and host use TLS; the link proxy uses loopback."""
     return f"""\
+# A killed broker has to come back without its state, and Debian turns persistence on.
+persistence false
 allow_anonymous false
 password_file {folder}/users
 acl_file {folder}/acl

@@ -8,6 +8,7 @@ import ssl
 import subprocess
 import threading
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import paho.mqtt.client as paho
@@ -16,6 +17,7 @@ from brownout.cli import main
 from brownout.labs.bench.owner_script import RULES_FILE
 from mqtt_helpers import SYSTEM_PATH, TIMEOUT_S, free_port, wait_until
 from owner_rig import TWO_GATEWAY_RIG
+from paho.mqtt import publish, subscribe
 
 
 class ConfiguredBench:
@@ -41,17 +43,25 @@ def bench(tmp_path: Path) -> ConfiguredBench:
     return ConfiguredBench(tmp_path)
 
 
+@contextmanager
+def running_mosquitto(root: Path) -> Iterator[subprocess.Popen[bytes]]:
+    """The real one, with a main file that turns persistence on and includes conf.d, as Debian's does."""
+    main_file = root / "mosquitto.conf"
+    main_file.write_text(
+        f"user root\npersistence true\npersistence_location {root}/\ninclude_dir {root}/etc/mosquitto/conf.d\n"
+    )
+    argv = ["mosquitto", "-c", str(main_file)]
+    with subprocess.Popen(argv, env={"PATH": SYSTEM_PATH}, stderr=subprocess.DEVNULL) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
 @pytest.fixture
 def bench_with_mosquitto(bench: ConfiguredBench) -> Iterator[ConfiguredBench]:
-    """The real one, with a main file that includes conf.d as Debian's does."""
-    root = bench.run_owner_script("east")
-    main_file = root / "mosquitto.conf"
-    main_file.write_text(f"user root\ninclude_dir {root}/etc/mosquitto/conf.d\n")
-    argv = ["mosquitto", "-c", str(main_file)]
-    process = subprocess.Popen(argv, env={"PATH": SYSTEM_PATH}, stderr=subprocess.DEVNULL)
-    yield bench
-    process.kill()
-    process.wait()
+    with running_mosquitto(bench.run_owner_script("east")):
+        yield bench
 
 
 def mqtt_login_result(port: int, user: str, password: str, ca: Path | None = None) -> str:
@@ -96,6 +106,19 @@ def test_mosquitto_accepts_generated_passwords(bench_with_mosquitto: ConfiguredB
         mqtt_login_result(bench_with_mosquitto.tls_port, "b1", bench_with_mosquitto.passwords["host"], ca)
         == "Not authorized"
     )
+
+
+@pytest.mark.needs("mosquitto")
+def test_restarted_mosquitto_has_no_retained_messages(bench: ConfiguredBench) -> None:
+    root, port, password = bench.run_owner_script("east"), bench.plaintext_port, bench.passwords["host"]
+    login = {"hostname": "127.0.0.1", "port": port, "auth": {"username": "host", "password": password}}
+    for topic in ("before", "after"):
+        with running_mosquitto(root) as process:
+            assert mqtt_login_result(port, "host", password) == "Success"
+            publish.single(topic, "retained", qos=1, retain=True, **login)
+            assert subscribe.simple(["before", "after"], **login).topic == topic
+            process.terminate()  # with persistence it saves its state now, as it does every 30 minutes
+            process.wait(TIMEOUT_S)
 
 
 @pytest.mark.needs("mosquitto_passwd")
