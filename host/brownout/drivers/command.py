@@ -1,4 +1,4 @@
-"""Any switch with a command-line tool. Each word of a template in the rig file is one argument; no shell is used.
+"""Any switch with a command-line tool. You give its commands as lists of arguments; no shell is used.
 
     [power.own]
     driver = "command"
@@ -20,7 +20,7 @@ from typing import Any
 from ..errors import RigError, UsageError
 
 OPTIONS = ("on", "off", "state")
-PROVES = "the output of `state`, if that is set"
+PROVES = "the output of your `state` command, if you give one"
 STATE_BY_OUTPUT = {"1": True, "on": True, "0": False, "off": False}
 # the placeholders of every kind of template
 PLACEHOLDER_NAMES = ("device", "outlet", "board", "port", "operation", "byte")

@@ -1,4 +1,4 @@
-"""Any PDU that labgrid supports, through its power back ends: https://labgrid.readthedocs.io (extra `labgrid`)
+"""Any power distribution unit (PDU) that the Python library labgrid supports: https://labgrid.readthedocs.io
 
     [power.pdu]
     driver = "labgrid"

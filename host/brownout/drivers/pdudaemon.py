@@ -1,4 +1,4 @@
-"""Any PDU that PDUDaemon supports, through its HTTP listener: https://github.com/pdudaemon/pdudaemon
+"""Any power distribution unit that a PDUDaemon server controls, over HTTP: https://github.com/pdudaemon/pdudaemon
 
     [power.rack]
     driver = "pdudaemon"

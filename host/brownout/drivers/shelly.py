@@ -1,10 +1,10 @@
 """Shelly plugs and relays, over HTTP from the gateway: https://shelly-api-docs.shelly.cloud
 
     [power.socket]
-    driver = "shelly"
+    driver = "shelly"         # its outlets are numbered from 0
     gateway = "east"
     device = "192.0.2.8"      # if it has a password, put that in ~/.netrc on the gateway, for the user admin
-    generation = 2            # 1: /relay/N, 2 and later: /rpc
+    generation = 2            # the device's generation, which selects the HTTP API: 1, or 2 for all later ones
 
 Outlets are numbered from 0, as on the device. Proves: the state that the device reports.
 """

@@ -19,7 +19,7 @@ from urllib.parse import quote
 from ..errors import RigError
 
 OPTIONS = ("over",)
-PROVES = "the state that the plug reports (http); nothing (mqtt)"
+PROVES = "the state that the plug reports if HTTP is used, and nothing if MQTT is used"
 
 
 class Tasmota:

@@ -6,8 +6,8 @@
     device = "1-1"            # the hub's location; `uhubctl` lists it
 
 Linux sees a USB 3 hub as two hubs, such as 1-1 and 2-1, which share one supply. A port is off only if both halves are
-off, and uhubctl switches both automatically. Proves: the state that the hub reports for each port, and whether a device
-is connected to it. Some hubs report `off` but keep supplying power; `brownout rig qualify` detects that.
+off, and uhubctl switches both automatically. Proves: the state that the hub reports for each port.
+Some hubs report `off` but keep supplying power; `brownout rig qualify` detects that.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from collections.abc import Mapping, Sequence
 from ..errors import RigError
 
 OPTIONS: tuple[str, ...] = ()
-PROVES = "the port state that the hub reports, and whether the device has left the bus"
+PROVES = "the port state that the hub reports"
 UDEV = (  # access to the hubs and, from Linux 6.0, to the sysfs files that switch their ports
     'SUBSYSTEM=="usb", DRIVER=="hub|usb", MODE="0664", GROUP="dialout"',
     'SUBSYSTEM=="usb", DRIVER=="hub|usb", '

@@ -1,4 +1,4 @@
-"""HID relay boards, through usbrelay: https://github.com/darrylb123/usbrelay
+"""USB relay boards (HID), through the program usbrelay: https://github.com/darrylb123/usbrelay
 
     [power.relay]
     driver = "usbrelay"

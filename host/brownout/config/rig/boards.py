@@ -113,56 +113,105 @@ class BoardSpec:
         return self.baud_rate or load_board_model(self.model).baud_rate
 
 
-SSH_KEYS = TableKeys(RIG_FILE, "[board.ssh]", "How the `[[board]]` above it is reached, if that is a Raspberry Pi.", {
-    "host": Key(TEXT, "its name or address"),
-    "port": Key(INTEGER, "its SSH port", 22),
+SSH_KEYS = TableKeys(RIG_FILE, "[board.ssh]",
+    "The SSH login of a board that is a Raspberry Pi. It belongs to the `[[board]]` table above it.", {
+    "host": Key(TEXT, "the machine's host name or IP address"),
+    "port": Key(INTEGER, "the TCP port of its SSH server", 22),
     "user": Key(TEXT, "the user to log in as"),
-    "key": Key(PATH, "the private key; no other key is tried"),
-    "known_hosts": Key(PATH, "a file with its host key; an unknown or changed key is refused"),
-    "agent": Key(BOOLEAN, "ask ssh-agent for the key, as one with a passphrase requires", False),
-    "tools": Key(TEXT, "the folder there for Brownout's programs; may be relative to the user's home", ".brownout/bin"),
+    "key": Key(PATH, "the file with the private SSH key; no other key is tried"),
+    "known_hosts": Key(PATH, "a known_hosts file with the machine's host key; an unknown or changed key is refused"),
+    "agent": Key(BOOLEAN, "if true, the key is used through ssh-agent; needed for a key with a passphrase", False),
+    "tools": Key(TEXT,
+        "the folder on that machine in which Brownout installs its programs; a relative path starts at the user's"
+        " home", ".brownout/bin"),
 })  # fmt: skip
-GATEWAY_KEYS = TableKeys(RIG_FILE, "[gateway.NAME]", "A Linux machine with boards or switches.", {
-    "transport": Key(("local", "ssh"), "`local` is this machine, and takes no other key"),
+GATEWAY_KEYS = TableKeys(RIG_FILE, "[gateway.NAME]",
+    "A gateway is a Linux machine to which boards or power switches are connected. Other tables refer to it by "
+    "NAME.", {
+    "transport": Key(("local", "ssh"),
+        "`ssh` for a machine that Brownout logs in to, or `local` for this machine. The other keys are only for "
+        "`ssh`"),
     **SSH_KEYS.keys,
 })  # fmt: skip
-BOARD_KEYS = TableKeys(RIG_FILE, "[[board]]", "One real board. With `[links]` the rig is a bench, without it a desk.", {
-    "name": Key(TEXT, "its name in commands, topics and reports; campaigns expect b1, b2 and so on"),
-    "model": Key(TEXT, "one of the board models; without it the board keeps its firmware, and is never flashed", None),
-    "port": Key(TEXT, "its serial port, under /dev/serial/by-id or by-path, or `rfc2217://HOST:PORT`"),
-    "gateway": Key(TEXT, "the gateway that its cable is plugged into; by default this machine", None),
-    "mesh": Key(MESHES, "how it reaches the other boards: over its network, or over its cable", "mqtt"),
-    "tls": Key(BOOLEAN, "on a bench, false lets it use plain MQTT, as a stock ESP32 has to; see security.md", True),
-    "mqtt_port": Key(INTEGER, "its port on the link proxy; on a bench by default 9001 and up, in file order", None),
+BOARD_KEYS = TableKeys(RIG_FILE, "[[board]]",
+    "One real board. If the file has a `[links]` table, the rig is a *bench*: its MQTT broker runs permanently on"
+    " a gateway, a Linux machine that is reached over SSH. Otherwise it is a *desk*: each run starts a broker on "
+    "your computer.", {
+    "name": Key(TEXT,
+        "the board's name in commands, MQTT topics and reports; the shipped campaigns expect b1, b2 and so on"),
+    "model": Key(TEXT,
+        "the type of board, one of the [board models](#board-models). A board without a model keeps its own "
+        "firmware, and is not flashed", None),
+    "port": Key(TEXT,
+        "the board's serial port, preferably a stable name under /dev/serial/by-id or by-path. "
+        "`rfc2217://HOST:PORT` is a port on a serial server, and needs a `gateway` that uses SSH"),
+    "gateway": Key(TEXT,
+        "the `[gateway.NAME]` that the board's USB cable is plugged into. A bench needs one that uses SSH; at a "
+        "desk the default is this machine", None),
+    "mesh": Key(MESHES,
+        "how the board exchanges messages with the others: `mqtt` over its own network connection, or `serial` "
+        "over its USB cable, with your computer passing them on", "mqtt"),
+    "tls": Key(BOOLEAN,
+        "whether the board connects to a bench's broker with TLS. An original ESP32 without PSRAM lacks the "
+        "memory, and needs false; see [security](../concepts/security.md#boards-without-tls)", True),
+    "mqtt_port": Key(INTEGER,
+        "the TCP port to which the board connects for MQTT. On a bench each board needs its own: if several lack "
+        "this key, they get the free ports from 9001 up, in file order. Otherwise the default is 1883. A desk "
+        "uses this key only for your own firmware", None),
     "outlet": Key(TEXT, "`NAME/NUMBER`: the outlet of `[power.NAME]` that powers this board alone", None),
-    "txpower": Key(NUMBER, "its radio's transmit power, instead of `txpower` in `[wifi]`", None, "dBm"),
-    "device": Key(TEXT, "the gateway's network interface that leads only to this board, for tc", None),
-    "ssh": Key(TABLE, "for a Raspberry Pi: `[board.ssh]`, instead of `port` and `gateway`", None),
-    "access_point": Key(TEXT, "the `[access_point.NAME]` that it joins; goes with `station`", None),
-    "station": Key(TEXT, "the MAC address of its radio", None),
-    "id": Key(TEXT, "its `machine.unique_id()` in hex, by which a desk finds it if its cable was moved", None),
-    "tags": Key(TEXTS, "words of your own, for `--where`", None),
+    "txpower": Key(NUMBER, "this board's Wi-Fi transmit power; overrides `txpower` in `[wifi]`", None, "dBm"),
+    "device": Key(TEXT,
+        "the gateway's network interface that leads only to this board; needed for the faults that `[links]` "
+        "assigns to `tc`, Linux's traffic control", None),
+    "ssh": Key(TABLE,
+        "the SSH login of a Raspberry Pi, written as `[board.ssh]`; it replaces `port` and `gateway`", None),
+    "access_point": Key(TEXT, "the `[access_point.NAME]` that the board joins; requires `station`", None),
+    "station": Key(TEXT,
+        "the board's Wi-Fi MAC address, by which the access point disconnects it; requires `access_point`", None),
+    "id": Key(TEXT,
+        "the board's `machine.unique_id()` in hex. At a desk, Brownout uses it to find a board that was moved to "
+        "another USB port of this machine", None),
+    "tags": Key(TEXTS, "labels of your choice, by which the option `--where` selects boards", None),
     "clock_mhz": Key(INTEGER, "the processor clock of a Pico or Pico W, 48 to 200; by default MicroPython's", None),
-    "flight": Key(BOOLEAN, "record its inputs for replays (3 KB of heap); by default on, except on an ESP32", None),
-    "baud_rate": Key(INTEGER, "its console's speed, if it keeps its own firmware; by default 115200", None, "bit/s"),
-    "dtr": Key(BOOLEAN, "false for an adapter that wires DTR straight to IO0", True),
-    "rts": Key(BOOLEAN, "false for an adapter that wires RTS straight to EN", True),
+    "flight": Key(BOOLEAN,
+        "whether the board records its inputs for `brownout replay`, which takes 3 KB of heap; by default true, "
+        "except on all ESP32 models", None),
+    "baud_rate": Key(INTEGER,
+        "the speed of the serial console of a board that runs your own firmware; by default 115200", None, "bit/s"),
+    "dtr": Key(BOOLEAN,
+        "whether DTR is asserted while the serial port is open; set false if the adapter wires DTR straight to an"
+        " ESP32's IO0 pin", True),
+    "rts": Key(BOOLEAN,
+        "whether RTS is asserted while the serial port is open; set false if the adapter wires RTS straight to an"
+        " ESP32's EN pin", True),
     **OVERRIDE_KEYS.keys,
 })  # fmt: skip
-MODEL_KEYS = TableKeys(MODEL_FILE, "[model]", "A board model, one file each.", {
-    "name": Key(TEXT, "what `model` says in a rig file"),
-    "description": Key(TEXT, "the boards that it is for", None),
+MODEL_KEYS = TableKeys(MODEL_FILE, "[model]",
+    "The properties that all boards of one type share.", {
+    "name": Key(TEXT, "the model's name, as used for `model` in a rig file"),
+    "description": Key(TEXT, "which boards the model is for", None),
     "platform": Key(TEXT, "the firmware's module for this chip, in `brownout_node/ports`"),
-    "ports": Key(TEXTS, "further modules of that folder that it needs", None),
-    "architecture": Key(TEXT, "`-march` of mpy-cross, for native code", None),
-    "baud_rate": Key(INTEGER, "the baud rate of its console", 115_200, "bit/s"),
-    "block_bytes": Key(INTEGER, "how much of a file is written at a time over native USB", 96),
-    "window_bytes": Key(INTEGER, "how much is sent over native USB before an answer is awaited", 200),
-    "erase_cycles": Key(INTEGER, "erases that each block of its flash survives", 100_000),
-    "boots_within_s": Key(NUMBER, "the longest time from power to its boot event", BoardModel.boots_within_s),
-    "image": Key(TEXT, "its name at micropython.org/download", None),
-    "chip": Key(TEXT, "its name for `brownout chip write`", None),
-    "slower": Key(NUMBER, "the factor by which campaigns are slowed down for it", BoardModel.slower),
+    "ports": Key(TEXTS, "further modules in `brownout_node/ports` that are flashed to these boards", None),
+    "architecture": Key(TEXT,
+        "the processor for which mpy-cross, MicroPython's compiler, generates native code (its option `-march`)",
+        None),
+    "baud_rate": Key(INTEGER, "the speed of the serial console", 115_200, "bit/s"),
+    "block_bytes": Key(INTEGER,
+        "the size of the pieces in which `brownout flash` sends a file. Any ESP32 behind a UART adapter uses the "
+        "value of the model `esp32`", 96),
+    "window_bytes": Key(INTEGER,
+        "how much `brownout flash` sends before it waits for the board's answer. Any ESP32 behind a UART adapter "
+        "uses the value of the model `esp32`", 200),
+    "erase_cycles": Key(INTEGER,
+        "the number of erases that each flash block is rated for; the limits on wear are derived from it", 100_000),
+    "boots_within_s": Key(NUMBER,
+        "the time that a board is allowed from power-on until its firmware reports that it has booted",
+        BoardModel.boots_within_s),
+    "image": Key(TEXT, "the name of the board's MicroPython image at micropython.org/download", None),
+    "chip": Key(TEXT, "the value of `--chip` for these boards in the `brownout chip` commands", None),
+    "slower": Key(NUMBER,
+        "the factor by which a campaign's times are stretched on real boards of this model; with 1, their "
+        "measured speed decides", BoardModel.slower),
 })  # fmt: skip
 
 

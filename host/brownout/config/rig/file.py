@@ -26,15 +26,24 @@ from .ledger import SafetySpec, read_set_aside_boards
 from .sites import Sites, read_sites
 from .tags import matching_board_names
 
-RIG_KEYS = TableKeys(RIG_FILE, "[rig]", "The rig's name and kind.", {
-    "name": Key(TEXT, "shown in reports; lower-case letters, digits, - and _"),
-    "description": Key(TEXT, "one line for `brownout rig list`", None),
-    "rung": Key(("sim", "virtual", "chip", "bench"), "the kind of rig; `bench` for all real boards, at a desk too"),
+RIG_KEYS = TableKeys(RIG_FILE, "[rig]",
+    "A rig is the set of boards that a campaign runs on, with their switches and network. This table names it.", {
+    "name": Key(TEXT, "the rig's name in reports; lower-case letters, digits, - and _"),
+    "description": Key(TEXT, "a one-line description of the rig", None),
+    "rung": Key(("sim", "virtual", "chip", "bench"),
+        "the kind of boards: simulated (`sim`), processes on this machine (`virtual`), emulated Picos (`chip`) or"
+        " real boards (`bench`, also if they are plugged into your computer)"),
     "bed": Key(TEXT, "the first level of all MQTT topics of Brownout's firmware", "bed"),
-    "fit_campaigns": Key(BOOLEAN, "a bench runs a campaign with fewer boards than it names, as a desk does", False),
+    "fit_campaigns": Key(BOOLEAN,
+        "if true, a bench that has fewer boards than a campaign asks for runs it with those that it has, instead "
+        "of refusing it. Rigs with real boards and no `[links]` always do that", False),
 })  # fmt: skip
 FAULT_SUPPORT_KEYS = TableKeys(RIG_FILE, "[faults]",
-    "How the rig causes each kind of fault. A desk without this table gets what its wiring allows.", {
+    "Declares which faults the rig can cause. Each key is a kind of fault, and the last column says what that "
+    "fault does; names such as `for_s` (its duration) are keys of the campaign's `[[fault]]` table. `absent` "
+    "makes a fault unavailable. The other two values both allow it, and only document how it is caused: "
+    "`physical` if it really happens to the board or its network, `injected` if software imitates it. A rig with "
+    "real boards and no `[links]` may leave this table out, and then gets all faults that its wiring allows.", {
     name: Key(tuple(map(str, Support)), kind.summary, str(Support.ABSENT)) for name, kind in KINDS.items()
 })  # fmt: skip
 

@@ -48,13 +48,20 @@ class BoardOverrides:
 
 
 OVERRIDE_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.boards.NAME]", "Settings for the board NAME alone.", {
-    "works": Key(TABLE, "this board's own sign that it works, instead of `works` in `[under_test]`", None),
-    "alone": Key(TABLE, "its own sign that it works without a network; only together with `works`", None),
-    "topic_name": Key(TEXT, "what `{board}` stands for in topics; by default the board's name", None),
-    "client_id": Key(TEXT, "the board's MQTT client identifier, which tells it from other boards that connect to the"
-                     " same TCP port of the broker", None),
-    "address": Key(TEXT, "the board's IPv4 address. It replaces `{address}` in `works`, and identifies the board at the"
-                   " broker and in firewall rules", None),
+    "works": Key(TABLE,
+        'how Brownout sees that your own firmware works on this board, such as `{ line = "ready" }` for a console'
+        " line; overrides `works` in the `[under_test]` table of the campaign", None),
+    "alone": Key(TABLE,
+        "like `works`, but for the time in which the board has no network; requires `works` in the same table", None),
+    "topic_name": Key(TEXT,
+        "the text that replaces `{board}` in the campaign's MQTT topics; by default the board's name", None),
+    "client_id": Key(TEXT,
+        "the MQTT client identifier of your firmware on this board; it identifies the board if several connect to"
+        " the same TCP port", None),
+    "address": Key(TEXT,
+        "the board's IPv4 address. It replaces `{address}` in the campaign, and identifies the board if several "
+        "connect to the same TCP port. A bench's firewall uses the address in the rig file to isolate the board",
+        None),
 })  # fmt: skip
 SIGN_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.works]",
     "How Brownout sees that a board is working. Give exactly one of these keys; `alone` takes the same ones.", {

@@ -56,10 +56,15 @@ DRIVERS: Mapping[str, tuple[str, ...]] = {name: tuple(module.OPTIONS) for name, 
 
 
 POWER_KEYS = TableKeys(RIG_FILE, "[power.NAME]",
-    "A switch with numbered outlets. [Its driver](power-drivers.md) may have further keys.", {
-    "driver": Key(TEXT, f"one of {', '.join(DRIVERS)}, or a Python file of your own"),
-    "gateway": Key(TEXT, "the gateway that operates it; a desk may leave it out for this machine"),
-    "device": Key(TEXT, "which switch: a hub's location, a relay board's serial number, an address"),
+    "A power switch with numbered outlets, such as a USB hub or a relay board. [Its driver](power-drivers.md) may"
+    " have further keys.", {
+    "driver": Key(TEXT, f"the driver for this type of switch: {', '.join(DRIVERS)}, or a Python file of your own"),
+    "gateway": Key(TEXT,
+        "the `[gateway.NAME]` on which the switch's commands run; a rig without `[links]` may leave it out to use"
+        " this machine"),
+    "device": Key(TEXT,
+        "identifies the switch to its driver: for example a USB hub's location, a relay board's serial number or "
+        "a smart plug's address"),
 })  # fmt: skip
 
 

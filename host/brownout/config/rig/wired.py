@@ -37,33 +37,65 @@ SWITCH_HINT = "[power.NAME], such as a USB hub that uhubctl can switch, relays o
 SUPPLY_HINT = "[power.NAME] whose driver sets one, such as ppk2 or sigrok; docs/guides/supply.md has the supplies"
 UNSUPPORTED_HINT = "it is not possible on real boards; use --rig virtual"
 
-WIFI_KEYS = TableKeys(RIG_FILE, "[wifi]", "The network that real boards join. `flash` and `run` write it to them.", {
+WIFI_KEYS = TableKeys(RIG_FILE, "[wifi]",
+    "The Wi-Fi network that real boards join. Brownout writes these settings to the boards when it flashes them.", {
     "ssid": Key(TEXT, "the network's name; it must offer 2.4 GHz"),
-    "password": Key(TEXT, "its password; empty for an open network"),
-    "txpower": Key(NUMBER, "transmit power, by default the chip's; many small ESP32-C3 boards need 8.5", None, "dBm"),
+    "password": Key(TEXT, "the network's password; empty for an open network"),
+    "txpower": Key(NUMBER,
+        "the boards' transmit power, by default the chip's own setting. Many small ESP32-C3 boards connect only "
+        "if it is lowered to 8.5", None, "dBm"),
 })  # fmt: skip
-BROKER_KEYS = TableKeys(RIG_FILE, "[broker]", "A bench's mosquitto. At a desk only `host` counts.", {
-    "host": Key(TEXT, "the address at which boards and host reach it; at a desk, this machine's"),
-    "port": Key(INTEGER, "its TLS port, for the host; usually 8883", 1883),
-    "gateway": Key(TEXT, "the gateway that runs it"),
-    "unit": Key(TEXT, "its systemd unit", "mosquitto"),
-    "ca": Key(PATH, "the bench's certificate authority; `brownout rig setup` puts all secrets in its folder"),
-    "passwords": Key(PATH, "the passwords of host and boards: `passwords.json` in that folder"),
+BROKER_KEYS = TableKeys(RIG_FILE, "[broker]",
+    "The MQTT broker (mosquitto) of a bench. A rig without `[links]` starts a broker for each run, and needs at "
+    "most `host`.", {
+    "host": Key(TEXT,
+        "the address at which the boards and your computer reach the broker; without `[links]`, an address of "
+        "your computer"),
+    "port": Key(INTEGER,
+        "the TCP port at which your computer connects to the broker, with TLS. Set it, usually to 8883, since it "
+        "must differ from `plain_port` in `[links]`", 1883),
+    "gateway": Key(TEXT, "the `[gateway.NAME]` that runs the broker"),
+    "unit": Key(TEXT, "the broker's systemd unit, through which faults kill and start it", "mosquitto"),
+    "ca": Key(PATH,
+        "the certificate of the bench's certificate authority, as `FOLDER/ca.pem`. `brownout rig setup` creates "
+        "it, and puts the keys and passwords into the same folder"),
+    "passwords": Key(PATH,
+        "the file with the MQTT passwords; `brownout rig setup` creates it as `passwords.json` in the folder of "
+        "`ca`"),
 })  # fmt: skip
-SAFETY_KEYS = TableKeys(RIG_FILE, "[safety]", "Limits on the wear of each board, counted across runs.", {
-    "cycles_per_hour": Key(INTEGER, "power cuts in any hour", SafetySpec.cycles_per_hour),
-    "cycles_per_minute": Key(INTEGER, "power cuts in any minute", SafetySpec.cycles_per_minute),
-    "erases_per_day": Key(INTEGER, "flash erases; 0 is the rate at which the flash lasts a year", 0),
-    "stagger_s": Key(NUMBER, "the delay between powering two boards, for a weak hub", SafetySpec.stagger_s),
-    "most_volts": Key(NUMBER, "the most that a supply may be set to; by default 3.6, or 5.25 for boards on 5 V", None),
+SAFETY_KEYS = TableKeys(RIG_FILE, "[safety]",
+    "Limits that protect real boards with switched power. Cuts and erases are counted for each board, across "
+    "runs. A command that is expected to exceed such a count is refused, unless you pass `--force`.", {
+    "cycles_per_hour": Key(INTEGER,
+        "the maximum number of power cuts of one board in any hour", SafetySpec.cycles_per_hour),
+    "cycles_per_minute": Key(INTEGER,
+        "the maximum number of power cuts of one board in any minute", SafetySpec.cycles_per_minute),
+    "erases_per_day": Key(INTEGER,
+        "the maximum number of flash block erases of one board in 24 hours, checked before flashing; 0 selects "
+        "the rate at which the flash would last a year", 0),
+    "stagger_s": Key(NUMBER,
+        "the delay between switching on one board and the next, for a USB hub that cannot start all at once",
+        SafetySpec.stagger_s),
+    "most_volts": Key(NUMBER,
+        "the highest voltage that a programmable supply may be set to; by default 3.6 V, or 5.25 V if the "
+        "supply's normal voltage (`volts`) is above 3.6 V", None),
 })  # fmt: skip
 JIG_KEYS = TableKeys(RIG_FILE, "[jig]",
-    "Commands for extra wiring, each run on the board's gateway. `{board}` and `{port}` are filled in.", {
-    "reset": Key(TEXTS, 'pulses the reset pin; `["brownout-serial", "reset", "{port}"]` does that by RTS', None),
-    "unplug": Key(TEXTS, "disconnects the serial cable, and leaves the power on", None),
-    "plug": Key(TEXTS, "connects it again", None),
-    "wipe": Key(TEXTS, "erases the journal while the board is off", None),
-    "arm": Key(TEXTS, "makes the power fail in flash operation number `{operation}`, after `{byte}` bytes", None),
+    "A jig is hardware that you add for faults that need more than a power switch. Each key is the command that "
+    "operates it, as a list of arguments. On a bench it runs on the board's gateway, and otherwise on your "
+    "computer. `{board}` is replaced by the board's name, and `{port}` by its serial port.", {
+    "reset": Key(TEXTS,
+        'the command that pulses the reset pin. On a gateway, `[".brownout/bin/brownout-serial", "reset", '
+        '"{port}"]` resets an ESP32 through the RTS line', None),
+    "unplug": Key(TEXTS,
+        "the command that disconnects the data lines of the board's USB cable, and leaves its power on", None),
+    "plug": Key(TEXTS, "the command that reconnects the data lines after `unplug`", None),
+    "wipe": Key(TEXTS,
+        "the command that erases the journal, the flash area with the board's state; it runs while the board's "
+        "outlet is off", None),
+    "arm": Key(TEXTS,
+        "the command that prepares a circuit to cut the power during the board's flash operation number "
+        "`{operation}`, after `{byte}` bytes; for the fault `cut_mid_write`", None),
 })  # fmt: skip
 
 

@@ -19,21 +19,37 @@ ISOLATION_METHODS = ("proxy", "nftables", "nftables-port", "hostapd")
 TC_FAULT_KINDS = ("bandwidth", "delay", "loss")  # keys of [links] that take "proxy" or "tc"
 _UNIT_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.@-]*", re.ASCII)
 LINK_KEYS = TableKeys(RIG_FILE, "[links]",
-    "The link proxy in front of a bench's broker, and what else may cut links.", {
-    "gateway": Key(TEXT, "the gateway that runs the proxy: the broker's"),
-    "control": Key(TEXT, "`FOLDER/bin/linkctl`, with the absolute folder there into which the proxy is installed"),
-    "isolate": Key(ISOLATION_METHODS, "what cuts a board off; see [links](../guides/bench.md#links)", "proxy"),
+    "How a bench causes network faults. Its boards reach the broker through the *link proxy*, a program that "
+    "drops or delays their MQTT messages on command.", {
+    "gateway": Key(TEXT, "the `[gateway.NAME]` that runs the proxy; it has to be the one that runs the broker"),
+    "control": Key(TEXT,
+        "the absolute path of the proxy's control program on the gateway, in the form `FOLDER/bin/linkctl`; "
+        "Brownout installs the proxy into FOLDER"),
+    "isolate": Key(ISOLATION_METHODS,
+        "[what cuts a board off](../guides/bench.md#links) in the fault `isolate`: the link proxy (`proxy`), a "
+        "gateway's firewall by the board's IP address (`nftables`) or by its TCP port on the proxy "
+        "(`nftables-port`), or the Wi-Fi access point (`hostapd`)", "proxy"),
     **{
-        kind: Key(("proxy", "tc"), f"what causes the fault `{kind}`; tc needs each board's `device`", "proxy")
+        kind: Key(("proxy", "tc"),
+            f"what causes the fault `{kind}`: the link proxy (`proxy`), or Linux's traffic control (`tc`) for the "
+            "traffic to boards that have a `device`", "proxy")
         for kind in TC_FAULT_KINDS
     },
-    "lease_s": Key(NUMBER, "gateways undo a link fault that the host has not renewed for this long", 15),
+    "lease_s": Key(NUMBER,
+        "the time after which a gateway undoes a network fault by itself if your computer stops renewing it, for "
+        "example after a crash", 15),
     "listen": Key(TEXT, "the address that the proxy listens on; by default the broker's `host`", None),
-    "plain_port": Key(INTEGER, "where mosquitto listens on the gateway's loopback, for the proxy", 1883),
+    "plain_port": Key(INTEGER,
+        "the TCP port on the gateway's loopback interface at which the proxy connects to mosquitto, without TLS",
+        1883),
 })  # fmt: skip
-ACCESS_POINT_KEYS = TableKeys(RIG_FILE, "[access_point.NAME]", "An access point that hostapd runs on a gateway.", {
-    "gateway": Key(TEXT, "the gateway that runs it"),
-    "device": Key(TEXT, "hostapd's `interface`; it needs `ctrl_interface=/var/run/hostapd`"),
+ACCESS_POINT_KEYS = TableKeys(RIG_FILE, "[access_point.NAME]",
+    "A Wi-Fi access point that a bench's gateway provides with the program hostapd. Faults can turn it off, or "
+    "disconnect single boards.", {
+    "gateway": Key(TEXT, "the `[gateway.NAME]` that runs hostapd"),
+    "device": Key(TEXT,
+        "the Wi-Fi interface, as `interface` in hostapd.conf; that file also has to set "
+        "`ctrl_interface=/var/run/hostapd`"),
 })  # fmt: skip
 
 

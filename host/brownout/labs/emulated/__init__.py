@@ -53,7 +53,7 @@ class ChipSpec(SimSpec):
 
 
 CHIP_KEYS = TableKeys(RIG_FILE, "[chip]", "Emulated Raspberry Pi Picos.", {
-    "image": Key(PATH, "the UF2 that they run; without it, `--image` must name one", None),
+    "image": Key(PATH, "the firmware image (a UF2 file) that the Picos run; the option `--image` overrides it", None),
     "clock_mhz": Key(INTEGER, "the processor clock, 48 to 200; by default MicroPython's", None),
 })  # fmt: skip
 PLACE = ChipSpec

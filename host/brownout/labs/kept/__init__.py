@@ -65,6 +65,7 @@ def _read_lab_boards(directory: Path) -> tuple[BoardSpec, ...]:
 
 
 LAB_KEYS = TableKeys(RIG_FILE, "[lab]", "The virtual boards that `brownout lab up` keeps running.", {
-    "directory": Key(PATH, "the lab's folder; by default that of `brownout lab up`", None),
+    "directory": Key(PATH,
+        "the folder that was given to `brownout lab up --directory`; by default that command's default folder", None),
 })  # fmt: skip
 PLACE = PersistentLabSpec

@@ -73,17 +73,22 @@ def require_sim_spec(rig: Rig, error_hint: str, *, allow_chips: bool = False) ->
     return rig.place
 
 
-SIM_KEYS = TableKeys(RIG_FILE, "[sim]", "Simulated boards, in virtual time.", {
+SIM_KEYS = TableKeys(RIG_FILE, "[sim]",
+    "Simulated boards. All durations here are in simulated time.", {
     "most_boards": Key(INTEGER, "the most boards that a campaign may ask for", SimSpec.most_boards),
-    "latency": Key(LATENCY_DISTRIBUTIONS, "the distribution of a network hop's latency", SimSpec.latency),
-    "latency_ms": Key(INTERVAL, "its range; `constant` takes the first, `exponential` adds a mean of the second",
-                      SimSpec.latency_ms),
-    "serial_ms": Key(NUMBER, "the time of a hop over a cable", SimSpec.serial_ms),
-    "boot_ms": Key(NUMBER, "from power to the firmware's start", SimSpec.boot_ms),
-    "connect_ms": Key(NUMBER, "the time to connect to the broker", SimSpec.connect_ms),
-    "work_ms": Key(NUMBER, "a board's time for one message", SimSpec.work_ms),
-    "program_ms": Key(NUMBER, "its time for one flash write", SimSpec.program_ms),
-    "erase_ms": Key(NUMBER, "its time for one flash erase", SimSpec.erase_ms),
-    "switch_ms": Key(NUMBER, "the time that a switch takes to act", SimSpec.switch_ms),
+    "latency": Key(LATENCY_DISTRIBUTIONS,
+        "how the latency of one network hop, between a board and the broker, is distributed; `latency_ms` has its"
+        " parameters", SimSpec.latency),
+    "latency_ms": Key(INTERVAL,
+        "the latency of one hop, as `[a, b]`: always a (`constant`), between a and b (`uniform`), or a plus a "
+        "random delay with the mean b (`exponential`)", SimSpec.latency_ms),
+    "serial_ms": Key(NUMBER, "the time that a message takes over a serial cable", SimSpec.serial_ms),
+    "boot_ms": Key(NUMBER,
+        "the time from power-on until the firmware starts, before a random delay is added", SimSpec.boot_ms),
+    "connect_ms": Key(NUMBER, "the time that a board takes to connect to the broker", SimSpec.connect_ms),
+    "work_ms": Key(NUMBER, "the time that a board takes to process one message", SimSpec.work_ms),
+    "program_ms": Key(NUMBER, "the duration of one flash write", SimSpec.program_ms),
+    "erase_ms": Key(NUMBER, "the duration of one flash erase", SimSpec.erase_ms),
+    "switch_ms": Key(NUMBER, "the time that a switch takes to apply or undo a fault", SimSpec.switch_ms),
 })  # fmt: skip
 PLACE = SimSpec
