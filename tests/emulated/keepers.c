@@ -31,7 +31,9 @@ typedef struct {
 #define PLACE(page) (LAST - (page) / PAGES * SECTOR + (page) % PAGES * 256)
 #define KEPT(page) ((const Record *)FLASH(PLACE(page)))
 
-static u32 check(const Record *one) { return (one->turn * 31 + one->number) ^ 0x5a5a1234; }
+/* Not a sum, in which the bits that two cut erases raise could cancel out. */
+static u32 mix(u32 word) { return word = (word ^ word >> 16) * 0x45d9f3b, word ^ word >> 15; }
+static u32 check(const Record *one) { return mix(mix(one->turn) + one->number) ^ 0x5a5a1234; }
 static int is_good(int page) { return KEPT(page)->check == check(KEPT(page)); }
 static int is_blank(int page) { return (KEPT(page)->turn & KEPT(page)->number & KEPT(page)->check) == ~0u; }
 static int newest(void) {
