@@ -27,6 +27,7 @@ from .workload import WorkloadPlan
 
 MIN_VOTERS = 3  # a smaller cluster tolerates no failure
 NO_FALLBACK = "nothing"
+SUBSTITUTE_DURATION_S = 1.0  # if the fault that is replaced has no duration
 MAX_REPEATED_FAULTS = 10_000  # each one waits in its own thread
 
 
@@ -86,8 +87,12 @@ def _substitute_unsupported_faults(campaign: Campaign, rig: Rig, notes: list[str
             notes.append(f"without {fault.kind}, which this rig cannot do")
         else:
             notes.append(f"{fault.instead} instead of {fault.kind}, which this rig cannot do")
-            for_s = fault.for_s if kinds.KINDS[fault.instead].has_duration else 0.0
-            faults.append(replace(fault, kind=fault.instead, for_s=for_s, parameters={}))
+            substitute = kinds.KINDS[fault.instead]
+            for_s = (fault.for_s or SUBSTITUTE_DURATION_S) if substitute.has_duration else 0.0
+            select = fault.select or substitute.default_selector
+            faults.append(
+                replace(fault, kind=fault.instead, for_s=for_s, select=select, shape=None, groups=None, parameters={})
+            )
     return campaign if len(notes) == 0 else replace(campaign, faults=tuple(faults))
 
 

@@ -6,11 +6,12 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from brownout.config.campaign.file import load_campaign, read_campaign
+from brownout.config.campaign.file import FaultSpec, load_campaign, read_campaign
 from brownout.config.campaign.fit import fit_campaign_to_rig, slow_down_campaign
 from brownout.config.campaign.planner import campaigns_that_fit, plan, require_fault_support
 from brownout.config.rig.boards import read_board_model
 from brownout.config.rig.file import Rig, load_rig, read_rig, slowest_model_slowdown
+from brownout.contracts import Support
 from brownout.errors import UsageError
 from brownout.labs.simulated.runs import simulate
 from brownout.util import resources
@@ -48,6 +49,16 @@ def test_fitted_campaigns_are_plannable_and_stable(tmp_path: Path, board_count: 
         fitted, _notes = fit_campaign_to_rig(load_campaign(name), rig)
         assert len(plan(fitted, rig, 3).boards) == min(board_count, load_campaign(name).boards)
         assert fit_campaign_to_rig(fitted, rig) == (fitted, ())
+
+
+@pytest.mark.parametrize(("kind", "instead"), [("broker_kill", "reset"), ("power_flap", "isolate")])
+def test_substitute_hits_a_board_for_some_time(tmp_path, kind, instead):
+    rig = write_desk_rig(tmp_path, ["virtual"] * 3)
+    rig = replace(rig, support={**rig.support, kind: Support.ABSENT})
+    fault = FaultSpec("fault", kind, 1.0, 0.0, instead=instead)
+    fitted, _notes = fit_campaign_to_rig(replace(load_campaign("demo"), faults=(fault,)), rig)
+    (planned,) = plan(fitted, rig, 1).faults
+    assert (planned.kind, len(planned.boards), planned.for_s > 0) == (instead, 1, instead == "isolate")
 
 
 OUTLETS = ['outlet = "hub/1"\n', 'outlet = "hub/2"\n', 'outlet = "hub/3"\n']
