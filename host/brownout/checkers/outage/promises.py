@@ -104,8 +104,10 @@ class StoredKeyState:
             or (self.torn_prefix and found_value.startswith(self.torn_prefix))
         ):
             return VALUE_KEPT
-        counts_by_itself = pattern.counting_direction and 2 * pattern.requested_count < pattern.promise_count
-        if not counts_by_itself and requests.mentions_value(found_value):
+        # A request may name the value by chance. That explains nothing for a key whose own writes can be told.
+        changes_by_itself = 2 * pattern.requested_count < pattern.promise_count
+        ignores_requests = changes_by_itself and (pattern.counting_direction or pattern.is_announced)
+        if not ignores_requests and requests.mentions_value(found_value):
             return VALUE_KEPT
         outcome = self._compare_with_pattern(found_value, last_value, pattern)
         if outcome == VALUE_KEPT or found_value not in self.rewritten_ns_by_value:
