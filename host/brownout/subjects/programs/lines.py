@@ -41,8 +41,8 @@ INPUTS = {
     "boot": LineSpec(
         ("board", "boards", "life", "seed", "stored"),
         '{"now_ms":0,"input":"boot","board":"b1","boards":["b1","b2","b3"],"life":2,"seed":713,"stored":{"k1":"x"}}',
-        "The board has booted. The process keeps running, so discard all state except `stored`, "
-        "which is null if the board lost its storage.",
+        "The board has booted; `life` is the number of this boot. In the simulator the process survives a power cut, "
+        "so discard all state. `stored` holds the values that you stored, or null if the board lost its storage.",
     ),
     "message": LineSpec(
         ("from", "body"),
@@ -62,7 +62,7 @@ EFFECTS = {
         (),
         '{"store":{"k1":"x","term":3}}',
         "Stores the values durably and atomically; null deletes a key. "
-        f"The whole store holds at most `store_bytes`, by default {DEFAULT_STORE_BYTES:,}.",
+        f"The whole store holds at most `[program] store_bytes`, by default {DEFAULT_STORE_BYTES:,} bytes.",
     ),
     "send": LineSpec(
         ("body",),
@@ -72,7 +72,7 @@ EFFECTS = {
     "reply": LineSpec(
         ("client", "request", "value"),
         '{"reply":"ok","client":1003,"request":7,"value":"x"}',
-        "Replies to a client with `ok`, with `mismatch` if a `cas` found a different value, "
+        "Replies to a client with `ok`, with `mismatch` if a compare-and-set (`cas`) found a different value, "
         "or with `refused` if the request has not taken effect and never will.",
     ),
     "wake_ms": LineSpec(
