@@ -20,7 +20,10 @@ from .analysis.boots import Boot
 from .analysis.run import VOTE_KINDS, Run
 from .evidence import Findings, check_field_agreement
 
-WRONG = "boards decided different values at one log position, or applied different commands, or their states differ"
+WRONG = (
+    "in the built-in voted log, two boards decided different values at the same position, applied different commands "
+    "there, or had different states after it"
+)
 COMMAND_FIELDS = ("operation", "client", "request", "key", "value", "expected", "status", "result")
 BootCommands = tuple[Boot, list[BoardEvent]]  # a boot, and its events for the commands that it applied at one height
 AppliedByHeight = dict[int, list[BootCommands]]

@@ -15,7 +15,10 @@ from .analysis.divergence import Divergence
 from .analysis.run import Run
 from .evidence import Findings
 
-WRONG = "the boards' states still differ after `converge_within_s`, although your protocol says that they converge"
+WRONG = (
+    "your own protocol or program declares that all boards reach the same state, but the hashes (digests) of their "
+    "states still differ `converge_within_s` after the last write or fault"
+)
 
 
 def check(run: Run) -> Check:

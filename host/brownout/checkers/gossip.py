@@ -11,7 +11,10 @@ from .convergence import check_convergence
 from .evidence import Findings, step
 from .gossip_store import GossipItem, gossip_digests, iter_board_updates, reconstruct_store
 
-WRONG = "a deleted key came back, an item reverted to an older version, or boards did not converge in time"
+WRONG = (
+    "in the gossip store, a deleted key came back, a key reverted to an older value, or the boards did not converge "
+    "within `converge_within_s`"
+)
 
 
 def check(run: Run) -> Check:

@@ -10,7 +10,10 @@ from ..subjects.protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERAT
 from .analysis.run import Run, implied_next_height
 from .evidence import Findings, step
 
-WRONG = "after the last fault was healed, no operation succeeded in time, or a voter did not catch up in time"
+WRONG = (
+    "after the last fault had ended, no client operation succeeded within `progress_within_s`, or a voter did not "
+    "fetch the log entries that it had missed"
+)
 # a board answers these by itself, whatever happens to the others
 SINGLE_BOARD_OPERATIONS = (*GOSSIP_OPERATIONS, *LOCAL_READ_OPERATIONS)
 

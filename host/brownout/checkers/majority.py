@@ -28,7 +28,10 @@ from .lagging import report_lagging_voters
 from .liveness import SINGLE_BOARD_OPERATIONS
 from .quorums import QuorumTimeline
 
-WRONG = "nothing was decided within the deadline, although a majority of the voters was up and connected"
+WRONG = (
+    "although a majority of the voters was up and connected, they decided nothing for `progress_within_s`, or one of "
+    "them did not fetch the log entries that it had missed"
+)
 EMPTY_BATCH_ID = sha256(codec.pack(schema.BATCH, ([],))).digest()[:8].hex()
 MIN_REPORTED_STALL_NS = 1_000_000_000
 MAX_EVIDENCE_OPERATIONS = 4

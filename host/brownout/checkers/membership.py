@@ -21,8 +21,8 @@ from .analysis.run_index import BROKER_KINDS, POWER_OFF_KINDS
 from .evidence import Findings
 
 WRONG = (
-    "a live board is still considered dead at the end, no board detected a long outage, or a suspected board had too "
-    "little time to refute the suspicion"
+    "a running board is still considered dead at the end, a board failed to notice another's long absence, or a board "
+    "was declared dead before its time to answer was over"
 )
 PROBE_SLACK_NS = 500_000_000  # allows for late ticks and a slow switch
 INTERMITTENT_KINDS = ("power_flap", "sag")  # a board may be running during part of these faults

@@ -22,7 +22,10 @@ from .analysis.interval_index import RunningMaximum
 from .analysis.run import HEIGHT_KINDS, JOURNAL_FAULT_KINDS, VOTE_KINDS, Run, implied_next_height
 from .evidence import Findings, step
 
-WRONG = "after a reboot, a board forgot something it had announced: its height, votes, lock, clock or client replies"
+WRONG = (
+    "after a reboot, a board forgot something that it had announced: its position in the log, its votes, the value "
+    "that it was committed to, its logical clock, or its replies to clients"
+)
 # Faults that are proven while the board is off, and leave its firmware and journal intact.
 CLEAN_POWER_OFF_KINDS = frozenset(
     kinds_where(

@@ -15,8 +15,8 @@ from .analysis.run import VOTE_KINDS, Run
 from .evidence import Findings, operation
 
 WRONG = (
-    "a restored board voted before it was readmitted, or so many journals were lost that acknowledged writes are gone "
-    "(the check lists them)"
+    "a board that was restored from a backup has a wrong state, or voted before the others readmitted it; or so many "
+    "voters lost their journals that no majority is left (the check lists lost writes)"
 )
 MAX_LISTED_OPERATIONS = 30  # lost operations in the evidence; the metrics count them all
 

@@ -15,7 +15,9 @@ from .analysis.run import Run
 from .analysis.run_index import BROKER_KINDS
 from .evidence import Findings
 
-WRONG = "a board with a second route did not use it within `reroute_within_s`"
+WRONG = (
+    "a board that lost its broker did not switch to its second broker, or its serial cable, within `reroute_within_s`"
+)
 SETTLE_TIME_NS = 1_500_000_000  # a board whose route changed this recently may still be switching
 WITHHOLDING_KINDS = frozenset(kinds_where(lambda kind: kind.withholds_messages))
 ROUTE_KINDS = ("broker", "uplink")  # the faults that take a route away

@@ -16,7 +16,10 @@ from .analysis.boots import Boot
 from .analysis.run import VOTE_KINDS, Run, implied_next_height
 from .evidence import Findings
 
-WRONG = "a board voted twice in a round, against its lock or without the right to vote, or acted without a majority"
+WRONG = (
+    "a board voted twice in a round, against a value that it was committed to, or without the right to vote; or it "
+    "acted without a majority"
+)
 # Faults that are proven while the board is off. Traps are not among them, since a trap may leave the power on.
 PROVEN_OFF_KINDS = frozenset(
     kinds_where(lambda kind: kind.power_effect in (POWERS_OFF, OFF_WHEN_TRIGGERED) and kind.group != "board")
