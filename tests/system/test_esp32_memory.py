@@ -175,9 +175,7 @@ def test_wifi_out_of_memory_is_reported(rig_file: Path, capsys: pytest.CaptureFi
     )
     crashes_check = run_and_collect_checks(EVENT_BACKLOG_CAMPAIGN, rig_file, capsys, undivided_firmware)["crashes"]
     assert crashes_check["verdict"] == "unknown", "no protocol did anything wrong"
-    assert re.search(
-        r"b\d ran out of memory for Wi-Fi: \d+ bytes left, at .*; fewer protocols", crashes_check["detail"]
-    )
+    assert re.search(r"b\d ran out of memory for Wi-Fi: \d+ bytes left, at .* fewer protocols", crashes_check["detail"])
 
 
 @pytest.mark.long

@@ -10,7 +10,8 @@ from __future__ import annotations
 import re
 from dataclasses import replace
 
-from ..history.types import Check
+from ..history.types import Check, FaultStage
+from .analysis.boots import Outage
 from .analysis.run import Run
 from .analysis.unplanned import DEGRADING_KINDS, SELF_RECOVERY_GRACE_NS
 from .evidence import Findings
@@ -30,7 +31,8 @@ FREE_MEMORY_HINT = (
 def check(run: Run) -> Check:
     findings = Findings("crashes")
     seen_errors: set[tuple[str, str]] = set()
-    memory_outages = [outage for outage in run.outages if outage.kind == "pressure"]
+    degrading_faults = _find_degrading_faults(run)
+    memory_outages = [outage for outage in degrading_faults if outage.kind == "pressure"]
     logged = find_logged_tracebacks(run)
     logged_ids = {*map(id, logged)}
     for crash in sorted(run.history.manifest.get("crashes", ()), key=lambda crash: crash["at_ns"]):
@@ -61,7 +63,7 @@ def check(run: Run) -> Check:
         # The report of an outage run marks each crash in its timeline.
         repeat_evidence = [{**entry, "trace": ""}] if run.history.plan.get("under_test") else []
         findings.wrong(detail, *([entry] if is_new else repeat_evidence))
-    _report_unexplained_failures(run, findings)
+    _report_unexplained_failures(run, degrading_faults, findings)
     has_console = not run.history.plan.get("under_test") or any(run.of("line"))
     result = findings.check("no board crashed") if has_console else findings.not_tested("no board printed anything")
     return replace(
@@ -69,17 +71,23 @@ def check(run: Run) -> Check:
     )
 
 
-def _report_unexplained_failures(run: Run, findings: Findings) -> None:
+def _find_degrading_faults(run: Run) -> list[Outage]:
+    """Each counts from when the host began it: a board may feel it before the host has recorded it as applied."""
+    begun_ns = {record.id: record.at_ns for record in run.history.faults if record.stage is FaultStage.PLANNED}
+    outages = (outage for outage in run.outages if outage.kind in DEGRADING_KINDS)
+    return [replace(outage, from_ns=begun_ns.get(outage.fault, outage.from_ns)) for outage in outages]
+
+
+def _report_unexplained_failures(run: Run, degrading_faults: list[Outage], findings: Findings) -> None:
     """Reports a board that degraded or entered safe mode, although no fault had touched its flash, heap or supply."""
     for event in run.of("degraded", "safe_mode"):
         reason, at_ns = event.fields["reason"], event.received_ns
         from_ns = min(at_ns, run.life_of(event).done_ns(event)) - SELF_RECOVERY_GRACE_NS
         is_explained = any(
             event.board in outage.boards
-            and outage.kind in DEGRADING_KINDS
             # damage to the flash may be found much later
             and outage.overlaps(0 if outage.kind in LASTING_DAMAGE_KINDS else from_ns, at_ns)
-            for outage in run.outages
+            for outage in degrading_faults
         )
         if is_explained or WIFI_MEMORY_ERROR.search(reason):  # the latter ends in a crash, which is reported
             continue

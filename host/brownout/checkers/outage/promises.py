@@ -108,7 +108,8 @@ class StoredKeyState:
         changes_by_itself = 2 * pattern.requested_count < pattern.promise_count
         ignores_requests = changes_by_itself and (pattern.counting_direction or pattern.is_announced)
         if not ignores_requests and requests.mentions_value(found_value):
-            return VALUE_KEPT
+            is_old = found_value in self.earlier_values and has_counter_gone_backwards(last_value, found_value, pattern)
+            return (False, REASON_VALUES_REPEAT) if is_old else VALUE_KEPT
         outcome = self._compare_with_pattern(found_value, last_value, pattern)
         if outcome == VALUE_KEPT or found_value not in self.rewritten_ns_by_value:
             return outcome

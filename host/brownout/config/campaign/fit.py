@@ -53,7 +53,7 @@ def _fit_load_to_boards(campaign: Campaign, rig: Rig, notes: list[str]) -> Campa
     """
     if campaign.workload.spare_clients != WorkloadPlan.spare_clients or campaign.under_test is not None:
         return campaign
-    platforms = {model.platform for model in rig.board_models}
+    platforms = {model.platform for model in rig.board_models} | {rig.place.heap}
     platforms |= {"esp32" for board in rig.boards if not board.tls}  # the mock's boards have as little memory
     if platforms & {"esp32", "rp2"}:
         reason = "an ESP32 has too little memory" if "esp32" in platforms else "a Pico is too slow"

@@ -72,6 +72,7 @@ class LabConfig:
     model = "virtual"
     is_serial_only = False  # its boards have no network of their own
     imports_firmware = False  # its boards run the firmware that Python has imported, and cannot load another folder
+    heap = ""  # of boards that have the memory which the rig file gives them: a size, or the platform to imitate
     fits_campaigns = False  # campaigns that need more boards are made smaller
     stretches_campaigns = False  # campaigns are slowed down to match its boards
     jig: Mapping[str, tuple[str, ...]] = MappingProxyType({})  # commands for what is wired to boards

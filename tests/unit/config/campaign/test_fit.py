@@ -178,3 +178,8 @@ def test_chips_get_spare_clients_only_on_request(tmp_path: Path, model: str, ask
     fitted, notes = fit_campaign_to_rig(campaign, rig)
     assert fitted.workload.spare_clients == expected
     assert any(note.startswith("fewer requests are sent") for note in notes) == (expected != asked)
+
+
+def test_virtual_boards_with_an_esp32s_memory_get_no_spare_clients():
+    fitted, _notes = fit_campaign_to_rig(load_campaign("demo"), load_rig("virtual").with_place(heap="esp32"))
+    assert fitted.workload.spare_clients == 0

@@ -274,6 +274,10 @@ def test_board_that_degrades_without_a_fault_is_invalid() -> None:
     campaign = campaign_with_fault("kind = 'full'\nselect = ['b2']\nat_s = 0.5\nfor_s = 1")
     history = simulate(plan(replace(campaign, duration_s=2.0), SIM_RIG, 1), SIM_RIG).history
     assert crashes.check(Run(history)).verdict == "valid"
+    history.faults = [  # as a slow host records them
+        replace(record, at_ns=record.at_ns + 900_000_000 * (record.stage != "planned")) for record in history.faults
+    ]
+    assert crashes.check(Run(history)).verdict == "valid"
     history.faults = [replace(record, boards=("b3",)) for record in history.faults]
     check = crashes.check(Run(history))
     assert check.verdict == "invalid"
