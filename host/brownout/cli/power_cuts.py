@@ -94,7 +94,7 @@ OPTIONS_BY_TARGET = {
     "asks",
     multiple=True,
     metavar="LINE",
-    help="Type LINE on the program's console whenever it is idle. {count} in LINE stands for a number that grows. "
+    help="Type LINE on the program's console when it is idle. {count} in LINE stands for a number that grows. "
     "May be repeated.",
 )
 @click.option(
