@@ -584,8 +584,12 @@ def metrics_page() -> str:
     return (
         f"# Metrics of studies\n\n{GENERATED_NOTE}\nSource: `host/brownout/checkers/analysis/run_summary.py`.\n\n"
         "These are the columns of a [study](../guides/studies.md) and the rows of `brownout compare`.\n"
-        "[Convergence figures](../concepts/report.md#convergence-figures) defines them. Where a run has many cases,\n"
-        "such as updates or faults, the metric is their median.\n\n"
+        "[Convergence figures](../concepts/report.md#convergence-figures) defines them exactly. A run has many\n"
+        "updates, faults and operations, so a time is their median, unless its row says longest or mean.\n\n"
+        "The *store* is the key-value data that boards spread by gossip. The *log* is the sequence of commands\n"
+        "that they decide by vote, and the *proposer* is the board that leads a vote. *Spread* is the time until\n"
+        "every board has an update. *Catch-up* is the time that boards need after the end of a fault (its *heal*)\n"
+        "to get what they have missed. An *outage* is a time in which requests wait and none succeeds.\n\n"
         + markdown_table(("metric", "what is measured, and its unit"), rows)
         + "\nSpread and operations also have tails, such as `rumour_to_all_p90_ms` and `operation_put_p99_ms`.\n"
         "In a run with fewer than 100 cases, the 99th percentile is the longest one.\n"
