@@ -164,6 +164,10 @@ class ClusterState:
         )
         return None if event is None else (event.boot, event.now_ms - event.received_ns / 1e6)
 
+    def degraded_boot_number(self, board: str) -> int:
+        """The boot in which a board that has degraded last did so."""
+        return self._last_events["degraded", board].boot
+
     def degraded_reason(self, board: str, after_ns: int) -> str | None:
         """Returns the reason if the board reported after `after_ns` that it has stopped taking part."""
         event = self._last_events.get(("degraded", board))

@@ -7,9 +7,10 @@ reading the flash back; what the board finds at its next boot is recorded too. M
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from random import Random
 from statistics import median
+from typing import Any
 from zlib import crc32
 
 from ...history.types import FaultStage
@@ -102,11 +103,13 @@ def _fail_flash_operations(active: ActiveFault) -> None:
         for board in active.boards
         if rejection_counts[board] and degraded_reasons[board] is None
     }
-    active.record_stage(
-        FaultStage.HEALED,
-        evidence
-        | active.wait_for_boot_evidence([board for board in degraded_reasons if degraded_reasons[board]], boot_numbers),
-    )
+    active.record_stage(FaultStage.HEALED, evidence | _wait_for_degraded_boards(active, degraded_reasons))
+
+
+def _wait_for_degraded_boards(active: ActiveFault, reasons: Mapping[str, str | None]) -> dict[str, Any]:
+    """Waits for their restarts. One during the fault does not count if the board has degraded again since."""
+    boots = {board: active.testbed.cluster_state.degraded_boot_number(board) for board in reasons if reasons[board]}
+    return active.wait_for_boot_evidence(boots, boots)
 
 
 def _apply_heap_pressure(active: ActiveFault) -> None:
@@ -127,10 +130,7 @@ def _apply_heap_pressure(active: ActiveFault) -> None:
     }
     active.record_proof(all(pressure_counts.values()), evidence)
     active.conditions.press(active.boards, None, 0)
-    active.record_stage(
-        FaultStage.HEALED,
-        active.wait_for_boot_evidence([board for board in active.boards if degraded_reasons[board]], boot_numbers),
-    )
+    active.record_stage(FaultStage.HEALED, _wait_for_degraded_boards(active, degraded_reasons))
 
 
 def choose_bit_flips(headers: Sequence[bytes], bit_count: int, seed: int) -> list[tuple[int, int]]:

@@ -282,3 +282,14 @@ def test_board_that_degrades_without_a_fault_is_invalid() -> None:
     check = crashes.check(Run(history))
     assert check.verdict == "invalid"
     assert check.detail.startswith("b2 stopped taking part at 0.") and "no fault explains that: flash" in check.detail
+
+
+def test_restart_during_a_fault_does_not_prove_its_heal() -> None:
+    campaign = parse_campaign_text(
+        "[campaign]\nname = 'w'\nduration_s = 14\nvoters = 3\n"
+        "[[fault]]\nkind = 'worn'\nselect = ['b1']\nsectors = 1\nat_s = 2\nfor_s = 10"
+    )
+    history = simulate(plan(campaign, SIM_RIG, 1), SIM_RIG).history
+    degraded_boots = [event.boot for event in history.events if event.kind == "degraded"]
+    assert len(degraded_boots) > 1
+    assert history.faults[-1].evidence["b1"]["boot"] == degraded_boots[-1] + 1
