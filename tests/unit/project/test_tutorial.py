@@ -14,6 +14,7 @@ from brownout.config.campaign.file import read_campaign
 from brownout.config.campaign.planner import plan
 from brownout.config.rig.file import load_rig
 from brownout.labs.simulated.runs import simulate
+from brownout.search.explore import try_seed
 
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "tutorials/writing-a-protocol.md"
 TUTORIAL_FILES = dict(re.findall(r"^```\w+ file=(\S+)\n(.*?)^```$", PAGE.read_text(encoding="utf-8"), re.M | re.S))
@@ -42,6 +43,11 @@ def test_tutorial_protocol_is_valid(tmp_path: Path, seed: int) -> None:
     assert set(verdict_by_check.values()) == {"valid"}, verdict_by_check
 
 
+def test_search_gives_every_seed_a_verdict(tmp_path: Path) -> None:
+    run_tutorial(tmp_path, 1)
+    assert {try_seed(read_campaign(tmp_path / "bell.toml"), RIG, seed).verdict for seed in range(1, 6)} == {"valid"}
+
+
 def test_event_numbers_can_be_reused_across_runs(tmp_path: Path) -> None:
     for event in ("bell_rung", "bell_counted"):
         assert set(run_tutorial(tmp_path, 1, event).values()) == {"valid"}
@@ -67,5 +73,6 @@ def test_tutorial_bug_is_detected(tmp_path: Path) -> None:
     )
     assert result.returncode == 1, result.stderr
     verdict_by_check = {check["name"]: check["verdict"] for check in json.loads(result.stdout)["checks"]}
+    assert re.search(r"^invalid +bell +(.+) \.\.\.$", PAGE.read_text(encoding="utf-8"), re.M)[1] in result.stdout
     assert verdict_by_check.pop("bell") == "invalid"
     assert set(verdict_by_check.values()) == {"valid"}, verdict_by_check
