@@ -109,7 +109,7 @@ class RunIndex:
 
     def moment(self, at_ns: int | None, digits: int = 1) -> str:
         """Formats a recorded time like `since_s`; None becomes a dash."""
-        return "–" if at_ns is None else f"{self.since_s(at_ns):.{digits}f} s"
+        return "–" if at_ns is None else f"{self.since_s(at_ns):z.{digits}f} s"
 
     @cached_property
     def crashed_ns(self) -> dict[str, list[int]]:

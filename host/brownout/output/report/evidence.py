@@ -33,6 +33,8 @@ def evidence_table_row(entry: Mapping[str, Any]) -> dict[str, Any]:
         cells |= {"who": ", ".join(entry["boards"]) or "broker", "what": f"{entry['kind']}, {entry['stage']}"}
         proof = describe_fault_proof(entry["evidence"], {}, {}, entry["boards"])
         return {**cells, "where": entry["fault"], "rest": proof, "note": note}
+    elif entry.keys() == {"board", "at_s"}:
+        cells["what"] = "the check fails here"
     elif all(isinstance(entry.get(key), int) for key in ("from_ns", "until_ns")):
         # These count from the host's start, not the campaign's. The finding's own text says when it was.
         duration_ns = remaining_fields.pop("until_ns") - remaining_fields.pop("from_ns")

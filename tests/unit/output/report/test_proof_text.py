@@ -93,3 +93,7 @@ def test_evidence_accepts_integer_seconds() -> None:
     step = {"board": "b1", "boot": 1, "sequence": 2, "step": "decided", "at_s": 3}
     assert format_evidence_line(step) == format_evidence_line({**step, "at_s": 3.0})
     assert format_evidence_line(step).startswith("3.000 s  b1  decided")
+
+
+def test_evidence_that_is_only_a_moment_says_so():
+    assert format_evidence_line({"board": "b1", "at_s": 73.617}) == "73.617 s  b1  the check fails here"
