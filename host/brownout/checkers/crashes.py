@@ -17,7 +17,10 @@ from .analysis.unplanned import DEGRADING_KINDS, SELF_RECOVERY_GRACE_NS
 from .evidence import Findings
 from .outage.logged_tracebacks import describe_caveats, find_logged_tracebacks
 
-WRONG = "a board's console shows that its firmware crashed, even if that was before the campaign began"
+WRONG = (
+    "a board's firmware crashed, even before the campaign began, or it stopped taking part without a fault to explain "
+    "that. Running out of memory under the fault `pressure` is excused"
+)
 RESUME_GRACE_NS = 2_000_000_000  # a suspended process may fail this long after it resumes: its waits were interrupted
 LASTING_DAMAGE_KINDS = ("bitrot", "worn", "sag")
 OUT_OF_MEMORY_MARKERS = ("MemoryError", "no memory")
