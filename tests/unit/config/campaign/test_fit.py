@@ -68,10 +68,15 @@ HUB = '[power.hub]\ndriver = "uhubctl"\ndevice = "1-1"\n'
 @pytest.mark.parametrize(
     ("name", "outlets", "extra_toml", "message"),
     [
-        ("blackout", ["", "", ""], "", "for blackout: .* `outlet` of b1, b2, b3, at a \\[power.NAME\\]"),
-        ("blackout", [OUTLETS[0], "", OUTLETS[2]], HUB, "for blackout: .* `outlet` of b2, at a"),
-        ("torn-write", OUTLETS, HUB, "for cut_mid_write: \\[jig\\] needs `arm`; these run"),
-        ("wiped-voter", OUTLETS, HUB + '[jig]\narm = ["x"]\n', "for wipe: \\[jig\\] needs `wipe`; these run"),
+        ("blackout", ["", "", ""], "", "for blackout: .* give b1, b2, b3 an `outlet` of a \\[power.NAME\\]"),
+        ("blackout", [OUTLETS[0], "", OUTLETS[2]], HUB, "for blackout: .* give b2 an `outlet` of a"),
+        ("torn-write", OUTLETS, HUB, "for cut_mid_write: \\[jig\\] needs `arm`; campaigns that it can run"),
+        (
+            "wiped-voter",
+            OUTLETS,
+            HUB + '[jig]\narm = ["x"]\n',
+            "for wipe: \\[jig\\] needs `wipe`; campaigns that it can run",
+        ),
         (
             "torn-write",
             OUTLETS,
