@@ -222,7 +222,7 @@ _ALL_KINDS = (
                   FaultParameter("ms", "number", 1, 60_000, required=True, unit="milliseconds", random_values=(20.0,
                                  50.0, 100.0), meaning="the delay that is added to each message"),
               )),
-    FaultKind("bandwidth", "link", "messages to and from the boards share a rate-limited link",
+    FaultKind("bandwidth", "link", "messages to and from the boards are rate-limited",
               LINKS, "all", allowed_in_nemesis=True, parameters=(
                   FaultParameter("bytes_per_s", "number", 100, 1e9, required=True, unit="bytes per second",
                                  random_values=(4000.0, 16000.0), meaning="the rate of the link"),
