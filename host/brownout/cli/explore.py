@@ -103,6 +103,10 @@ def explore(
         print_json(exploration_to_json(result, campaign, rig_name, image))
     else:
         print_exploration_result(result, campaign, rig_name, image)
+    return choose_exit_code(result)
+
+
+def choose_exit_code(result: ExplorationResult) -> int:
     if result.ended == "interrupted":
         return EXIT_INTERRUPTED
     return EXIT_INTERNAL_ERROR if result.errors and not result.violations else EXIT_CODES[result.verdict]

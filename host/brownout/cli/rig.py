@@ -134,7 +134,7 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
     """Verify the power switch of each board.
 
     Cuts each board's power to check that the switch really turns it off, and that the hub can power all boards. Exits
-    with code 4 if not. The result is saved, because campaigns refuse to use a switch that has not been verified.
+    with code 4 if not. The result is saved, and campaigns refuse to use a switch that has failed.
     """
     from dataclasses import asdict
 

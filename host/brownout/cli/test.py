@@ -12,6 +12,7 @@ import click
 from ..util.operating_system import require_linux
 from .common import json_option, parse_positive_duration, parse_seed_range, plain_option
 from .explore import (
+    choose_exit_code,
     exploration_to_json,
     format_progress_note,
     print_exploration_result,
@@ -20,7 +21,7 @@ from .explore import (
 )
 from .printing import print_json, rich_console
 from .progress import LiveProgress
-from .run import EXIT_CODES, out_option, run
+from .run import out_option, run
 
 if TYPE_CHECKING:
     from ..subjects.programs.scaffold import MaelstromTestSettings
@@ -203,13 +204,14 @@ def test(
         raise UsageError(f"{error}\nif it is a Maelstrom node, add --speaks maelstrom") from None
     if as_json:
         print_json(exploration_to_json(result, str(campaign_file), "sim"))
-        return EXIT_CODES[result.verdict]
+        return choose_exit_code(result)
     if not result.violations:
         print_exploration_result(result, str(campaign_file), "sim")
+        verdict = "unknown" if result.errors or result.ended == "interrupted" else result.verdict
         rich_console().print(
-            f"{result.verdict.upper()} ({name}, {result.tried} seed{'s' * (result.tried != 1)} of {campaign_file})"
+            f"{verdict.upper()} ({name}, {result.tried} seed{'s' * (result.tried != 1)} of {campaign_file})"
         )
-        return EXIT_CODES[result.verdict]
+        return choose_exit_code(result)
     warn_if_nondeterministic(result)
     seed = result.violations[0].seed
     rich_console().print(
