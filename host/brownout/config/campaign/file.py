@@ -334,7 +334,7 @@ def _parse_outage_campaign(document: TomlTable) -> Campaign:
 
 def _read_common_campaign_fields(document: TomlTable, campaign_table: TomlTable, example_check: str) -> dict[str, Any]:
     """Reads the fields that all campaigns have. example_check: the name of a check, for the error about `expects`."""
-    duration_s = campaign_table.get_seconds("duration_s", 0.5, MAX_DURATION_S)
+    duration_s = campaign_table.get_seconds("duration_s", 0.05, MAX_DURATION_S)
     for table in document.get_table_array("fault"):
         if "body" in table and "program" not in document:
             raise table.make_error("body", "only the messages of a [program] have a body", "kinds and height")

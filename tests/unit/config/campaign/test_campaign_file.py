@@ -115,7 +115,7 @@ def test_minimal_campaign_gets_default_values() -> None:
     ("text", "message"),
     [
         ("", "x.toml: campaign: is missing"),
-        ("[campaign]\nname = 'x'", "campaign.duration_s: is missing; allowed: a number of seconds from 0.5"),
+        ("[campaign]\nname = 'x'", "campaign.duration_s: is missing; allowed: a number of seconds from 0.05"),
         (HEADER + "voters = 17", "campaign.voters: 17; allowed: an integer from 1 to 16"),
         (HEADER + "serial_only = 6", "campaign.serial_only: 6; allowed: an integer from 0 to 5"),
         (HEADER + "[faults]\n", "x.toml: faults: unknown key (did you mean 'fault'?)"),
