@@ -55,10 +55,11 @@ def test_99_percent_of_offsets_are_within_bound(tmp_path: Path) -> None:
     folder, samples = run_with_clock_readings(str(campaign_file), tmp_path / "runs")
     with RunDatabase(folder) as database:
         estimates = compare_readings_with_estimates(samples, database.clocks, database.fetch_rows(BOOT_STARTS_QUERY))
-    assert len(estimates) >= 60 and {estimate.board for estimate in estimates} == {"b1", "b2", "b3", "b4"}
+    # The faults of b2 and b3 falsify their clocks, so no bound may be claimed for those.
+    assert len(estimates) >= 30 and {estimate.board for estimate in estimates} == {"b1", "b4"}
     out_of_bound = [estimate for estimate in estimates if not estimate.is_inside_bound]
     assert len(out_of_bound) <= 0.01 * len(estimates), out_of_bound
-    steady_clock_bounds_ns = sorted(estimate.bound_ns for estimate in estimates if estimate.board in ("b1", "b4"))
+    steady_clock_bounds_ns = sorted(estimate.bound_ns for estimate in estimates)
     assert steady_clock_bounds_ns[len(steady_clock_bounds_ns) // 2] < 100_000_000, (
         "a bound that is wide enough for anything would say nothing"
     )
