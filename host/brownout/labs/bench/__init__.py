@@ -12,6 +12,7 @@ from ...config.rig.boards import read_network_device_name
 from ...config.rig.file import Rig
 from ...config.rig.outlets import read_outlets
 from ...config.rig.wired import WiredLabConfig, read_jig_commands, read_safety_limits
+from ...errors import RigError
 from ...util.toml_keys import INTEGER, NUMBER, RIG_FILE, TEXT, Key, TableKeys
 from ...util.toml_reader import TomlTable
 
@@ -143,6 +144,15 @@ def gateways_needing_netem(rig: Rig) -> tuple[str, ...]:
     if not isinstance(rig.place, BenchSpec) or not {"delay", "loss"} & set(rig.place.links.by_tc):
         return ()
     return tuple(dict.fromkeys(board.gateway for board in rig.boards if board.device and not board.computer))
+
+
+def require_gateway(rig: Rig, board: str) -> None:
+    """Raises RigError unless the board has a gateway, through which a bench reaches its serial port."""
+    if not rig.board(board).gateway:
+        raise RigError(
+            f"{rig.source}: {board} has no `gateway`; on a bench, each [[board]] names the gateway that it is plugged "
+            f"into: {', '.join(name for name in rig.gateways if name not in rig.computers)}"
+        )
 
 
 def _read_access_point(table: TomlTable, gateways: Sequence[str]) -> AccessPointSpec:

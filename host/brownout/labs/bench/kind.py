@@ -15,7 +15,7 @@ from ..flashed import FlashedLabKind
 from ..kinds import DoctorCheck
 from ..lab import Lab, LabSetup
 from ..speed import rig_with_slowest_pace
-from . import gateways_needing_netem
+from . import gateways_needing_netem, require_gateway
 from .lab import BenchLab
 from .plan_validation import validate_bench_plan
 from .power import PowerFeed
@@ -46,6 +46,7 @@ class BenchKind(FlashedLabKind):
 
     @contextmanager
     def open_board_port(self, board: str) -> Iterator[str]:
+        require_gateway(self.rig, board)
         with closing(BenchLab(self.rig)) as lab:
             if lab.wait_for_ports([board]):
                 board_spec = self.rig.board(board)
@@ -58,6 +59,7 @@ class BenchKind(FlashedLabKind):
 
         if reason := read_set_aside_boards(self.rig.source).get(board.name):
             return reason
+        require_gateway(self.rig, board.name)
         return (
             doctor.check_computer(self.rig, board) if board.computer else doctor.check_port_at_gateway(self.rig, board)
         )

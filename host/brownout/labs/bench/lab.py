@@ -36,7 +36,7 @@ from ...on_gateway.links.rule import LinkRule
 from ...on_gateway.links.server import DEVICES, REPLICAS
 from ..lab import Lab
 from ..virtual.switches import LabControlClient
-from . import BenchSpec
+from . import BenchSpec, require_gateway
 from .access_points import AccessPointControl, Station
 from .broker import BenchBroker
 from .devices import DeviceBroker, DeviceEvents, is_device_login_refused, needs_device_proxy
@@ -282,6 +282,8 @@ class BenchLab(Lab):
         return self._gateways
 
     def open_switches(self) -> Switches:
+        for board in self.rig.boards:
+            require_gateway(self.rig, board.name)
         board_gateways = {board.name: self._gateways[board.gateway] for board in self.rig.boards}
         computers = self.rig.computers
         ports = {board.name: board.port for board in self.rig.boards}
