@@ -6,6 +6,7 @@ the run's files.
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -16,6 +17,7 @@ from .analysis.run import Run
 
 MAX_EVIDENCE_ENTRIES = 40  # entries per check; the first counter-examples are enough
 MAX_LISTED_FINDINGS = 1000  # findings per check that are listed individually
+_DETAIL_WITH_OTHERS = re.compile(r"(.*) \(and (\d+) more\)", re.DOTALL)
 
 
 def step(event: BoardEvent, note: str | None = None) -> dict[str, Any]:
@@ -139,7 +141,7 @@ class Findings:
         for verdict, findings in self._findings_by_verdict.items():
             if findings:
                 evidence = [entry for _, entries in findings for entry in entries]
-                detail = findings[0][0] + (f" (and {len(findings) - 1} more)" if len(findings) > 1 else "")
+                detail = _summarise_findings(findings)
                 listed_findings = [_finding_to_json(*finding) for finding in findings[:MAX_LISTED_FINDINGS]]
                 kept_evidence = evidence[:MAX_EVIDENCE_ENTRIES]
                 return Check(
@@ -157,6 +159,14 @@ class Findings:
         """Like `check`, for a run that gave this check nothing to test."""
         result = self.check(reason)
         return replace(result, tested=result.verdict is not Verdict.VALID)
+
+
+def _summarise_findings(findings: Sequence[FindingEntry]) -> str:
+    """Returns the first detail and the number of the others. A check that was added stands for all of its findings."""
+    matches = [_DETAIL_WITH_OTHERS.fullmatch(detail) for detail, _ in findings]
+    other_count = len(findings) - 1 + sum(int(match[2]) for match in matches if match)
+    first_detail = matches[0][1] if matches[0] else findings[0][0]
+    return f"{first_detail} (and {other_count} more)" if other_count else first_detail
 
 
 def _finding_to_json(detail: str, evidence: Sequence[Mapping[str, Any]]) -> dict[str, Any]:

@@ -71,3 +71,14 @@ def test_findings_can_merge_other_checks() -> None:
         check.detail
         == "key 'k' is not linearizable: no order explains the value None that client 1000 got from b1 (and 1 more)"
     )
+
+
+@pytest.mark.parametrize("finding_counts", [(22, 1), (1, 22), (3, 0, 4), (0, 2), (1001, 1001)])
+def test_merged_checks_count_each_finding_once(finding_counts):
+    merged = Findings("merged")
+    for finding_count in finding_counts:
+        part = Findings("part")
+        for index in range(finding_count):
+            part.wrong(f"finding {index}")
+        merged.add(part.check("fine"))
+    assert merged.check("fine").detail == f"finding 0 (and {sum(finding_counts) - 1} more)"
