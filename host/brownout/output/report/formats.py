@@ -36,6 +36,7 @@ MAX_SUMMARY_LINES = 40  # in GitHub's job summary: one screen
 MAX_FINDING_LENGTH = 300  # in that summary
 ANNOTATION_LEVELS = {"invalid": "error", "unknown": "warning"}
 ANOMALY_KEYS = ("kind", "board", "at_s", "detail")
+TitledTable = tuple[str, Sequence[str], Sequence[Sequence[Any]]]  # title, header, rows
 
 
 def render_report(run_folder: Path, format_name: str) -> str:
@@ -141,13 +142,16 @@ def _render_markdown(run_folder: Path, verdict: dict[str, Any], analysis: dict[s
             parts.append(f"And {len(entries) - MAX_EVIDENCE_ROWS} more in verdict.json.")
     if (command := rerun_command.command_for_run(run_folder)) is not None:
         parts.append(f"Repeat the same faults: `{command}`")
-    parts.append(
-        _markdown_table(
-            ("Check", "Verdict", "Detail"),
-            ((check["name"], check_status(check), check["detail"]) for check in verdict["checks"]),
-        )
-    )
-    metrics = (
+    parts += _markdown_sections(_verdict_tables(verdict, analysis))
+    parts.append(f"In these tables, {convergence.MARKS_NOTE}")
+    parts += _markdown_sections(_analysis_tables(verdict, analysis))
+    return "\n\n".join(parts)
+
+
+def _verdict_tables(verdict: dict[str, Any], analysis: dict[str, Any]) -> list[TitledTable]:
+    """Returns the tables of checks and convergence figures, including empty ones."""
+    checks = [(check["name"], check_status(check), check["detail"]) for check in verdict["checks"]]
+    metrics = [
         (
             name,
             f"{'> ' * statistics['more_than']}{statistics['median']}{'?' * statistics['uncertain']}",
@@ -155,29 +159,18 @@ def _render_markdown(run_folder: Path, verdict: dict[str, Any], analysis: dict[s
         )
         for name, statistics in analysis["metrics"].items()
         if statistics
-    )
-    parts.append(_markdown_table(("Metric", "Median", "Count"), metrics))
+    ]
     faults = analysis["faults"]
-    tables = convergence.fault_table(faults), convergence.period_table(verdict["metrics"]["overall"], faults)
-    parts += [_markdown_table(*table) for table in tables if table.rows]
-    parts.append(f"In these tables, {convergence.MARKS_NOTE}")
-    parts += [_markdown_table(header, rows) for header, rows in _analysis_tables(analysis) if rows]
-    reroute_metrics = verdict.get("metrics", {}).get("reroutes", {})
-    for header, table_rows in (
-        (OUTAGE_KEYS, reroute_metrics.get("outages")),
-        (ROUTE_CHANGE_KEYS, reroute_metrics.get("changes")),
-    ):
-        if table_rows:
-            parts.append(_markdown_table(header, [[row[key] for key in header] for row in table_rows]))
-    entries = verdict.get("metrics", {}).get("anomalies", {}).get("found", ())
-    if entries:
-        rows = ([anomaly[key] for key in ANOMALY_KEYS] for anomaly in entries)
-        parts.append(_markdown_table(("Anomaly", "Board", "At s", "What"), rows))
-    return "\n\n".join(parts)
+    return [
+        ("Checks", ("Check", "Verdict", "Detail"), checks),
+        ("Metrics", ("Metric", "Median", "Count"), metrics),
+        ("Convergence after each fault", *convergence.fault_table(faults)),
+        ("Figures of each period", *convergence.period_table(verdict["metrics"]["overall"], faults)),
+    ]
 
 
-def _analysis_tables(analysis: dict[str, Any]) -> list[tuple[Sequence[str], list[Sequence[Any]]]]:
-    """Returns the analysis tables as (header, rows), including empty ones."""
+def _analysis_tables(verdict: dict[str, Any], analysis: dict[str, Any]) -> list[TitledTable]:
+    """Returns the other tables, including empty ones."""
     traffic = analysis["traffic"] or {"kinds": ()}
     costs = [(name, traffic[name]) for name in COST_KEYS if name in traffic]
     scalar_rows: list[Sequence[Any]] = [
@@ -186,14 +179,28 @@ def _analysis_tables(analysis: dict[str, Any]) -> list[tuple[Sequence[str], list
         ("detection expected, ms", analysis["detection"]["expected_ms"]),
         ("false suspicions", analysis["detection"]["false_suspicions"]),
     ]
+    spread_rows = [tuple(row.values()) for row in analysis["rumours"]["curve"]]
+    reroutes = verdict["metrics"].get("reroutes", {})
+    anomalies = verdict["metrics"].get("anomalies", {}).get("found")
     return [
-        (("Figure", "Value"), scalar_rows),
-        (FAULT_KEYS, [[row[key] for key in FAULT_KEYS] for row in analysis["faults"]]),
-        (("Round", "Share", "Expected"), [tuple(row.values()) for row in analysis["rumours"]["curve"]]),
-        (("From s", "Distinct states"), analysis["divergence"]),
-        (MESSAGE_KIND_KEYS, [[row[key] for key in MESSAGE_KIND_KEYS] for row in traffic["kinds"]]),
-        (CLOCK_KEYS, [[row[key] for key in CLOCK_KEYS] for row in analysis["clocks"]]),
+        ("Cost of gossip and failure detection", ("Figure", "Value"), scalar_rows),
+        ("Recovery after each fault", FAULT_KEYS, _select_columns(analysis["faults"], FAULT_KEYS)),
+        ("Share of the boards that have an update, by gossip round", ("Round", "Share", "Expected"), spread_rows),
+        ("Distinct states among the boards over time", ("From s", "Distinct states"), analysis["divergence"]),
+        ("Messages", MESSAGE_KIND_KEYS, _select_columns(traffic["kinds"], MESSAGE_KIND_KEYS)),
+        ("The boards' clocks", CLOCK_KEYS, _select_columns(analysis["clocks"], CLOCK_KEYS)),
+        ("Outages of brokers and bridges", OUTAGE_KEYS, _select_columns(reroutes.get("outages"), OUTAGE_KEYS)),
+        ("Changes of route", ROUTE_CHANGE_KEYS, _select_columns(reroutes.get("changes"), ROUTE_CHANGE_KEYS)),
+        ("Anomalies", ("Anomaly", "Board", "At s", "What"), _select_columns(anomalies, ANOMALY_KEYS)),
     ]
+
+
+def _select_columns(rows: Iterable[dict[str, Any]] | None, keys: Sequence[str]) -> list[list[Any]]:
+    return [[row[key] for key in keys] for row in rows or ()]
+
+
+def _markdown_sections(tables: Iterable[TitledTable]) -> list[str]:
+    return [f"## {title}\n\n{_markdown_table(header, rows)}" for title, header, rows in tables if rows]
 
 
 def _markdown_table(header: Sequence[str], rows: Iterable[Sequence[Any]]) -> str:

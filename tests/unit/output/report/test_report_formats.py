@@ -37,6 +37,8 @@ def test_every_format_matches_verdict(tmp_path: Path, capsys: pytest.CaptureFixt
     assert texts["md"].startswith(f"# {run.name}: {verdict['verdict']}\n")
     assert ("**agreement: invalid.**" in texts["md"]) == is_broken
     assert "| prevote_to_precommit_ms | " in texts["md"]
+    sections = texts["md"].split("\n## ")[1:]
+    assert len(sections) >= 8 and all(section.count("\n| --- ") == 1 for section in sections), "a title for each table"
     analysis = report["analysis"]
     assert f"| residue | {analysis['rumours']['residue']} |" in texts["md"]
     for row in analysis["faults"]:
