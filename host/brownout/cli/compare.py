@@ -29,7 +29,8 @@ def _parse_percent(_context: click.Context, _parameter: click.Parameter, text: s
     default="firmware",
     show_default=False,
     metavar="KEY",
-    help="What to group the runs by: `firmware`, `folder`, or a setting such as timing.gossip_period_ms.",
+    help="What to group the runs by: `firmware`, `folder`, a setting that the study varies, or a key in every run's "
+    "manifest.json, such as timing.gossip_period_ms if the campaign sets it.",
 )
 @click.option(
     "--fail-above",
@@ -46,8 +47,8 @@ def compare(runs: tuple[Path, ...], by: str, page: Path | None, as_json: bool, f
     Divides runs into groups, and compares the metrics of each group with those of the first. RUNS are single runs,
     folders that contain runs (by default `runs`), or studies, which are the folders that `brownout sweep` writes.
 
-    Each run is one sample, and runs with equal seeds are paired. A group needs at least six runs; more runs reveal
-    smaller changes.
+    Each run is one sample; in a study, each seed is. Samples are paired if two groups have the same seeds, each once,
+    and enough of them. A group needs at least six samples; more reveal smaller changes.
 
     Without --by, runs are grouped by firmware. Several folders of runs are one group each, unless they hold exactly two
     versions of the firmware. Several studies are one group each, and a single study that varies one setting is grouped

@@ -64,7 +64,8 @@ def export(
 def bundle(run: Path, out: Path | None) -> int:
     """Pack a RUN into an archive.
 
-    The archive can be checked and replayed wherever brownout is installed. Prints its path.
+    Prints the archive's path. Once unpacked, the run can be checked wherever brownout is installed, and replayed if its
+    boards made a recording. A replica program (see `brownout test`) is not included.
     """
     return _export_with_module(run, "bundle", out)
 

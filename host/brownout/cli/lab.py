@@ -35,7 +35,8 @@ def lab() -> None:
     """Start and stop a persistent virtual lab.
 
     A virtual lab is a set of MicroPython processes that act as boards, with an MQTT broker. It keeps running between
-    commands, so that you can experiment by hand. Other commands reach it with `--rig lab`.
+    commands, so that you can experiment by hand. Other commands reach it with `--rig lab`, or with its rig file if it
+    imitates a bench.
     """
 
 

@@ -37,7 +37,8 @@ def link() -> None:
 
     With --for, the command waits that long and then undoes the fault. Without it, the command returns at once. A
     virtual lab then keeps the fault until `brownout link clear`. A bench of real boards undoes it after the time that
-    `lease_s` sets in the rig file, so that a crashed host leaves no fault behind.
+    `lease_s` sets in the rig file, so that a crashed host leaves no fault behind. Real boards whose rig file has no
+    `[links]` table get link faults only during a campaign.
     """
 
 

@@ -79,7 +79,8 @@ NO_POWER_SWITCH_NOTE = (
     "long_outage_min",
     type=click.FloatRange(0.5, 50),
     metavar="MINUTES",
-    help="Include a network outage of this length. With --night, the default is 5 minutes.",
+    help="Include an outage of the MQTT broker of at least this length, if the boards use it. With --night, the "
+    "default is 5 minutes.",
 )
 @click.option(
     "--boards",
@@ -134,7 +135,8 @@ def outage(
 
     The campaign tests whether unmodified firmware recovers from power and network outages. Listens to the boards'
     consoles and MQTT topics, and asks which line or topic shows that a board is working. If there is no rig file, it
-    writes one for this machine's serial ports. Nothing is sent to a console.
+    writes one for this machine's serial ports. Boards with a power switch are restarted first. Nothing is sent to a
+    console.
 
     With --run or --program you need no board. In the command of --run, {flash} stands for the file that holds the
     board's flash, {host} and {port} for the MQTT broker, {name} and {number} for the board (b1 and 1), and {free} for a

@@ -41,7 +41,7 @@ STILL_POWERED_NOTE = (
 def power() -> None:
     """Switch the power of boards.
 
-    Name the boards, such as `b1 b2`, or write `all` for every board.
+    Name the boards, such as `b1 b2`, or write `all` for every board that is not set aside.
     """
 
 
@@ -120,9 +120,9 @@ def cycle(
 def reset(boards: tuple[str, ...], rig_name: str, as_json: bool, where: str | None = None) -> None:
     """Restart BOARDS.
 
-    A bench runs the `reset` command in its rig file's `[jig]` table, which should pull the reset pin. Other real boards
-    are restarted from the MicroPython prompt if possible, or else by their power switch or their serial port's control
-    lines.
+    Runs the `reset` command in the rig file's `[jig]` table, which should pull the reset pin. A bench needs that
+    command. Without it, other real boards are restarted from the MicroPython prompt if possible, or else by their power
+    switch or their serial port's control lines.
     """
     _run_power_actions(boards, where, rig_name, as_json, "reset")
 

@@ -78,7 +78,8 @@ def replay(
 
     Each board gets the same inputs again, and its state, output and events are compared with the recording. The exit
     code is 0 if every recorded step matches (faithful), 1 if a board differs, and 3 if only part of the recording could
-    be replayed. With --board, it is 0 if the requested step was reached, and 3 otherwise.
+    be replayed. With --board, it is 0 if the requested step was reached, and 3 otherwise; --interactive ends with 0 in
+    both cases.
     """
     from ..execution.recording import recording
 

@@ -101,7 +101,7 @@ def show(rig_name: str, as_json: bool, where: str | None = None) -> None:
 def doctor(rig_name: str, as_json: bool) -> None:
     """Check that rig NAME has everything it needs.
 
-    If something is missing, says how to fix it and exits with code 4.
+    If something is missing, says what and exits with code 4.
     """
     from ..config.rig.file import load_rig
     from ..labs.kinds import lab_kind_for
@@ -134,7 +134,8 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
     """Verify the power switch of each board.
 
     Cuts each board's power to check that the switch really turns it off, and that the hub can power all boards. Exits
-    with code 4 if not. The result is saved, and campaigns refuse to use a switch that has failed.
+    with code 4 if not. A switch is `untried`, and may still be used, if its board does not show whether it restarted.
+    The result is saved, and campaigns refuse to use a switch that has failed.
     """
     from dataclasses import asdict
 
@@ -207,7 +208,8 @@ def discover(rig_name: str) -> None:
     """Find the boards connected to the gateways.
 
     Gateways are the computers in the rig file that boards are plugged into. Identifies boards by their USB serial
-    numbers and Raspberry Pis by their MAC addresses, and prints them as tables for the rig file.
+    numbers, or by their USB sockets if those numbers are not unique, and Raspberry Pis by their MAC addresses, and
+    prints them as tables for the rig file.
     """
     from ..config.rig.file import load_rig
     from ..hardware.gateway.connection import open_gateway

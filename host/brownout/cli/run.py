@@ -112,7 +112,8 @@ def demo(
     "--notify",
     metavar="COMMAND",
     help="Run this shell command once at the end, if a run's verdict is not valid. The environment variable "
-    "BROWNOUT_FOUND holds the reason.",
+    "BROWNOUT_FOUND holds the reason. A single run that ends with an error instead of a verdict does not trigger"
+    " it.",
 )
 @click.option(
     "--for",
@@ -136,7 +137,7 @@ def demo(
 @click.option(
     "--trust-switches",
     is_flag=True,
-    help="Also use power switches that `brownout rig qualify` has not shown to cut the power.",
+    help="Also use power switches that have failed `brownout rig qualify`.",
 )
 @force_option
 @json_option
@@ -167,7 +168,7 @@ def run(
     CAMPAIGN is a campaign file, or a name from `brownout campaign list`. Several campaigns run one after the other.
 
     Without --rig, a campaign that brings its own program or brokers runs on virtual boards, even if this folder has a
-    rig file.
+    rig file. So do all campaigns that you name with it.
     """
     firmware = _firmware_to_flash(firmware, rig_name)
     from .. import load_rig

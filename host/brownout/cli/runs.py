@@ -52,7 +52,8 @@ def runs(
 ) -> None:
     """List the runs in FOLDER, newest first.
 
-    FOLDER is `runs` by default. Commands that take a RUN use the newest run in `runs` if you name none.
+    FOLDER is `runs` by default. Commands that take a RUN use the newest run in `runs` if you name none. The results of
+    `brownout power-cuts` do not count as runs.
     """
     from ..history.runs import summarize_campaigns, summarize_runs
 

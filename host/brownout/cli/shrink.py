@@ -63,8 +63,9 @@ def shrink(
     """Reduce a failing RUN to a minimal campaign.
 
     Removes as many faults, operations, boards and seconds as it can while a check that RUN failed still fails in the
-    simulator. It uses the firmware stored in the run's recording. The exit code is 1 if the campaign that it writes
-    violates the check, and 2 if the simulator cannot reproduce the violation.
+    simulator. It uses the firmware stored in the run's recording. Runs of Maelstrom nodes, and of campaigns with an
+    `[under_test]` table, cannot be reduced. The exit code is 1 if the campaign that it writes violates the check, and 2
+    if the simulator cannot reproduce the violation.
     """
     import_firmware(recorded_firmware_source(run) or firmware)
     from ..config.campaign.toml_format import format_campaign

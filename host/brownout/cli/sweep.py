@@ -46,7 +46,7 @@ MAX_FINDINGS_SHOWN = 3
     metavar="KEY=A,B",
     multiple=True,
     help="A setting of the campaign and the values to try, such as campaign.voters=3,5. May be repeated. The first "
-    "setting that the study varies is the x axis of the charts.",
+    "setting that the study varies is the x axis of the charts, unless the `[sweep]` table sets `against`.",
 )
 @click.option(
     "--rig",
@@ -88,7 +88,7 @@ MAX_FINDINGS_SHOWN = 3
 @click.option(
     "--trust-switches",
     is_flag=True,
-    help="Also use power switches that `brownout rig qualify` has not shown to cut the power.",
+    help="Also use power switches that have failed `brownout rig qualify`.",
 )
 @force_option
 @json_option
