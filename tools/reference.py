@@ -254,7 +254,7 @@ def raft_bug_table() -> str:
 
 FILE_INTRODUCTION = """
 Times take a unit as text too: `"90s"`, `"500ms"`, `"2h"`. Paths start at the file's folder. Where no default is shown,
-the key may be left out. A wrong value is refused with the range that is allowed.
+the key may be left out, unless its row says otherwise. A wrong value is refused with the range that is allowed.
 """
 FIRST_HEADERS = ("[rig]", "[[board]]", "[board.ssh]", "[campaign]", "[workload]", "[[fault]]")  # the rest by name
 
@@ -273,8 +273,13 @@ def declared_tables() -> list[Any]:
             tables |= {value.header: value for value in values if isinstance(value, TableKeys)}
     defaults = single_board_config({})
     for header, summary, settings in (
-        ("[timing]", "The firmware's timings. With this table, slow boards do not slow the run down.", TIMING_SETTINGS),
-        ("[bounds]", "Limits on the boards, lowered so that a short run reaches them.", BOUND_SETTINGS),
+        ("[timing]", "The firmware's timings. If any is set, slow boards do not slow the run down.", TIMING_SETTINGS),
+        (
+            "[bounds]",
+            "Limits on the boards, lowered so that a short run reaches them. If any is set, slow boards do not slow "
+            "the run down.",
+            BOUND_SETTINGS,
+        ),
     ):
         keys = {
             name: Key(INTEGER, meaning, None if name == "seed" else getattr(defaults, name))
@@ -418,7 +423,7 @@ CUSTOM_DRIVER_SECTION = """
 ## A driver of your own
 
 `driver = "relays.py"` in `[power.NAME]` loads that file from the rig file's folder. The driver returns commands, the
-gateway runs them, and the driver parses their output, whatever their exit codes.
+gateway runs them, and the driver parses the output of its queries, whatever their exit codes.
 
 ```python
 {}```
@@ -584,14 +589,18 @@ def metrics_page() -> str:
     return (
         f"# Metrics of studies\n\n{GENERATED_NOTE}\nSource: `host/brownout/checkers/analysis/run_summary.py`.\n\n"
         "These are the columns of a [study](../guides/studies.md) and the rows of `brownout compare`.\n"
-        "[Convergence figures](../concepts/report.md#convergence-figures) defines them exactly. A run has many\n"
+        "[Convergence figures](../concepts/report.md#convergence-figures) defines the main ones. A run has many\n"
         "updates, faults and operations, so a time is their median, unless its row says longest or mean.\n\n"
         "The *store* is the key-value data that boards spread by gossip. The *log* is the sequence of commands\n"
         "that they decide by vote, and the *proposer* is the board that leads a vote. *Spread* is the time until\n"
-        "every board has an update. *Catch-up* is the time that boards need after the end of a fault (its *heal*)\n"
+        "every running board has an update. *Catch-up* is the time that boards need after a fault ends (its *heal*)\n"
         "to get what they have missed. An *outage* is a time in which requests wait and none succeeds.\n\n"
         + markdown_table(("metric", "what is measured, and its unit"), rows)
-        + "\nSpread and operations also have tails, such as `rumour_to_all_p90_ms` and `operation_put_p99_ms`.\n"
+        + "\n`residue` counts only boards that run at the end. The `failover` metrics need a `cut` or `cycle` with\n"
+        '`select = "proposer"`. A fault\'s outage is its longest one for the log, or for the store if the log has no\n'
+        "requests.\n\n"
+        "`rumour_to_all_ms` and operations also have tails, such as `rumour_to_all_p90_ms` and\n"
+        "`operation_put_p99_ms`.\n"
         "In a run with fewer than 100 cases, the 99th percentile is the longest one.\n"
         f"{' and '.join(map(inline_code, METRICS_WITH_MEAN))} also have means, such as `rumour_to_all_mean_ms`.\n"
     )

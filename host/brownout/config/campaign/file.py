@@ -49,7 +49,12 @@ TIMING_SETTINGS = {
         " passes those on for longer",
     ),
     "gossip_early": (0, 1, "if 1, a board may send a new update at once; if 0, it waits for the next gossip round"),
-    "random_order": (0, 1, "if 1, peers are picked at random each time instead of from a shuffled list"),
+    "random_order": (
+        0,
+        1,
+        "if 1, the peer to probe or to compare stores with is picked at random each time instead of"
+        " from a shuffled list",
+    ),
     "sync_period_ms": (
         10,
         86_400_000,
@@ -57,7 +62,12 @@ TIMING_SETTINGS = {
         " what gossip missed (anti-entropy)",
     ),
     "probe_period_ms": (10, 60_000, "interval at which a board probes a peer, to see whether it is alive"),
-    "probe_timeout_ms": (5, 60_000, "timeout for the reply to a probe; must be less than the probe period"),
+    "probe_timeout_ms": (
+        5,
+        60_000,
+        "how long a board waits for the reply to a probe before it asks others to try; must"
+        " be less than the probe period",
+    ),
     "suspicion_ms": (10, 600_000, "time until a peer that is suspected, because it missed a probe, is declared dead"),
     "propose_timeout_ms": (10, 60_000, "how long a voter waits for a proposal"),
     "vote_timeout_ms": (10, 60_000, "how long a voter waits for more votes after a quorum has voted"),
@@ -84,7 +94,7 @@ TIMING_SETTINGS = {
 }
 BOUND_SETTINGS = {  # limits on what a board stores, in the same format
     "log_entries": (2, 64, "number of past decisions that a board keeps for peers that have fallen behind"),
-    "store_keys": (8, 64, "maximum number of keys in a store"),
+    "store_keys": (8, 64, "number of keys at which a store refuses new ones from clients"),
     "sessions": (9, 32, "number of clients whose last reply a board remembers, to recognise repeated requests"),
     "pool": (8, 64, "maximum number of commands waiting to enter the log"),
     "journal_blocks": (6, 32, "size of the journal, in which a board stores its state, in flash blocks"),
@@ -194,7 +204,7 @@ class Campaign:
 
 CAMPAIGN_KEYS = TableKeys(CAMPAIGN_FILE, "[campaign]", "The run's length and its boards.", {
     "name": Key(TEXT, "the campaign's name, which run folders carry; lower-case letters, digits, - and _"),
-    "description": Key(TEXT, "what the campaign tests; shown in lists and reports", ""),
+    "description": Key(TEXT, "what the campaign tests; shown in lists and studies", ""),
     "duration_s": Key(NUMBER, "the planned length of the run, in which clients send requests and faults occur"),
     "voters": Key(INTEGER, f"how many boards vote on the replicated log: up to {MAX_VOTERS}, or {MAX_MAELSTROM_NODES}"
                   " for a program that speaks `maelstrom`", 5),
@@ -210,7 +220,8 @@ CAMPAIGN_KEYS = TableKeys(CAMPAIGN_FILE, "[campaign]", "The run's length and its
 FAULT_KEYS = TableKeys(CAMPAIGN_FILE, "[[fault]]",
     "One fault. Its kind may have [keys of its own](#keys-of-single-kinds).", {
     "kind": Key(TEXT, "one of the [kinds of fault](faults.md)"),
-    "at_s": Key(NUMBER, "when the fault starts, counted from the start of the campaign"),
+    "at_s": Key(NUMBER, "when the fault starts, counted from the start of the campaign. With `[under_test]`, it may"
+                " start later, because it waits for boards to recover from earlier faults"),
     "jitter_s": Key(NUMBER, "the longest random delay that is added to the start", 0),
     "when": Key(kinds.TRIGGERS, "delays the fault beyond `at_s`, by up to 5 s, until the boards are in the middle of a"
                 " vote: a log entry has been proposed but not yet decided", None),
@@ -218,16 +229,17 @@ FAULT_KEYS = TableKeys(CAMPAIGN_FILE, "[[fault]]",
                    " this kind of fault. `reset` resets the selected boards, `isolate` cuts their network for `for_s`,"
                    " `link_flap` cuts it three times within `for_s`, and `nothing` skips the fault. Without this key,"
                    " such a rig refuses the campaign", None),
-    "for_s": Key(NUMBER, "how long the fault lasts. It is required, unless the kind has a default or takes no"
-                 " duration", None),
+    "for_s": Key(NUMBER, "how long the fault is planned to last. It is required, unless the kind has a default or takes"
+                 " no duration", None),
     "select": Key("text, or a list", "which boards the fault hits: a list of board names, or a selector such as `all`,"
                   " `one` (a random voter) or `random:2` (two random boards)."
                   " [Faults](faults.md#choosing-boards-and-times) explains every selector, and gives each kind's"
                   " default", None),
     "shape": Key(kinds.SHAPES, "how the fault `split` partitions the network. `halves`: two groups of about equal size."
-                 " `majority-minority`: a bare majority of the voters, and the rest. `ring`: each voter reaches only"
-                 " its neighbours in a circle. `chain`: the same in a line. `bridge`: two groups that only one voter"
-                 " connects. `star`: the voters reach only one central voter", None),
+                 " `majority-minority`: a bare majority of the voters, and the rest. `ring`: the voters form a circle,"
+                 " and each reaches just enough neighbours on both sides for a majority. `chain`: that circle, cut open"
+                 " into a line. `bridge`: two groups that only one voter connects. `star`: the voters reach only one"
+                 " central voter", None),
     "groups": Key("list of lists", "for the fault `split`, in place of `shape`: one list of board names for each side"
                   " of the partition. A board that is in no list stays connected to all", None),
 })  # fmt: skip
@@ -242,8 +254,8 @@ CHECK_KEYS = TableKeys(CAMPAIGN_FILE, "[checks]", "The limits by which a run is 
     "progress_within_s": Key(NUMBER, "how long the boards may take to complete a client operation, after the last fault"
                              " has ended and whenever enough voters are connected (see `progress_needs`)",
                              CheckLimits.progress_within_s),
-    "converge_within_s": Key(NUMBER, "how long the boards may take to reach the same state after the last fault has"
-                             " ended", CheckLimits.converge_within_s),
+    "converge_within_s": Key(NUMBER, "how long the boards may take to reach the same state after the last fault and the"
+                             " last write", CheckLimits.converge_within_s),
     "operations_at_least": Key(INTEGER, "if fewer client operations than this succeed, the run is too short to be"
                                " `valid`", CheckLimits.operations_at_least),
     "file": Key(PATH, "a Python file with a check of your own", None),

@@ -25,14 +25,14 @@ OPERATION_KEYS = TableKeys(CAMPAIGN_FILE, "[[operation]]",
                   " time", 1),
     "operation": Key(TEXT, "what the client requests: `put`, `get` or `cas` (compare and set) on the replicated log,"
                      " `write` or `delete` on the gossip store, or an operation that another loaded protocol defines"),
-    "key": Key(TEXT, "the key to read or write, up to 32 characters"),
-    "value": Key(TEXT, "the value to write, up to 64 characters; by default a generated one. Operations that take no"
+    "key": Key(TEXT, "the key to read or write, up to 32 bytes"),
+    "value": Key(TEXT, "the value to write, up to 64 bytes; by default a generated one. Operations that take no"
                  " value, such as `get`, refuse it", None),
     "null": Key(BOOLEAN, "sends null instead of a value, so that a `put` deletes the key", False),
     "expected": Key(TEXT, "for a conditional write such as `cas`: the value that the key must have for the write to"
                     " happen; by default the value that the client last saw", None),
     "boards": Key(TEXTS, "the boards to send the request to, in the order of the attempts; the other boards follow in"
-                  " random order", None),
+                  " random order. Some operations, such as `write`, get only one attempt", None),
     "again": Key(TABLE, "sends duplicates of the request, even if it was answered. Each entry is a board and a delay in"
                  " seconds from the operation's start, such as `{ b2 = 0.4 }`", None),
 })  # fmt: skip
@@ -112,20 +112,21 @@ WORKLOAD_KEYS = TableKeys(CAMPAIGN_FILE, "[workload]",
                          WorkloadPlan.spare_clients),
     "operations_per_s": Key(NUMBER, "the average rate of operations, for all clients together",
                             WorkloadPlan.operations_per_s),
-    "keys": Key(INTEGER, "how many different keys the operations use", WorkloadPlan.keys),
+    "keys": Key(INTEGER, "how many different keys the operations use; gossip updates have 8 keys of their own, and some"
+                " models use only one", WorkloadPlan.keys),
     "mix": Key(TABLE, "the relative frequency of each operation, such as `{ put = 3, get = 1 }`; by default the"
                " frequencies that the protocols or the `model` define", None),
     "rumours_per_s": Key(NUMBER, "the average rate of updates that the boards spread by gossip, in addition to"
-                         " `operations_per_s`", WorkloadPlan.rumours_per_s),
+                         " `operations_per_s`; ignored without the protocol `gossip`", WorkloadPlan.rumours_per_s),
     "deletes": Key(NUMBER, "the share of the gossip updates that delete a key, 0 to 1", WorkloadPlan.deletes),
     "odd": Key(NUMBER, "the share of operations, 0 to 1, that test an edge case, such as an empty or maximum-length"
                " value, a new client, or a repeat of an old request", 0),
     "full_s": Key(NUMBER, "how long the full load lasts; 0 means the whole run. Afterwards, operations and gossip"
                   " updates each drop to at most 3 a second, so that overloaded boards can recover", 0),
-    "quiet_s": Key(NUMBER, "a pause without any requests that begins when `full_s` is over, to test that boards catch"
-                   " up without new traffic", 0),
-    "ebb": Key(NUMBER, "the share of each second, 0 to 1, in which most writes are deletions, so that the boards'"
-               " stores run empty", 0),
+    "quiet_s": Key(NUMBER, "a pause without new requests that begins when `full_s` is over, to test that boards catch"
+                   " up without new traffic; ignored if `full_s` is 0", 0),
+    "ebb": Key(NUMBER, "the share of each second, 0 to 1, in which most writes are deletions, so that the voted store"
+               " runs empty; gossip updates are not affected", 0),
     "operation_timeout_s": Key(NUMBER, "how long a client waits for an answer, including retries, before it gives up",
                                WorkloadPlan.operation_timeout_s),
     "model": Key(TEXT, "the [data type](../guides/campaigns.md#models) that the boards implement, such as `counter` or"

@@ -129,8 +129,12 @@ _MESSAGE_FILTER_PARAMETERS = (
         1_000_000,
         meaning="limits the fault to the n-th matching message of each pair of sender and receiver",
     ),
-    FaultParameter("from", "ends", meaning="limits the fault to messages from these senders"),
-    FaultParameter("to", "ends", meaning="limits the fault to messages to these receivers"),
+    FaultParameter(
+        "from", "ends", meaning="the senders whose messages are affected; by default all boards, but not `host`"
+    ),
+    FaultParameter(
+        "to", "ends", meaning="the receivers whose messages are affected; by default all boards, but not `host`"
+    ),
 )
 
 _VICTIM_PARAMETERS = (
@@ -199,7 +203,8 @@ _ALL_KINDS = (
                                  meaning="the length of the dip to `dip_v`"),
                   FaultParameter("times", "integer", 1, 100_000, default=1, meaning="the number of sags"),
                   FaultParameter("period_s", "number", 0, 3600, default=1, unit="seconds",
-                                 meaning="the time from the start of one sag to the start of the next"),
+                                 meaning="the time from the start of one sag to the start of the next, unless a sag"
+                                 " takes longer"),
               )),
     FaultKind("isolate", "link", "all messages to and from the boards are dropped, including the host's",
               LINKS, "one", separation=ISOLATES_BOARDS, random_selectors=MINORITY_SELECTORS, cuts_pairs=True,
@@ -225,7 +230,8 @@ _ALL_KINDS = (
     FaultKind("bandwidth", "link", "messages to and from the boards are rate-limited",
               LINKS, "all", allowed_in_nemesis=True, parameters=(
                   FaultParameter("bytes_per_s", "number", 100, 1e9, required=True, unit="bytes per second",
-                                 random_values=(4000.0, 16000.0), meaning="the rate of the link"),
+                                 random_values=(4000.0, 16000.0), meaning="the rate from each sender to each receiver;"
+                                                " with `tc` on a bench, of all traffic to a board"),
               )),
     FaultKind("link_flap", "link", "the boards are isolated and reconnected several times",
               LINKS, "one", random_selectors=MINORITY_SELECTORS, allowed_in_nemesis=True, parameters=(
@@ -252,7 +258,8 @@ _ALL_KINDS = (
               " boards have reconnected",
               DEVICE, None, 25.0, parameters=(
                   FaultParameter("times", "integer", 1, 10_000, default=25,
-                                 meaning="how many times the connections are reset"),
+                                 meaning="how many times the connections are reset; fewer if a board does not reconnect"
+                                 " in time, or once both `for_s` and 180 s have passed"),
               )),
     FaultKind("broker", "broker", "one site's broker is killed, and restarts without its state; the others stay up",
               SITES, stops_broker=True, parameters=(

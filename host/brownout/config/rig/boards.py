@@ -158,13 +158,15 @@ BOARD_KEYS = TableKeys(RIG_FILE, "[[board]]",
         "the TCP port to which the board connects for MQTT. On a bench each board needs its own: if several lack "
         "this key, they get the free ports from 9001 up, in file order. Otherwise the default is 1883. A desk "
         "uses this key only for your own firmware", None),
-    "outlet": Key(TEXT, "`NAME/NUMBER`: the outlet of `[power.NAME]` that powers this board alone", None),
+    "outlet": Key(TEXT, "`NAME/NUMBER`: the outlet of `[power.NAME]` that powers this board alone. Campaigns switch"
+                  " power only if every board has an outlet", None),
     "txpower": Key(NUMBER, "this board's Wi-Fi transmit power; overrides `txpower` in `[wifi]`", None, "dBm"),
     "device": Key(TEXT,
         "the gateway's network interface that leads only to this board; needed for the faults that `[links]` "
         "assigns to `tc`, Linux's traffic control", None),
     "ssh": Key(TABLE,
-        "the SSH login of a Raspberry Pi, written as `[board.ssh]`; it replaces `port` and `gateway`", None),
+        "the SSH login of a Raspberry Pi, written as `[board.ssh]`; it replaces `port` and `gateway`. Only for a"
+        " bench", None),
     "access_point": Key(TEXT, "the `[access_point.NAME]` that the board joins; requires `station`", None),
     "station": Key(TEXT,
         "the board's Wi-Fi MAC address, by which the access point disconnects it; requires `access_point`", None),
@@ -172,7 +174,8 @@ BOARD_KEYS = TableKeys(RIG_FILE, "[[board]]",
         "the board's `machine.unique_id()` in hex. At a desk, Brownout uses it to find a board that was moved to "
         "another USB port of this machine", None),
     "tags": Key(TEXTS, "labels of your choice, by which the option `--where` selects boards", None),
-    "clock_mhz": Key(INTEGER, "the processor clock of a Pico or Pico W, 48 to 200; by default MicroPython's", None),
+    "clock_mhz": Key(INTEGER, "the processor clock of a Pico or Pico W, 48 to 200, if the chip can generate it exactly;"
+                     " by default MicroPython's", None),
     "flight": Key(BOOLEAN,
         "whether the board records its inputs for `brownout replay`, which takes 3 KB of heap; by default true, "
         "except on all ESP32 models", None),

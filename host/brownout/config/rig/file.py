@@ -35,15 +35,17 @@ RIG_KEYS = TableKeys(RIG_FILE, "[rig]",
         " real boards (`bench`, also if they are plugged into your computer)"),
     "bed": Key(TEXT, "the first level of all MQTT topics of Brownout's firmware", "bed"),
     "fit_campaigns": Key(BOOLEAN,
-        "if true, a bench that has fewer boards than a campaign asks for runs it with those that it has, instead "
-        "of refusing it. Rigs with real boards and no `[links]` always do that", False),
+        "if true, a bench that has fewer boards than a campaign asks for runs it with those that it has, instead of"
+        " refusing it, but does not reduce the voters below three. Rigs with real boards and no `[links]` always do"
+        " that", False),
 })  # fmt: skip
 FAULT_SUPPORT_KEYS = TableKeys(RIG_FILE, "[faults]",
-    "Declares which faults the rig can cause. Each key is a kind of fault, and the last column says what that "
-    "fault does; names such as `for_s` (its duration) are keys of the campaign's `[[fault]]` table. `absent` "
-    "makes a fault unavailable. The other two values both allow it, and only document how it is caused: "
-    "`physical` if it really happens to the board or its network, `injected` if software imitates it. A rig with "
-    "real boards and no `[links]` may leave this table out, and then gets all faults that its wiring allows.", {
+    "Declares which faults the rig can cause. Each key is a kind of fault, and the last column says what that fault"
+    " does; names such as `for_s` (its duration) are keys of the campaign's `[[fault]]` table. `absent` makes a fault"
+    " unavailable. The other two values both allow it, and only document how it is caused: `physical` if it really"
+    " happens to the board or its network, `injected` if software imitates it. A rig with real boards and no `[links]`"
+    " may leave this table out, and then gets all faults that its wiring allows. So may a `[virtual]` rig with `run`."
+    " On real boards, a fault that needs a jig or an adjustable supply does not work without one.", {
     name: Key(tuple(map(str, Support)), kind.summary, str(Support.ABSENT)) for name, kind in KINDS.items()
 })  # fmt: skip
 

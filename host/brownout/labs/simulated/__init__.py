@@ -81,7 +81,7 @@ SIM_KEYS = TableKeys(RIG_FILE, "[sim]",
         " parameters", SimSpec.latency),
     "latency_ms": Key(INTERVAL,
         "the latency of one hop, as `[a, b]`: always a (`constant`), between a and b (`uniform`), or a plus a "
-        "random delay with the mean b (`exponential`)", SimSpec.latency_ms),
+        "random delay with the mean b (`exponential`). In all three cases, b must be at least a", SimSpec.latency_ms),
     "serial_ms": Key(NUMBER, "the time that a message takes over a serial cable", SimSpec.serial_ms),
     "boot_ms": Key(NUMBER,
         "the time from power-on until the firmware starts, before a random delay is added", SimSpec.boot_ms),
