@@ -219,15 +219,15 @@ EVENTS = (
 
 # Journal keys. A record's value is the given fields, encoded with codec.pack().
 JOURNAL_GENESIS = 1  # cluster:u board:u ; written by the flasher, never by a board
-JOURNAL_BOOT = 2  # boot:u ; how often the board has started
+JOURNAL_BOOT = 2  # boot:u ; counts the board's starts, from a large random number if the journal was lost
 JOURNAL_CLOCK = 3  # ceiling:u ; upper limit of all timestamps issued so far
 JOURNAL_INCARNATION = 4  # incarnation:u ; a counter that rises at each boot, and when the board is wrongly suspected
 JOURNAL_STANDING = 5  # may_vote:o from_height:u ; absent if the board has never lost its journal
 JOURNAL_VOTE = 16  # height:u round:u prevote_round:i prevoted:d precommit_round:i precommitted:d ; its latest votes
 JOURNAL_LOCK = 17  # height:u locked_round:i locked:d valid_round:i valid:d ; the batch that it is bound to
 JOURNAL_HEIGHT = 18  # next_height:u base:u floor:u bank:u ; the first undecided log position, and store bookkeeping
-JOURNAL_GOSSIP_NUMBER = 32  # number:u ; how many updates this board has written
-JOURNAL_GOSSIP_VECTOR = 33  # + page (up to 46): versions:[uu]40 ; writes seen when a deleted key was last purged
+JOURNAL_GOSSIP_NUMBER = 32  # number:u ; the number of this board's latest update
+JOURNAL_GOSSIP_VECTOR = 33  # + page (0 to 13): versions:[uu]40 ; the gossip writes seen, saved only occasionally
 JOURNAL_PROPOSED = 0x40  # + slot: proposal values of the undecided height that a vote refers to
 JOURNAL_SESSION = 0x100  # + slot: a client's last request and its answer
 JOURNAL_REGISTER = 0x200  # + slot: a key and value of the voted store
@@ -242,7 +242,7 @@ MAX_SESSIONS = 32
 # message ping: Asks whether a board is alive. `updates` carries news about other boards, as in the event `member`.
 # message ping_request: Asks a board to ping `target`, which has not answered the sender.
 # message ack: Answers a ping: `target` is alive.
-# message rumour: Spreads recent gossip writes, each as (key, value, timestamp, writer, the writer's count of writes).
+# message rumour: Spreads recent gossip writes, each as (key, value, timestamp, writer, the write's number).
 # message sync: Says which gossip writes the sender has, so that the receiver can send the missing ones.
 # message repair: Answers `sync` with the missing writes.
 # message news: Tells the sender of a `rumour` which of its writes were new. Sent only if `gossip_feedback` is set.
@@ -272,16 +272,18 @@ MAX_SESSIONS = 32
 # status ok: The operation succeeded.
 # status mismatch: The operation's condition was not met, as when a compare-and-set finds another value.
 # status busy: Not carried out for now, for example because the board's queue of requests is full.
-# status full: Not carried out, because the store has no room.
-# status expired: Not carried out, because the boards no longer remember this client. It must take a new id.
+# status full: Not carried out, because the store has no room or the board's flash has failed.
+# status expired: Not carried out now, because the boards no longer remember this client; an earlier attempt may have
+#   been. The client must take a new id.
 # status refused: Not carried out, for example because the board does not know the operation or is catching up.
 # status stale: A read was answered from the board's own state, which may be out of date.
 # event boot: The board has started, with this firmware and stored state. `journal` is 0 if valid, 1 if missing, 2 if
 #   invalid.
 # event file: The name and hash of one firmware file.
 # event connected: The board has connected to the MQTT broker.
-# event rejected: The board discarded a message that was malformed, forged or from another cluster.
-# event metrics: Periodic figures: memory in bytes, and counts of late passes of the main loop, messages and flash
+# event rejected: The board discarded a message, for example one that was malformed, forged or from another cluster. It
+#   reports only a limited number of these in each boot.
+# event metrics: Periodic figures: memory in bytes, and counts of late timer ticks, messages and flash
 #   operations.
 # event trapped: The board has reached the point that a `trap` message set.
 # event safe_mode: The board does not run its protocols, for the given reason.
@@ -302,12 +304,14 @@ MAX_SESSIONS = 32
 # event prevoted: The board has cast the first of a round's two votes.
 # event precommitted: The board has cast the second of a round's two votes.
 # event decided: The board knows the batch for a log position. `weight` is the voting weight of the precommits that it
-#   saw.
+#   saw, or 0 if it got the decision from another board (`caught_up`).
 # event applied: The board has carried out a command from the log, with this result.
 # event round: The board has entered a voting round after the first for this log position.
 # event admitted: `board`, which had lost its journal, may vote again from log position `height` on.
-# event caught_up: The board has advanced from log position `first` to `next` with data from the board `source`.
+# event caught_up: The board has advanced from log position `first` to `next` with data from the board `source`, or from
+#   a backup if `source` is 0.
 # event submitted: The board has accepted a client's command for the log.
 # bound LOG_ENTRIES: The most decided log entries that a board keeps for others to catch up from.
-# bound MAX_KEYS: The number of keys at which the voted store, or the gossip store, refuses a client's new key.
+# bound MAX_KEYS: The default number of keys (`store_keys`) at which the voted store, or the gossip store, refuses a
+#   client's new key.
 # bound MAX_SESSIONS: The most clients whose last answer is kept, so that a repeated request is not carried out twice.

@@ -420,13 +420,15 @@ PROTOCOL = Commit
 # event commit_aborted: The board has dropped a transfer that it had prepared.
 # event commit_decided: The coordinator reports whether a transfer is committed or aborted.
 # event commit_blocked: The board has waited longer than `doubt_timeout_ms` for a transfer's outcome.
-# event commit_resolved: The board has learned the outcome of a transfer that it was waiting for.
-# event commit_shard: The sum of the balances on this board, and its numbers of accounts and prepared transfers.
+# event commit_resolved: The board has learned the outcome of a transfer that it had reported in `commit_blocked`.
+# event commit_shard: The sum of the balances on this board, and its numbers of accounts and prepared transfers. Only
+#   accounts that a transfer has changed are included.
 # operation transfer: Moves an amount from one account to another.
 # operation balance: Reads the balance of an account.
 # option initial: The opening balance of an account.
 # option slots: The number of transfers that a board coordinates at a time.
 # option vote_timeout_ms: How long a transfer's coordinator waits for votes before it aborts.
-# option doubt_timeout_ms: How long a board that has prepared a transfer waits before it asks for the outcome.
+# option doubt_timeout_ms: How long a board that has prepared a transfer waits before it asks for the outcome or, with
+#   `non_blocking`, proposes to abort.
 # option non_blocking: With 1, outcomes are decided in the voted log, so that a failed coordinator does not block
 #   accounts.

@@ -579,4 +579,5 @@ PROTOCOL = Mirror
 # operation count: Reads a counter.
 # operation members: Reads as many elements of a set as fit into a reply.
 # operation recall: Reads a register that `assign` has set.
-# option rows: The number of stored entries of counters, sets and registers at which a board answers `full`.
+# option rows: The number of stored entries of counters, sets and registers at which a board answers `full` to a write
+#   that needs a new entry.

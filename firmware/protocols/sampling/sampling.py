@@ -278,7 +278,8 @@ PROTOCOL = Sampling
 # event accepted: The board has accepted this value as final, after `polls` polls of which `unclear` had no result.
 # operation choose: Proposes a value for a key. The status is `mismatch` if another value is accepted.
 # operation chosen: Reads the value that was accepted for a key.
-# option k: The number of boards that a poll asks for their preferred value.
+# option k: The number of boards that a poll asks for their preferred value. If there are fewer other boards, it asks
+#   them all, and `alpha` is scaled to match.
 # option alpha: The number of boards that must name the same value for it to win a poll.
 # option beta: The number of polls in a row that a value must win to be accepted.
 # option query_ms: The initial timeout of a poll.
