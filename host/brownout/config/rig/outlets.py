@@ -61,7 +61,7 @@ POWER_KEYS = TableKeys(RIG_FILE, "[power.NAME]",
     "driver": Key(TEXT, f"the driver for this type of switch: {', '.join(DRIVERS)}, or a Python file of your own"),
     "gateway": Key(TEXT,
         "the `[gateway.NAME]` on which the switch's commands run; a rig without `[links]` may leave it out to use this"
-        " machine. Such a rig also uses this machine if none of its boards is plugged into that gateway"),
+        " machine"),
     "device": Key(TEXT,
         "identifies the switch to its driver: for example a USB hub's location, a relay board's serial number or "
         "a smart plug's address"),

@@ -26,7 +26,7 @@ from ...config.rig.boards import BoardSpec
 from ...config.rig.file import Rig
 from ...config.rig.health_checks import TOPIC, BoardOverrides
 from ...config.rig.ledger import WearLedger
-from ...contracts import LinkCount, Power, PowerState, Switches
+from ...contracts import Gateway, LinkCount, Power, PowerState, Switches
 from ...errors import RigError, UsageError
 from ...hardware.flashing.board_image import JOURNAL_BLOCKS
 from ...hardware.flashing.prompt import BoardPrompt, pulse_reset_pin
@@ -246,6 +246,13 @@ class DeskLab(Lab):
         if self.ledger is not None:
             self.ledger.record_erases(dict.fromkeys(boards, JOURNAL_BLOCKS))
 
+    def _connect_remote_gateway(self, name: str) -> Gateway | None:
+        """Returns None if the name stands for this machine."""
+        spec = self.rig.gateways.get(name)
+        if spec is None or spec.transport == "local":
+            return None
+        return self._forwarder.gateways.get(name) or self._forwarder.connect(spec)
+
     def open_switches(self) -> Switches:
         local_gateway = LocalGateway()
         unswitched_power = UnswitchedPower(self.rig, self._ports, lambda: self._hub, self._runs_custom_firmware)
@@ -254,12 +261,11 @@ class DeskLab(Lab):
         power: Power = unswitched_power
         adjustable_supply: AdjustablePower | None = None
         if self.ledger is not None:
-            remote_gateways = self._forwarder.gateways
             feeds = PowerFeed.for_boards(self.rig.boards)
             power = switched_power = AdjustablePower(
                 feeds,
                 self.spec.outlets,
-                lambda name: remote_gateways.get(name, local_gateway),
+                lambda name: self._connect_remote_gateway(name) or local_gateway,
                 jig,
                 self.is_enumerated,
                 self.ledger,
