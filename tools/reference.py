@@ -105,8 +105,8 @@ def schema_page() -> str:
             f"A protocol message is the CBOR array `{schema.HEADER}` followed by its fields, at most "
             f"{schema.MAX_MESSAGE} bytes. An event is the CBOR array `{schema.EVENT_HEADER}` followed by its fields.\n",
             "CBOR is a binary format similar to JSON. `kind` is the id in the tables below, `source` the sender, "
-            "`boot` the count of its starts, and `sequence` a running number within that boot. `now_ms` is the "
-            "board's uptime, and `stamp` its logical clock.\n",
+            "`boot` a number that identifies one start of it, and `sequence` a running number within that boot. "
+            "`now_ms` is the board's uptime, and `stamp` its logical clock.\n",
             "\n## Messages\n\n" + numbered_table("message", registry.MESSAGES.values(), "name", "fields"),
             "\n## Operations and statuses\n\nA client's `command` names an operation, and the `reply` has a status.\n\n"
             + numbered_table("operation", registry.OPERATIONS.items(), "operation"),

@@ -57,7 +57,7 @@ force_option = click.option(
     "--force",
     is_flag=True,
     help="Continue even if a board exceeds its wear budget: the limits on power cycles and flash erases in the rig "
-    "file's `[safety]` table.",
+    "file's `[safety]` table. A run then also starts if checking it may need too much memory.",
 )
 NO_POWER_SWITCH_MESSAGE = (
     "the boards have no power switch: each needs an `outlet` of a [power.NAME] (docs/guides/boards.md)"
