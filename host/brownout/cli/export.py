@@ -24,7 +24,9 @@ FORMATS = ("test", *EXPORTER_MODULES)
 @click.option(
     "--as", "form", type=click.Choice(FORMATS), required=True, help="The format to write, as described above."
 )
-@click.option("--out", type=PATH, help="The file to write; by default named after the run.")
+@click.option(
+    "--out", type=PATH, help="The file to write; by default named after the run, or test_CAMPAIGN_CHECK.py for a test."
+)
 @click.option(
     "--check", help="With --as test: the name of the check that must fail; by default one that the run failed."
 )
@@ -42,8 +44,8 @@ def export(
     written as a pytest file for simulated boards. The test fails with the run's firmware, and passes once the bug is
     fixed.
 
-    `jepsen-edn` and `jsonl` hold the clients' reads and writes of keys, for the test tool Jepsen or for `brownout check
-    FILE --model cas-register`. `elle-edn` holds them as transactions, for Jepsen's checker Elle.
+    `jepsen-edn` and `jsonl` hold the clients' `put`, `get` and `cas` operations, for the test tool Jepsen or for
+    `brownout check FILE --model cas-register`. `elle-edn` holds them as transactions, for Jepsen's checker Elle.
 
     `csv` and `parquet` are tables of the boards' events, with timestamps converted to this computer's clock.
 

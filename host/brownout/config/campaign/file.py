@@ -88,15 +88,24 @@ TIMING_SETTINGS = {
         " voter that keeps finding none polls less often; a board that knows that it is behind asks"
         " every `resend_ms`",
     ),
-    "digest_period_ms": (10, 600_000, "interval at which a board reports a hash of its state, if that has changed"),
+    "digest_period_ms": (
+        10,
+        600_000,
+        "interval at which a board reports a hash of its state; most protocols skip the report if nothing has changed",
+    ),
     "metrics_period_ms": (10, 600_000, "interval at which a board reports its counters in a `metrics` event"),
     "seed": (0, MAX_SEED, "seeds the boards' random numbers, and so random timeouts; defaults to the run's seed"),
 }
 BOUND_SETTINGS = {  # limits on what a board stores, in the same format
     "log_entries": (2, 64, "number of past decisions that a board keeps for peers that have fallen behind"),
-    "store_keys": (8, 64, "number of keys at which a store refuses new ones from clients"),
+    "store_keys": (8, 64, "number of keys at which the voted store or the gossip store refuses new ones from clients"),
     "sessions": (9, 32, "number of clients whose last reply a board remembers, to recognise repeated requests"),
-    "pool": (8, 64, "maximum number of commands waiting to enter the log"),
+    "pool": (
+        8,
+        64,
+        "number of commands waiting to enter the log at which a board takes no more from its peers; from its own"
+        " clients it takes up to half this number",
+    ),
     "journal_blocks": (6, 32, "size of the journal, in which a board stores its state, in flash blocks"),
     "fetch_bytes": (
         1,
@@ -259,8 +268,9 @@ CHECK_KEYS = TableKeys(CAMPAIGN_FILE, "[checks]", "The limits by which a run is 
     "operations_at_least": Key(INTEGER, "if fewer client operations than this succeed, the run is too short to be"
                                " `valid`", CheckLimits.operations_at_least),
     "file": Key(PATH, "a Python file with a check of your own", None),
-    "ranges": Key(TABLE, "the expected range of the value under each key, as `key = [least, most]`. A write outside it"
-                  " is listed as an anomaly, and does not change the verdict", None),
+    "ranges": Key(TABLE, "the expected range of the value under each key, as `key = [least, most]`. A write to the"
+                  " voted store that is not an integer in this range is listed as an anomaly, and does not change the"
+                  " verdict", None),
     "reroute_within_s": Key(NUMBER, "with `[sites]`: how long a board may take to switch to another broker, or to its"
                             " serial cable, after its own broker fails",
                             CheckLimits.reroute_within_s),

@@ -342,10 +342,11 @@ _ALL_KINDS = (
     FaultKind("worn", "storage",
               "sectors of the journal wear out: erases and writes fail, or silently do nothing",
               CONDITION, "one", journal_effect=JOURNAL_AT_RISK, parameters=(
-                  FaultParameter("sectors", "integer", 1, 32, default=24, meaning="how many sectors wear out"),
+                  FaultParameter("sectors", "integer", 1, 32, default=24,
+                                 meaning="how many of 32 sectors wear out; a smaller journal may not use them all"),
                   FaultParameter("after", "integer", 0, 1_000_000, default=0,
-                                 meaning="how many more flash operations succeed before the worn sectors begin to"
-                                 " fail"),
+                                 meaning="roughly how many more writes and erases of the journal succeed before the"
+                                 " worn sectors begin to fail"),
                   FaultParameter("way", "choice", default="fails", choices=WEAR_MODES,
                                  meaning="whether a worn sector reports an error, or silently keeps its content"),
               )),
