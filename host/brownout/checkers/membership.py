@@ -1,4 +1,4 @@
-"""Checks failure detection: no running board stays marked as dead, and a missing board is detected in time.
+"""Checks failure detection: no running board stays marked as dead, and a missing board is detected.
 
 SWIM may be wrong for a while, so the first (accuracy) is checked at the end of the run, after the bound for
 convergence. The second (completeness) is checked for outages that outlast the protocol's own periods, on observers that
@@ -43,9 +43,9 @@ def check(run: Run) -> Check:
     checked_count = findings.metrics["outages_checked"]
     detection_summary = "no outage was long enough to require detection"
     if checked_count:
-        detection_summary = f"{checked_count} outages (counted once per observer) were detected in time"
+        detection_summary = f"{checked_count} outages (counted once per observer) were detected before they ended"
     elif findings.metrics["outages_unseen"]:
-        detection_summary = "the host was too slow to tell whether outages were detected in time"
+        detection_summary = "the host was too slow to tell whether outages were detected"
     return findings.check(f"no live board is considered dead; {detection_summary}")
 
 
@@ -161,7 +161,7 @@ def _find_required_detections(
 ) -> list[tuple[Outage, str, str, int]]:
     """(outage, observer, missing board, until when) for each absence that an observer must have detected.
 
-    measure_measure_duration_ns: either in full or without the time in which the host lagged.
+    measure_duration_ns: either in full or without the time in which the host lagged.
     """
     bound_ns = detection_bound_ns(run)
     detections: list[tuple[Outage, str, str, int]] = []

@@ -217,17 +217,17 @@ _ALL_KINDS = (
                   FaultParameter("to", "ends", required=True,
                                  meaning="the receivers that no longer get messages from those senders"),
               )),
-    FaultKind("loss", "link", "a percentage of the messages to and from the boards is lost",
+    FaultKind("loss", "link", "a percentage of the messages that the boards exchange is lost",
               LINKS, "all", allowed_in_nemesis=True, parameters=(
                   FaultParameter("percent", "number", 0.1, 100, required=True, unit="percent", random_values=(5.0,
                                  10.0, 20.0), meaning="the share of the messages that is lost"),
               )),
-    FaultKind("delay", "link", "messages to and from the boards are delayed",
+    FaultKind("delay", "link", "the messages that the boards exchange are delayed",
               LINKS, "all", allowed_in_nemesis=True, parameters=(
                   FaultParameter("ms", "number", 1, 60_000, required=True, unit="milliseconds", random_values=(20.0,
                                  50.0, 100.0), meaning="the delay that is added to each message"),
               )),
-    FaultKind("bandwidth", "link", "messages to and from the boards are rate-limited",
+    FaultKind("bandwidth", "link", "the messages that the boards exchange are rate-limited",
               LINKS, "all", allowed_in_nemesis=True, parameters=(
                   FaultParameter("bytes_per_s", "number", 100, 1e9, required=True, unit="bytes per second",
                                  random_values=(4000.0, 16000.0), meaning="the rate from each sender to each receiver;"
