@@ -75,6 +75,8 @@ class Findings:
         self.name = name
         self.metrics: dict[str, Any] = {}
         self._findings_by_verdict: dict[Verdict, list[FindingEntry]] = {Verdict.INVALID: [], Verdict.UNKNOWN: []}
+        # (verdict, index among its findings) -> the earliest finding of the check that was added there
+        self._added_firsts: dict[tuple[Verdict, int], Mapping[str, Any] | None] = {}
 
     @property
     def invalid(self) -> list[str]:
@@ -134,7 +136,9 @@ class Findings:
         """Adds the findings of other checks."""
         for check in checks:
             if check.verdict is not Verdict.VALID:
-                self._findings_by_verdict[check.verdict].append((check.detail, list(check.evidence)))
+                findings = self._findings_by_verdict[check.verdict]
+                self._added_firsts[check.verdict, len(findings)] = check.first
+                findings.append((check.detail, list(check.evidence)))
 
     def check(self, fine: str) -> Check:
         """Returns the finished check. `fine` is its detail if nothing was found."""
@@ -150,10 +154,18 @@ class Findings:
                     detail,
                     kept_evidence,
                     self.metrics,
-                    _earliest_finding(findings),
+                    self._find_earliest(verdict),
                     listed_findings,
                 )
         return Check(self.name, Verdict.VALID, fine, [], self.metrics)
+
+    def _find_earliest(self, verdict: Verdict) -> Mapping[str, Any] | None:
+        """The finding whose last piece of evidence is the earliest; None if no evidence has a time."""
+        located_findings = (
+            self._added_firsts.get((verdict, index)) or _locate_finding(*finding)
+            for index, finding in enumerate(self._findings_by_verdict[verdict])
+        )
+        return min(filter(None, located_findings), key=_evidence_time_s, default=None)
 
     def not_tested(self, reason: str) -> Check:
         """Like `check`, for a run that gave this check nothing to test."""
@@ -176,16 +188,11 @@ def _finding_to_json(detail: str, evidence: Sequence[Mapping[str, Any]]) -> dict
     return {"detail": detail, "evidence": locations}
 
 
-def _earliest_finding(findings: Iterable[FindingEntry]) -> dict[str, Any] | None:
-    """The finding whose last piece of evidence is the earliest; None if no evidence has a time."""
-    timed_findings = [
-        (max(evidence, key=_evidence_time_s), detail)
-        for detail, evidence in findings
-        if any(map(_evidence_time_s, evidence))
-    ]
-    if not timed_findings:
+def _locate_finding(detail: str, evidence: Sequence[Mapping[str, Any]]) -> dict[str, Any] | None:
+    """Returns the detail with the time and place of its last piece of evidence; None if no evidence has a time."""
+    if not any(map(_evidence_time_s, evidence)):
         return None
-    last_entry, detail = min(timed_findings, key=lambda finding: _evidence_time_s(finding[0]))
+    last_entry = max(evidence, key=_evidence_time_s)
     location = {
         name: last_entry[name] for name in ("board", "boot", "sequence") if name in last_entry and "step" in last_entry
     }

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 from brownout import Findings, Run, agree, durable, grows, linearizable
 from brownout.history.types import Verdict
@@ -73,12 +75,16 @@ def test_findings_can_merge_other_checks() -> None:
     )
 
 
-@pytest.mark.parametrize("finding_counts", [(22, 1), (1, 22), (3, 0, 4), (0, 2), (1001, 1001)])
-def test_merged_checks_count_each_finding_once(finding_counts):
-    merged = Findings("merged")
-    for finding_count in finding_counts:
+@pytest.mark.parametrize("seed", range(20))
+def test_merged_checks_have_the_count_and_first_finding_of_a_single_one(seed):
+    rng = random.Random(seed)
+    merged, single = Findings("merged"), Findings("single")
+    for part_index in range(rng.randint(1, 4)):
         part = Findings("part")
-        for index in range(finding_count):
-            part.wrong(f"finding {index}")
+        for index in range(rng.choice([0, 1, 2, 22, 1001])):
+            evidence = [{"at_s": rng.uniform(1, 9)} for _ in range(rng.randint(0, 3))]
+            part.wrong(f"finding {part_index}.{index}", *evidence)
+            single.wrong(f"finding {part_index}.{index}", *evidence)
         merged.add(part.check("fine"))
-    assert merged.check("fine").detail == f"finding 0 (and {sum(finding_counts) - 1} more)"
+    actual, expected = merged.check("fine"), single.check("fine")
+    assert (actual.detail, actual.first) == (expected.detail, expected.first)
