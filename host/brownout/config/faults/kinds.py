@@ -178,7 +178,7 @@ _ALL_KINDS = (
               )),
     FaultKind("reset", "power", "the reset pin is asserted while the power stays on",
               POWER, "one", 0.0, power_effect=RESTARTS, random_selectors=MINORITY_SELECTORS, allowed_in_nemesis=True),
-    FaultKind("cut_mid_write", "power", "power fails during flash operation number `operation`, after `byte` bytes",
+    FaultKind("cut_mid_write", "power", "power fails during flash operation number `operation`, at position `byte`",
               POWER, "one", 0.5, power_effect=OFF_WHEN_TRIGGERED, allowed_in_nemesis=True, needs_chip=True, parameters=(
                   FaultParameter("operation", "integer", 1, 100_000, default=1,
                                  random_values=range(1, 21), is_varied_by_search=True,
@@ -186,7 +186,8 @@ _ALL_KINDS = (
                                  " fault"),
                   FaultParameter("byte", "integer", 0, 4096, default=7,
                                  random_values=range(256), is_varied_by_search=True,
-                                 meaning="how many bytes of that flash operation are done before the power fails"),
+                                 meaning="how far that flash operation gets before the power fails: in bytes for a "
+                                 "write, and in 256ths for an erase"),
               )),
     FaultKind("sag", "power",
               "the supply voltage drops to `to_v` and recovers; the boards may keep running or restart",
