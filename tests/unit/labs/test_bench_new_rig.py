@@ -104,6 +104,12 @@ def test_faults_follow_from_the_wiring(tmp_path, switched, cut):
     assert network_tools_used(rig, "pi") == ["nft"]
 
 
+def test_a_power_switch_adds_only_faults_that_need_nothing_else(tmp_path):
+    unswitched, switched = (write_rig(tmp_path, switched=count).support for count in (0, 5))
+    added_kinds = {kind for kind in switched if switched[kind] != unswitched[kind]}
+    assert added_kinds == {"cut", "cycle", "power_flap", "blackout", "upgrade"}
+
+
 def list_campaigns(folder):
     return {entry["name"]: entry for entry in run_brownout_json(folder, "campaign", "list")}
 

@@ -199,8 +199,8 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
                     DEFAULT_RESTARTS_PATTERN),
     "program": Key(PATH, "the firmware to run without hardware: a MicroPython folder or file for virtual boards, or a"
                    " UF2 image or MicroPython folder for emulated chips", None),
-    "files": Key(TABLE, "extra files for each virtual board, as pairs of file name and contents. In the contents,"
-                 " `{board}` becomes the board's name, and `{host}` and `{port}` the broker's address", None),
+    "files": Key(TABLE, "extra files for each virtual MicroPython board, as pairs of file name and contents. In the"
+                 " contents, `{board}` becomes the board's name, and `{host}` and `{port}` the broker's address", None),
     "certificate": Key(PATH, "a certificate (PEM) that makes the broker that Brownout starts use TLS; not allowed on a"
                        " bench, which has its own broker", None),
     "key": Key(PATH, "the private key (PEM) for `certificate`", None),

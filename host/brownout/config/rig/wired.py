@@ -14,7 +14,7 @@ from ...contracts import Support
 from ...drivers.command import find_unknown_placeholder
 from ...util.toml_keys import INTEGER, NUMBER, PATH, RIG_FILE, TEXT, TEXTS, Key, TableKeys
 from ...util.toml_reader import TomlTable
-from ..faults.kinds import CHIP_ONLY_KINDS, CONDITION, DESK_KINDS, KINDS, SITES, SUPPLY, SUPPLY_KINDS
+from ..faults.kinds import CHIP_ONLY_KINDS, CONDITION, DESK_KINDS, KINDS, PAUSE, SITES, SUPPLY, SUPPLY_KINDS, UPTIME
 from .boards import BoardSpec, load_board_model, read_boards, read_computer_gateways, read_gateway, read_txpower_dbm
 from .file import BrokerSpec, LabConfig, Rig
 from .ledger import SafetySpec
@@ -105,7 +105,7 @@ def describe_missing_wiring(
     """Describes what a rig file lacks for this fault; empty if nothing is missing."""
     if kind in DESK_KINDS:
         return ""
-    if KINDS[kind].handler in (SITES, CONDITION):
+    if KINDS[kind].handler in (SITES, CONDITION, PAUSE, UPTIME):
         return UNSUPPORTED_HINT
     if KINDS[kind].handler == SUPPLY:
         unsupplied_text = ", ".join(board.name for board in boards if not find_board_voltage_supply(board, outlets))
