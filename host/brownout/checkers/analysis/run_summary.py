@@ -34,7 +34,7 @@ METRIC_LABELS = {
     "failover_takeover_ms": "time until another board replaces a dead proposer, ms",
     "first_suspicion_ms": "time from a fault to the first suspicion, ms",
     "false_suspicions_per_minute": "false suspicions, per minute",
-    "false_deaths_per_minute": "running boards declared dead, per minute",
+    "false_deaths_per_minute": "false declarations of death, per minute",
     "divergence_share": "share of the time in which stores differ",
     "longest_divergence_ms": "longest time in which stores differ, ms",
     **{f"stale_after_{ms}_ms_share": f"share of reads that miss a write after {ms} ms" for ms in STALENESS_DELAYS_MS},
