@@ -176,7 +176,7 @@ _ALL_KINDS = (
                   FaultParameter("stagger_s", "number", 0, 60, default=0, unit="seconds",
                                  meaning="the delay from switching off one board to switching off the next"),
               )),
-    FaultKind("reset", "power", "the reset pin is asserted while the power stays on",
+    FaultKind("reset", "power", "the board is restarted, normally by its reset pin, while the power stays on",
               POWER, "one", 0.0, power_effect=RESTARTS, random_selectors=MINORITY_SELECTORS, allowed_in_nemesis=True),
     FaultKind("cut_mid_write", "power", "power fails during flash operation number `operation`, at position `byte`",
               POWER, "one", 0.5, power_effect=OFF_WHEN_TRIGGERED, allowed_in_nemesis=True, needs_chip=True, parameters=(
@@ -374,7 +374,8 @@ _ALL_KINDS = (
                                  " at the same moment"),
               )),
     FaultKind("pressure", "memory",
-              "the boards' heap is filled until only `kib` KiB are free; a restart frees it",
+              "the boards' heap is filled until only `kib` KiB are free; a restart frees it. The simulator"
+              " ignores `kib`, and makes an allocation fail at random",
               CONDITION, "one", parameters=(
                   FaultParameter("kib", "integer", 0, 128, default=8, unit="kibibytes",
                                  meaning="how much heap memory stays free"),

@@ -174,8 +174,8 @@ BOARD_KEYS = TableKeys(RIG_FILE, "[[board]]",
         "the board's `machine.unique_id()` in hex. At a desk, Brownout uses it to find a board that was moved to "
         "another USB port of this machine", None),
     "tags": Key(TEXTS, "labels of your choice, by which the option `--where` selects boards", None),
-    "clock_mhz": Key(INTEGER, "the processor clock of a Pico or Pico W, 48 to 200, if the chip can generate it exactly;"
-                     " by default MicroPython's", None),
+    "clock_mhz": Key(INTEGER, "the processor clock that Brownout's firmware sets on a Pico or Pico W, 48 to 200, if"
+                     " the chip can generate it exactly; by default MicroPython's", None),
     "flight": Key(BOOLEAN,
         "whether the board records its inputs for `brownout replay`, which takes 3 KB of heap; by default true, "
         "except on all ESP32 models", None),
@@ -214,7 +214,7 @@ MODEL_KEYS = TableKeys(MODEL_FILE, "[model]",
     "chip": Key(TEXT, "the value of `--chip` for these boards in the `brownout chip` commands", None),
     "slower": Key(NUMBER,
         "the factor by which a campaign's times are stretched on real boards of this model; with 1, their "
-        "measured speed decides", BoardModel.slower),
+        "measured speed decides. Campaigns with `[timing]` or `[under_test]` are not stretched", BoardModel.slower),
 })  # fmt: skip
 
 

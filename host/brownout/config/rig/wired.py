@@ -95,7 +95,8 @@ JIG_KEYS = TableKeys(RIG_FILE, "[jig]",
         "outlet is off", None),
     "arm": Key(TEXTS,
         "the command that prepares a circuit to cut the power during the board's flash operation number "
-        "`{operation}`, after `{byte}` bytes; for the fault `cut_mid_write`", None),
+        "`{operation}`, after `{byte}` bytes, for the fault `cut_mid_write`. If `{operation}` is 0, it has to "
+        "disarm the circuit", None),
 })  # fmt: skip
 
 

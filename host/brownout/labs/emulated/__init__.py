@@ -54,7 +54,7 @@ class ChipSpec(SimSpec):
 
 CHIP_KEYS = TableKeys(RIG_FILE, "[chip]", "Emulated Raspberry Pi Picos.", {
     "image": Key(PATH, "the firmware image (a UF2 file) that the Picos run; the option `--image` overrides it", None),
-    "clock_mhz": Key(INTEGER, "the processor clock, 48 to 200, if the chip can generate it exactly; by default"
-                     " MicroPython's", None),
+    "clock_mhz": Key(INTEGER, "the processor clock that Brownout's firmware sets, 48 to 200, if the chip can generate"
+                     " it exactly; by default MicroPython's", None),
 })  # fmt: skip
 PLACE = ChipSpec
