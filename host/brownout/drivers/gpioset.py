@@ -22,7 +22,7 @@ from collections.abc import Mapping, Sequence
 from ..errors import RigError
 
 OPTIONS = ("libgpiod", "active_low")
-PROVES = "whether the pin is driven, and at which level"
+PROVES = "the level of the pin, if it is known"
 UDEV = ('SUBSYSTEM=="gpio", KERNEL=="gpiochip*", MODE="0660", GROUP="dialout"',)
 # Finds the process that holds a pin by its command line, at either level, and prints its id and the level.
 # libgpiod 2's gpioset overwrites the `=` in its own arguments, so pgrep shows `17 1` for `17=1`.
