@@ -48,13 +48,14 @@ class VoteMonitor:
             if earlier_value_id != value_id:
                 raise ViolationError(f"{description} contradicts its earlier one")
             stored_vote_state = self._check_vote_is_durable(sent, description)
+            has_later_prevote = (stored_vote_state[0], stored_vote_state[2]) > (height, round_)
             if stored_vote_state[:4] == (height, round_, round_, value_id):
                 # Its own prevote counts once it is durable: it may never be sent, as the precommit says more.
                 if value_id is not None:
                     self._check_vote_obeys_lock(sent, description)
                 self.prevoters[height, round_, value_id].add(sent.source)
-            elif stored_vote_state[0] > height and (sent.source, schema.PREVOTE, height, round_) not in self.votes:
-                # One step prevoted, precommitted and decided, and the next height's record took the place.
+            elif has_later_prevote and (sent.source, schema.PREVOTE, height, round_) not in self.votes:
+                # One step prevoted, precommitted and went on, and a later round's or height's record took the place.
                 self.prevoters[height, round_, value_id].add(sent.source)
             if value_id is not None and sent.kind == schema.PREVOTE:
                 self._check_vote_obeys_lock(sent, description)

@@ -195,6 +195,16 @@ def test_locks_hold_in_disputes(voter_count: int, seed_count: int) -> None:
         run_storm(seed, voters=voter_count, has_disputes=True)
 
 
+@pytest.mark.parametrize(("seed", "voter_count", "height"), [(126, 3, 3), (221, 3, 6), (426, 5, 5)])
+def test_unsent_prevote_counts_when_its_step_ends_in_the_next_round(seed, voter_count, height):
+    cluster = run_storm(seed, voters=voter_count, has_disputes=True)
+    prevotes = cluster.find_events("prevoted", height=height)
+    unsent, following = [event for event in prevotes if event.board == 2][:2]
+    assert unsent.time_ms == following.time_ms and following.fields["round"] == 1
+    supporters = {event.board for event in prevotes if event.fields == unsent.fields}
+    assert 2 * len(supporters) > voter_count
+
+
 @pytest.mark.parametrize("step", [send_before_persist, step_without_persisting])
 def test_misordered_effects_are_detected(step: Callable[..., bool]) -> None:
     seed, violation = find_first_violating_seed(lambda seed: run_storm(seed, voters=5, step=step), 60)
