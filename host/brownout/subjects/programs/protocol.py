@@ -226,7 +226,9 @@ def _protocol_with_custom_operations(operation_names: tuple[str, ...]) -> Module
         operations = tuple(row[0] for row in rows)
 
     module = ModuleType(__name__)
-    vars(module).update(MESSAGES=MESSAGES, EVENTS=EVENTS, OPTIONS=OPTIONS, OPERATIONS=rows, PROTOCOL=Replica)
+    vars(module).update(
+        MESSAGES=MESSAGES, EVENTS=EVENTS, OPTIONS=OPTIONS, ABOUT=ABOUT, OPERATIONS=rows, PROTOCOL=Replica
+    )
     return module
 
 

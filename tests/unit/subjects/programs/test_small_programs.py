@@ -108,8 +108,9 @@ LATE_CONVERGING_DIGEST = """if kind == "boot": say(digest=me); say(wake_ms=2200)
         (LATE_CONVERGING_DIGEST, "same = true", "valid", "3 boards hold the same state"),
         ("pass", "same = true", "unknown", "no board gave a digest"),
         ("pass", "", "valid", ""),
+        (DIVERGING_DIGEST, 'operations = ["grant"]', "invalid", "b2 holds a different state from b1"),
     ],
-    ids=range(6),
+    ids=range(7),
 )
 def test_final_digests_must_agree(
     tmp_path: Path, statement: str, same_option: str, verdict: str, expected_detail: str
