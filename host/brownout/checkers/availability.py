@@ -21,8 +21,10 @@ def check(run: Run) -> Check:
     def is_excused(operation: Operation) -> bool:
         """Whether it got no answer in time while the machine was too busy, or because the run ended first."""
         until_ns = operation.invoked_ns + timeout_ns
-        is_unanswered = operation.finished_ns is None or len(operation.tried) > 1
-        return is_unanswered and (run.was_late(operation.invoked_ns, until_ns) or until_ns > run.ended_ns)
+        was_host_late = run.was_late(operation.invoked_ns, until_ns)
+        if len(operation.tried) > 1:  # its first attempt timed out before the run ended
+            return was_host_late
+        return operation.finished_ns is None and (was_host_late or until_ns > run.ended_ns)
 
     unexcused = [operation for operation in failed if not is_excused(operation)]
     success_count = len(operations) - len(failed)

@@ -175,7 +175,9 @@ class RunFolder:
         """Records the outcome of an invoked operation. Its `board` may have changed to the last one that was asked."""
         with self._index_lock:
             index = self._operation_indexes[(operation.client, operation.request)]
-        completion = {"type": str(operation.outcome), "index": index, "time_ns": operation.finished_ns}
+        completion: dict[str, Any] = {"type": str(operation.outcome), "index": index, "time_ns": operation.finished_ns}
+        if len(operation.tried) > 1:
+            completion["tried"] = operation.tried
         if operation.gave_up_ns is not None:
             completion["gave_up_ns"] = operation.gave_up_ns
         self._operations_file.append([completion | {name: getattr(operation, name) for name in COMPLETION_FIELDS}])
@@ -306,6 +308,7 @@ def _parse_operations(lines: Iterable[dict[str, Any]], damage: list[str]) -> lis
             continue
         operation.outcome = Outcome(line["type"])
         operation.finished_ns, operation.gave_up_ns = line["time_ns"], line.get("gave_up_ns")
+        operation.tried = list(line.get("tried", ()))
         for name in COMPLETION_FIELDS:
             setattr(operation, name, line.get(name))  # older runs do not record `answered`
     return list(operations.values())
