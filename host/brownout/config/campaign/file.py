@@ -248,7 +248,7 @@ FAULT_KEYS = TableKeys(CAMPAIGN_FILE, "[[fault]]",
                  " `majority-minority`: a bare majority of the voters, and the rest. `ring`: the voters form a circle,"
                  " and each reaches just enough neighbours on both sides for a majority. `chain`: that circle, cut open"
                  " into a line. `bridge`: two groups that only one voter connects. `star`: the voters reach only one"
-                 " central voter", None),
+                 " central voter. A `split` needs either this key or `groups`", None),
     "groups": Key("list of lists", "for the fault `split`, in place of `shape`: one list of board names for each side"
                   " of the partition. A board that is in no list stays connected to all", None),
 })  # fmt: skip

@@ -33,8 +33,8 @@ OPERATION_KEYS = TableKeys(CAMPAIGN_FILE, "[[operation]]",
                     " happen; by default the value that the client last saw", None),
     "boards": Key(TEXTS, "the boards to send the request to, in the order of the attempts; the other boards follow in"
                   " random order. Some operations, such as `write`, get only one attempt", None),
-    "again": Key(TABLE, "sends duplicates of the request, even if it was answered. Each entry is a board and a delay in"
-                 " seconds from the operation's start, such as `{ b2 = 0.4 }`", None),
+    "again": Key(TABLE, "sends duplicates of the request, even if it was answered. Each entry is a board and a delay"
+                 " from the operation's start, in seconds and without a unit, such as `{ b2 = 0.4 }`", None),
 })  # fmt: skip
 
 

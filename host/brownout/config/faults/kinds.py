@@ -293,7 +293,7 @@ _ALL_KINDS = (
                                  " board's name"),
                   FaultParameter("text", "text", required=True, meaning="the payload of the retained message"),
               )),
-    FaultKind("trap", "board", "the firmware halts or cuts its own power at an exact point: right after it has written"
+    FaultKind("trap", "board", "the firmware halts or shuts down at an exact point: right after it has written"
               " to flash, or has sent messages",
               TRAP, "one", 0.5, power_effect=OFF_WHEN_TRIGGERED, allowed_in_nemesis=True, parameters=(
                   FaultParameter("point", "choice", default="after persist", choices=tuple(TRAP_POINTS),
@@ -304,7 +304,9 @@ _ALL_KINDS = (
                                  random_values=range(1, 31), is_varied_by_search=True,
                                  meaning="the board stops when it has reached `point` this many times"),
                   FaultParameter("action", "choice", default="power off", choices=tuple(TRAP_ACTIONS),
-                                 meaning="whether the board hangs with its power on, or cuts its own power"),
+                                 meaning="whether the board hangs with its power on, or shuts down. A real ESP32 shuts"
+                                 " down by going into deep sleep, and a real Pico resets instead. Boards without a"
+                                 " power switch always halt"),
               )),
     FaultKind("pause", "board", "the board freezes and then resumes, as in a long garbage collection or erase",
               PAUSE, "one", separation=ISOLATES_BOARDS),
@@ -378,7 +380,7 @@ _ALL_KINDS = (
               " ignores `kib`, and makes an allocation fail at random",
               CONDITION, "one", parameters=(
                   FaultParameter("kib", "integer", 0, 128, default=8, unit="kibibytes",
-                                 meaning="how much heap memory stays free"),
+                                 meaning="how much heap memory stays free; the simulator ignores this key"),
               )),
 )
 # fmt: on
