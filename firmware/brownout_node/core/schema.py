@@ -287,7 +287,7 @@ MAX_SESSIONS = 32
 #   operations.
 # event trapped: The board has reached the point that a `trap` message set.
 # event safe_mode: The board does not run its protocols, for the given reason.
-# event lost_events: The events numbered `first` to `last` were dropped, because the board's buffer was full.
+# event lost_events: Some or all events numbered `first` to `last` were dropped, because the board had no room for them.
 # event described: The answer to a `describe` message is complete.
 # event digest: A hash of one protocol's state, by which the host compares boards.
 # event flight: A piece of the recording that `brownout replay` uses; `at` is its offset.
