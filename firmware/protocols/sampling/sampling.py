@@ -46,6 +46,7 @@ _RECORD_SPEC = "kto"
 _MAX_VALUES = 4  # per key whose wins are counted
 _MAX_WAITERS = 16  # requests that may wait for an accepted value
 _MAX_TIMEOUT_FACTOR = 16
+_QUERIES_PER_TICK = 48  # a step's messages wait in the heap; once there are this many, the other keys wait a tick
 _MAX_KNOWN_BYTES = 440  # room for keys and values in a KNOWN message: MAX_MESSAGE less the longest header
 
 
@@ -92,6 +93,8 @@ class Sampling:
         self._poll_number = self._random.below(1 << 28)
         self._reported_digest = None
         self._last_gossiped_key = ""  # the last key in the previous KNOWN message
+        self._last_polled_key = ""  # where the previous tick stopped, if it did not get through all keys
+        self._query_count = 0  # in this tick
         for slot in range(self._max_keys):
             packed = stored.get(_JOURNAL_KEY + slot)
             if packed is not None:
@@ -138,7 +141,10 @@ class Sampling:
 
     def on_tick(self):
         now_ms = self.node.now_ms
-        for key in sorted(self.keys):
+        keys = self._keys_after(self._last_polled_key)
+        self._last_polled_key = ""
+        self._query_count = 0
+        for key in keys:
             decision = self.keys[key]
             if not decision.accepted:
                 if decision.poll and now_ms >= decision.until_ms:
@@ -148,6 +154,9 @@ class Sampling:
                     self._send_queries(key, decision)
                 if not decision.poll and not decision.accepted:
                     self._start_poll(key, decision)
+                if self._query_count >= _QUERIES_PER_TICK:
+                    self._last_polled_key = key
+                    break
         if now_ms >= self._next_gossip_ms:
             self._next_gossip_ms = now_ms + self.node.config.sync_period_ms
             for peer in self._random.sample(self._peers, 1):
@@ -160,15 +169,16 @@ class Sampling:
                 accepted_count = len([key for key in self.keys if self.keys[key].accepted])
                 self.node.emit(schema.DIGEST, ("sampling", 0, digest, accepted_count))
 
+    def _keys_after(self, last_key):
+        """All keys in order, beginning after that one and wrapping around."""
+        keys = sorted(self.keys)
+        return [key for key in keys if key > last_key] + [key for key in keys if key <= last_key]
+
     def _gossip_keys(self, peer):
         """Sends the next keys in turn, as many as fit, in case the peer has never been polled about them."""
-        keys = sorted(self.keys)
-        keys = [key for key in keys if key > self._last_gossiped_key] + [
-            key for key in keys if key <= self._last_gossiped_key
-        ]
         batch = []
         size = 0
-        for key in keys:
+        for key in self._keys_after(self._last_gossiped_key):
             entry = (key, self.keys[key].value)
             size += len(codec.pack("kt", entry))
             if size > _MAX_KNOWN_BYTES or len(batch) == 40:
@@ -229,6 +239,7 @@ class Sampling:
 
     def _send_queries(self, key, decision):
         decision.again_ms = self.node.now_ms + self.node.config.resend_ms * decision.patience
+        self._query_count += len(decision.asked)
         for peer in decision.asked:
             self.node.send(peer, QUERY, (decision.poll, key, decision.value))
 

@@ -2,6 +2,7 @@
 
 import math
 import random
+from collections import Counter
 from typing import Any
 
 import pytest
@@ -279,3 +280,20 @@ def test_boards_agree_after_random_faults(seed: int) -> None:
     for event in cluster.events:
         assert event.name != "accepted" or last_accepted[event.fields["key"]] == event.fields["value"]
     assert cluster.replies and sum(state.cut_count for state in cluster.boards.values()) > 2
+
+
+@pytest.mark.parametrize("has_answers", [True, False])
+def test_many_undecided_keys_take_turns_within_a_bounded_tick(has_answers):
+    cluster = make_cluster(7, sampling={"keys": 64, "k": 6})
+    keys = [f"k{slot}" for slot in range(64)]
+    for board in cluster.boards:
+        cluster.power_off(board)
+        for slot, key in enumerate(keys):
+            preload_journal(cluster, board, key, "red", is_accepted=board != 1, slot=slot)
+        cluster.power_on(board)
+    cluster.drop = lambda _sent, _to: not has_answers
+    cluster.run(5000)
+    queries = [sent for sent in cluster.sent if sent.kind == sampling.QUERY]
+    assert max(Counter(sent.time_ms for sent in queries).values()) < 48 + 6
+    assert {sent.fields[1] for sent in queries[: 64 * 6]} == set(keys)
+    assert all(cluster.top_protocol(1).keys[key].accepted == has_answers for key in keys)
