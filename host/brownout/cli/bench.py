@@ -42,7 +42,8 @@ def benchmark(
     """Run the benchmarks on this machine.
 
     Measures Brownout's own speed and memory use, and prints the results next to their targets. NAMES selects
-    benchmarks, such as `sim` for the simulator; by default all run. docs/performance.md describes them.
+    benchmarks, such as `sim` for the simulator; by default all run, though `chip` needs --image. docs/performance.md
+    describes them.
 
     If a benchmark cannot be completed, the others still run. The exit code is then 4 for a rig failure, or 70 for any
     other error. A missed target does not change the exit code.

@@ -187,7 +187,7 @@ def down(directory: Path | None) -> None:
 @directory_option
 @json_option
 def status(directory: Path | None, as_json: bool) -> None:
-    """Show a lab's boards, broker and links."""
+    """Show whether a lab runs, and its boards."""
     from ..labs.virtual.lab import lab_status as query_status
 
     document = query_status(_lab_directory(directory))

@@ -175,7 +175,7 @@ def one_way(sources: str, targets: str, rig_name: str, as_json: bool, for_s: flo
         "--percent",
         type=click.FloatRange(0.1, 100),
         required=True,
-        help="The percentage of messages to drop, both to and from the boards.",
+        help="The percentage of messages to drop between these boards and any other board, in both directions.",
     ),
 )
 def loss(
@@ -197,7 +197,7 @@ def loss(
         "--ms",
         type=TimeParamType(1, 60_000, "ms"),
         required=True,
-        help="The delay of messages to and from the boards, in milliseconds or with a unit.",
+        help="The delay of messages between these boards and any other board, in milliseconds or with a unit.",
     ),
 )
 def delay(

@@ -121,8 +121,9 @@ def reset(boards: tuple[str, ...], rig_name: str, as_json: bool, where: str | No
     """Restart BOARDS.
 
     Runs the `reset` command in the rig file's `[jig]` table, which should pull the reset pin. A bench needs that
-    command. Without it, other real boards are restarted from the MicroPython prompt if possible, or else by their power
-    switch or their serial port's control lines.
+    command. Other rigs of real boards use it only if every board has a power switch. Without it, their boards are
+    restarted from the MicroPython prompt if possible, or else by their power switch or their serial port's control
+    lines.
     """
     _run_power_actions(boards, where, rig_name, as_json, "reset")
 

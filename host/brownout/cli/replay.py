@@ -26,7 +26,9 @@ EXIT_FAITHFUL, EXIT_DIFFERS, EXIT_UNKNOWN = 0, 1, 3
 @run_argument
 @click.option("--board", help="Follow only this board, and show its state.")
 @click.option(
-    "--until", help="With --board or --lines: stop at this time since the start of the campaign, such as 12.4s."
+    "--until",
+    help="With --board or --lines: stop at this time since the start of the campaign, such as 12.4s. With --break, "
+    "the replay may go past this time, and then exits with 3.",
 )
 @click.option(
     "--lines",

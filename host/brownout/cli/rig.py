@@ -207,9 +207,9 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
 def discover(rig_name: str) -> None:
     """Find the boards connected to the gateways.
 
-    Gateways are the computers in the rig file that boards are plugged into. Identifies boards by their USB serial
-    numbers, or by their USB sockets if those numbers are not unique, and Raspberry Pis by their MAC addresses, and
-    prints them as tables for the rig file.
+    Gateways are the computers in the rig file that boards are plugged into. The command identifies boards by their USB
+    serial numbers, or by their USB sockets if those numbers are not unique, and Raspberry Pis by their MAC addresses,
+    and prints them as tables for the rig file.
     """
     from ..config.rig.file import load_rig
     from ..hardware.gateway.connection import open_gateway

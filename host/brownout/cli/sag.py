@@ -52,7 +52,7 @@ def sag(
     has the data that it reported as stored.
 
     CAMPAIGN is `outage` by default. Its `[under_test]` table describes the console lines with which the firmware
-    reports stored data. Exit code 3 means that no board lost data, but not all trials were run.
+    reports stored data. Exit code 3 means that no board lost data in a power cut, but not all trials were run.
     """
     from .. import load_campaign, load_rig, runner
     from ..search.sags import find

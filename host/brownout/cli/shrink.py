@@ -10,8 +10,8 @@ import click
 
 from ..errors import UsageError, require_writable_file
 from ..util.atomic_write import write_text
-from .common import PATH, json_option, parse_positive_duration, plain_option, run_argument
-from .firmware import firmware_option, import_firmware, recorded_firmware_source
+from .common import FOLDER, PATH, json_option, parse_positive_duration, plain_option, run_argument
+from .firmware import import_firmware, recorded_firmware_source
 from .printing import print_result, rich_console
 from .progress import LiveProgress
 
@@ -45,7 +45,13 @@ DEFAULT_TIME_LIMIT = "5m"
     help="Afterwards, run the reduced campaign this many times on --rig, and count how often the check fails.",
 )
 @click.option("--rig", "rig_name", default="virtual", show_default=True, help="The rig for --verify.")
-@firmware_option("The firmware for --verify, and for shrinking if the run did not record its own")
+@click.option(
+    "--firmware",
+    type=FOLDER,
+    metavar="FOLDER",
+    help="The firmware for --verify, and for shrinking if the run did not record its own. FOLDER is a copy of "
+    "Brownout's `firmware/`.",
+)
 @click.option("--runs", "folder", type=PATH, default=Path("runs"), help="The folder for the runs of --verify.")
 @plain_option
 @json_option
