@@ -52,7 +52,7 @@ def sag(
     has the data that it reported as stored.
 
     CAMPAIGN is `outage` by default. Its `[under_test]` table describes the console lines with which the firmware
-    reports stored data. Exit code 3 means that no board lost data in a power cut, but not all trials were run.
+    reports stored data. Exit code 3 means that no board lost data, but not all trials were run.
     """
     from .. import load_campaign, load_rig, runner
     from ..search.sags import find
@@ -76,13 +76,14 @@ def sag(
     worst_case_paths = [
         find.write_worst_trial_campaign(loaded_campaign, rig, rig_name, band, low_s, Path()) for band in bands
     ]
-    has_data_loss = any(path is not None for path in worst_case_paths)
+    has_data_loss = any(outcome.is_bad for band in bands for outcome in band.outcomes)
     verdict = "invalid" if has_data_loss else "unknown" if any(band.stop_reason for band in bands) else "valid"
     if as_json:
         rows = {
             band.board: {
                 "off_v": band.off_v,
                 "rows": [asdict(row) for row in band.voltage_ranges()],
+                "without_cut": asdict(band.summarise_uncut_trials()),
                 "ended": band.stop_reason,
                 "campaign": None if path is None else str(path),
             }
@@ -116,6 +117,9 @@ def print_voltage_band(band: VoltageBandSearch, model: str) -> None:
     if brownout_count := sum("brown" in reason.lower() for reason in reasons):
         reset_summary = f"{brownout_count} of {len(reasons)} boots gave brown-out as their reason"
     rich_console().print(f"{label:<12} {f'below {band.on_v:.2f} V':<16} {'':>13}off; {reset_summary}", highlight=False)
+    if (uncut_trials := band.summarise_uncut_trials()).first_v is not None:
+        finding = f"   {band.board} in sags without a power cut: {_describe_range_outcome(uncut_trials)}"
+        rich_console().print(styled_text("invalid", "red"), finding, highlight=False)
     if band.stop_reason:
         rich_console().print(styled_text("unknown", "yellow"), f"   {band.board}: {band.stop_reason}", highlight=False)
 

@@ -139,6 +139,12 @@ class VoltageBandSearch:
 
         return max(bad_volts, key=bad_fraction)
 
+    def summarise_uncut_trials(self) -> VoltageRange:
+        """Returns what the board did in the search for the voltage that shuts it down, where a sag alone can harm."""
+        outcomes = [outcome for outcome in self.outcomes if not outcome.trial.cuts_power]
+        volts = [outcome.trial.volts for outcome in outcomes] or [self.nominal_v]
+        return _summarise_voltage_range(max(volts), min(volts), outcomes)
+
     def voltage_ranges(self) -> list[VoltageRange]:
         """Returns the voltage ranges, highest first: one with few or no losses, and one with more."""
         cut_outcomes = sorted(
