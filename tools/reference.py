@@ -596,9 +596,12 @@ def metrics_page() -> str:
         "every running board has an update. *Catch-up* is the time that boards need after a fault ends (its *heal*)\n"
         "to get what they have missed. An *outage* is a time in which requests wait and none succeeds.\n\n"
         + markdown_table(("metric", "what is measured, and its unit"), rows)
-        + "\n`residue` counts only boards that run at the end. The `failover` metrics need a `cut` or `cycle` with\n"
-        '`select = "proposer"`. A fault\'s outage is its longest one for the log, or for the store if the log has no\n'
-        "requests.\n\n"
+        + "\nSpread, catch-up and divergence count only running boards, and `residue` only those that run at the end.\n"
+        "The `stale` shares do not count real reads: they are the share of running boards that still lack a write.\n"
+        "A fault's outage is its longest one for the log, or for the store if the log has no requests.\n\n"
+        'The `failover` metrics need a `cut` or `cycle` with `select = "proposer"`. A takeover ends with the first\n'
+        "decision that needed more than one round of voting. It is timed from the decision before that one, or from\n"
+        "the cut if that came later.\n\n"
         "`rumour_to_all_ms` and operations also have tails, such as `rumour_to_all_p90_ms` and\n"
         "`operation_put_p99_ms`.\n"
         "In a run with fewer than 100 cases, the 99th percentile is the longest one.\n"
