@@ -31,6 +31,7 @@ class RecordedUpdates:
     rows: dict[Dot, tuple[Any, ...]] = field(default_factory=dict)
     origin_events: dict[Dot, BoardEvent] = field(default_factory=dict)
     mirrored_dots: set[Dot] = field(default_factory=set)
+    last_merges: dict[str, BoardEvent] = field(default_factory=dict)  # by board
     removal_events: dict[Dot, BoardEvent] = field(default_factory=dict)
     by_request: dict[tuple[int, int], BoardEvent] = field(default_factory=dict)
 
@@ -71,6 +72,7 @@ def _collect_updates(run: Run, findings: Findings) -> RecordedUpdates:
             updates.removal_events[dot] = event
         elif event.kind == "mirrored":
             updates.mirrored_dots.add(dot)
+            updates.last_merges[event.board] = event
             updates.rows[dot] = (*dot, fields["type"], fields["key"], fields["value"], fields["a"], fields["b"])
         else:
             updates.rows[dot] = _row_from_event(event, dot)
@@ -207,15 +209,19 @@ def _last_reads(run: Run, operation_name: str) -> dict[str, Operation]:
     return reads
 
 
-def _had_time_to_propagate(run: Run, since_ns: int | None, read: Operation) -> bool:
+def _had_time_to_propagate(run: Run, updates: RecordedUpdates, since_ns: int | None, read: Operation) -> bool:
     """Whether an update made at `since_ns` had time to reach every board before the read.
 
-    Updates that a fault kept from some boards reach them by periodic sync, so the time counts from the last heal.
+    Updates that a fault kept from some boards reach them by periodic sync, so the time counts from the last heal. Under
+    load a sync can take many periods, so a board that merged more after the read gets the whole time to converge.
     """
     if since_ns is None:
         return False
-    period_ms = run.setting("sync_period_ms")
-    return run.seen_ns(max(since_ns, run.healed_ns), read.invoked_ns) >= max(MIN_PROPAGATION_NS, 2_000_000 * period_ms)
+    allowed_ns = max(MIN_PROPAGATION_NS, 2_000_000 * run.setting("sync_period_ms"))
+    last_merge = updates.last_merges.get(read.answered or read.board)
+    if last_merge is not None and run.life_of(last_merge).done_ns(last_merge) > read.invoked_ns:
+        allowed_ns = max(allowed_ns, run.converge_ns)
+    return run.seen_ns(max(since_ns, run.healed_ns), read.invoked_ns) >= allowed_ns
 
 
 def _check_counters(run: Run, updates: RecordedUpdates, findings: Findings) -> int:
@@ -235,7 +241,7 @@ def _check_counters(run: Run, updates: RecordedUpdates, findings: Findings) -> i
             maybe_wiped = event is None and any(boot.lost_journal for boot in run.boots.get(operation.board, ()))
             is_certain = (
                 operation.outcome is Outcome.OK
-                and _had_time_to_propagate(run, operation.finished_ns, read)
+                and _had_time_to_propagate(run, updates, operation.finished_ns, read)
                 and not is_lost
                 and not maybe_wiped
             )
@@ -261,7 +267,7 @@ def _check_sets(run: Run, updates: RecordedUpdates, findings: Findings) -> None:
         for (set_key, element), dots in sorted(adds.items()):
             events = [updates.origin_events[dot] for dot in dots if dot in updates.origin_events]
             events += [updates.removal_events[dot] for dot in dots if dot in updates.removal_events]
-            is_recent = not all(_had_time_to_propagate(run, event.received_ns, read) for event in events)
+            is_recent = not all(_had_time_to_propagate(run, updates, event.received_ns, read) for event in events)
             if (
                 set_key != key
                 or (key, element) in in_doubt
@@ -291,7 +297,7 @@ def _check_registers(run: Run, updates: RecordedUpdates, findings: Findings) -> 
     for key, read in _last_reads(run, "recall").items():
         dots = assigned.get(key, [])
         events = [updates.origin_events[dot] for dot in dots if dot in updates.origin_events]
-        is_recent = not all(_had_time_to_propagate(run, event.received_ns, read) for event in events)
+        is_recent = not all(_had_time_to_propagate(run, updates, event.received_ns, read) for event in events)
         if (
             key in keys_in_doubt
             or is_recent

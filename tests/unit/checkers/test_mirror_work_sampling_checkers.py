@@ -166,6 +166,22 @@ def test_mirror_detects_wrong_counter_value(result: str) -> None:
     assert_check_fails(mirror.check, builder, f"is {result} at the end", "6 to 6")
 
 
+@pytest.mark.parametrize(("age_s", "is_behind", "is_wrong"), [(3, True, False), (3, False, True), (30, True, True)])
+@pytest.mark.parametrize(("write", "read", "stale"), [("increment", "count", "0"), ("add", "members", "")])
+def test_mirror_gives_a_board_that_is_behind_its_time_to_converge(write, read, stale, age_s, is_behind, is_wrong):
+    builder = MirrorHistoryBuilder()
+    builder.write("b2", write, "k", "5", receivers=["b3"] if is_behind else None)
+    builder.advance_time(age_s)
+    builder.read(read, "k", stale)
+    builder.advance_time(0.3)
+    if is_behind:
+        names = ("line", "number", "type", "key", "value", "a", "b")
+        builder.emit("b1", "mirrored", **dict(zip(names, builder.rows[2, 1], strict=True)))
+    builder.emit_final_digests()
+    findings = run_checker(mirror.check, builder).findings
+    assert any("at the end" in finding["detail"] for finding in findings) == is_wrong
+
+
 def test_mirror_allows_either_outcome_of_indeterminate_increment() -> None:
     for result, verdict in (("6", Verdict.VALID), ("16", Verdict.VALID), ("17", Verdict.INVALID)):
         builder = build_mirror_run()
