@@ -46,7 +46,7 @@ _RECORD_SPEC = "kto"
 _MAX_VALUES = 4  # per key whose wins are counted
 _MAX_WAITERS = 16  # requests that may wait for an accepted value
 _MAX_TIMEOUT_FACTOR = 16
-_QUERIES_PER_TICK = 48  # a step's messages wait in the heap; once there are this many, the other keys wait a tick
+_MAX_QUERIES = 48  # of all running polls. More fill the heap, and queue on the links until the polls time out
 _MAX_KNOWN_BYTES = 440  # room for keys and values in a KNOWN message: MAX_MESSAGE less the longest header
 
 
@@ -93,8 +93,8 @@ class Sampling:
         self._poll_number = self._random.below(1 << 28)
         self._reported_digest = None
         self._last_gossiped_key = ""  # the last key in the previous KNOWN message
-        self._last_polled_key = ""  # where the previous tick stopped, if it did not get through all keys
-        self._query_count = 0  # in this tick
+        self._max_polls = _MAX_QUERIES // max(1, self.k)
+        self._last_polled_key = ""  # undecided keys take turns, beginning after this one
         for slot in range(self._max_keys):
             packed = stored.get(_JOURNAL_KEY + slot)
             if packed is not None:
@@ -141,22 +141,7 @@ class Sampling:
 
     def on_tick(self):
         now_ms = self.node.now_ms
-        keys = self._keys_after(self._last_polled_key)
-        self._last_polled_key = ""
-        self._query_count = 0
-        for key in keys:
-            decision = self.keys[key]
-            if not decision.accepted:
-                if decision.poll and now_ms >= decision.until_ms:
-                    decision.patience = min(2 * decision.patience, _MAX_TIMEOUT_FACTOR)
-                    self._end_poll(key, decision, None)
-                elif decision.poll and now_ms >= decision.again_ms:
-                    self._send_queries(key, decision)
-                if not decision.poll and not decision.accepted:
-                    self._start_poll(key, decision)
-                if self._query_count >= _QUERIES_PER_TICK:
-                    self._last_polled_key = key
-                    break
+        self._advance_polls(now_ms)
         if now_ms >= self._next_gossip_ms:
             self._next_gossip_ms = now_ms + self.node.config.sync_period_ms
             for peer in self._random.sample(self._peers, 1):
@@ -168,6 +153,27 @@ class Sampling:
                 self._reported_digest = digest
                 accepted_count = len([key for key in self.keys if self.keys[key].accepted])
                 self.node.emit(schema.DIGEST, ("sampling", 0, digest, accepted_count))
+
+    def _advance_polls(self, now_ms):
+        """Ends or repeats the polls that are overdue, and starts as many new ones as there is room for."""
+        room = self._max_polls - len([key for key in self.keys if self.keys[key].poll])
+        is_any_waiting = False
+        for key in self._keys_after(self._last_polled_key):
+            decision = self.keys[key]
+            if decision.poll and now_ms >= decision.until_ms:
+                decision.patience = min(2 * decision.patience, _MAX_TIMEOUT_FACTOR)
+                self._end_poll(key, decision, None)
+                room += 1
+            elif decision.poll and now_ms >= decision.again_ms:
+                self._send_queries(key, decision)
+            if not decision.poll and not decision.accepted:
+                is_any_waiting = is_any_waiting or not room  # later keys must not overtake it
+                if not is_any_waiting:
+                    room -= 1
+                    self._last_polled_key = key
+                    self._start_poll(key, decision)
+        if not is_any_waiting:
+            self._last_polled_key = ""
 
     def _keys_after(self, last_key):
         """All keys in order, beginning after that one and wrapping around."""
@@ -239,7 +245,6 @@ class Sampling:
 
     def _send_queries(self, key, decision):
         decision.again_ms = self.node.now_ms + self.node.config.resend_ms * decision.patience
-        self._query_count += len(decision.asked)
         for peer in decision.asked:
             self.node.send(peer, QUERY, (decision.poll, key, decision.value))
 

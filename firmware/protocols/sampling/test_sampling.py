@@ -129,7 +129,8 @@ def test_error_rate_matches_hypergeometric_model(k: int, alpha: int, beta: int) 
         f"{error_count} of {trial_count}, expected {expected:.4f} +- {margin:.4f} (99%)"
     )
     bound = poll_count / trial_count * wrong_chance**beta
-    assert expected <= bound
+    # The mean number of polls is an estimate too. They are about geometric, so their deviation is at most their mean.
+    assert expected <= bound * (1 + 2.576 / math.sqrt(trial_count))
     assert error_count / trial_count < bound + margin
 
 
@@ -270,7 +271,8 @@ def test_boards_agree_after_random_faults(seed: int) -> None:
             cluster.call_at(cluster.now_ms + 100, send_requests, request + 1)
 
     send_requests(1)
-    cluster.run_random_faults(6000)
+    while sum(state.cut_count for state in cluster.boards.values()) <= 2:
+        cluster.run_random_faults(6000)
     cluster.clear_faults()
     cluster.run(15_000)
     for number in range(12):
@@ -279,11 +281,11 @@ def test_boards_agree_after_random_faults(seed: int) -> None:
     last_accepted = {event.fields["key"]: event.fields["value"] for event in cluster.find_events("accepted")}
     for event in cluster.events:
         assert event.name != "accepted" or last_accepted[event.fields["key"]] == event.fields["value"]
-    assert cluster.replies and sum(state.cut_count for state in cluster.boards.values()) > 2
+    assert cluster.replies
 
 
 @pytest.mark.parametrize("has_answers", [True, False])
-def test_many_undecided_keys_take_turns_within_a_bounded_tick(has_answers):
+def test_many_undecided_keys_take_turns(has_answers):
     cluster = make_cluster(7, sampling={"keys": 64, "k": 6})
     keys = [f"k{slot}" for slot in range(64)]
     for board in cluster.boards:
@@ -294,6 +296,8 @@ def test_many_undecided_keys_take_turns_within_a_bounded_tick(has_answers):
     cluster.drop = lambda _sent, _to: not has_answers
     cluster.run(5000)
     queries = [sent for sent in cluster.sent if sent.kind == sampling.QUERY]
-    assert max(Counter(sent.time_ms for sent in queries).values()) < 48 + 6
-    assert {sent.fields[1] for sent in queries[: 64 * 6]} == set(keys)
+    assert max(Counter(sent.time_ms for sent in queries).values()) == 48
+    key_by_poll = dict(sent.fields[:2] for sent in queries)
+    assert set(list(key_by_poll.values())[:64]) == set(keys)
+    assert sum(bool(decision.poll) for decision in cluster.top_protocol(1).keys.values()) == (0 if has_answers else 8)
     assert all(cluster.top_protocol(1).keys[key].accepted == has_answers for key in keys)

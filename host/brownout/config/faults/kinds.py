@@ -340,7 +340,7 @@ _ALL_KINDS = (
                   FaultParameter("board", "choice", default="off", choices=BITROT_BOARD_STATES,
                                  meaning="whether the board is off or running while the bits flip"),
               )),
-    FaultKind("full", "storage", "every flash erase and write fails because there is no space left",
+    FaultKind("full", "storage", "erases and writes of the journal fail because there is no space left",
               CONDITION, "one"),
     FaultKind("worn", "storage",
               "sectors of the journal wear out: erases and writes fail, or silently do nothing",

@@ -43,7 +43,7 @@ SIZES = {
     "membership": 2948,
     "mirror": 6488,
     "recovery": 5426,
-    "sampling": 3521,
+    "sampling": 3603,
     "stake": 14124,
     "vote": 11519,
     "work": 6214,
