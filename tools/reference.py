@@ -474,6 +474,8 @@ CLI_TERMS = """
 | campaign | A TOML file that describes a test: boards, load and faults. *Shipped* ones come with Brownout. |
 | rig | The boards that a campaign runs on: simulated, virtual (MicroPython processes), emulated or real. |
 | bench | A rig of real boards, plugged into *gateways*: computers that switch their power and links. |
+| rig file | A TOML file that describes a rig. Many commands use the current folder's, if only one has real boards. |
+| built-in firmware | Brownout's own MicroPython program, with which boards vote on a shared *log* of commands. |
 | seed | The number from which a run's random choices are derived. |
 | RUN | The folder that one run of a campaign wrote; by default the newest in `runs`. |
 | verdict | `valid` if the checks passed, `invalid` if one found a violation, `unknown` if they could not tell. |
@@ -590,21 +592,27 @@ def metrics_page() -> str:
         f"# Metrics of studies\n\n{GENERATED_NOTE}\nSource: `host/brownout/checkers/analysis/run_summary.py`.\n\n"
         "These are the columns of a [study](../guides/studies.md) and the rows of `brownout compare`.\n"
         "[Convergence figures](../concepts/report.md#convergence-figures) defines the main ones. A run has many\n"
-        "updates, faults and operations, so a time is their median, unless its row says longest or mean.\n\n"
+        "updates, faults and operations, so each time is measured many times. The metric is the median of these\n"
+        "samples, unless its row says longest or mean.\n\n"
         "The *store* is the key-value data that boards spread by gossip. The *log* is the sequence of commands\n"
         "that they decide by vote, and the *proposer* is the board that leads a vote. *Spread* is the time until\n"
         "every running board has an update. *Catch-up* is the time that boards need after a fault ends (its *heal*)\n"
         "to get what they have missed. An *outage* is a time in which requests wait and none succeeds.\n\n"
+        "A board that thinks another has failed first *suspects* it, and may later *declare it dead*. Either is\n"
+        "*false* if the other board was in fact running and reachable.\n\n"
         + markdown_table(("metric", "what is measured, and its unit"), rows)
         + "\nSpread, catch-up and divergence count only running boards, and `residue` only those that run at the end.\n"
-        "The `stale` shares do not count real reads: they are the share of running boards that still lack a write.\n"
-        "A fault's outage is its longest one for the log, or for the store if the log has no requests.\n\n"
-        'The `failover` metrics need a `cut` or `cycle` with `select = "proposer"`. A takeover ends with the first\n'
-        "decision that needed more than one round of voting. It is timed from the decision before that one, or from\n"
-        "the cut if that came later.\n\n"
-        "`rumour_to_all_ms` and operations also have tails, such as `rumour_to_all_p90_ms` and\n"
-        "`operation_put_p99_ms`.\n"
-        "In a run with fewer than 100 cases, the 99th percentile is the longest one.\n"
+        "The `stale` shares do not count real reads: they are the share of running boards that still lack a\n"
+        "write.\n\n"
+        "If there are several outages during one fault, the longest counts as that fault's outage. Outages are\n"
+        "measured on the requests to the log; if the run has none, they are measured on those to the store.\n\n"
+        "The `failover` metrics are measured only if the campaign cuts the proposer's power, with a `cut` or\n"
+        '`cycle` fault that has `select = "proposer"`. When the dead board\'s turn to propose comes, the others\n'
+        "need a further round of voting to replace it. So `failover_takeover_ms` ends at the first decision that\n"
+        "needed more than one round. It starts at the previous decision or at the cut, whichever came later.\n\n"
+        "In `operation_NAME_ms`, NAME is a kind of client request, such as `put`. These metrics and\n"
+        "`rumour_to_all_ms` also have 90th and 99th percentiles, such as `rumour_to_all_p90_ms` and\n"
+        "`operation_put_p99_ms`. If a run has fewer than 100 samples, the 99th percentile is the longest of them.\n"
         f"{' and '.join(map(inline_code, METRICS_WITH_MEAN))} also have means, such as `rumour_to_all_mean_ms`.\n"
     )
 

@@ -53,11 +53,15 @@ NEW_FILE = click.Path(path_type=Path, dir_okay=False)
 FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
 FOLDER = click.Path(path_type=Path, exists=True, file_okay=False)
 
-force_option = click.option(
+FORCE_HELP = (
+    "Continue even if a board exceeds its wear budget: the limits on power cycles and flash erases in the rig file's "
+    "`[safety]` table."
+)
+force_option = click.option("--force", is_flag=True, help=FORCE_HELP)
+force_run_option = click.option(
     "--force",
     is_flag=True,
-    help="Continue even if a board exceeds its wear budget: the limits on power cycles and flash erases in the rig "
-    "file's `[safety]` table. A run then also starts if checking it may need too much memory.",
+    help=f"{FORCE_HELP} Also allow a run with so many events that this computer may lack the memory to check them.",
 )
 NO_POWER_SWITCH_MESSAGE = (
     "the boards have no power switch: each needs an `outlet` of a [power.NAME] (docs/guides/boards.md)"

@@ -47,12 +47,14 @@ def compare(runs: tuple[Path, ...], by: str, page: Path | None, as_json: bool, f
     Divides runs into groups, and compares the metrics of each group with those of the first. RUNS are single runs,
     folders that contain runs (by default `runs`), or studies, which are the folders that `brownout sweep` writes.
 
-    Each run is one sample; in a study, each seed is. Samples are paired if two groups have the same seeds, each once,
-    and enough of them. A group needs at least six samples; more reveal smaller changes.
+    For the statistical test, each run counts as one sample; in a study, all runs with the same seed count as one. A
+    group needs at least six samples, and more samples reveal smaller changes. Two groups are compared seed by seed (a
+    paired test) if both ran the same seeds once each, and there are enough seeds for that test to show a difference.
 
-    Without --by, runs are grouped by firmware. Several folders of runs are one group each, unless they hold exactly two
-    versions of the firmware. Several studies are one group each, and a single study that varies one setting is grouped
-    by that setting.
+    Without --by, the groups depend on what you name. Runs are normally grouped by their firmware. If you name several
+    folders of runs, each folder is a group; but if the folders together hold exactly two versions of the firmware, each
+    version is a group. If you name several studies, each study is a group. If you name one study that varies a single
+    setting, each value of that setting is a group.
     """
     from ..checkers.analysis.compare import compare_groups, explain_inconclusive, find_regressions
     from ..checkers.analysis.groups import read_groups

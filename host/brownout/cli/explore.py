@@ -35,7 +35,8 @@ PLOT_WIDTH, PLOT_HEIGHT = 60, 6  # size of the plotted curve, in characters
 @click.option("--jobs", type=click.IntRange(1, 1024), help="Number of processes, by default one per core.")
 @click.option(
     "--time-limit",
-    help="Stop after this time, such as 90s, 20m or 8h. Unless you also give --seeds, there is then no last seed.",
+    help="Stop after this time, such as 90s, 20m or 8h. Unless you also give --seeds, the search is then not limited "
+    "to the default range of seeds.",
 )
 @click.option("--all", "collect_all", is_flag=True, help="Collect all violations instead of stopping at the first.")
 @click.option(

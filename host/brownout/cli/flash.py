@@ -65,9 +65,9 @@ def flash(
 ) -> None:
     """Flash the firmware to BOARDS, or all.
 
-    Copies Brownout's firmware to boards that already run MicroPython, except those that are set aside (`brownout rig
-    set-aside`) or have no `model` in the rig file. Unchanged files are skipped, and written files are verified. Your
-    own main.py, boot.py and config.json stay on the board, with `.before` added to their names.
+    Copies Brownout's firmware to boards that already run MicroPython. Boards that are marked as broken (`brownout rig
+    set-aside`), or that have no `model` in the rig file, are left out. Unchanged files are skipped, and written files
+    are verified. Your own main.py, boot.py and config.json stay on the board, with `.before` added to their names.
     """
     import_firmware(firmware)
     if folder is not None and backwards:

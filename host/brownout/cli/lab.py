@@ -54,8 +54,8 @@ def lab() -> None:
     "--heap",
     default="224k",
     show_default=True,
-    help="The size of each board's MicroPython heap, in bytes. The same program needs about 70 % as much on a 32-bit "
-    "chip. The value `esp32` models an ESP32's memory.",
+    help="The size of each board's MicroPython heap, in bytes. A program needs only about 70 % as much heap on a "
+    "32-bit chip as on a virtual board. The value `esp32` models an ESP32's memory.",
 )
 @click.option("--real-timings", is_flag=True, help="Make flash operations as slow as on a real board.")
 @click.option("--erase", is_flag=True, help="Erase any flash contents that an earlier lab left.")

@@ -35,10 +35,12 @@ for_option = click.option(
 def link() -> None:
     """Cut or degrade the links between boards.
 
-    With --for, the command waits that long and then undoes the fault. Without it, the command returns at once. A
-    virtual lab then keeps the fault until `brownout link clear`. A bench of real boards undoes it after the time that
-    `lease_s` sets in the rig file, so that a crashed host leaves no fault behind. Real boards whose rig file has no
-    `[links]` table get link faults only during a campaign.
+    With --for, a command holds its fault for that long and then undoes it. Without --for, it returns at once and leaves
+    the fault in place. In a virtual lab, the fault stays until you run `brownout link clear`. On a bench, it expires
+    after `lease_s` seconds (a setting in the rig file), so that no fault is left behind if this computer crashes.
+
+    On real boards, these commands need a `[links]` table in the rig file. Without one, only a campaign can inject link
+    faults.
     """
 
 
@@ -94,7 +96,7 @@ def isolate(
 ) -> None:
     """Isolate BOARDS from the network.
 
-    All messages to and from them are dropped, including those between them and to the host.
+    All messages to and from these boards are dropped, so they cannot even reach each other or this computer.
     """
     _apply_link_fault(rig_name, as_json, for_s, "isolate", _selected_boards(rig_name, boards, where), {})
 
@@ -136,7 +138,9 @@ def cut(
 ) -> None:
     """Cut the links between BOARDS.
 
-    The boards can still talk to all others and to the host. A single BOARD is cut off from all other boards.
+    If you name several boards, they can no longer reach each other, but still reach the boards that you did not name.
+    If you name only one board, it is cut off from all other boards. In both cases, every board can still talk to this
+    computer.
     """
     from ..config.rig.file import load_rig
 

@@ -104,8 +104,8 @@ NO_POWER_SWITCH_NOTE = (
     type=click.FloatRange(0.1, 3600),
     default=DEFAULT_LISTEN_S,
     show_default=True,
-    help="How many seconds to listen to the boards. Without this option and --works, the command listens longer to "
-    "virtual boards that are slow to show activity.",
+    help="How many seconds to listen to the boards. If you give neither --listen nor --works, the command listens "
+    "beyond the default time to virtual boards that are slow to show activity.",
 )
 @click.option("--out", "path", type=NEW_FILE, default=Path("outage.toml"),
               show_default=True, help="The campaign to write.")  # fmt: skip

@@ -41,7 +41,8 @@ STILL_POWERED_NOTE = (
 def power() -> None:
     """Switch the power of boards.
 
-    Name the boards, such as `b1 b2`, or write `all` for every board that is not set aside.
+    Name the boards, such as `b1 b2`, or write `all` for every board that `brownout rig set-aside` has not marked as
+    broken.
     """
 
 
@@ -120,10 +121,12 @@ def cycle(
 def reset(boards: tuple[str, ...], rig_name: str, as_json: bool, where: str | None = None) -> None:
     """Restart BOARDS.
 
-    Runs the `reset` command in the rig file's `[jig]` table, which should pull the reset pin. A bench needs that
-    command. Other rigs of real boards use it only if every board has a power switch. Without it, their boards are
-    restarted from the MicroPython prompt if possible, or else by their power switch or their serial port's control
-    lines.
+    On a bench, Brownout runs a command that you supply to pull the board's reset pin. You must set it as `reset` in the
+    rig file's `[jig]` table.
+
+    On other rigs of real boards, that command is optional, and is used only if every board has a power switch.
+    Otherwise, Brownout restarts a board from its MicroPython prompt if possible, or else with its power switch or its
+    serial port's control lines.
     """
     _run_power_actions(boards, where, rig_name, as_json, "reset")
 

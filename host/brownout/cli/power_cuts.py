@@ -45,7 +45,11 @@ OPTIONS_BY_TARGET = {
     "--run", "command", metavar="COMMAND",
     help="Instead of PROGRAM, a Linux command that stores its data in the file {flash} or in {folder}.",
 )  # fmt: skip
-@click.option("--flash", metavar="FILE|SIZE", help="An image to copy to {flash}, or a size such as 64k.")
+@click.option(
+    "--flash",
+    metavar="FILE|SIZE",
+    help="With --run: the flash file that {flash} stands for, as an image to copy or as a size such as 64k.",
+)
 @click.option("--sector", metavar="SIZE", help="The number of bytes that {flash} erases at once; by default 4k.")
 @click.option("--page", metavar="SIZE", help="The most bytes that {flash} programs at once; by default 256.")
 @click.option(
@@ -56,7 +60,8 @@ OPTIONS_BY_TARGET = {
 )
 @click.option(
     "--folder", "fixed_path", type=click.Path(path_type=Path), metavar="PATH",
-    help="Let the command see its folder at this path, such as /var/lib/app. What is really there stays untouched.",
+    help="With --run: for a program that keeps its files at a fixed path, such as /var/lib/app. The program sees the "
+    "test's folder at that path, and your real files there stay untouched.",
 )  # fmt: skip
 @click.option(
     "--start-with", type=click.Path(path_type=Path, exists=True),
@@ -64,7 +69,8 @@ OPTIONS_BY_TARGET = {
 )  # fmt: skip
 @click.option(
     "--image", type=NEW_FILE,
-    help="The MicroPython UF2 image for a PROGRAM.py. Any further files and folders are copied next to the program.",
+    help="The MicroPython UF2 image to use if PROGRAM is a Python file. Files and folders that you name after PROGRAM "
+    "are copied to the Pico with it.",
 )  # fmt: skip
 @click.option(
     "--promised",
@@ -118,8 +124,9 @@ OPTIONS_BY_TARGET = {
 )
 @click.option(
     "--lasts",
-    help="The time limit for recording the program's writes. The default is 5s; with {flash} it is 20s, extended to "
-    "at most 60s while the program keeps writing and has not yet erased. On a Pico this is emulated time.",
+    help="The time limit for recording the program's writes; on a Pico, this is emulated time. The default is 5s. If "
+    "--run uses {flash}, the default is 20s, and grows to at most 60s if the program keeps writing but has not "
+    "yet erased a sector.",
 )
 @click.option(
     "--depth",
@@ -153,8 +160,9 @@ def power_cuts(
 ) -> int:  # fmt: skip
     """Cut power inside the writes of PROGRAM.
 
-    Tests whether a program's stored data survives power cuts. The program should print `promised KEY VALUE` once it has
-    stored a value durably, and `found KEY VALUE` for each value that it loads after a boot.
+    Tests whether a program's stored data survives power cuts. Brownout first records the program's writes, and then
+    starts it from the states that a cut during those writes can leave. The program should print `promised KEY VALUE`
+    once it has stored a value durably, and `found KEY VALUE` for each value that it loads after a boot.
 
     PROGRAM runs on an emulated Raspberry Pi Pico. It is an image (UF2, ELF or BIN), or a MicroPython program together
     with the --image that it runs on.

@@ -27,8 +27,9 @@ EXIT_FAITHFUL, EXIT_DIFFERS, EXIT_UNKNOWN = 0, 1, 3
 @click.option("--board", help="Follow only this board, and show its state.")
 @click.option(
     "--until",
-    help="With --board or --lines: stop at this time since the start of the campaign, such as 12.4s. With --break, "
-    "the replay may go past this time, and then exits with 3.",
+    help="With --board or --lines: stop at this time since the start of the campaign, such as 12.4s. Together with "
+    "--break, this is a deadline instead: the replay runs on to the breakpoint, and exits with 3 if that came "
+    "after this time.",
 )
 @click.option(
     "--lines",
@@ -40,7 +41,7 @@ EXIT_FAITHFUL, EXIT_DIFFERS, EXIT_UNKNOWN = 0, 1, 3
     "--break",
     "expression",
     help="With --board: stop when this Python expression on the board's state, such as `vote.locked`, changes its "
-    "value. A condition stops the replay only when it becomes true.",
+    "value. If the expression is a true-or-false condition, the replay stops only when it becomes true.",
 )
 @click.option(
     "--interactive",
@@ -78,10 +79,11 @@ def replay(
 ) -> int:
     """Replay the boards of a RUN on this machine.
 
-    Each board gets the same inputs again, and its state, output and events are compared with the recording. The exit
-    code is 0 if every recorded step matches (faithful), 1 if a board differs, and 3 if only part of the recording could
-    be replayed. With --board, it is 0 if the requested step was reached, and 3 otherwise; --interactive ends with 0 in
-    both cases.
+    Each board gets the same inputs again, and its state, output and events are compared with the recording.
+
+    The exit code is 0 if every recorded step matches (faithful), 1 if a board differs, and 3 if only part of the
+    recording could be replayed. With --board, the exit code instead says whether the replay reached the point that
+    --until or --break asks for: 0 if it did, and 3 if not. With --interactive, it is 0 either way.
     """
     from ..execution.recording import recording
 

@@ -134,8 +134,10 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
     """Verify the power switch of each board.
 
     Cuts each board's power to check that the switch really turns it off, and that the hub can power all boards. Exits
-    with code 4 if not. A switch is `untried`, and may still be used, if its board does not show whether it restarted.
-    The result is saved, and campaigns refuse to use a switch that has failed.
+    with code 4 if not. The result is saved, and campaigns refuse to use a switch that has failed.
+
+    If a board does not show whether it restarted, its switch cannot be verified and is reported as `untried`. Campaigns
+    may still use such a switch.
     """
     from dataclasses import asdict
 

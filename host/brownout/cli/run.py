@@ -16,7 +16,7 @@ from .common import (
     choose_local_rig,
     combine_options,
     complete_campaigns,
-    force_option,
+    force_run_option,
     json_option,
     open_rig_for_command,
     parse_positive_duration,
@@ -119,8 +119,8 @@ def demo(
     "--for",
     "how_long",
     metavar="TIME",
-    help="Override the campaign's duration, such as 8h. Its faults repeat in a longer run, and those that do not fit "
-    "are left out.",
+    help="Override the campaign's duration, such as 8h. If this makes the run longer, the campaign's faults repeat. "
+    "Faults that do not fit into the new duration are left out.",
 )
 @click.option(
     "--set",
@@ -139,7 +139,7 @@ def demo(
     is_flag=True,
     help="Also use power switches that have failed `brownout rig qualify`.",
 )
-@force_option
+@force_run_option
 @json_option
 @plain_option_with_aliases
 @live_page_option
@@ -167,8 +167,9 @@ def run(
 
     CAMPAIGN is a campaign file, or a name from `brownout campaign list`. Several campaigns run one after the other.
 
-    Without --rig, a campaign that brings its own program or brokers runs on virtual boards, even if this folder has a
-    rig file. So do all campaigns that you name with it.
+    Some campaigns name a program for the boards to run, or define their own MQTT brokers. If any campaign on the
+    command line does so and you give no --rig, all of them run on virtual boards, even if this folder has a rig file
+    for real ones.
     """
     firmware = _firmware_to_flash(firmware, rig_name)
     from .. import load_rig

@@ -29,8 +29,9 @@ DEFAULT_TIME_LIMIT = "5m"
 )
 @click.option(
     "--check",
-    help="The name of the check that must keep failing; by default one that the run failed. The checks `crashes`, "
-    "`promises` and `voting` are preferred, because they show one board's mistake and not its consequences.",
+    help="The name of the check that must keep failing. By default, Brownout picks one that the run failed. It "
+    "prefers `crashes`, `promises` and `voting`, because these checks point at one board's mistake rather than "
+    "at its consequences.",
 )
 @click.option(
     "--time-limit",
@@ -69,9 +70,13 @@ def shrink(
     """Reduce a failing RUN to a minimal campaign.
 
     Removes as many faults, operations, boards and seconds as it can while a check that RUN failed still fails in the
-    simulator. It uses the firmware stored in the run's recording. Runs of Maelstrom nodes, and of campaigns with an
-    `[under_test]` table, cannot be reduced. The exit code is 1 if the campaign that it writes violates the check, and 2
-    if the simulator cannot reproduce the violation.
+    simulator. It uses the firmware stored in the run's recording.
+
+    Two kinds of run cannot be reduced: those of programs written for Maelstrom (see `brownout test`), and outage tests
+    of your own firmware (campaigns with an `[under_test]` table).
+
+    On success the exit code is 1 (invalid), because the reduced campaign still fails the check. It is 2 if the
+    simulator cannot reproduce the failure.
     """
     import_firmware(recorded_firmware_source(run) or firmware)
     from ..config.campaign.toml_format import format_campaign

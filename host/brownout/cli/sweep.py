@@ -18,7 +18,7 @@ from .common import (
     choose_local_rig,
     complete_campaigns,
     complete_rigs,
-    force_option,
+    force_run_option,
     json_option,
     parse_seed_range,
     plain_option,
@@ -46,7 +46,8 @@ MAX_FINDINGS_SHOWN = 3
     metavar="KEY=A,B",
     multiple=True,
     help="A setting of the campaign and the values to try, such as campaign.voters=3,5. May be repeated. The first "
-    "setting that the study varies is the x axis of the charts, unless the `[sweep]` table sets `against`.",
+    "setting that the study varies is the x axis of the charts, unless the key `against` in the `[sweep]` table "
+    "names another.",
 )
 @click.option(
     "--rig",
@@ -90,7 +91,7 @@ MAX_FINDINGS_SHOWN = 3
     is_flag=True,
     help="Also use power switches that have failed `brownout rig qualify`.",
 )
-@force_option
+@force_run_option
 @json_option
 @plain_option
 def sweep(
@@ -104,8 +105,8 @@ def sweep(
     a study: a folder with a table of all runs (runs.csv) and a report with charts. If you repeat the command after an
     interruption, or with more values or seeds, it does only the missing runs.
 
-    CAMPAIGN is a campaign file, a shipped campaign or a shipped study. Options override the `[sweep]` table in its
-    file.
+    CAMPAIGN is a campaign file, a shipped campaign or a shipped study. The file can describe the study in a `[sweep]`
+    table; options on the command line override that table.
 
     The shipped studies measure how fast an update spreads (spread-by-size, spread-under-loss), how many boards it
     misses for the messages sent (residue-and-traffic), how soon a failed board is noticed (detection-by-size), how
