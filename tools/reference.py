@@ -51,8 +51,29 @@ the host (your computer). *Events* are a board's reports to the host, from which
 operations are numbered separately, so the same id can appear in each table. A later release never reuses an id.
 
 Boards keep two key-value stores. The *gossip store* accepts a write on any board and spreads it afterwards. The *voted
-store* changes through a log, on whose entries the boards vote; a `height` is a position in that log. A meaning that
-begins with a name in brackets belongs to that optional protocol.
+store* changes through a log, on whose entries the boards vote; a `height` is a position in that log. Each board
+keeps its state in its *journal*, an area of its flash.
+
+A log entry is a *batch* of client commands, and is decided in one or more *rounds*. In each round, one board proposes a
+batch, and the voters vote on it twice: a *prevote*, then a *precommit*. A *quorum* is more than half of the total
+voting weight. A board that sees a quorum of prevotes for a batch *locks* on it: it prevotes for no other batch, unless
+that one has had a quorum since.
+
+A meaning that begins with a name in brackets belongs to one of these optional protocols:
+
+| protocol | purpose |
+| --- | --- |
+| `adversary` | Makes a board withhold, delay, repeat or forge messages, when a fault tells it to. |
+| `breaker` | A circuit breaker in software: a board that cannot serve requests *opens* it, and refuses writes. |
+| `byzantine` | A voted log that tolerates lying boards. Its rounds are called *views*, and have four phases of votes. |
+| `commit` | Transfers an amount between accounts on two boards, so that both accounts change or neither does. |
+| `hand_over` | Lets a board pass its turns to propose to other boards, before a planned power cut. |
+| `lifeguard` | Detects dead boards in a way that keeps a slow board from suspecting healthy ones. |
+| `mirror` | Counters, sets and registers that every board may change without a vote. |
+| `recovery` | Restores the voted store from a backup. |
+| `sampling` | Boards agree on a value for each key by repeatedly polling a few random others. |
+| `stake` | A voted log in which clients can change each board's voting weight, its *stake*. |
+| `work` | A chain of blocks that the boards mine by proof of work. |
 
 """
 
@@ -102,6 +123,8 @@ def schema_page() -> str:
             "files in `firmware/protocols`.\n",
             SCHEMA_INTRODUCTION,
             "## Types\n\n```text\n" + types[types.index("A row is") :] + "\n```\n\n",
+            "For example, `updates:[ku]4` is a field named `updates` with up to four pairs of a key and an unsigned "
+            "integer.\n\n",
             f"A protocol message is the CBOR array `{schema.HEADER}` followed by its fields, at most "
             f"{schema.MAX_MESSAGE} bytes. An event is the CBOR array `{schema.EVENT_HEADER}` followed by its fields.\n",
             "CBOR is a binary format similar to JSON. `kind` is the id in the tables below, `source` the sender, "
@@ -114,7 +137,8 @@ def schema_page() -> str:
             f"\nEach log entry is a *batch* of commands, of type `{schema.BATCH}`. A command is (client, "
             f"request, operation, key, value, expected), and a batch takes at most {schema.MAX_BATCH_BYTES} bytes.\n",
             "\n## Events\n\n" + numbered_table("event", registry.EVENTS.values(), "name", "fields"),
-            "\n## Options of protocols\n\nA campaign sets them in `[protocol.NAME]`; they are integers.\n\n"
+            "\n## Options of protocols\n\nA campaign sets these options in a table `[protocol.NAME]`, where NAME is "
+            "the protocol. All values are integers.\n\n"
             + markdown_table(("protocol", "option", "default", "minimum", "maximum", "meaning"), options),
             "\n## Journal keys\n\nThe journal is the flash area in which a board keeps records, each under a numeric "
             "key. The last column gives a record's fields and purpose. `+ slot` or `+ page` means that there are "
@@ -136,8 +160,11 @@ def schema_page() -> str:
 # Faults.
 
 
+FAULT_KEY_HEADERS = ("kind", "key", "allowed values", "default", "meaning")
+
+
 def fault_tables() -> str:
-    """Returns a table for each group of fault kinds, with the keys that each kind takes."""
+    """Returns a table for each group of fault kinds, followed by one that explains their own keys."""
     from brownout.config.faults import kinds
 
     groups = dict.fromkeys(kind.group for kind in kinds.KINDS.values())
@@ -147,7 +174,7 @@ def fault_tables() -> str:
             (
                 inline_code(kind.name),
                 kind.summary,
-                inline_code(kind.default_selector or ""),
+                inline_code(kind.default_selector) if kind.default_selector else "not allowed",
                 _format_fault_duration(kind),
                 _format_fault_keys(kind),
             )
@@ -156,24 +183,23 @@ def fault_tables() -> str:
         ]
         tables.append(
             f"### {group.capitalize()}\n\n"
-            + markdown_table(("kind", "what happens", "`select`", "`for_s`", "other keys"), rows)
+            + markdown_table(("kind", "what happens", "default `select`", "default `for_s`", "other keys"), rows)
         )
+        if key_rows := fault_key_rows(group):
+            tables.append(markdown_table(FAULT_KEY_HEADERS, key_rows))
     return "\n".join(
         (
             *tables,
-            f"- `select` takes {kinds.SELECTOR_HELP}.",
-            f"- `when` takes `{'`, `'.join(kinds.TRIGGERS)}`.",
-            f"- A split takes `groups`, or a `shape`: `{'`, `'.join(kinds.SHAPES)}`.",
-            f"- A random nemesis chooses from {', '.join(map(inline_code, kinds.NEMESIS_KINDS))}.\n",
+            "A campaign's `[nemesis]` table adds random faults throughout a run. It can choose from these kinds: "
+            f"{', '.join(map(inline_code, kinds.NEMESIS_KINDS))}.\n",
         )
     )
 
 
 def _format_fault_keys(kind: Any) -> str:
-    return "; ".join(
-        f"{inline_code(parameter.name)} {_format_allowed_values(parameter)}{_format_default(parameter)}"
-        for parameter in kind.parameters
-    )
+    if kind.name == "split":
+        return "either a [`shape`](#notes-on-individual-faults), or `groups`: a list of board names for each side"
+    return ", ".join(inline_code(parameter.name) for parameter in kind.parameters) or "none"
 
 
 def configuration_table() -> str:
@@ -253,9 +279,34 @@ def raft_bug_table() -> str:
 
 
 FILE_INTRODUCTION = """
-Times take a unit as text too: `"90s"`, `"500ms"`, `"2h"`. Paths start at the file's folder. Where no default is shown,
-the key may be left out, unless its row says otherwise. A wrong value is refused with the range that is allowed.
+A time is a number in the unit that its row shows, or a text with its own unit, such as `"90s"`, `"500ms"` or `"2h"`.
+Relative paths start at the folder of the file. A key with an empty default may be left out, unless its row says
+otherwise. If a value is out of range, the error message gives the allowed range.
 """
+RIG_INTRODUCTION = """\
+A rig file describes the boards that a campaign runs on. It has one of these tables: `[[board]]` for real boards,
+`[sim]` for simulated ones, `[virtual]` or `[lab]` for processes on your computer, or `[chip]` for emulated Picos.
+`brownout rig new` writes a rig file for real boards.
+
+There are two kinds of rig with real boards. If the file has a `[links]` table, the rig is a *bench*: its MQTT broker
+runs permanently on a *gateway*, a Linux machine that is reached over SSH. Otherwise it is a *desk*: each run starts a
+broker on your computer.
+
+The *host* is your computer. A board's *journal* is the flash area in which Brownout's firmware stores its state. A
+*site* is a group of boards with an MQTT broker of its own.
+"""
+CAMPAIGN_INTRODUCTION = """
+A campaign file describes a test: its boards, the requests that clients send them, and the faults. It runs on a *rig*,
+which is a set of simulated, virtual, emulated or real boards. The *host* is your computer.
+
+By default, the boards keep two key-value stores. The *gossip store* accepts a write on any board and spreads it
+afterwards. The *voted store* changes through a replicated log: one board proposes each entry, and the *voters* decide
+it. Each board keeps its state in its *journal*, an area of its flash.
+"""
+NO_STRETCH_NOTE = (
+    "On slow boards, Brownout normally stretches a campaign's times and lowers its load. It does not do so if the "
+    "campaign sets any key of this table."
+)
 FIRST_HEADERS = ("[rig]", "[[board]]", "[board.ssh]", "[campaign]", "[workload]", "[[fault]]")  # the rest by name
 
 
@@ -273,11 +324,11 @@ def declared_tables() -> list[Any]:
             tables |= {value.header: value for value in values if isinstance(value, TableKeys)}
     defaults = single_board_config({})
     for header, summary, settings in (
-        ("[timing]", "The firmware's timings. If any is set, slow boards do not slow the run down.", TIMING_SETTINGS),
+        ("[timing]", f"The intervals and timeouts of Brownout's firmware. {NO_STRETCH_NOTE}", TIMING_SETTINGS),
         (
             "[bounds]",
-            "Limits on the boards, lowered so that a short run reaches them. If any is set, slow boards do not slow "
-            "the run down.",
+            "The sizes of the stores and queues in Brownout's firmware. Lower them to test, in a short run, what "
+            f"happens when they fill up. {NO_STRETCH_NOTE}",
             BOUND_SETTINGS,
         ),
     ):
@@ -335,10 +386,11 @@ def rig_file_page() -> str:
     ]
     return (
         f"# Rig files\n\n{GENERATED_NOTE}\nSource: each `TableKeys` in `host/brownout/`.\n\n"
-        "A rig file has one of `[[board]]`, `[sim]`, `[virtual]`, `[chip]` and `[lab]`. `brownout rig new` writes one "
-        f"for real boards.\n{FILE_INTRODUCTION}{_format_key_tables(RIG_FILE)}\n## Board models\n\n"
+        f"{RIG_INTRODUCTION}{FILE_INTRODUCTION}{_format_key_tables(RIG_FILE)}\n## Board models\n\n"
+        "These are the values of a board's `model`. Each row gives the name of the image at micropython.org/download, "
+        "the value of `--chip` in the `brownout chip` commands, and the time that the board is allowed for a boot.\n\n"
         + markdown_table(("`model`", "boards", "MicroPython image", "`--chip`", "boots within, s"), rows)
-        + "\nEach is a file in `host/brownout/subjects/bundled/models/`, with this table:\n"
+        + "\nEach model is defined by a file in `host/brownout/subjects/bundled/models/`, with this table:\n"
         + _format_key_tables(MODEL_FILE).replace("\n## ", "\n### ")
     )
 
@@ -349,13 +401,15 @@ def operations_page() -> str:
     return f"# Listed operations\n\n{GENERATED_NOTE}\n{OPERATION_KEYS.summary}\n\n{_format_keys(OPERATION_KEYS)}"
 
 
-def fault_key_rows() -> list[tuple[str, ...]]:
+def fault_key_rows(group: str | None = None) -> list[tuple[str, ...]]:
     """A row for each key that only some kinds of fault take. Kinds that use a key in the same way share its row."""
     from brownout.config.faults import kinds
     from brownout.util.toml_reader import REQUIRED
 
     kinds_by_row: dict[tuple[str, ...], list[str]] = {}
     for kind in kinds.KINDS.values():
+        if group not in (None, kind.group):
+            continue
         for parameter in kind.parameters:
             row = (
                 inline_code(parameter.name),
@@ -373,8 +427,9 @@ def campaign_file_page() -> str:
     return (
         f"# Campaign files\n\n{GENERATED_NOTE}\nSource: each `TableKeys` in `host/brownout/`, and "
         "`config/faults/kinds.py` there. [Campaigns](../guides/campaigns.md) has an example.\n"
-        f"{FILE_INTRODUCTION}{_format_key_tables(CAMPAIGN_FILE)}\n## Keys of single kinds\n\n"
-        + markdown_table(("kind", "key", "type and unit", "default", "meaning"), fault_key_rows())
+        f"{CAMPAIGN_INTRODUCTION}{FILE_INTRODUCTION}{_format_key_tables(CAMPAIGN_FILE)}\n## Keys of single kinds\n\n"
+        "A `[[fault]]` table takes these keys only if its `kind` is in the first column. [Faults](faults.md) says what "
+        "each kind does.\n\n" + markdown_table(FAULT_KEY_HEADERS, fault_key_rows())
     )
 
 
@@ -391,18 +446,12 @@ def _format_allowed_values(parameter: Any) -> str:
     if parameter.type == "choice":
         return " or ".join(inline_code(choice) for choice in parameter.choices)
     type_descriptions = {"kinds": "message names", "ends": "board names or `host`", "pattern": "message fields"}
-    type_descriptions |= {"topic": "with `{board}`", "text": "its payload"}
+    type_descriptions |= {"topic": "an MQTT topic", "text": "text"}
     return (type_descriptions | {"site": "a site name", "sites": "the two sites that the bridge joins"})[parameter.type]
 
 
 def _format_number(value: float) -> str:
     return str(int(value)) if value == int(value) else f"{value:g}"
-
-
-def _format_default(parameter: Any) -> str:
-    if parameter.required:
-        return " (required)"
-    return "" if parameter.default is None else f" (default {parameter.default})"
 
 
 def heap_needs_table() -> str:
@@ -419,11 +468,22 @@ def heap_needs_table() -> str:
 # Power drivers.
 
 
+DRIVERS_INTRODUCTION = """\
+A driver operates one type of power switch. You choose it in a `[power.NAME]` table of the [rig file](rig-file.md),
+which describes your boards and their wiring. In that table, `gateway` names the Linux machine that runs the switch's
+commands, and `device` identifies the switch. The examples below show each driver's extra keys; `volts` is the normal
+voltage of an adjustable supply.
+
+The column "reads back" says what Brownout can ask the switch, to confirm that an outlet is on or off. With libgpiod 1,
+`gpioset` knows a pin's level only while one of its processes holds the pin.
+
+"""
 CUSTOM_DRIVER_SECTION = """
 ## A driver of your own
 
-`driver = "relays.py"` in `[power.NAME]` loads that file from the rig file's folder. The driver returns commands, the
-gateway runs them, and the driver parses the output of its queries, whatever their exit codes.
+`driver = "relays.py"` in `[power.NAME]` loads that file from the rig file's folder. The driver runs nothing itself:
+`switch` and `query` return commands, which Brownout runs on the gateway. `read` then gets the output of the `query`
+commands, even if they exited with an error.
 
 ```python
 {}```
@@ -453,11 +513,14 @@ def drivers_page() -> str:
         samples.append(f"\n## {name}\n\n```toml\n{sample}\n```\n")
         if rules := udev_rules([name]):
             samples.append(
-                "\nThese udev rules give the group `dialout` access:\n\n```text\n" + "\n".join(rules) + "\n```\n"
+                "\nOn the gateway, these udev rules let users in the group `dialout` operate the switch:\n\n```text\n"
+                + "\n".join(rules)
+                + "\n```\n"
             )
     return "".join(
         (
             "# Power drivers\n\n" + GENERATED_NOTE + "\nSource: the files in `host/brownout/drivers/`.\n\n",
+            DRIVERS_INTRODUCTION,
             markdown_table(("driver", "controls", "extra keys", "reads back"), rows),
             *samples,
             CUSTOM_DRIVER_SECTION.format((ROOT / "tools" / "relays.py").read_text(encoding="utf-8")),

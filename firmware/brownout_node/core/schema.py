@@ -218,21 +218,21 @@ EVENTS = (
 )
 
 # Journal keys. A record's value is the given fields, encoded with codec.pack().
-JOURNAL_GENESIS = 1  # cluster:u board:u ; written by the flasher, never by a board
+JOURNAL_GENESIS = 1  # cluster:u board:u ; written only when the board is flashed, so its absence shows a lost journal
 JOURNAL_BOOT = 2  # boot:u ; counts the board's starts, from a large random number if the journal was lost
 JOURNAL_CLOCK = 3  # ceiling:u ; upper limit of all timestamps issued so far
 JOURNAL_INCARNATION = 4  # incarnation:u ; a counter that rises at each boot, and when the board is wrongly suspected
-JOURNAL_STANDING = 5  # may_vote:o from_height:u ; absent if the board has never lost its journal
+JOURNAL_STANDING = 5  # may_vote:o from_height:u ; whether and from where it may vote; only after a lost journal
 JOURNAL_VOTE = 16  # height:u round:u prevote_round:i prevoted:d precommit_round:i precommitted:d ; its latest votes
-JOURNAL_LOCK = 17  # height:u locked_round:i locked:d valid_round:i valid:d ; the batch that it is bound to
+JOURNAL_LOCK = 17  # height:u locked_round:i locked:d valid_round:i valid:d ; the batch that the board is locked on
 JOURNAL_HEIGHT = 18  # next_height:u base:u floor:u bank:u ; the first undecided log position, and store bookkeeping
 JOURNAL_GOSSIP_NUMBER = 32  # number:u ; the number of this board's latest update
 JOURNAL_GOSSIP_VECTOR = 33  # + page (0 to 13): versions:[uu]40 ; the gossip writes seen, saved only occasionally
-JOURNAL_PROPOSED = 0x40  # + slot: proposal values of the undecided height that a vote refers to
+JOURNAL_PROPOSED = 0x40  # + slot: the proposed batches that the board's votes on the undecided log position refer to
 JOURNAL_SESSION = 0x100  # + slot: a client's last request and its answer
 JOURNAL_REGISTER = 0x200  # + slot: a key and value of the voted store
-JOURNAL_ITEM = 0x300  # + slot: items of the gossip store; + 96 + slot: an older update that the item shadows
-JOURNAL_LOG = 0x10000  # + height modulo config.log_entries: decided values, kept for boards that catch up
+JOURNAL_ITEM = 0x300  # + slot: a key and value of the gossip store; + 96 + slot: an older write to the same key
+JOURNAL_LOG = 0x10000  # + slot (height modulo `log_entries`): a decided log entry, kept for boards that catch up
 LOG_ENTRIES = 64
 MAX_KEYS = 64  # registers of the voted store; and, separately, items of the gossip store, tombstones included
 MAX_SESSIONS = 32
@@ -243,11 +243,13 @@ MAX_SESSIONS = 32
 # message ping_request: Asks a board to ping `target`, which has not answered the sender.
 # message ack: Answers a ping: `target` is alive.
 # message rumour: Spreads recent gossip writes, each as (key, value, timestamp, writer, the write's number).
-# message sync: Says which gossip writes the sender has, so that the receiver can send the missing ones.
+# message sync: Says which gossip writes the sender has, so that the receiver can send the missing ones. Each entry of
+#   `versions` is a writer, and the number up to which the sender has seen all its writes.
 # message repair: Answers `sync` with the missing writes.
 # message news: Tells the sender of a `rumour` which of its writes were new. Sent only if `gossip_feedback` is set.
 # message request: Passes a client's command to the voters, to be put into the log.
-# message proposal: Proposes a batch of commands for a log position.
+# message proposal: Proposes a batch of commands for a log position. `value` is the batch. `valid_round` is the earlier
+#   round in which a quorum prevoted for this batch, or -1 if the batch is new.
 # message prevote: The first of a round's two votes. `value_id` is the hash of a batch, or null to vote for none.
 # message precommit: The second of a round's two votes. A quorum of these for one batch decides the log position.
 # message fetch: Asks for the decided log entries from `height` on.
@@ -258,10 +260,11 @@ MAX_SESSIONS = 32
 # message ask_proposal: Asks for a round's proposal, which the sender has missed.
 # message command: A client asks a board to carry out an operation.
 # message reply: A board answers a client's `command`.
-# message trap: The host tells a board to halt (`action` 1) or lose power (2) after it has stored (`point` 1) or sent
-#   (2) something `count` times.
+# message trap: The host tells a board to fail at an exact point: after it has written to its journal (`point` 1) or
+#   sent messages (`point` 2) `count` times. The board then halts (`action` 1) or loses power (`action` 2).
 # message describe: The host asks a board to list its firmware files, as `file` events.
-# message telemetry_ack: The host acknowledges a board's events up to number `sequence`; 0 asks for them again.
+# message telemetry_ack: The host acknowledges a board's events up to number `sequence`. A `sequence` of 0 asks the
+#   board to send its events again.
 # operation put: Sets a key of the voted store.
 # operation get: Reads a key of the voted store.
 # operation cas: Compare-and-set: sets a key of the voted store if it holds the `expected` value.
@@ -278,30 +281,37 @@ MAX_SESSIONS = 32
 # status refused: Not carried out, for example because the board does not know the operation or is catching up.
 # status stale: A read was answered from the board's own state, which may be out of date.
 # event boot: The board has started, with this firmware and stored state. `journal` is 0 if valid, 1 if missing, 2 if
-#   invalid.
+#   invalid. The fields from `round` to `precommitted` say how it had voted on `next_height`, its first undecided log
+#   position.
 # event file: The name and hash of one firmware file.
 # event connected: The board has connected to the MQTT broker.
 # event rejected: The board discarded a message, for example one that was malformed, forged or from another cluster. It
 #   reports only a limited number of these in each boot.
-# event metrics: Periodic figures: memory in bytes, and counts of late timer ticks, messages and flash
-#   operations.
+# event metrics: Periodic figures: memory in bytes, and counts of late timer ticks, messages and flash operations.
+#   `late_1ms` to `late_more` are a histogram of how late the ticks were. `system_free` is the memory that an ESP32 has
+#   left for Wi-Fi, and `system_least` its lowest value since the boot.
 # event trapped: The board has reached the point that a `trap` message set.
 # event safe_mode: The board does not run its protocols, for the given reason.
 # event lost_events: Some or all events numbered `first` to `last` were dropped, because the board had no room for them.
 # event described: The answer to a `describe` message is complete.
 # event digest: A hash of one protocol's state, by which the host compares boards.
-# event flight: A piece of the recording that `brownout replay` uses; `at` is its offset.
+# event flight: A piece of the board's recording of its inputs, from which `brownout replay` repeats a run. `at` is the
+#   piece's offset in the recording.
 # event newer: The board has received `count` messages with fields from a later release.
 # event degraded: The flash has failed or memory has run out. The board takes no part until it can restart.
-# event left_out: Lists events that no verdict needs, which the board omitted because its buffer was filling up.
+# event left_out: The board's event buffer was filling up, so it omitted some events that no verdict depends on.
+#   `events` lists their numbers and kinds.
 # event waited: The board waited this long for a steady supply, because flash operations were failing.
 # event member: The board now considers `board` alive (`state` 0), suspect (1) or dead (2). `incarnation` is a counter
 #   that a board raises to refute a suspicion.
 # event written: The board has stored a gossip write or deletion of its own.
 # event merged: The board has applied another board's gossip write.
-# event forgotten: The board has dropped the last record of a deleted gossip key.
-# event proposed: The board has proposed a batch of commands for a log position.
-# event prevoted: The board has cast the first of a round's two votes.
+# event forgotten: The board has dropped its last record of a deleted gossip key. Boards keep a record of a deletion
+#   until all of them have seen it.
+# event proposed: The board has proposed a batch of commands for a log position. `valid_round` is the earlier round in
+#   which a quorum prevoted for this batch, or -1 if the batch is new.
+# event prevoted: The board has cast the first of a round's two votes. `valid_round` is copied from the proposal that it
+#   voted for.
 # event precommitted: The board has cast the second of a round's two votes.
 # event decided: The board knows the batch for a log position. `weight` is the voting weight of the precommits that it
 #   saw, or 0 if it got the decision from another board (`caught_up`).

@@ -214,8 +214,8 @@ PROTOCOL = Adversary
 
 
 # Meanings, for docs/reference/schema.md:
-# message adversary_turn: The host tells a board how to misbehave. `split` divides the other boards in two, with a bit
-#   for each.
+# message adversary_turn: The host tells a board how to misbehave. `split` is a bit mask of the boards that get the
+#   forged value, if the board is to send different values to different boards.
 # event adversary: The board has changed how it misbehaves. `acted` counts the messages tampered with since the last
 #   change.
 # option delay_ms: How long a misbehaving board holds the messages that it delays.

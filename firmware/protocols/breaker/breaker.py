@@ -226,11 +226,12 @@ PROTOCOL = Breaker
 #   lost quorum (1), divergence (2), errors (3), an operator (4) or a value out of range (5).
 # operation trip: Opens the circuit breaker, so that the board refuses writes.
 # operation reset: Releases an open circuit breaker.
-# option quorum_ms: How long too few voters may be alive before the circuit breaker opens and refuses writes.
+# option quorum_ms: The circuit breaker opens and refuses writes once too few voters for a quorum have been alive for
+#   this long.
 # option answer_ms: The time after which an unanswered operation counts as failed.
 # option window: The number of recent operations over which failures are counted.
 # option errors_percent: The share of failed operations at which the breaker opens.
 # option cooldown_ms: How long the breaker stays open before it may let a trial operation through.
-# option least: The lowest stored value that does not open the breaker. Values are not checked if `least` is above
-#   `most`.
-# option most: The highest stored value that does not open the breaker.
+# option least: The breaker opens if a stored value is below this one. The range check is off if `least` is above
+#   `most`, as it is by default.
+# option most: The breaker opens if a stored value is above this one, unless the range check is off (see `least`).

@@ -400,10 +400,12 @@ PROTOCOL = Byzantine
 # message byzantine_proposal: The leader of a view (a voting round) proposes a batch of commands.
 # message byzantine_vote: A vote for a batch, in one of a view's four phases.
 # message byzantine_ask: Asks the other boards to move to this view.
-# message byzantine_proof: Reports the sender's earlier votes of phases 1 and 4, from which boards judge whether a
-#   proposal is safe.
-# message byzantine_suggestion: Reports the sender's earlier votes of phases 2 and 3, from which a new leader chooses a
-#   batch.
+# message byzantine_proof: Reports the sender's votes in earlier views, from which boards judge whether a proposal is
+#   safe to vote for. `highest` is its latest vote of phase 1, `other` its latest of phase 1 for another batch, and
+#   `late` its latest of phase 4.
+# message byzantine_suggestion: Reports the sender's votes in earlier views, from which a new leader chooses a batch.
+#   `highest` is its latest vote of phase 2, `other` its latest of phase 2 for another batch, and `late` its latest of
+#   phase 3.
 # message byzantine_value_fetch: Asks for the batch that has this hash.
 # message byzantine_value: Answers `byzantine_value_fetch` with the batch.
 # message byzantine_fetch: Asks for the decided log entries from `height` on.

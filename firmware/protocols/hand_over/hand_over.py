@@ -280,10 +280,11 @@ PROTOCOL = HandOver
 
 
 # Meanings, for docs/reference/schema.md:
-# message pass: Announces that `board` stops proposing at log position `from_height`, or, with 0, that it has resumed.
-# message promise: Answers `pass`: the sender will skip that board's turns to propose.
+# message pass: Announces that `board` proposes no log entries from position `from_height` on. A `from_height` of 0
+#   announces that it proposes again.
+# message promise: Answers `pass`: the sender will skip the rounds in which the board named in `pass` would propose.
 # event passing: The board proposes nothing from log position `from_height` on.
-# event promised: The board has promised to skip the turns of `board` to propose.
+# event promised: The reporting board has promised to skip the rounds in which `board` would propose.
 # event handed_over: The board has passed its turns to propose to `successor`, and can be switched off.
 # event resumed: The board proposes again, because the hand-over timed out or its power was never cut.
 # operation hand_over: Asks a board to give up its turns to propose, before a planned power cut.

@@ -565,7 +565,8 @@ PROTOCOL = Mirror
 # Meanings, for docs/reference/schema.md:
 # message mirror_sync: Says which updates of counters, sets and registers the sender has, and asks for the others.
 # message mirror_page: Answers `mirror_sync` with a page of updates.
-# message mirror_update: Spreads a new update, and names the earlier ones that it removes.
+# message mirror_update: Spreads a new update of a counter, set or register. `dropped` lists the earlier updates that it
+#   cancels, as when an element is removed from a set.
 # event incremented: The board has added `amount` to a counter. `line` identifies the writer, and `number` counts its
 #   updates.
 # event added: The board has added an element to a set.

@@ -97,21 +97,22 @@ TIMING_SETTINGS = {
     "seed": (0, MAX_SEED, "seeds the boards' random numbers, and so random timeouts; defaults to the run's seed"),
 }
 BOUND_SETTINGS = {  # limits on what a board stores, in the same format
-    "log_entries": (2, 64, "number of past decisions that a board keeps for peers that have fallen behind"),
+    "log_entries": (2, 64, "number of decided log entries that a board keeps for peers that have fallen behind"),
     "store_keys": (8, 64, "number of keys at which the voted store or the gossip store refuses new ones from clients"),
     "sessions": (9, 32, "number of clients whose last reply a board remembers, to recognise repeated requests"),
     "pool": (
         8,
         64,
-        "number of commands waiting to enter the log at which a board takes no more from its peers; from its own"
-        " clients it takes up to half this number",
+        "size of a board's queue of client requests that wait to enter the log. When it is full, the board takes no"
+        " more requests that other boards pass on. Requests that clients send to it directly have a separate limit of"
+        " half this number",
     ),
     "journal_blocks": (6, 32, "size of the journal, in which a board stores its state, in flash blocks"),
     "fetch_bytes": (
         1,
         420,
-        "a board that helps a peer to catch up stops adding decisions to a reply at this size; the"
-        " default is 96 on an ESP32 with Wi-Fi",
+        "size at which a board stops adding log entries to one reply, when it sends a peer the entries that the peer"
+        " has missed; the default is 96 on an ESP32 with Wi-Fi",
     ),
 }
 MAX_VOTERS = 16
@@ -216,7 +217,7 @@ CAMPAIGN_KEYS = TableKeys(CAMPAIGN_FILE, "[campaign]", "The run's length and its
     "description": Key(TEXT, "what the campaign tests; shown in lists and studies", ""),
     "duration_s": Key(NUMBER, "the planned length of the run, in which clients send requests and faults occur"),
     "voters": Key(INTEGER, f"how many boards vote on the replicated log: up to {MAX_VOTERS}, or {MAX_MAELSTROM_NODES}"
-                  " for a program that speaks `maelstrom`", 5),
+                  " for a `[program]` that speaks `maelstrom`", 5),
     "learners": Key(INTEGER, "how many further boards follow the log without voting", 0),
     "serial_only": Key(INTEGER, "how many boards communicate only over their serial cable, without a network", 0),
     "protocols": Key(TEXTS, "the protocols that the boards run: names of shipped ones, or your own Python files",
@@ -229,8 +230,8 @@ CAMPAIGN_KEYS = TableKeys(CAMPAIGN_FILE, "[campaign]", "The run's length and its
 FAULT_KEYS = TableKeys(CAMPAIGN_FILE, "[[fault]]",
     "One fault. Its kind may have [keys of its own](#keys-of-single-kinds).", {
     "kind": Key(TEXT, "one of the [kinds of fault](faults.md)"),
-    "at_s": Key(NUMBER, "when the fault starts, counted from the start of the campaign. With `[under_test]`, it may"
-                " start later, because it waits for boards to recover from earlier faults"),
+    "at_s": Key(NUMBER, "when the fault starts, counted from the start of the campaign. In a test of your own firmware,"
+                " it may start later, because it waits for boards to recover from earlier faults"),
     "jitter_s": Key(NUMBER, "the longest random delay that is added to the start", 0),
     "when": Key(kinds.TRIGGERS, "delays the fault beyond `at_s`, by up to 5 s, until the boards are in the middle of a"
                 " vote: a log entry has been proposed but not yet decided", None),

@@ -183,9 +183,12 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
                          UnderTest.back_within_s),
     "attempts_per_s": Key(INTEGER, "how many times a board may try to connect to the broker within one second",
                           UnderTest.attempts_per_s),
-    "promised": Key(PATTERN, "matches the console line that the firmware prints once it has stored a value, which must"
-                    " then survive power cuts", DEFAULT_PROMISED_PATTERN),
-    "found": Key(PATTERN, "matches the console line that reports a value that the firmware loaded at startup",
+    "promised": Key(PATTERN, "matches the console line that your firmware prints once it has stored a value, such as"
+                    " `promised count 7`. Brownout takes the line as a promise that this value survives power cuts. The"
+                    " groups `key` and `value` capture the name and the value", DEFAULT_PROMISED_PATTERN),
+    "found": Key(PATTERN, "matches the console line that your firmware prints at startup for each stored value that it"
+                 " has loaded, such as `found count 7`. Brownout compares it with the `promised` lines for that key, to"
+                 " detect lost data",
                  DEFAULT_FOUND_PATTERN),
     "saving": Key(PATTERN, "matches a console line that announces a value before it is written; if the power fails in"
                   " that write, the board may load the old or the new value", DEFAULT_SAVING_PATTERN),
@@ -205,11 +208,12 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
                        " bench, which has its own broker", None),
     "key": Key(PATH, "the private key (PEM) for `certificate`", None),
     "ask": Key(TABLE, "a test message that Brownout keeps sending to each board; see `[under_test.ask]`", None),
-    "writes_within_s": Key(NUMBER, "how long the fault `cut_mid_write` waits for any flash write, if the write that it"
-                           " aims at has not come; then it cuts the power anyway", UnderTest.writes_within_s),
+    "writes_within_s": Key(NUMBER, "a time limit for firmware that rarely writes to flash. If the write that the fault"
+                           " `cut_mid_write` is meant to interrupt does not come, the fault waits this long to"
+                           " interrupt any write, and then cuts the power anyway", UnderTest.writes_within_s),
     "search_s": Key(NUMBER, "the time limit of an extra check after the faults, which boots the firmware from the"
-                    " states that a power cut can leave in flash; 0 turns it off. Only for a board that is an emulator"
-                    " or program with a flash file", UnderTest.search_s),
+                    " states that a power cut can leave in flash; 0 turns it off. The check needs a board that is an"
+                    " emulator or a program, and that keeps its flash in a file", UnderTest.search_s),
     "staggered": Key(BOOLEAN, "if true, the run fails when three or more boards keep retrying the broker at the same"
                      " instants", UnderTest.staggered),
     "library": Key(TEXT, "where to get packages such as `umqtt` that `program` imports: a checkout of micropython-lib,"

@@ -105,15 +105,16 @@ class WorkloadPlan:
 
 WORKLOAD_KEYS = TableKeys(CAMPAIGN_FILE, "[workload]",
     "The requests that clients on your computer send to the boards. If the campaign scripts them with `[[operation]]`"
-    " tables, only the last four keys are allowed.", {
+    " tables, this table may have only `operation_timeout_s`, `model`, `consistency` and `availability`.", {
     "clients": Key(INTEGER, "the number of clients, up to 31; each runs one operation at a time", WorkloadPlan.clients),
     "spare_clients": Key(INTEGER, "how many extra clients may keep up the rate of operations while the regular ones"
                          " wait for answers; by default 0 on rigs with an ESP32 or a Pico",
                          WorkloadPlan.spare_clients),
     "operations_per_s": Key(NUMBER, "the average rate of operations, for all clients together",
                             WorkloadPlan.operations_per_s),
-    "keys": Key(INTEGER, "how many different keys the operations use; gossip updates have 8 keys of their own, and some"
-                " models use only one", WorkloadPlan.keys),
+    "keys": Key(INTEGER, "how many different keys of the boards' store the operations read and write. Gossip updates"
+                " use 8 separate keys, whatever this value is, and some data types (see `model`) use only one"
+                " key", WorkloadPlan.keys),
     "mix": Key(TABLE, "the relative frequency of each operation, such as `{ put = 3, get = 1 }`; by default the"
                " frequencies that the protocols or the `model` define", None),
     "rumours_per_s": Key(NUMBER, "the average rate of updates that the boards spread by gossip, in addition to"

@@ -120,14 +120,16 @@ _MESSAGE_FILTER_PARAMETERS = (
     FaultParameter(
         "body",
         "pattern",
-        meaning="with `[program]`: limits the fault to messages whose JSON body has these fields and values",
+        meaning="if the boards run your own program (`[program]`): limits the fault to messages whose JSON body has"
+        " these fields and values",
     ),
     FaultParameter(
         "nth",
         "integer",
         1,
         1_000_000,
-        meaning="limits the fault to the n-th matching message of each pair of sender and receiver",
+        meaning="limits the fault to one of the messages that match the other keys: with 3, only the third is affected."
+        " Messages are counted separately for each pair of sender and receiver",
     ),
     FaultParameter(
         "from", "ends", meaning="the senders whose messages are affected; by default all boards, but not `host`"
@@ -141,8 +143,8 @@ _VICTIM_PARAMETERS = (
     FaultParameter(
         "to",
         "ends",
-        meaning="the boards to which `equivocate` sends the false value, by default half of"
-        " the honest ones; the other kinds ignore this key",
+        meaning="with `equivocate`, the boards that receive the false value; by default half of the boards that are not"
+        " malicious. The other kinds accept this key, but ignore it",
     ),
 )
 _HAND_OVER_PARAMETERS = (
@@ -150,15 +152,15 @@ _HAND_OVER_PARAMETERS = (
         "first",
         "choice",
         choices=(HAND_OVER,),
-        meaning="before the cut, each board is asked to pass its turns as"
-        " proposer to other boards; needs the protocol `hand_over`",
+        meaning="makes the cut a planned shutdown. Boards take turns to propose log entries, and each selected board is"
+        " first asked to pass its turns to others. The campaign's `protocols` must include `hand_over`",
     ),
 )  # a planned restart, not a crash
 
 
 # fmt: off
 _ALL_KINDS = (
-    FaultKind("cut", "power", "the boards lose power for `for_s`",
+    FaultKind("cut", "power", "the boards lose power until the fault ends",
               POWER, "one", power_effect=POWERS_OFF, random_selectors=MINORITY_SELECTORS, measures_failover=True,
               allowed_in_nemesis=True, parameters=_HAND_OVER_PARAMETERS),
     FaultKind("cycle", "power", "a power cycle: off, then straight back on",
@@ -171,14 +173,14 @@ _ALL_KINDS = (
                   FaultParameter("period_s", "number", 0.02, 60, default=0.3, unit="seconds",
                                  meaning="the length of one cycle; the power is off for half of it"),
               )),
-    FaultKind("blackout", "power", "all boards lose power, together or `stagger_s` apart",
+    FaultKind("blackout", "power", "all boards lose power, together or one after another",
               POWER, "all", power_effect=POWERS_OFF, allowed_in_nemesis=True, parameters=(
                   FaultParameter("stagger_s", "number", 0, 60, default=0, unit="seconds",
                                  meaning="the delay from switching off one board to switching off the next"),
               )),
     FaultKind("reset", "power", "the board is restarted, normally by its reset pin, while the power stays on",
               POWER, "one", 0.0, power_effect=RESTARTS, random_selectors=MINORITY_SELECTORS, allowed_in_nemesis=True),
-    FaultKind("cut_mid_write", "power", "power fails during flash operation number `operation`, at position `byte`",
+    FaultKind("cut_mid_write", "power", "the power fails partway through a chosen flash write or erase",
               POWER, "one", 0.5, power_effect=OFF_WHEN_TRIGGERED, allowed_in_nemesis=True, needs_chip=True, parameters=(
                   FaultParameter("operation", "integer", 1, 100_000, default=1,
                                  random_values=range(1, 21), is_varied_by_search=True,
@@ -186,11 +188,11 @@ _ALL_KINDS = (
                                  " fault"),
                   FaultParameter("byte", "integer", 0, 4096, default=7,
                                  random_values=range(256), is_varied_by_search=True,
-                                 meaning="how far that flash operation gets before the power fails: in bytes for a "
-                                 "write, and in 256ths for an erase"),
+                                 meaning="how far that flash operation gets before the power fails: in bytes for a"
+                                 " write, and in 256ths of the whole for an erase"),
               )),
     FaultKind("sag", "power",
-              "the supply voltage drops to `to_v` and recovers; the boards may keep running or restart",
+              "the supply voltage drops to a chosen level and recovers; the boards may keep running or restart",
               SUPPLY, "one", 0.5, power_effect=RESTARTS, allowed_in_nemesis=True, parameters=(
                   FaultParameter("to_v", "number", 0, 5.25, required=True, unit="volts", random_values=SAG_LEVELS_V,
                                  meaning="the lowered supply voltage, which is held for `for_s`"),
@@ -231,8 +233,9 @@ _ALL_KINDS = (
     FaultKind("bandwidth", "link", "the messages that the boards exchange are rate-limited",
               LINKS, "all", allowed_in_nemesis=True, parameters=(
                   FaultParameter("bytes_per_s", "number", 100, 1e9, required=True, unit="bytes per second",
-                                 random_values=(4000.0, 16000.0), meaning="the rate from each sender to each receiver;"
-                                                " with `tc` on a bench, of all traffic to a board"),
+                                 random_values=(4000.0, 16000.0), meaning="the highest rate from each sender to each"
+                                                " receiver. If the rig causes the fault with Linux's traffic control"
+                                                " (`tc`), the limit applies to all traffic to a board together"),
               )),
     FaultKind("link_flap", "link", "the boards are isolated and reconnected several times",
               LINKS, "one", random_selectors=MINORITY_SELECTORS, allowed_in_nemesis=True, parameters=(
@@ -272,21 +275,24 @@ _ALL_KINDS = (
                                  meaning="the sites whose brokers are disconnected from each other"),
               )),
     FaultKind("uplink", "link",
-              "the boards lose their direct links to one site's broker; the broker and other routes to it stay up",
+              "the selected boards can no longer connect to one site's broker, which keeps running and stays reachable"
+              " by other routes",
               SITES, "one", parameters=(
                   FaultParameter("site", "site", required=True,
                                  meaning="the site whose broker the selected boards can no longer reach"),
               )),
-    FaultKind("drop", "message", "matching messages are dropped",
+    FaultKind("drop", "message", "the messages that match a filter, such as a type or a sender, are dropped",
               LINKS, withholds_messages=True, parameters=_MESSAGE_FILTER_PARAMETERS),
-    FaultKind("hold", "message", "matching messages are held back until the fault is healed",
+    FaultKind("hold", "message", "the messages that match a filter are held back until the fault ends",
               LINKS, withholds_messages=True, parameters=_MESSAGE_FILTER_PARAMETERS),
-    FaultKind("duplicate", "message", "matching messages are delivered several times",
+    FaultKind("duplicate", "message", "the messages that match a filter are delivered several times",
               LINKS, parameters=(
                   *_MESSAGE_FILTER_PARAMETERS,
-                  FaultParameter("copies", "integer", 1, 10, default=1, meaning="the number of extra copies"),
+                  FaultParameter("copies", "integer", 1, 10, default=1, meaning="how many copies of each matching"
+                                 " message are delivered in addition to the original"),
               )),
-    FaultKind("retained_command", "message", "a message stays retained on `topic`, so each new subscription gets it",
+    FaultKind("retained_command", "message", "a command is left on the broker as a retained MQTT message, so a board"
+              " receives it again each time it subscribes",
               DEVICE, "all", parameters=(
                   FaultParameter("topic", "topic", required=True,
                                  meaning="the MQTT topic on which the command is retained; `{board}` becomes the"
@@ -321,13 +327,14 @@ _ALL_KINDS = (
             ("corrupt", "sends messages with flipped bytes"),
         )
     ),
-    FaultKind("upgrade", "firmware", "the boards are flashed with a made-up next release and power-cycled",
+    FaultKind("upgrade", "firmware", "the boards are flashed with an imitation of a newer release of Brownout's"
+              " firmware, and are power-cycled",
               UPGRADE, "one", 0.3, power_effect=POWERS_OFF),
     FaultKind("unplug", "serial", "the serial cable is unplugged", CABLE, "one", allowed_in_nemesis=True),
     FaultKind("wipe", "storage", "the board's journal is erased while its power is off",
               POWER, "one", 0.5, power_effect=POWERS_OFF, journal_effect=JOURNAL_LOST, needs_chip=True),
     FaultKind("restore", "storage",
-              "like `wipe`, but the board then gets a backup of its state that the host took `age_s` earlier",
+              "like `wipe`, but the board then gets a backup of its state that the host took before the power cut",
               RESTORE, "one", 0.5, power_effect=POWERS_OFF, journal_effect=JOURNAL_LOST, needs_chip=True, parameters=(
                   FaultParameter("age_s", "number", 0, 3600, default=1.0, unit="seconds",
                                  meaning="how long before the power cut the backup is taken"),
@@ -335,8 +342,8 @@ _ALL_KINDS = (
     FaultKind("bitrot", "storage", "bits flip in the journal's older blocks, and the board restarts",
               CONDITION, "one", 0.5, power_effect=RESTARTS, journal_effect=JOURNAL_LOST, parameters=(
                   FaultParameter("bits", "integer", 1, 4096, default=16, random_values=BITROT_BIT_COUNTS,
-                                 is_varied_by_search=True, meaning="how many random bits flip, besides one that is"
-                                 " aimed at a stored record"),
+                                 is_varied_by_search=True, meaning="how many random bits flip, in addition to one bit"
+                                 " that is chosen so that it damages a stored record"),
                   FaultParameter("board", "choice", default="off", choices=BITROT_BOARD_STATES,
                                  meaning="whether the board is off or running while the bits flip"),
               )),
@@ -346,7 +353,8 @@ _ALL_KINDS = (
               "sectors of the journal wear out: erases and writes fail, or silently do nothing",
               CONDITION, "one", journal_effect=JOURNAL_AT_RISK, parameters=(
                   FaultParameter("sectors", "integer", 1, 32, default=24,
-                                 meaning="how many of 32 sectors wear out; a smaller journal may not use them all"),
+                                 meaning="how many of the journal's 32 flash sectors wear out. If the campaign makes"
+                                 " the journal smaller, some of the worn sectors may lie outside it"),
                   FaultParameter("after", "integer", 0, 1_000_000, default=0,
                                  meaning="roughly how many more writes and erases of the journal succeed before the"
                                  " worn sectors begin to fail"),
@@ -354,30 +362,31 @@ _ALL_KINDS = (
                                  meaning="whether a worn sector reports an error, or silently keeps its content"),
               )),
     FaultKind("skew", "clock",
-              "the board's clock jumps ahead; after `for_s` it stands still until real time catches up",
+              "the board's clock jumps ahead; after the fault's duration, it stands still until real time catches up",
               CONDITION, "one", parameters=(
                   FaultParameter("ms", "integer", 20, 3_600_000, required=True, unit="milliseconds",
                                  meaning="how far the clock is set ahead"),
               )),
-    FaultKind("drift", "clock", "the board's clock runs fast, or slow if `ppm` is negative",
+    FaultKind("drift", "clock", "the board's clock runs too fast or too slow",
               CONDITION, "one", parameters=(
                   FaultParameter("ppm", "integer", -900_000, 9_000_000, required=True, unit="parts per million",
-                                 meaning="the clock's rate error"),
+                                 meaning="the clock's rate error; a negative value makes it slow"),
               )),
     FaultKind("jump", "clock", "the board's clock jumps forward and stays ahead",
               CONDITION, "one", 0.0, parameters=(
                   FaultParameter("ms", "integer", 20, 3_600_000, required=True, unit="milliseconds",
                                  meaning="how far the clock jumps forward"),
               )),
-    FaultKind("uptime", "clock", "the board restarts as if it had run for so long that `counter` wraps after `for_s`",
+    FaultKind("uptime", "clock", "the board restarts with its clock set far ahead, so that a time counter such as"
+              " `millis()` overflows at the end of the fault's duration",
               UPTIME, "one", 5.0, power_effect=RESTARTS, parameters=(
                   FaultParameter("counter", "choice", default="millis", choices=tuple(WRAP_US_BY_COUNTER),
-                                 meaning="the time counter that overflows; the counters earlier in this list overflow"
-                                 " at the same moment"),
+                                 meaning="the [time counter](faults.md#notes-on-individual-faults) that overflows. The"
+                                 " choices listed before it overflow at the same moment, so `millis` tests all four"),
               )),
     FaultKind("pressure", "memory",
-              "the boards' heap is filled until only `kib` KiB are free; a restart frees it. The simulator"
-              " ignores `kib`, and makes an allocation fail at random",
+              "the boards' heap is filled until only a chosen amount is free; a restart frees it. The simulator instead"
+              " makes an allocation fail at random",
               CONDITION, "one", parameters=(
                   FaultParameter("kib", "integer", 0, 128, default=8, unit="kibibytes",
                                  meaning="how much heap memory stays free; the simulator ignores this key"),

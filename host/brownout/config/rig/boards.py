@@ -134,9 +134,7 @@ GATEWAY_KEYS = TableKeys(RIG_FILE, "[gateway.NAME]",
     **SSH_KEYS.keys,
 })  # fmt: skip
 BOARD_KEYS = TableKeys(RIG_FILE, "[[board]]",
-    "One real board. If the file has a `[links]` table, the rig is a *bench*: its MQTT broker runs permanently on"
-    " a gateway, a Linux machine that is reached over SSH. Otherwise it is a *desk*: each run starts a broker on "
-    "your computer.", {
+    "One real board of a bench or a desk. Repeat the table for each board.", {
     "name": Key(TEXT,
         "the board's name in commands, MQTT topics and reports; the shipped campaigns expect b1, b2 and so on"),
     "model": Key(TEXT,
@@ -155,15 +153,15 @@ BOARD_KEYS = TableKeys(RIG_FILE, "[[board]]",
         "whether the board connects to a bench's broker with TLS. An original ESP32 without PSRAM lacks the "
         "memory, and needs false; see [security](../concepts/security.md#boards-without-tls)", True),
     "mqtt_port": Key(INTEGER,
-        "the TCP port to which the board connects for MQTT. On a bench each board needs its own: if several lack "
-        "this key, they get the free ports from 9001 up, in file order. Otherwise the default is 1883. A desk "
-        "uses this key only for your own firmware", None),
+        "the TCP port to which the board connects for MQTT. The default is 1883. Since each board of a bench needs its"
+        " own port, several boards without this key get the free ports from 9001 up instead, in file order. A desk uses"
+        " this key only for your own firmware", None),
     "outlet": Key(TEXT, "`NAME/NUMBER`: the outlet of `[power.NAME]` that powers this board alone. Campaigns switch"
                   " power only if every board has an outlet", None),
     "txpower": Key(NUMBER, "this board's Wi-Fi transmit power; overrides `txpower` in `[wifi]`", None, "dBm"),
     "device": Key(TEXT,
-        "the gateway's network interface that leads only to this board; needed for the faults that `[links]` "
-        "assigns to `tc`, Linux's traffic control", None),
+        "the gateway's network interface that leads only to this board; needed if `bandwidth`, `delay` or `loss` in"
+        " `[links]` is set to `tc`, Linux's traffic control", None),
     "ssh": Key(TABLE,
         "the SSH login of a Raspberry Pi, written as `[board.ssh]`; it replaces `port` and `gateway`. Only for a"
         " bench", None),
@@ -213,8 +211,9 @@ MODEL_KEYS = TableKeys(MODEL_FILE, "[model]",
     "image": Key(TEXT, "the name of the board's MicroPython image at micropython.org/download", None),
     "chip": Key(TEXT, "the value of `--chip` for these boards in the `brownout chip` commands", None),
     "slower": Key(NUMBER,
-        "the factor by which a campaign's times are stretched on real boards of this model; with 1, their "
-        "measured speed decides. Campaigns with `[timing]` or `[under_test]` are not stretched", BoardModel.slower),
+        "the factor by which a campaign's times are stretched on real boards of this model; with 1, Brownout derives"
+        " the factor from their measured speed. A campaign is not stretched if it sets the firmware's timings"
+        " (`[timing]`) or tests your own firmware (`[under_test]`)", BoardModel.slower),
 })  # fmt: skip
 
 

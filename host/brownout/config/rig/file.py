@@ -31,21 +31,22 @@ RIG_KEYS = TableKeys(RIG_FILE, "[rig]",
     "name": Key(TEXT, "the rig's name in reports; lower-case letters, digits, - and _"),
     "description": Key(TEXT, "a one-line description of the rig", None),
     "rung": Key(("sim", "virtual", "chip", "bench"),
-        "the kind of boards: simulated (`sim`), processes on this machine (`virtual`), emulated Picos (`chip`) or"
-        " real boards (`bench`, also if they are plugged into your computer)"),
+        "the kind of boards: simulated (`sim`), processes on this machine (`virtual`), emulated Picos (`chip`) or real"
+        " boards (`bench`). Write `bench` for a desk too"),
     "bed": Key(TEXT, "the first level of all MQTT topics of Brownout's firmware", "bed"),
     "fit_campaigns": Key(BOOLEAN,
-        "if true, a bench that has fewer boards than a campaign asks for runs it with those that it has, instead of"
-        " refusing it, but does not reduce the voters below three. Rigs with real boards and no `[links]` always do"
-        " that", False),
+        "what a bench does if a campaign asks for more boards than it has. If false, it refuses the campaign. If true,"
+        " it runs the campaign with fewer boards, but does not reduce the voting boards below three. A desk always"
+        " behaves as if this were true", False),
 })  # fmt: skip
 FAULT_SUPPORT_KEYS = TableKeys(RIG_FILE, "[faults]",
     "Declares which faults the rig can cause. Each key is a kind of fault, and the last column says what that fault"
-    " does; names such as `for_s` (its duration) are keys of the campaign's `[[fault]]` table. `absent` makes a fault"
+    " does. A campaign chooses the [details](faults.md), such as its duration. The value `absent` makes a fault"
     " unavailable. The other two values both allow it, and only document how it is caused: `physical` if it really"
-    " happens to the board or its network, `injected` if software imitates it. A rig with real boards and no `[links]`"
-    " may leave this table out, and then gets all faults that its wiring allows. So may a `[virtual]` rig with `run`."
-    " On real boards, a fault that needs a jig or an adjustable supply does not work without one.", {
+    " happens to the board or its network, `injected` if software imitates it.\n\nTwo kinds of rig may leave this table"
+    " out: a desk, and a `[virtual]` rig that starts its boards with a `run` command. They then get all faults that"
+    " their wiring allows. On real boards, a fault that needs a jig or an adjustable supply does not work without"
+    " one.", {
     name: Key(tuple(map(str, Support)), kind.summary, str(Support.ABSENT)) for name, kind in KINDS.items()
 })  # fmt: skip
 

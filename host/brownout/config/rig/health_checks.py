@@ -52,7 +52,8 @@ OVERRIDE_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.boards.NAME]", "Settings f
         'how Brownout sees that your own firmware works on this board, such as `{ line = "ready" }` for a console'
         " line; overrides `works` in the `[under_test]` table of the campaign", None),
     "alone": Key(TABLE,
-        "like `works`, but for the time in which the board has no network; requires `works` in the same table", None),
+        "how Brownout sees that this board keeps doing its local work while it has no network. It is written like"
+        " `works`, and is allowed only if this table also has `works`", None),
     "topic_name": Key(TEXT,
         "the text that replaces `{board}` in the campaign's MQTT topics; by default the board's name", None),
     "client_id": Key(TEXT,

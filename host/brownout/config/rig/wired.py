@@ -46,14 +46,14 @@ WIFI_KEYS = TableKeys(RIG_FILE, "[wifi]",
         "if it is lowered to 8.5", None, "dBm"),
 })  # fmt: skip
 BROKER_KEYS = TableKeys(RIG_FILE, "[broker]",
-    "The MQTT broker (mosquitto) of a bench. A rig without `[links]` starts a broker for each run, and needs at "
-    "most `host`.", {
+    "The MQTT broker (mosquitto) of a bench. A desk starts its own broker for each run, so it may leave this table out,"
+    " or give only `host`.", {
     "host": Key(TEXT,
-        "the address at which the boards and your computer reach the broker; without `[links]`, an address of "
-        "your computer"),
+        "the address at which the boards and your computer reach the broker; at a desk, this is an address of your"
+        " computer"),
     "port": Key(INTEGER,
-        "the TCP port at which your computer connects to the broker, with TLS. Set it, usually to 8883, since it "
-        "must differ from `plain_port` in `[links]`", 1883),
+        "the TCP port at which your computer connects to the broker, with TLS. It must differ from `plain_port` in"
+        " `[links]`, which also defaults to 1883, so set it, usually to 8883", 1883),
     "gateway": Key(TEXT, "the `[gateway.NAME]` that runs the broker"),
     "unit": Key(TEXT, "the broker's systemd unit, through which faults kill and start it", "mosquitto"),
     "ca": Key(PATH,

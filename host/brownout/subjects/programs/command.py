@@ -107,22 +107,24 @@ class Program:
 
 PROGRAM_KEYS = TableKeys(CAMPAIGN_FILE, "[program]", "Runs your own program, in any language, as each board, in place"
     " of Brownout's protocols.", {
-    "run": Key(TEXTS, "the command and its arguments; with `lines`, `{board}` is the board's number"),
+    "run": Key(TEXTS, "the command and its arguments; if `speaks` is `lines`, `{board}` in them becomes the board's"
+               " number"),
     "folder": Key(PATH, "the folder with the files that `run` names. In the simulator it is the working directory; a"
                   " virtual board runs in a folder of its own", "."),
     "speaks": Key(tuple(BACKENDS_BY_LINE_PROTOCOL), "the message format on the program's standard input and output:"
                   " Brownout's JSON lines, or that of Maelstrom, Jepsen's workbench for distributed systems", LINES),
-    "latency_ms": Key(NUMBER, "only with `maelstrom`: the network delay of each message between boards",
+    "latency_ms": Key(NUMBER, "only if `speaks` is `maelstrom`: the network delay of each message between boards",
                       Program.latency_ms),
-    "topology": Key(tuple(TOPOLOGIES), "only with `maelstrom`: the neighbours that the `broadcast` model suggests to"
-                    " each board. They form a grid, a line, or a tree with 2 (also `tree`), 3 or 4 children per node;"
-                    " with `total`, all boards are neighbours", Program.topology),
-    "same": Key(BOOLEAN, "only with `lines`: whether all boards must report the same digest (a hash of their state) at"
-                " the end; by default this is required only if the program reports digests", None),
-    "operations": Key(TEXTS, "only with `lines`: the names of further operations that your program serves, for clients"
-                      " to request", None),
-    "store_bytes": Key(INTEGER, "only with `lines`: how much data the program may keep across power cuts, on each"
-                       " board",
+    "topology": Key(tuple(TOPOLOGIES), "only if `speaks` is `maelstrom`: which boards each board is told are its"
+                    " neighbours, if the workload's `model` is `broadcast`. They form a grid, a line, or a tree with 2,"
+                    " 3 or 4 children per node (`tree` means `tree2`); with `total`, all boards are"
+                    " neighbours", Program.topology),
+    "same": Key(BOOLEAN, "only if `speaks` is `lines`: whether all boards must report the same digest (a hash of their"
+                " state) at the end; by default this is required only if the program reports digests", None),
+    "operations": Key(TEXTS, "only if `speaks` is `lines`: the names of further operations that your program serves,"
+                      " for clients to request", None),
+    "store_bytes": Key(INTEGER, "only if `speaks` is `lines`: how much data the program may keep across power cuts, on"
+                       " each board",
                        DEFAULT_STORE_BYTES),
 })  # fmt: skip
 
