@@ -143,6 +143,10 @@ def schema_page() -> str:
             "\n## Journal keys\n\nThe journal is the flash area in which a board keeps records, each under a numeric "
             "key. The last column gives a record's fields and purpose. `+ slot` or `+ page` means that there are "
             "several such records, whose index is added to the key.\n\n"
+            "In `JOURNAL_LOCK`, `valid` is the latest batch known to have had a quorum of prevotes. In "
+            "`JOURNAL_HEIGHT`, `base` is the log position at which the board last copied the store from another "
+            "board, `floor` is the highest client id that it has forgotten, and `bank` says which of two areas holds "
+            "the store.\n\n"
             + markdown_table(("constant", "key", "record"), keys),
             "\n## Bounds\n\n"
             + markdown_table(
