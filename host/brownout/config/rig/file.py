@@ -43,10 +43,9 @@ FAULT_SUPPORT_KEYS = TableKeys(RIG_FILE, "[faults]",
     "Declares which faults the rig can cause. Each key is a kind of fault, and the last column says what that fault"
     " does. A campaign chooses the [details](faults.md), such as its duration. The value `absent` makes a fault"
     " unavailable. The other two values both allow it, and only document how it is caused: `physical` if it really"
-    " happens to the board or its network, `injected` if software imitates it.\n\nTwo kinds of rig may leave this table"
-    " out: a desk, and a `[virtual]` rig that starts its boards with a `run` command. They then get all faults that"
-    " their wiring allows. On real boards, a fault that needs a jig or an adjustable supply does not work without"
-    " one.", {
+    " happens to the board or its network, `injected` if software imitates it.\n\nWithout this table, a desk gets all"
+    " faults that its wiring allows, and so does a `[virtual]` rig that starts its boards with a `run` command. Other"
+    " rigs get none. On real boards, a fault that needs a jig or an adjustable supply does not work without one.", {
     name: Key(tuple(map(str, Support)), kind.summary, str(Support.ABSENT)) for name, kind in KINDS.items()
 })  # fmt: skip
 
