@@ -146,8 +146,7 @@ def schema_page() -> str:
             "In `JOURNAL_LOCK`, `valid` is the latest batch known to have had a quorum of prevotes. In "
             "`JOURNAL_HEIGHT`, `base` is the log position at which the board last copied the store from another "
             "board, `floor` is the highest client id that it has forgotten, and `bank` says which of two areas holds "
-            "the store.\n\n"
-            + markdown_table(("constant", "key", "record"), keys),
+            "the store.\n\n" + markdown_table(("constant", "key", "record"), keys),
             "\n## Bounds\n\n"
             + markdown_table(
                 ("constant", "value", "meaning"),
