@@ -206,7 +206,7 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
                  " contents, `{board}` becomes the board's name, and `{host}` and `{port}` the broker's address", None),
     "certificate": Key(PATH, "a certificate (PEM) that makes the broker that Brownout starts use TLS; not allowed on a"
                        " bench, which has its own broker", None),
-    "key": Key(PATH, "the private key (PEM) for `certificate`", None),
+    "key": Key(PATH, "the private key (PEM) for `certificate`; give both or neither", None),
     "ask": Key(TABLE, "a test message that Brownout keeps sending to each board; see `[under_test.ask]`", None),
     "writes_within_s": Key(NUMBER, "a time limit for firmware that rarely writes to flash. If the write that the fault"
                            " `cut_mid_write` is meant to interrupt does not come, the fault waits this long to"
