@@ -52,6 +52,7 @@ SYSTEM_PATH = os.pathsep.join([os.environ.get("PATH", ""), "/usr/sbin", "/sbin"]
 
 # labgrid is installed on gateways, not with Brownout. `make lowest` installs it and runs the tests that need it.
 collect_ignore = [] if "LABGRID_PYTHON" in os.environ else ["tests/unit/drivers/test_labgrid.py"]
+collect_ignore_glob = ["tests/released/data/*"]  # test_runs.py runs the tests that earlier releases wrote
 
 # No deadline: machines are shared, and unrelated load would make tests fail.
 settings.register_profile(

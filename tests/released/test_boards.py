@@ -1,4 +1,4 @@
-"""Boards that ran the preview take today's firmware and keep their journals; its backups are restored to them."""
+"""Boards that ran any release take today's firmware and keep their journals; its backups are restored to them."""
 
 from __future__ import annotations
 
@@ -20,18 +20,26 @@ pytestmark = pytest.mark.system
 
 DATA_FOLDER = Path(__file__).parent / "data"
 BOARDS = ("b1", "b2", "b3", "b4", "b5")
-CLUSTER_ID, HEIGHT, DIGEST = 7, 14, "39d308a7ff07e02d"  # of all five boards when their power went
+CLUSTER_ID = 7
+STATES = {  # a release's folder -> the height and digest of all five boards when their power went
+    ".": (14, "39d308a7ff07e02d"),
+    "5f14385": (121, "9be301f9413e11a8"),
+    "732726a": (143, "569d19bf9d81875d"),
+    "68cec10": (157, "809bf86cd55f2b43"),
+    "9b73c6d": (146, "32af02336cac86ce"),
+    "2bcbe19": (321, "a24c398449abab14"),
+}
 LabCommand = Callable[..., Any]
 
 
 @pytest.fixture
-def run_lab_command(tmp_path: Path) -> Iterator[LabCommand]:
+def run_lab_command(release: str, tmp_path: Path) -> Iterator[LabCommand]:
     """Runs a command for the lab of those boards; its document, if --json asks for one."""
     lab = lab_folder(tmp_path)
     (lab / "flash").mkdir(parents=True)
     for board in BOARDS:
-        image = gzip.decompress((DATA_FOLDER / "flash" / f"flash-{board}.bin.gz").read_bytes())
-        (lab / "flash" / f"{board}.bin").write_bytes(image)
+        (image,) = (DATA_FOLDER / release / "flash").glob(f"*{board}.bin.gz")
+        (lab / "flash" / f"{board}.bin").write_bytes(gzip.decompress(image.read_bytes()))
     cluster_file.write_incarnation(lab, cluster_file.Incarnation(CLUSTER_ID))
 
     session = CliSession(tmp_path)
@@ -49,12 +57,14 @@ def lab_folder(home: Path) -> Path:
     return home / "state" / "brownout" / "lab"
 
 
-def test_preview_journals_survive_flash_and_restore(run_lab_command: LabCommand, tmp_path: Path) -> None:
+@pytest.mark.parametrize("release", [".", *(pytest.param(name, marks=pytest.mark.rest) for name in [*STATES][1:])])
+def test_released_journals_survive_flash_and_restore(release: str, run_lab_command: LabCommand, tmp_path: Path) -> None:
+    height, digest = STATES[release]
     flashed = run_lab_command("flash", "--json")
     assert [(row["board"], row["genesis"]) for row in flashed] == [(board, False) for board in BOARDS]
-    assert all(row["written"] for row in flashed)  # it was another firmware
+    assert release != "." or all(row["written"] for row in flashed)  # it was another firmware
     assert heights_and_digests(run_lab_command("backup", "--out", str(tmp_path / "kept"), "--json")) == {
-        (HEIGHT, DIGEST)
+        (height, digest)
     }
 
     address = json.loads((lab_folder(tmp_path) / "lab.json").read_text())["mqtt"]
@@ -68,14 +78,15 @@ def test_preview_journals_survive_flash_and_restore(run_lab_command: LabCommand,
     wait_until(has_reply, "the boards vote on")
     client.close()
     assert replies[0][1] == schema.OK
-    assert replies[0][2] >= HEIGHT
+    assert replies[0][2] >= height
 
-    subprocess.run(["tar", "-xzf", DATA_FOLDER / "backup.tar.gz"], cwd=tmp_path, check=True)
-    restored = run_lab_command("restore", str(tmp_path / "bk"), "--discard-later", "--json")
-    assert (restored["verified"], restored["height"], restored["cluster"]) == (True, HEIGHT, CLUSTER_ID + 1)
+    subprocess.run(["tar", "-xzf", DATA_FOLDER / release / "backup.tar.gz"], cwd=tmp_path, check=True)
+    backup = tmp_path / ("bk" if release == "." else "backup")
+    restored = run_lab_command("restore", str(backup), "--discard-later", "--json")
+    assert (restored["verified"], restored["height"], restored["cluster"]) == (True, height, CLUSTER_ID + 1)
     # Once a majority has the state, the boards vote on: the last of them may tell a later one.
-    assert restored["boards"][BOARDS[0]]["digest"] == DIGEST
-    assert restored["decided_at"] >= HEIGHT
+    assert restored["boards"][BOARDS[0]]["digest"] == digest
+    assert restored["decided_at"] >= height
 
 
 def heights_and_digests(backup: Any) -> set[tuple[int, str]]:

@@ -36,7 +36,7 @@ def test_command_keeps_released_options_and_arguments(
     command = find_command(command_path)
     options = {name for parameter in command.params for name in (*parameter.opts, *parameter.secondary_opts)}
     if command_path == "explore":  # whose options for other searches lead to commands of their own
-        options |= {*LEGACY_OPTION_COMMANDS} | {
+        options |= {*LEGACY_OPTION_COMMANDS, "--script"} | {
             name
             for search in LEGACY_OPTION_COMMANDS.values()
             for option in find_command(search).params

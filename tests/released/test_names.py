@@ -23,9 +23,11 @@ from typing import Any
 
 import brownout
 import click
+import pytest
 from brownout.compat import find_successors
 from brownout.compat.aliases import read_renames
 from brownout.compat.renamed import RENAMED
+from brownout.compat.rig import FIELDS as FORMER_RIG_FIELDS
 
 RELEASED_MODULES = json.loads((Path(__file__).parent / "data" / "modules.json").read_text())
 CHIPS = ("chip", "esp32", "rp2")
@@ -53,14 +55,18 @@ def test_preview_names_are_still_importable() -> None:
     assert not missing, "no longer there; see host/brownout/compat/:\n" + "\n".join(missing)
 
 
-def test_public_names_keep_parameters_and_members() -> None:
+@pytest.mark.parametrize(
+    "file", sorted(Path(__file__).parent.glob("data/*/public.json")), ids=lambda path: path.parent.name
+)
+def test_public_names_keep_parameters_and_members(file: Path) -> None:
     """Later releases offer the names in `brownout`, and what their manuals import."""
-    public_names = json.loads((Path(__file__).parent / "data" / "68cec10" / "public.json").read_text())
+    public_names = json.loads(file.read_text())
     for name, interface in public_names.items():
         value = getattr(brownout, name)
         if interface.get("parameters") and not (inspect.isclass(value) and issubclass(value, Enum)):
             parameters = list(inspect.signature(value).parameters)
-            assert [old for old in parameters if old in interface["parameters"]] == interface["parameters"], name
+            released = [old for old in interface["parameters"] if name != "Rig" or old not in FORMER_RIG_FIELDS]
+            assert [old for old in parameters if old in released] == released, name
         inits = [base.__init__ for base in getattr(value, "__mro__", ()) if inspect.isfunction(base.__init__)]
         set_by_init = [attribute for init in inits for attribute in init.__code__.co_names]
         members = {*dir(value), *getattr(value, "__dataclass_fields__", ()), *set_by_init}

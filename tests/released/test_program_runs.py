@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 import subprocess
 from pathlib import Path
@@ -38,17 +37,6 @@ def prepare_program_run(release: str, folder: Path) -> Path:
 
 def has_replay_difference(stored_run: Path) -> bool:
     return any(result.difference for result in RunReplay(recording.read_recording(stored_run)).run())
-
-
-@pytest.mark.parametrize("release", RELEASES)
-def test_stored_program_run_replays_faithfully(
-    release: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
-) -> None:
-    stored_run = prepare_program_run(release, tmp_path)
-    monkeypatch.chdir(tmp_path / "counter")
-    assert main(["replay", str(stored_run), "--json"]) == 0
-    replayed = json.loads(capfd.readouterr().out)
-    assert (replayed["replay"], replayed["steps"], replayed["replayed"]) == ("faithful", 1612, 1612)
 
 
 @pytest.mark.parametrize("release", [RELEASES[0], pytest.param(CURRENT_VERSION, marks=pytest.mark.rest)])

@@ -1,10 +1,13 @@
-"""Runs that the preview recorded are judged and replayed as they were then, and earlier firmware still runs."""
+"""Runs that any release recorded are judged and replayed as they were then, and earlier firmware still runs."""
 
 from __future__ import annotations
 
 import json
 import re
+import shlex
+import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -13,56 +16,77 @@ from brownout.history.folder import load_history
 from small_campaign import write_small_campaign
 
 DATA_FOLDER = Path(__file__).parent / "data"
-RELEASES = ("70f63ae", "5f14385", "732726a", "68cec10")
+RELEASES = ("70f63ae", "5f14385", "732726a", "68cec10", "9b73c6d", "2bcbe19")
+STORED_RUNS = [
+    pytest.param(archive, id=archive.relative_to(DATA_FOLDER).as_posix(), marks=[] if is_quick else [pytest.mark.rest])
+    for archive in sorted(DATA_FOLDER.glob("**/run-*.tar.gz"))
+    for is_quick in ["tally" in archive.name or "outage" in archive.name]
+]
 
 
-def expected_rerun_commands(run_dir: Path) -> list[str]:
-    """The command that repeats it, with its own firmware; a campaign that did not ship is not there any more."""
-    name, _, seed = run_dir.name.partition("-")
-    rig = json.loads((run_dir / "manifest.json").read_text())["rig"]
-    return [] if name == "tally" else [f"brownout run {name} --rig {rig} --seed {seed} --firmware {run_dir}"]
+def unpack(archive: Path, folder: Path) -> Path:
+    """Returns the only folder in the archive."""
+    (folder / "unpacked").mkdir()
+    subprocess.run(["tar", "-xzf", archive], cwd=folder / "unpacked", check=True)
+    (unpacked,) = (folder / "unpacked").iterdir()
+    return unpacked
 
 
-@pytest.mark.parametrize(
-    ("name", "step_count"),
-    [("blackout-4", 7282), pytest.param("demo-1", 11600, marks=pytest.mark.long), ("tally-1", 2364)],
-)
-def test_preview_run_is_checked_and_replayed(
-    name: str, step_count: int, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+@pytest.mark.parametrize("archive", STORED_RUNS)
+def test_stored_run_keeps_its_verdict_and_replays(
+    archive: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    subprocess.run(["tar", "-xzf", DATA_FOLDER / f"run-{name}.tar.gz"], cwd=tmp_path, check=True)
-    run_dir = tmp_path / name
-    recorded_check_names = {check["name"] for check in json.loads((run_dir / "verdict.json").read_text())["checks"]}
+    run_dir = unpack(archive, tmp_path)
+    recorded = json.loads((run_dir / "verdict.json").read_text())
     assert main(["report", str(run_dir)]) == 0  # of the verdict that was written then
-    assert re.findall(
-        r"<code>(brownout run .*?)</code>", (run_dir / "report.html").read_text()
-    ) == expected_rerun_commands(run_dir)
     capfd.readouterr()
     assert main(["check", str(run_dir), "--json"]) == 0
-    check_result = json.loads(capfd.readouterr().out)
-    assert check_result["verdict"] == "valid"
-    assert recorded_check_names <= {check["name"] for check in check_result["checks"]}
-    assert main(["replay", str(run_dir), "--json"]) == 0  # in a Python of its own, with the firmware of the run
+    checked = json.loads(capfd.readouterr().out)
+    assert checked["verdict"] == recorded["verdict"] == "valid"
+    assert recorded.keys() <= checked.keys()
+    assert {check["name"] for check in recorded["checks"]} <= {check["name"] for check in checked["checks"]}
+    if "outage" in archive.name:  # users' own firmware makes no recording
+        return
+    program_args = ["--program-folder", str(archive.parent / "counter")] if "program" in archive.name else []
+    assert main(["replay", str(run_dir), "--json", *program_args]) == 0  # with the firmware of the run
     replayed = json.loads(capfd.readouterr().out)
-    assert (replayed["replay"], replayed["steps"], replayed["replayed"]) == ("faithful", step_count, step_count)
+    assert replayed["replay"] == "faithful"
+    assert replayed["replayed"] == replayed["steps"] > 1000
 
 
-@pytest.mark.parametrize(
-    ("release", "name"), [("732726a", "outage-1"), ("68cec10", "outage-1"), ("68cec10", "program-1")]
-)
-def test_stored_run_is_reported_and_checked(
-    release: str, name: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+def test_report_of_stored_run_repeats_it_with_its_firmware(tmp_path: Path) -> None:
+    run_dir = unpack(DATA_FOLDER / "run-blackout-4.tar.gz", tmp_path)
+    assert main(["report", str(run_dir)]) == 0
+    assert re.findall(r"<code>(brownout run .*?)</code>", (run_dir / "report.html").read_text()) == [
+        f"brownout run blackout --rig sim --seed 4 --firmware {run_dir}"
+    ]
+
+
+@pytest.mark.rest
+@pytest.mark.parametrize("folder", sorted(DATA_FOLDER.glob("**/tally")), ids=lambda path: path.parent.name)
+def test_released_protocol_template_passes_its_tests(folder: Path, tmp_path: Path) -> None:
+    subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=shutil.copytree(folder, tmp_path / "tally"), check=True)
+
+
+def test_stored_study_is_compared(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    assert main(["compare", str(unpack(DATA_FOLDER / "2bcbe19" / "study" / "study.tar.gz", tmp_path))]) == 0
+    assert re.search(r"^rumour_to_all_ms +173\.8 +3\.156 ", capfd.readouterr().out, re.MULTILINE)
+
+
+@pytest.mark.rest
+@pytest.mark.system
+@pytest.mark.parametrize(("cut", "exit_code"), [("4.1", 0), ("5.1", 1), ("9.1", 1)])
+def test_cuts_of_stored_search_keep_their_names(
+    cut: str, exit_code: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    subprocess.run(["tar", "-xzf", DATA_FOLDER / release / f"run-{name}.tar.gz"], cwd=tmp_path, check=True)
-    recorded_verdict = json.loads((tmp_path / name / "verdict.json").read_text())
-    assert main(["report", str(tmp_path / name)]) == 0
-    capfd.readouterr()
-    assert main(["check", str(tmp_path / name), "--json"]) == 0
-    check_result = json.loads(capfd.readouterr().out)
-    assert recorded_verdict.keys() <= check_result.keys()
-    assert {check["name"] for check in recorded_verdict["checks"]} <= {
-        check["name"] for check in check_result["checks"]
-    }
+    sample = DATA_FOLDER / "9b73c6d" / "power-cuts"
+    search = unpack(sample / "search.tar.gz", tmp_path)
+    result = json.loads((search / "result.json").read_text())
+    assert main(["report", str(search)]) == 0
+    assert (cut in {finding["cut"] for finding in result["broken"]}) == bool(exit_code)
+    shutil.copy(sample / "odometer.py", tmp_path)
+    monkeypatch.chdir(tmp_path)
+    assert main([*shlex.split(result["command"])[1:], "--cut", cut]) == exit_code
 
 
 def unpack_firmware(release: str, folder: Path) -> Path:

@@ -2,7 +2,9 @@
 
 The code below is appended to the protocol's file on its way to a board, so it costs boards that run only the firmware's
 protocols nothing, and works with every release of the firmware. It acts only if config.json asks for it, which the
-recordings of earlier releases do not. Must not change the protocol's line numbers, or what it does.
+recordings of earlier releases do not. Must not change the protocol's line numbers, or what it does. A recording's
+checksums cover the fields of the protocol's object, so a stored run replays only if it gets exactly the fields that
+it had: none without the option, and these two with it.
 """
 
 from __future__ import annotations
@@ -14,10 +16,13 @@ REPORTING_CODE = """
 
 def _report_digests(protocol_class, name):
     class Reporting(protocol_class):
+        _digest_node = None
+
         def __init__(self, node, stored):
             protocol_class.__init__(self, node, stored)
-            self._digest_node = node if name in node.config.options.get("digest_reports", ()) else None
-            self._digest_reported = None
+            if "digest_reports" in node.config.options:
+                self._digest_node = node if name in node.config.options["digest_reports"] else None
+                self._digest_reported = None
 
         def on_message(self, source, kind, fields):
             protocol_class.on_message(self, source, kind, fields)
