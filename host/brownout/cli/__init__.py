@@ -21,6 +21,7 @@ from typing import Any
 import click
 
 from ..errors import RigError, TerminationInterrupt, UsageError, describe_disk_error
+from .common import RIG_ADVICE_META_KEY
 from .firmware import FirmwareRestartError
 from .help import add_examples, handle_guessed_command, write_command_sections
 from .linux_only import guard_linux_commands
@@ -116,11 +117,18 @@ class LazyCommandGroup(click.Group):
     def invoke(self, context: click.Context) -> object:
         with _hide_interrupts_from_click():
             try:
-                return super().invoke(context)
+                exit_code = super().invoke(context)
+            except RigError as error:
+                if RIG_ADVICE_META_KEY in context.meta:
+                    raise RigError(f"{error}\n{context.meta[RIG_ADVICE_META_KEY]}") from error
+                raise
             except FirmwareRestartError as request:
                 from ..execution.recording.firmware import run_with_firmware
 
                 return run_with_firmware(request.firmware, context.obj)
+        if exit_code == EXIT_RIG_FAILURE and RIG_ADVICE_META_KEY in context.meta:
+            _print_error(context.meta[RIG_ADVICE_META_KEY])
+        return exit_code
 
     def format_options(self, context: click.Context, formatter: click.HelpFormatter) -> None:
         """Lists the commands by section. --help and --version are left out, because the epilog mentions them."""

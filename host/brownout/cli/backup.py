@@ -8,19 +8,13 @@ from typing import Any
 
 import click
 
-from .common import PATH, json_option, plain_option, split_names
+from .common import PATH, fixed_rig_option, json_option, plain_option, split_names
 from .firmware import RECORDED_FIRMWARE_NOTE, firmware_option, import_firmware
 from .printing import print_result
 from .progress import LiveProgress
 
 EXIT_RESTORED, EXIT_NOT_RESTORED = 0, 4
-lab_option = click.option(
-    "--rig",
-    "rig_name",
-    default="lab",
-    show_default=True,
-    help="The virtual lab: `lab`, or a rig file with a `[lab]` table.",
-)
+lab_option = fixed_rig_option("lab", "The virtual lab: `lab`, or a rig file with a `[lab]` table.")
 boards_option = click.option("--boards", default="", help="Only these boards, separated by commas.")
 
 

@@ -67,6 +67,7 @@ NO_POWER_SWITCH_MESSAGE = (
     "the boards have no power switch: each needs an `outlet` of a [power.NAME] (docs/guides/boards.md)"
 )
 RIG_META_KEY, PLAIN_META_KEY = "brownout rig", "brownout plain"  # keys of click's `Context.meta`
+RIG_ADVICE_META_KEY = "brownout rig advice"  # what to say if the rig that the command chose by itself fails
 
 
 def _store_plain_flag(context: click.Context, _parameter: click.Parameter, plain: bool) -> None:
@@ -195,18 +196,44 @@ def rig_option(default: str, *, is_chosen_later: bool = False) -> Callable[[Comm
     return _rig_option(default=default, show_default=default_text, callback=resolve_rig, help=help_text)
 
 
+def fixed_rig_option(default: str, help_text: str) -> Callable[[CommandFunction], CommandFunction]:
+    """The --rig option of a command that never takes the current folder's rig file by itself."""
+
+    def resolve_rig(context: click.Context, parameter: click.Parameter, option_value: str) -> str:
+        from ..execution.recording.firmware import is_using_installed
+
+        is_default = context.get_parameter_source(str(parameter.name)) is click.core.ParameterSource.DEFAULT
+        # A command that has restarted with other firmware has named its rig before.
+        return (
+            announce_rig(default)
+            if is_default and is_using_installed() and not context.resilient_parsing
+            else option_value
+        )
+
+    return _rig_option(default=default, show_default=True, callback=resolve_rig, help=help_text)
+
+
+def announce_rig(name: str, reason: str = ", the default") -> str:
+    """Says which rig the command has chosen by itself, and returns its name."""
+    echo_line(f"rig       {name}{reason}", err=True)
+    return name
+
+
 def choose_local_rig(default: str) -> str:
     """Returns the folder's only rig file, or else `default`, and says which. A lab that is running comes first."""
     rig_files = find_local_rig_files()
     if not rig_files:
-        return default
+        return default and announce_rig(default)
     from ..labs.kept import default_lab_directory
 
     if len(rig_files) > 1 or (default == "lab" and (default_lab_directory() / "lab.json").exists()):
-        echo_line(f"rig       {default or 'none'}; for real boards, add --rig {' or '.join(rig_files)}", err=True)
+        announce_rig(default or "none", f"; for real boards, add --rig {' or '.join(rig_files)}")
         return default
-    echo_line(f"rig       {rig_files[0]}, in this folder", err=True)
-    return rig_files[0]
+    alternative = "--rig lab, after `brownout lab up`" if default == "lab" else "--rig virtual"
+    click.get_current_context().meta[RIG_ADVICE_META_KEY] = (
+        f"{rig_files[0]} was used because it is in this folder; for virtual boards, add {alternative}"
+    )
+    return announce_rig(rig_files[0], ", in this folder")
 
 
 where_option = click.option(
@@ -299,7 +326,7 @@ def require_single_rig_file() -> str:
 
     rig_files = find_local_rig_files()
     if len(rig_files) == 1:
-        return rig_files[0]
+        return announce_rig(rig_files[0], ", in this folder")
     if rig_files:
         raise UsageError(f"--rig: this folder has {', '.join(rig_files)}; choose one")
     raise UsageError("--rig: this folder has no rig file; create one with `brownout rig new`, or name another")

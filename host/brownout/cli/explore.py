@@ -12,7 +12,15 @@ import click
 from click.core import ParameterSource
 
 from ..errors import UsageError
-from .common import NEW_FILE, complete_campaigns, json_option, parse_positive_duration, parse_seed_range, plain_option
+from .common import (
+    NEW_FILE,
+    complete_campaigns,
+    fixed_rig_option,
+    json_option,
+    parse_positive_duration,
+    parse_seed_range,
+    plain_option,
+)
 from .firmware import firmware_option, import_firmware
 from .printing import print_json, print_result, rich_console, styled_text
 from .progress import LiveProgress
@@ -49,12 +57,8 @@ PLOT_WIDTH, PLOT_HEIGHT = 60, 6  # size of the plotted curve, in characters
     help="Spread the search over several computers with Dask, a Python library for that. ADDRESS is its scheduler, "
     "such as tcp://host:8786.",
 )
-@click.option(
-    "--rig",
-    "rig_name",
-    default="sim",
-    show_default=True,
-    help="The boards to use: `sim` (the simulator), `chip` (emulated Picos), or a rig file of either kind.",
+@fixed_rig_option(
+    "sim", "The boards to use: `sim` (the simulator), `chip` (emulated Picos), or a rig file of either kind."
 )
 @click.option("--image", type=NEW_FILE, help="The MicroPython UF2 image for emulated chips (--rig chip).")
 @firmware_option("Search this firmware instead of the built-in one")

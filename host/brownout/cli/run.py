@@ -15,6 +15,7 @@ from ..errors import UsageError
 from .common import (
     NEW_FILE,
     PATH,
+    announce_rig,
     choose_local_rig,
     combine_options,
     complete_campaigns,
@@ -186,7 +187,9 @@ def run(
         campaigns = {name: load_campaign_with_settings(name, settings) for name in campaign}
     context = click.get_current_context(silent=True)
     is_default_rig = context and context.get_parameter_source("rig_name") is click.core.ParameterSource.DEFAULT
-    if is_default_rig and not any(map(_needs_virtual_boards, campaigns.values())):
+    if is_default_rig and any(map(_needs_virtual_boards, campaigns.values())):
+        announce_rig(rig_name, ", since a campaign has a program or brokers of its own")
+    elif is_default_rig:
         rig_name = choose_local_rig(rig_name)
     rig = load_rig(rig_name) if where is None else load_rig(rig_name).where(where)
     if seed is not None and seeds is not None:

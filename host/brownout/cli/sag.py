@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from .common import NEW_FILE, complete_campaigns, json_option, parse_positive_duration, plain_option
+from .common import NEW_FILE, complete_campaigns, fixed_rig_option, json_option, parse_positive_duration, plain_option
 from .printing import format_shell_command, print_json, rich_console, styled_text
 from .progress import LiveProgress
 from .run import EXIT_CODES, out_option
@@ -21,13 +21,7 @@ if TYPE_CHECKING:
 
 @click.command()
 @click.argument("campaign", default="outage", shell_complete=complete_campaigns)
-@click.option(
-    "--rig",
-    "rig_name",
-    default="virtual",
-    show_default=True,
-    help="The boards to use: a rig file, or a name from `brownout rig list`.",
-)
+@fixed_rig_option("virtual", "The boards to use: a rig file, or a name from `brownout rig list`.")
 @click.option("--image", type=NEW_FILE, help="The UF2 image for emulated chips (--rig chip).")
 @click.option("--boards", default="", help="The boards to test, such as b1,b2; by default all.")
 @click.option(

@@ -140,7 +140,7 @@ def test_help_imports_no_heavy_modules() -> None:
     assert "CAMPAIGN" in result.stdout
 
 
-@pytest.mark.parametrize("argv", [["rig", "show"], ["--help"], ["run", "--help"]])
+@pytest.mark.parametrize("argv", [["rig", "show", "virtual"], ["--help"], ["run", "--help"]])
 def test_closed_pipe_exits_141_without_traceback(argv: list[str]) -> None:
     read_fd, write_fd = os.pipe()
     os.close(read_fd)
@@ -198,6 +198,7 @@ def test_interrupt_reaches_command_with_custom_firmware(tmp_path: Path) -> None:
     argv = [sys.executable, "-m", "brownout", "explore", "commit", "--jobs", "1", "--firmware", str(firmware)]
     with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         assert process.stderr is not None
+        assert process.stderr.readline() == "rig       sim, the default\n"
         assert "explore commit" in process.stderr.readline()
         process.send_signal(signal.SIGINT)
         output, _ = process.communicate(timeout=120)
