@@ -65,7 +65,9 @@ def test_public_names_keep_parameters_and_members(file: Path) -> None:
         value = getattr(brownout, name)
         if interface.get("parameters") and not (inspect.isclass(value) and issubclass(value, Enum)):
             parameters = list(inspect.signature(value).parameters)
-            released = [old for old in interface["parameters"] if name != "Rig" or old not in FORMER_RIG_FIELDS]
+            # Rig accepts its former fields as keywords; `run` once showed a wrapper's `*arguments, **options`.
+            unlisted = {"Rig": FORMER_RIG_FIELDS, "run": ("arguments", "options")}.get(name, ())
+            released = [old for old in interface["parameters"] if old not in unlisted]
             assert [old for old in parameters if old in released] == released, name
         inits = [base.__init__ for base in getattr(value, "__mro__", ()) if inspect.isfunction(base.__init__)]
         set_by_init = [attribute for init in inits for attribute in init.__code__.co_names]
