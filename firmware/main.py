@@ -8,7 +8,7 @@ nothing. Must not rely on any part of brownout_node being intact, since that may
 
 import sys
 
-FAILURES = "failed_starts.txt"  # one line per failed start, with its error
+FAILURES = "brownout_node.failed"  # one line per failed start, with its error
 MOST_FAILURES = 3
 OWN = "brownout_node_own"  # extra protocols for frozen firmware; a folder named brownout_node would hide the package
 

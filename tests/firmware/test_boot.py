@@ -83,7 +83,7 @@ def test_three_failed_starts_enter_safe_mode(name, micropython, folder, power_on
         exit_code, output = run_until_exit(micropython, folder)
         assert exit_code == 1
         assert message in output
-        assert len((folder / "failed_starts.txt").read_text().split("\n")) == attempt
+        assert len((folder / "brownout_node.failed").read_text().split("\n")) == attempt
     board = power_on(folder)
     board.wait_for_text(b"brownout: safe mode: ")
     event = board.wait_for_event("safe_mode")
@@ -104,7 +104,7 @@ def test_safe_mode_retries_after_next_reset(micropython, folder, power_on):
     rewrite_config(folder)  # what the flasher does
     board = power_on(folder)
     assert board.wait_for_event("boot")[0] == 1
-    wait_until(lambda: not (folder / "failed_starts.txt").exists(), "a healthy start forgets the failures", 15.0)
+    wait_until(lambda: not (folder / "brownout_node.failed").exists(), "a healthy start forgets the failures", 15.0)
 
 
 def test_healthy_callback_is_retried_after_memory_error(run_micropython):

@@ -259,7 +259,7 @@ def test_protocol_exception_stops_board_immediately(start_board):
     board.send(bytes([serial.CLIENT]) + encode_command(1, schema.PUT, "crash", "v"))
     board.send_command(2, schema.GET, "k")
     board.wait_for_text(b"ValueError: a mistake")
-    assert (board.folder / "failed_starts.txt").read_text() == "ValueError: a mistake"
+    assert (board.folder / "brownout_node.failed").read_text() == "ValueError: a mistake"
     assert board.replies.empty()
 
 
@@ -267,7 +267,7 @@ def test_crash_after_healthy_start_begins_new_count(micropython, start_board):
     board = start_board()
     board.wait_for_event("boot")
     board.kill()
-    failures = board.folder / "failed_starts.txt"
+    failures = board.folder / "brownout_node.failed"
     failures.write_text("OSError: 5\nOSError: 5")
     board = PtyBoard(micropython, board.folder)
     try:

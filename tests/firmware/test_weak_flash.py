@@ -57,7 +57,7 @@ def test_failed_starts_are_cleared_after_supply_recovers(micropython: str, tmp_p
     install_firmware(tmp_path, make_config())
     write_genesis_journal(tmp_path)
     shutil.copy(Path(__file__).with_name("weak_board.py"), tmp_path)
-    failed_starts_file = tmp_path / "failed_starts.txt"
+    failed_starts_file = tmp_path / "brownout_node.failed"
     failed_starts_file.write_text("OSError: 5")
     board = PtyBoard(micropython, tmp_path, "weak_board.py")
     board.wait_for_event("boot")

@@ -119,12 +119,12 @@ def test_flash_writes_changed_and_removes_stale_files(lab: LabUnderTest, firmwar
         lab,
         "with open('brownout_node/core/vote.mpy', 'r+b') as file: file.write(b'X')\n"
         "open('brownout_node/core/vote.py', 'w').close()\n"
-        "open('failed_starts.txt', 'w').close()\n"
+        "open('brownout_node.failed', 'w').close()\n"
         "open('mine.txt', 'w').close()",
     )
     result = flash_single_board(make_flash_target(lab, firmware, tick_ms=40), reset=False)
     assert result.written == ["brownout_node/core/vote.mpy", "config.json"]
-    assert result.removed == ["brownout_node/core/vote.py", "failed_starts.txt"]
+    assert result.removed == ["brownout_node.failed", "brownout_node/core/vote.py"]
     assert not result.genesis
     assert "mine.txt" in exec_on_board(lab, "import os; print(os.listdir())")
 

@@ -96,6 +96,53 @@ def test_owner_files_are_saved_and_restored(board: OwnerBoard, firmware: Firmwar
     assert files == {name: data for name, data in OWNER_FILES.items() if name != "main.py"}
 
 
+def test_files_that_resemble_ours_are_given_back(board: OwnerBoard, firmware: Firmware) -> None:
+    owner_files = {
+        "main.py": b"# unlike brownout_node, this is a thermostat\n",
+        "boot.py": b"import brownout_node\n",
+        "config.json": b'{"cluster": 1, "board": 1, "bed": "mine", "roster": []}',
+        "failed_starts.txt": b"the boiler, twice\n",
+        "broker_ca.der": b"my broker",
+    }
+    board.load_files(owner_files)
+    for tick_ms in (40, 60):
+        flash_single_board(make_flash_target(board.lab, firmware, tick_ms=tick_ms))
+    assert {name: board.files[name] for name in ("failed_starts.txt", "broker_ca.der")}.items() <= owner_files.items()
+    assert restore_boards([make_flash_target(board.lab, firmware)])[0].error is None
+    assert board.files == owner_files
+
+
+def test_give_back_after_an_earlier_release(board: OwnerBoard, firmware: Firmware) -> None:
+    target = make_flash_target(board.lab, firmware, mqtt={"tls": {"ca": "broker_ca.der"}})
+    owner_program = b"# not brownout_node\n"
+    config = build_config_file(target.config).data
+    board.load_files({"main.py.before-ours": owner_program, "config.json": config, "broker_ca.der": b"ours"})
+    assert restore_boards([target])[0].given_back == ["main.py"]
+    assert board.files == {"main.py": owner_program}
+
+
+def test_update_of_a_full_board_is_whole_or_absent(board: OwnerBoard, firmware: Firmware) -> None:
+    board.load_files({})
+    small_firmware = build_firmware(MODEL, protocols=["gossip"])
+    flash_single_board(make_flash_target(board.lab, small_firmware), reset=False)
+    free_blocks = int(exec_on_board(board.lab, "import os; print(os.statvfs('/')[3])"))
+    errors = []
+    for spare_blocks in range(2, 40, quick_or_long(5, 1)):
+        fill = (
+            f"with open('full', 'w') as file:\n for _ in range({free_blocks - spare_blocks}): file.write(bytes(4088))"
+        )
+        exec_on_board(board.lab, f"open('full', 'w').close()\n{fill}")
+        (result,) = flash_boards([make_flash_target(board.lab, firmware)], reset=False)
+        if result.error is None:
+            break
+        errors.append(result.error)
+        unchanged = flash_single_board(make_flash_target(board.lab, small_firmware), reset=False)
+        assert (unchanged.written, unchanged.removed) == ([], []), result.error
+    assert result.error is None
+    assert errors
+    assert all("is full" in error and error.endswith("its previous files are unchanged") for error in errors)
+
+
 def test_give_back_leaves_blank_board_empty(board: OwnerBoard, firmware: Firmware) -> None:
     board.load_files({})
     flash_single_board(make_flash_target(board.lab, firmware))

@@ -96,6 +96,15 @@ def test_restore_recovers_backup_and_discards_later_writes(shell: CliSession) ->
     assert request_until_answered(reader, "b2", schema.CAS, "later", None)[0] == schema.OK  # it is not
     reader.close()
 
+    # A second restore would lose what the new cluster has acknowledged, also if its boards are off.
+    writer = make_command_client(shell, 2, CLIENT_ID + 2)
+    assert request_until_answered(writer, "b1", schema.PUT, "k1", "new")[0] == schema.OK
+    writer.close()
+    shell.run("power", "off", "all")
+    assert (
+        "as cluster 2, have writes that the backup of cluster 1 lacks" in shell.run("restore", "saved", code=2).stderr
+    )
+
     # Flashed again by hand, the boards stay what they are; a damaged backup is refused.
     shell.run("flash", "b1")
     reflashed_manifest = shell.run_json("backup", "--out", "again")
@@ -103,3 +112,16 @@ def test_restore_recovers_backup_and_discards_later_writes(shell: CliSession) ->
     state_file = shell.home / "saved" / "b1.state"
     state_file.write_bytes(state_file.read_bytes()[:-1] + b"\x00\x00")
     assert "damaged" in shell.run("restore", "saved", code=2).stderr
+
+
+@pytest.mark.rest
+def test_second_restore_keeps_what_a_campaign_wrote(shell: CliSession) -> None:
+    shell.run("flash")
+    shell.run("backup", "--out", "saved")
+    shell.run("restore", "saved")
+    shell.run("restore", "saved")  # nothing was written in between
+    campaign = shell.home / "writes.toml"
+    campaign.write_text('[campaign]\nname = "writes"\nvoters = 3\nserial_only = 1\nduration_s = 2\n')
+    shell.run("run", str(campaign), "--rig", "lab", "--seed", "7")
+    assert "brownout backup --cluster 8" in shell.run("restore", "saved", code=2).stderr
+    assert shell.run_json("restore", "saved", "--discard-later")["verified"]

@@ -70,8 +70,8 @@ def backup(rig_name: str, boards: str, folder: Path, cluster: int | None, as_jso
 @click.option(
     "--discard-later",
     is_flag=True,
-    help="When restoring all boards, skip the check that no powered board has newer data than the saved state; such "
-    "data is lost. The check is also skipped if the whole cluster has been restored since the backup.",
+    help="When restoring all boards, skip the check that no board has newer data than the saved state; such data is "
+    "lost.",
 )
 @firmware_option("Flash this firmware instead of the built-in one", RECORDED_FIRMWARE_NOTE)
 @plain_option

@@ -36,8 +36,7 @@ if TYPE_CHECKING:
 @firmware_option("Flash this firmware instead of the built-in one", RECORDED_FIRMWARE_NOTE)
 @click.option(
     "--give-back", "backwards", is_flag=True,
-    help="Remove the firmware from the boards, and restore the files that it replaced, except those that mention "
-    "its package `brownout_node`.",
+    help="Remove the firmware from the boards, and restore the files that it replaced.",
 )  # fmt: skip
 @click.option(
     "--as-image",

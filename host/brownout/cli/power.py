@@ -21,6 +21,7 @@ from .common import (
 from .printing import print_result
 
 if TYPE_CHECKING:
+    from ..contracts import PowerState
     from ..labs.open_rig import OpenRig
 
 off_time_option = click.option(
@@ -34,6 +35,10 @@ off_time_option = click.option(
 STILL_POWERED_NOTE = (
     "; its switch says off but its port is still there. Either the serial adapter has its own power, or the switch"
     " does not work: `brownout rig qualify` finds out"
+)
+NO_PORT_NOTE = (
+    "; its switch says on but its port is missing. It may have halted, or its cable may be loose:"
+    " `brownout power cycle` restarts it"
 )
 
 
@@ -67,9 +72,9 @@ def _run_power_actions(
             for index, action in enumerate(actions):
                 if index:
                     time.sleep(pause_s)
-                getattr(open_rig.power, action)(names)
+                (open_rig.switch_on if action == "on" else getattr(open_rig.power, action))(names)
         except BaseException as error:
-            if actions[-1:] == ("on",):
+            if actions == ("off", "on"):
                 _restore_power_after_error(open_rig, names, error)
             raise
         open_rig.wait_for_powered_ports(names)
@@ -77,13 +82,17 @@ def _run_power_actions(
     print_result(
         as_json,
         {name: {"on": state.on, **state.evidence} for name, state in states.items()},
-        (
-            f"{name:12} {'on' if state.on else 'off':4} starts {state.evidence.get('starts')},"
-            f" pid {state.evidence.get('pid')}"
-            f"{STILL_POWERED_NOTE if state.on and state.evidence.get('switch') == 'off' else ''}"
-            for name, state in states.items()
-        ),
+        (f"{name:12} {_format_state(state)}" for name, state in states.items()),
     )
+
+
+def _format_state(state: PowerState) -> str:
+    text, switch = "on" if state.on else "off", state.evidence.get("switch")
+    if "pid" in state.evidence:  # a virtual board
+        return f"{text:4} starts {state.evidence.get('starts')}, pid {state.evidence['pid']}"
+    if state.on:
+        return text + (STILL_POWERED_NOTE if switch == "off" else "")
+    return text + (NO_PORT_NOTE if switch == "on" else "")
 
 
 def _restore_power_after_error(open_rig: OpenRig, names: Sequence[str], error: BaseException) -> None:
@@ -99,7 +108,10 @@ def _restore_power_after_error(open_rig: OpenRig, names: Sequence[str], error: B
 
 @boards_command_decorator(power)
 def on(boards: tuple[str, ...], rig_name: str, as_json: bool, where: str | None = None) -> None:
-    """Switch BOARDS on."""
+    """Switch BOARDS on.
+
+    Boards that have power keep running.
+    """
     _run_power_actions(boards, where, rig_name, as_json, "on")
 
 

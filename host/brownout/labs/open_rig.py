@@ -29,6 +29,7 @@ from ..on_gateway.serial_agent import GatewayPort
 from ..subjects.protocols.registry import DEFAULT_PROTOCOLS
 from . import cluster_file
 from .bench import budgets
+from .bench.power import BenchPower
 from .healing import RigHealer, ensure_powered
 from .kinds import lab_kind_for
 from .lab import Lab, LabSetup
@@ -268,6 +269,13 @@ class OpenRig:
         if self.lab.ports_appear_late:
             states = self.power.state(boards).items()
             self.lab.wait_for_ports([board for board, state in states if state.evidence["switch"] != "off"])
+
+    def switch_on(self, boards: Sequence[str]) -> None:
+        """Gives these boards power. Unlike `power.on`, it never restarts a real board whose port is missing."""
+        if isinstance(self.power, BenchPower):
+            self.power.switch_on(boards)
+        else:
+            self.power.on(boards)
 
     def ensure_powered(self, boards: Sequence[str]) -> list[str]:
         """Switches on those of these boards that are off, and returns them. RigError names any that stay off."""

@@ -23,6 +23,7 @@ Host to board: the length of the command in 4 digits, then the command:
     w SIZE BLOCK PATH             write a file, whose blocks follow
     d PATH, m PATH PATH, t PATH   delete; rename; send the file in lines of base64 before the `ok`
     g CLUSTER BOARD               format the journal
+    s                             report the free bytes of the file system
 The board answers each block with `.`, and each command with `ok ...`, `no WHY` or a Python error. WHY is the file
 system's errno, or the reason why there is no place for a journal.
 """
@@ -108,8 +109,8 @@ def _walk(folder, lines):
                 if len(_walk(path + "/", lines)) == count:
                     lines.append("f %s/ 0 -" % path)
         elif folder or path in (
-            "boot.py", "main.py", "boot.mpy", "main.mpy", "config.json", "failed_starts.txt", "broker_ca.der",
-            "brownout_node.new",
+            "boot.py", "main.py", "boot.mpy", "main.mpy", "config.json", "broker_ca.der",
+            "brownout_node.new", "brownout_node.failed", "brownout_node.der",
         ):
             lines.append("f %s %s" % (path, _hash(path)))
             _sync(path)
@@ -223,6 +224,8 @@ def _order_m(old, new):
     os.rename(old, new)
     _sync("")
     _say("ok\n")
+def _order_s():
+    _say("ok %d\n" % (lambda there: there[0] * there[3])(os.statvfs(os.getcwd())))
 def _order_t(path):
     with open(path, "rb") as file:
         while True:
@@ -265,7 +268,7 @@ def _size(path):
         return sum([_size(path + "/" + entry[0]) for entry in os.ilistdir(path)])
     return about[6]
 def _order_u():
-    there = os.statvfs("/")
+    there = os.statvfs(os.getcwd())
     names = [name for name in os.listdir() if not name.startswith("brownout_node")]
     size, name = max([(_size(name), name) for name in names] or [(0, "")])
     _say("ok %d %d %d %s\n" % (there[0] * there[3] >> 10, there[1] * there[2] >> 10, size >> 10, name))

@@ -14,7 +14,6 @@ from __future__ import annotations
 import contextlib
 import errno
 import hashlib
-import json
 from base64 import b64encode
 from binascii import a2b_base64
 from collections import deque
@@ -43,20 +42,23 @@ from .flash_program import (
 )
 from .ownership import (
     CONFIG_FILE,
+    LEGACY_CA_FILE,
     MAX_STARTUP_FILE_BYTES,
     STARTUP_FILES,
+    encode_board_config,
     is_brownout_file,
+    is_edited_copy,
     latest_backup_name,
     parse_board_config,
     unused_backup_name,
 )
 from .prompt import BoardPrompt, UnresponsiveError
+from .space import FILE_BLOCK_BYTES, required_free_bytes
 
 # the platform whose boards are processes: it has no soft reset, and starts no frozen main.py
 COMPUTER_PLATFORM = "unix"
 FROZEN_PATH = ".frozen/brownout_node"  # the path under which a board reports its frozen firmware
 DRAFT_PATH = "brownout_node.new"  # a file is written under this name and renamed once it is complete
-FILE_BLOCK_BYTES = 4096  # each file takes whole blocks
 MAX_SKIPPED_LINES = 100  # the most lines of unrelated output that may precede the program's report
 BLOCK_ANSWER, LINE_ANSWER = ".", "line"  # kinds of answers
 
@@ -102,7 +104,7 @@ class FlashResult:
 
 def build_config_file(config: Mapping[str, Any]) -> FirmwareFile:
     """Returns a board's config.json. The same configuration always gives the same bytes."""
-    data = (json.dumps(config, sort_keys=True, separators=(",", ":")) + "\n").encode()
+    data = encode_board_config(config)
     return FirmwareFile(CONFIG_FILE, data, hashlib.sha256(data).hexdigest())
 
 
@@ -139,9 +141,11 @@ class FlashSession:
             self._require_enough_heap(estimate_heap_kib, reset)
         config_file = build_config_file(self.target.config)
         required_paths = {file.path for file in required_files} | {CONFIG_FILE}
-        for path in sorted(set(self._board_files) - required_paths):
-            self._remove_or_back_up(path)
+        stale_paths = sorted(set(self._board_files) - required_paths)
         missing_files = [file for file in (*required_files, config_file) if not self._board_has_file(file)]
+        self._require_enough_space(stale_paths, missing_files, reset)
+        for path in stale_paths:
+            self._remove_or_back_up(path)
         written_rom_paths = self._write_romfs(rom_modules)
         self.result.unchanged = len(required_files) + 1 - len(missing_files) + len(rom_modules) - len(written_rom_paths)
         self.step = ("writing files", 0, len(missing_files))
@@ -167,7 +171,7 @@ class FlashSession:
         self._start_flash_program()
         self._read_board_report()
         for path in STARTUP_FILES:
-            backup_name = latest_backup_name(path, self._backup_names)
+            backup_name = latest_backup_name(path, self._backup_names, self._read_file)
             if backup_name is not None and (path not in self._board_files or self._is_brownout_file(path)):
                 self._send_command(_encode_command(f"m {backup_name} {path}"))
                 self._board_files.pop(path, None)
@@ -244,6 +248,8 @@ class FlashSession:
                 self.result.frozen = f"{tokens[1]}+{tokens[2]}"
             elif tokens[0] == "r":
                 self.result.version = " ".join(tokens[1:]).split("; ")[-1]
+                if LEGACY_CA_FILE in self._board_files and not self._is_named_by_config(LEGACY_CA_FILE):
+                    del self._board_files[LEGACY_CA_FILE]  # it is the owner's
                 return
             elif tokens != [""]:
                 raise self._unexpected_answer_error(line)
@@ -321,6 +327,24 @@ class FlashSession:
             self._end_flash_program(reset)  # the board keeps its old firmware
             raise
 
+    def _require_enough_space(self, stale_paths: Sequence[str], files: Sequence[FirmwareFile], reset: bool) -> None:
+        """Refuses an update that would not fit, because unlike a first flash it cannot be undone."""
+        if not self._has_modules() or all(file.path == CONFIG_FILE for file in files):
+            return
+        old_sizes = {path: size for path, (size, _digest) in self._board_files.items()}
+        removed_paths = [path for path in stale_paths if path not in STARTUP_FILES]
+        needed_bytes = required_free_bytes(old_sizes, removed_paths, {file.path: len(file.data) for file in files})
+        self._ensure_write_code()
+        self._read_pending_answers()
+        self.prompt.serial.write(_encode_command("s"))
+        answer, _, free_bytes = self.prompt.read_line(slow=True).partition(" ")
+        if answer != "ok" or not free_bytes.isdigit():
+            raise self._unexpected_answer_error(answer)
+        if int(free_bytes) < needed_bytes:
+            usage = self._describe_disk_usage(needed_bytes)
+            self._end_flash_program(reset)
+            raise RigError(f"{self.target.board}: {usage}; its previous files are unchanged")
+
     def _format_journal(self, reset: bool) -> None:
         """Formats the journal. If the board has no place for one, undoes this session's writes and raises RigError."""
         self._ensure_write_code()
@@ -330,7 +354,7 @@ class FlashSession:
         answer, _, reason = self.prompt.read_line(slow=True).partition(" ")
         if answer == "no":
             self._undo_writes()
-            if CONFIG_FILE in self._board_files and self._is_brownout_file(CONFIG_FILE):
+            if self._has_brownout_config():
                 self._remove_or_back_up(CONFIG_FILE)
             self._end_flash_program(reset)
             raise RigError(f"board {self.target.board} cannot store a journal, so it was not flashed: {reason}")
@@ -358,6 +382,15 @@ class FlashSession:
             or (size <= MAX_STARTUP_FILE_BYTES and is_brownout_file(path, self._read_file(path)))
         )
 
+    def _is_named_by_config(self, path: str) -> bool:
+        return self._has_brownout_config() and f'"{path}"'.encode() in self._read_file(CONFIG_FILE)
+
+    def _has_brownout_config(self) -> bool:
+        return CONFIG_FILE in self._board_files and self._is_brownout_file(CONFIG_FILE)
+
+    def _has_modules(self) -> bool:
+        return any(path.startswith("brownout_node/") for path in self._board_files)
+
     def _read_file(self, path: str) -> bytes:
         if path not in self._content_cache:
             self._ensure_write_code()
@@ -378,10 +411,10 @@ class FlashSession:
             self._send_command(_encode_command(f"d {path}"))
             self.result.removed.append(path)
             return
+        data = self._read_file(path) if self._board_files[path][0] <= MAX_STARTUP_FILE_BYTES else b""
+        has_firmware = self._was_flashed_before() or bool(self._rom_files or self.result.frozen)
         backup_name = unused_backup_name(
-            path,
-            self._read_file(path) if self._board_files[path][0] <= MAX_STARTUP_FILE_BYTES else b"",
-            self._backup_names,
+            path, self._backup_names, is_edited=is_edited_copy(path, data, has_firmware=has_firmware)
         )
         self._send_command(_encode_command(f"m {path} {backup_name}"))
         self._backup_names.add(backup_name)
@@ -426,7 +459,8 @@ class FlashSession:
             self._undo_writes()
             reason = board_state = "its previous files are unchanged"
         if write_errno == errno.ENOSPC:
-            reason = f"{self._describe_disk_usage()}; {board_state}"
+            block_count = sum(len(file.data) // FILE_BLOCK_BYTES + 1 for file in self._required_files())
+            reason = f"{self._describe_disk_usage(block_count * FILE_BLOCK_BYTES)}; {board_state}"
         elif write_errno:
             reason = (
                 f"a file cannot be written ({errno.errorcode.get(write_errno, write_errno)});"
@@ -449,23 +483,19 @@ class FlashSession:
 
     def _was_flashed_before(self) -> bool:
         """True if the board already had Brownout's firmware before this session, and so may have made promises."""
-        return (CONFIG_FILE in self._board_files and self._is_brownout_file(CONFIG_FILE)) or any(
-            path.startswith("brownout_node/") for path in self._board_files
-        )
+        return self._has_brownout_config() or self._has_modules()
 
     def _remove_journal(self) -> None:
         self._send_command(_encode_command(f"p {len(REMOVE_JOURNAL_CODE)}") + REMOVE_JOURNAL_CODE.encode())
 
-    def _describe_disk_usage(self) -> str:
+    def _describe_disk_usage(self, needed_bytes: int) -> str:
         """Describes how full the file system is, and names the owner's largest file or folder."""
         self._send_command(_encode_command(f"p {len(DISK_USAGE_CODE)}") + DISK_USAGE_CODE.encode())
         self._read_pending_answers()
         self.prompt.serial.write(_encode_command("u"))
         _ok, free_kib, total_kib, largest_kib, largest_name = self.prompt.read_line().split(" ", 4)
-        block_count = sum(len(file.data) // FILE_BLOCK_BYTES + 1 for file in self._required_files())
-        needed_kib = block_count * FILE_BLOCK_BYTES // 1024
         return (
-            f"its file system is full ({free_kib} of {total_kib} KiB free, {needed_kib} needed);"
+            f"its file system is full ({free_kib} of {total_kib} KiB free, {needed_bytes // 1024} needed);"
             f" {largest_name} has {largest_kib} KiB"
         )
 

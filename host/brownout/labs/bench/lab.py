@@ -51,7 +51,7 @@ from .traffic_shaping import TrafficShaper
 PROXY_LABEL = "links' proxy"
 SETUP_ADVICE = "`brownout rig setup --install` brings the gateways up to date"
 UNKNOWN_COMMAND = 2  # linkctl's exit code
-CA_ON_BOARD = "broker_ca.der"  # not in brownout_node/: a folder of that name would hide an image's frozen modules
+CA_ON_BOARD = "brownout_node.der"  # not in a folder brownout_node, which would hide an image's frozen modules
 
 
 class GatewayGroup:

@@ -146,6 +146,10 @@ class BenchPower:
         ]
         if self_stopped_boards:
             self._switch_and_verify(self_stopped_boards, False)
+        self.switch_on(boards)
+
+    def switch_on(self, boards: Sequence[str]) -> None:
+        """Sets these boards' switches to on, and never to off: a board without a port may well be running."""
         if not self._stagger_s:
             self._switch_and_verify(boards, True)
         else:

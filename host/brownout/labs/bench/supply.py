@@ -53,8 +53,8 @@ class AdjustablePower(BenchPower):
         """Those of these boards whose voltage can be set."""
         return [board for board in boards if self._feeds[board].switch in self._max_volts]
 
-    def on(self, boards: Sequence[str]) -> None:
-        super().on(boards)
+    def switch_on(self, boards: Sequence[str]) -> None:
+        super().switch_on(boards)
         self.read(self.adjustable_boards(boards))
 
     def set(self, boards: Sequence[str], volts: float) -> None:
