@@ -31,10 +31,10 @@ class NamespaceBench:
     __test__ = False
 
     def __init__(self, folder: Path, gateways: dict[str, list[str]], **features: Any) -> None:
-        """features: more of BenchOptions."""
+        """features: more of BenchOptions. Switches and boots take no time, unless `instant=False` is among them."""
         assert os.geteuid() == 0, "a bench makes network namespaces: run the tests as root"
         self.folder = folder
-        options = BenchOptions(gateways=gateways, **features)
+        options = BenchOptions(gateways=gateways, **{"instant": True, **features})
         self.description = start_persistent_lab(folder, options)
         self.rig: Rig = read_rig(folder / "rig.toml")
 

@@ -77,6 +77,12 @@ def lab() -> None:
     "The boards have an ESP32's memory.",
 )
 @click.option(
+    "--instant",
+    is_flag=True,
+    help="With --bench: let switches and boots take no time. Otherwise a hub takes 1.4 s for each port, a board 1.8 s "
+    "to join its Wi-Fi, and a Raspberry Pi 25 s to boot.",
+)
+@click.option(
     "--gateways",
     type=click.IntRange(1, 4),
     default=2,
@@ -115,6 +121,7 @@ def up(
     directory: Path | None,
     as_json: bool,
     bare: bool = False,
+    instant: bool = False,
 ) -> None:
     """Start a lab and leave it running.
 
@@ -123,6 +130,8 @@ def up(
     """
     from ..labs import cluster_file
 
+    if instant and not bench:
+        raise UsageError("--instant needs --bench")
     if bare and (not bench or computers or weak_hub):
         raise UsageError("--bare needs --bench, and cannot be used with --pi or --weak-hub")
     if bench:
@@ -131,6 +140,7 @@ def up(
             "liar": liar,
             "weak_hub": weak_hub,
             "real_timings": real_timings,
+            "instant": instant,
         }
         features |= {"bare": True, "heap": "esp32"} if bare else {}
         _start_bench(

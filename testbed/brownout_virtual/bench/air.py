@@ -7,6 +7,7 @@ hostapd_cli 2.10, which exits with 0 whatever hostapd answered. Must not know ab
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 
 from .standins import Answer
@@ -29,6 +30,7 @@ class Air:
         self._stations = dict(stations)
         self._set_link = link
         self._call_later = later
+        self._joining_stations: Counter[str] = Counter()  # those that have just got power -> how many times
         self.restart()
 
     def restart(self) -> None:
@@ -42,11 +44,24 @@ class Air:
         """Connects and disconnects stations to match the current settings."""
         accepted, denied = self._access_lists.values()
         connected = {
-            station for station in self._stations if self._is_enabled and (station in accepted or station not in denied)
+            station
+            for station in self._stations.keys() - self._joining_stations
+            if self._is_enabled and (station in accepted or station not in denied)
         }
         for station in sorted(connected ^ self._connected_stations):
             self._set_link(self._stations[station], station in connected)
         self._connected_stations = connected
+
+    def join_after(self, station: str, delay_s: float) -> None:
+        """Keeps a station that has just got power off the air for a while."""
+
+        def join() -> None:
+            self._joining_stations -= Counter([station])
+            self._update_connections()
+
+        self._joining_stations[station] += 1
+        self._update_connections()
+        self._call_later(delay_s, join)
 
     def _deauthenticate(self, station: str) -> None:
         if station in self._connected_stations:

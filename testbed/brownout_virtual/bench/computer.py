@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+from collections.abc import Callable
 from pathlib import Path
 
 from brownout.labs.desk.discover import PI_MAC_PREFIXES
@@ -25,6 +26,8 @@ class Computer:
     def __init__(self, node: Node, folder: Path, user: str, user_key: Path, micropython: str, log: Path) -> None:
         self.node = node
         self.on = False
+        self.boot_s = 0.0  # from power until it answers
+        self.on_power: Callable[[bool], None] = lambda _has_power: None
         self._runtime_folder = folder / "run"
         tools_folder = folder / "bin"
         tools_folder.mkdir(parents=True, exist_ok=True)
@@ -43,12 +46,17 @@ class Computer:
         if self.on:
             return
         self.on = True
+        self.on_power(True)
+        self._boot_task = asyncio.get_running_loop().create_task(self._boot(self.boot_s))
+
+    async def _boot(self, boot_s: float) -> None:
+        await asyncio.sleep(boot_s)
         shutil.rmtree(self._runtime_folder, ignore_errors=True)
         self._runtime_folder.mkdir(mode=0o700)
         run("ip", "-n", self.node.namespace, "link", "set", "eth0", "up")
         run("ip", "-n", self.node.namespace, "route", "replace", "default", "via", self.node.router)
         self.sshd.start()
-        self._boot_task = asyncio.get_running_loop().create_task(self.units.boot())
+        await self.units.boot()
 
     def power_off(self) -> None:
         if not self.on:
@@ -57,6 +65,7 @@ class Computer:
         if self._boot_task is not None:
             self._boot_task.cancel()
         run("ip", "-n", self.node.namespace, "link", "set", "eth0", "down")
+        self.on_power(False)
         self.sshd.stop()
         self.units.stop()
         kill_node_processes(self.node)

@@ -12,6 +12,7 @@ import contextlib
 import os
 import pwd
 import sys
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -33,13 +34,15 @@ from .mishaps import NAME as MISHAP
 from .mishaps import Mishaps, clock
 from .namespaces import ROOT_ADVICE, Network, Node, kill_node_processes
 from .parts import BenchComponents
-from .physics import Outlet, Supply, usb3_hub_halves
+from .physics import INRUSH_S, Outlet, Supply, usb3_hub_halves
 from .rig_file import write_rig
 from .servers import BROKER_PORT, PLAIN_PORT, BenchBroker, GatewaySshd, LinkServer, make_key, program
 from .settings import Settings
-from .standins import TOOLS, Answer, power_tools_for
+from .standins import TOOLS, Answer, iter_uhubctl_steps, power_tools_for
 from .tool_io import Enumeration, ToolReply, encode_reply
+from .truth import TruthLog
 from .units import EXIT_NOT_RUNNING, Units
+from .wired_chip import WiredChip
 from .wires import Jig, unit
 
 ANSWER_WITHIN_S = 5.0
@@ -66,6 +69,8 @@ class Bench(BenchComponents):
         self.broker_start_times_s: list[float] = []  # when the broker's unit was started; systemd limits the rate
         self.ended = asyncio.Event()
         self._servers: list[asyncio.Server] = []
+        self._truth = TruthLog(self.paths.log)
+        self._hub_locks: dict[tuple[str, str], asyncio.Lock] = defaultdict(asyncio.Lock)  # by gateway and hub
 
     async def start(self, progress: Callable[[str], None]) -> None:
         if os.geteuid() != 0:
@@ -139,6 +144,7 @@ class Bench(BenchComponents):
             weak_hubs,
             self._schedule_brown_out,
             connect=self._set_usb_connection,
+            inrush_s=INRUSH_S + self.settings.delays.wifi_join_s,
         )
         wireless_boards = [name for name in self.settings.gateways[node.name] if name not in self.settings.computers]
         stations = {self.network.boards[name].station: name for name in wireless_boards}
@@ -183,7 +189,13 @@ class Bench(BenchComponents):
     def _set_usb_connection(self, board: str, on: bool) -> None:
         """Connects a board with power to its USB bus, or disconnects it, as when half of a USB 3 port is off."""
         if board in self.chips:
-            (self.chips[board].cable.plug if on else self.chips[board].cable.unplug)()
+            self.chips[board].set_on_usb_bus(on)
+
+    def _on_chip_power(self, board: str, has_power: bool) -> None:
+        self._truth.record_power(board, has_power)
+        if has_power and (boot_s := self.chips[board].boot_s):
+            node = self.network.boards[board]
+            self.access_points[node.gateway].join_after(node.station, boot_s + self.settings.delays.wifi_join_s)
 
     def _board_by_name(self, board: str) -> Chip | Computer:
         return self.computers.get(board) or self.chips[board]
@@ -220,7 +232,9 @@ class Bench(BenchComponents):
     async def _start_boards(self, model: ChipModel) -> None:
         template = self.paths.flash / "empty.image"
         create(template, model.geometry)
-        for name in self.settings.boards:
+        for name in self.settings.boards:  # they begin as boards that have booted long ago
+            if not self.settings.instant:
+                self._truth.watch_link(name, self.network.boards[name].namespace)
             if name in self.settings.computers:
                 await self._start_computer(name, model.micropython)
                 continue
@@ -228,9 +242,11 @@ class Bench(BenchComponents):
             prepare(image, model.geometry, template, erase=False)
             namespace = self.network.boards[name].namespace
             command_prefix = (program("nsenter"), f"--net=/run/netns/{namespace}")
-            self.chips[name] = Chip(name, model, image, Path(self.serial_port_path(name)), command_prefix)
+            port, on_power = Path(self.serial_port_path(name)), partial(self._on_chip_power, name)
+            self.chips[name] = WiredChip(name, model, image, port, command_prefix, on_power)
             self.chips[name].cable.bytes_per_s = self.settings.port_bytes_per_s
             self.chips[name].power_on()
+            self.chips[name].boot_s = self.settings.delays.chip_boot_s
         template.unlink()
 
     async def _start_computer(self, name: str, micropython: str) -> None:
@@ -239,7 +255,9 @@ class Bench(BenchComponents):
         await self._open_tool_socket(name)
         node, user = self.network.boards[name], pwd.getpwuid(0).pw_name
         self.computers[name] = Computer(node, folder, user, self.root / "user_key", micropython, self.paths.log)
+        self.computers[name].on_power = partial(self._truth.record_power, name)
         self.computers[name].power_on()
+        self.computers[name].boot_s = self.settings.delays.computer_boot_s
 
     def to_document(self) -> dict[str, Any]:
         """The contents of lab.json, for `lab status`. The host reads the rig file instead."""
@@ -306,11 +324,26 @@ class Bench(BenchComponents):
                 self.supplies[gateway].set_pins_held(*pins, is_held=False)
 
     async def _run_stand_in_tool(self, gateway: str, tool: str, args: Sequence[str]) -> ToolReply:
+        if tool == "uhubctl" and gateway in self.supplies and not self.settings.instant:
+            return await self._run_uhubctl_slowly(gateway, args)
         if tool in TOOLS and gateway in self.supplies:
             power_tools = power_tools_for(self.libgpiod_version(gateway))
             return power_tools[tool](args, self.supplies[gateway], Enumeration(self._is_on_usb_bus))
         code, text = await self._run_service_tool(gateway, tool, args)
         return ToolReply(code, text) if code in (0, EXIT_NOT_RUNNING) else ToolReply(code, stderr=text)
+
+    async def _run_uhubctl_slowly(self, gateway: str, args: Sequence[str]) -> ToolReply:
+        steps = iter_uhubctl_steps(args, self.supplies[gateway], Enumeration(self._is_on_usb_bus))
+        while not self.ended.is_set():
+            try:
+                step = next(steps)
+            except StopIteration as end:
+                reply: ToolReply = end.value
+                return reply
+            async with self._hub_locks[gateway, step.hub]:
+                step.write()
+                await asyncio.sleep(self.settings.delays.hub_port_s)
+        raise LabError("the bench has ended")
 
     async def _run_service_tool(self, gateway: str, tool: str, args: Sequence[str]) -> Answer:
         if gateway in self.computers:

@@ -8,7 +8,6 @@ from __future__ import annotations
 from pathlib import Path
 
 from ..broker import Broker
-from ..chip import Chip
 from ..directory import Paths
 from .air import Air
 from .computer import Computer
@@ -17,6 +16,7 @@ from .physics import Supply
 from .servers import FIRST_LINK_PORT, GatewaySshd
 from .settings import Settings
 from .units import Units
+from .wired_chip import WiredChip
 
 
 class BenchComponents:
@@ -28,7 +28,7 @@ class BenchComponents:
         self.settings = settings
         self.root = settings.directory
         self.paths = Paths(self.root)
-        self.chips: dict[str, Chip] = {}
+        self.chips: dict[str, WiredChip] = {}
         self.computers: dict[str, Computer] = {}
         self.supplies: dict[str, Supply] = {}
         self.sshd: dict[str, GatewaySshd] = {}

@@ -34,9 +34,9 @@ INRUSH_S = 0.3  # how long a starting board draws extra current
 
 
 def usb3_hub_halves(hub: str) -> dict[str, bool]:
-    """The two hubs that Linux sees for one USB 3 hub, such as 1-1 and 2-1."""
+    """The two hubs that Linux sees for one USB 3 hub, such as 2-1 and 1-1, in the order in which uhubctl lists them."""
     bus, _, path = hub.partition("-")
-    return {hub: True, f"{int(bus) + 1}-{path}": True}
+    return {f"{int(bus) + 1}-{path}": True, hub: True}
 
 
 def _is_powered_but_off_usb_bus(outlet: Outlet) -> bool:
@@ -58,6 +58,7 @@ class Supply:
     brown_out: Callable[[list[str]], None] = lambda _boards: None
     clock: Callable[[], float] = time.monotonic
     connect: Callable[[str, bool], None] = lambda _board, _on: None
+    inrush_s: float = INRUSH_S
     _last_start_s: dict[str, float] = field(default_factory=dict)  # hub -> when it last powered up a board
 
     def of(self, device: str) -> list[Outlet]:
@@ -111,5 +112,5 @@ class Supply:
         """Records that a board is starting on a weak hub, which browns out if another board has just started."""
         now_s, previous_start_s = self.clock(), self._last_start_s.get(device, float("-inf"))
         self._last_start_s[device] = now_s
-        if now_s - previous_start_s < INRUSH_S:
+        if now_s - previous_start_s < self.inrush_s:
             self.brown_out([outlet.board for outlet in self.of(device) if outlet.on and outlet.board is not None])

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ..flash_image import Geometry
+from .delays import INSTANT, Delays
 
 
 @dataclass(frozen=True)
@@ -28,6 +29,11 @@ class Settings:
     serial_only: tuple[str, ...]
     computers: tuple[str, ...]
     bare: bool = False  # see bare.py
+    instant: bool = False  # switches and boots take no time
+
+    @property
+    def delays(self) -> Delays:
+        return INSTANT if self.instant else Delays()
 
     @property
     def boards(self) -> tuple[str, ...]:

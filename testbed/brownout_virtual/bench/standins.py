@@ -7,7 +7,10 @@ except for the supply that they switch. Must not know about namespaces or proces
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Generator, Sequence
+from functools import partial
+from itertools import product
+from typing import NamedTuple
 
 from .gpio_tools import gpioget, gpioget_v1, gpioset, gpioset_v1
 from .physics import Outlet, Supply
@@ -33,8 +36,29 @@ USBRELAY_OPTIONS = {
 USAGE_EXIT_CODE = 64  # argp's exit code
 
 
+class PortWrite(NamedTuple):
+    """One write to a port of a hub, as Linux sees hubs."""
+
+    hub: str
+    write: Callable[[], object]
+
+
 def uhubctl(words: Sequence[str], supply: Supply, usb: Enumeration) -> ToolReply:
-    """uhubctl [-l LOCATION] [-p PORTS] [-a off|on|cycle|toggle|0|1|2|3] [-N] [-e] ..."""
+    """uhubctl on a hub that takes no time."""
+    steps = iter_uhubctl_steps(words, supply, usb)
+    try:
+        while True:
+            next(steps).write()
+    except StopIteration as end:
+        reply: ToolReply = end.value
+        return reply
+
+
+def iter_uhubctl_steps(words: Sequence[str], supply: Supply, usb: Enumeration) -> Generator[PortWrite, None, ToolReply]:
+    """uhubctl [-l LOCATION] [-p PORTS] [-a off|on|cycle|toggle|0|1|2|3] [-N] [-e] ...
+
+    Yields each write to a port, for the caller to carry out, and then returns the reply.
+    """
     try:
         options, operands = parse_options("uhubctl", words, "l:L:n:a:p:d:r:w:s:hvefRNS", UHUBCTL_OPTIONS)
         ports = _parse_port_list(options.get("p", "all"))
@@ -66,22 +90,23 @@ def uhubctl(words: Sequence[str], supply: Supply, usb: Enumeration) -> ToolReply
         )
     exact_half = location if "e" in options else ""
     power_states = {"cycle": (False, True), "off": (False,), "on": (True,)}.get(action, (None,))
-    return ToolReply(
-        stdout="".join(
-            _switch_and_report_hub(
-                hub,
-                supply,
-                usb,
-                ports,
-                on,
-                exact_half,
-                should_toggle=action == "toggle",
-                with_descriptions="N" not in options,
-            )
-            for on in power_states
-            for hub in matching_hubs
-        )
-    )
+    output = ""
+    for on, hub in product(power_states, matching_hubs):
+        outlets = [outlet for outlet in supply.of(hub) if outlet.number in ports]
+        requested_states = [not outlet.on if action == "toggle" else on for outlet in outlets]
+        for half in [exact_half] if exact_half else _usb3_hub_half_names(hub, supply):
+            format_status = partial(_format_hub_status, half, supply.of(hub), outlets, usb, "N" not in options)
+            output += f"Current status for hub {format_status()}"
+            if not action:
+                continue
+            for outlet, is_on in zip(outlets, requested_states, strict=True):
+                if not outlet.halves:
+                    yield PortWrite(half, partial(supply.switch, hub, outlet.number, bool(is_on)))
+                elif outlet.halves[half] != is_on:
+                    yield PortWrite(half, partial(supply.switch_usb3_port_half, outlet, half, bool(is_on)))
+            output += f"Sent power {'on' if [on, *requested_states][-1] else 'off'} request\n"
+            output += f"New status for hub {format_status()}"
+    return ToolReply(stdout=output)
 
 
 def _parse_port_list(text: str) -> set[int]:
@@ -104,37 +129,6 @@ def _parse_port_list(text: str) -> set[int]:
 def _usb3_hub_half_names(hub: str, supply: Supply) -> list[str]:
     """The hubs that Linux sees for this hub; a USB 3 hub appears as two."""
     return list(supply.of(hub)[0].halves) or [hub]
-
-
-def _switch_and_report_hub(
-    hub: str,
-    supply: Supply,
-    usb: Enumeration,
-    ports: set[int],
-    on: bool | None,
-    exact_half: str,
-    *,
-    should_toggle: bool,
-    with_descriptions: bool,
-) -> str:
-    """Shows a hub's status; if asked to, switches it and shows it again. exact_half: act on this half only."""
-    outlets = [outlet for outlet in supply.of(hub) if outlet.number in ports]
-    halves = [exact_half] if exact_half else _usb3_hub_half_names(hub, supply)
-    old_statuses = {half: _format_hub_status(half, supply.of(hub), outlets, usb, with_descriptions) for half in halves}
-    if on is None and not should_toggle:
-        return "".join(f"Current status for hub {status}" for status in old_statuses.values())
-    requested_on = on
-    for outlet in outlets:
-        requested_on = not outlet.on if should_toggle else on
-        if exact_half and outlet.halves:
-            supply.switch_usb3_port_half(outlet, exact_half, bool(requested_on))
-        else:
-            supply.switch(hub, outlet.number, bool(requested_on))
-    return "".join(
-        f"Current status for hub {status}Sent power {'on' if requested_on else 'off'} request\n"
-        f"New status for hub {_format_hub_status(half, supply.of(hub), outlets, usb, with_descriptions)}"
-        for half, status in old_statuses.items()
-    )
 
 
 def _format_hub_status(

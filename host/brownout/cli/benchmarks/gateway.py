@@ -36,7 +36,7 @@ def measure(workbench: Workbench) -> list[Measurement]:
     workbench.progress(f"a bench of {BOARD_COUNT} boards", 0, 1)
     with (
         temporary_namespace_bench(
-            boards, GATEWAY_COUNT, port_bytes_per_s=pacing_model.baud_rate // BITS_PER_BYTE
+            boards, GATEWAY_COUNT, port_bytes_per_s=pacing_model.baud_rate // BITS_PER_BYTE, instant=True
         ) as rig,
         closing(BenchLab(rig)) as lab,
     ):

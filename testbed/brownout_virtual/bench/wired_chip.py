@@ -1,0 +1,50 @@
+"""A virtual board as a bench has it: it takes time to boot, and its USB connection can go while it has power."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+from ..chip import Chip, ChipModel
+
+
+class WiredChip(Chip):
+    """boot_s: from power until its program starts. on_power(has_power): called at each change, whatever its cause."""
+
+    def __init__(
+        self,
+        name: str,
+        model: ChipModel,
+        image: Path,
+        port: Path,
+        prefix: tuple[str, ...],
+        on_power: Callable[[bool], None],
+    ) -> None:
+        super().__init__(name, model, image, port, prefix)
+        self.boot_s = 0.0
+        self._on_power = on_power
+        self._was_plugged = True  # before it left the bus
+
+    def power_on(self, cause: str = "power on") -> None:
+        if self.on:
+            return
+        self._on_power(True)
+        if self.boot_s:
+            self.on = True
+            self._restart_timer = self._loop.call_later(self.boot_s, self._start_process, cause)
+        else:
+            super().power_on(cause)
+
+    def power_off(self) -> None:
+        if self.on:
+            self.pull()
+            self._on_power(False)
+        super().power_off()
+
+    def set_on_usb_bus(self, is_on_bus: bool) -> None:
+        """Follows the USB 2 half of its port. A cable that was unplugged stays so."""
+        if not is_on_bus:
+            self._was_plugged = self.cable.plugged
+            self.cable.unplug()
+        elif self._was_plugged:
+            self.cable.plug()
