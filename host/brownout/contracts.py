@@ -207,6 +207,12 @@ class Conditions(Protocol):
         A clock never runs backwards: one that is set back stops until the time has caught up with it.
         """
 
+    def sample_clocks(self, boards: Sequence[str]) -> dict[str, tuple[int, int]]:
+        """Board -> (a time of the rig in ns, how many ms the board's clock had counted then, even if it stood still).
+
+        The sample may be as old as the previous call, or older if the board does not run; it may then be missing too.
+        """
+
     def pause(self, boards: Sequence[str], *, paused: bool) -> None:
         """Stops these boards' processors, or lets them go on. Their clocks keep running. A restart ends a pause."""
 

@@ -136,6 +136,9 @@ def reconnect(bed: Testbed, boards: Sequence[str]) -> None:
     bed.reconnect(boards)
 
 
+READINGS, READ_WITHIN_S, SLACK_MS = 5, 5.0, 25.0  # of the proof of a clock fault from events
+
+
 class FaultLife(ActiveFault):
     def __init__(self, injector: FaultInjector, fault: PlannedFault) -> None:
         super().__init__(injector, fault)

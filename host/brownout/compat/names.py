@@ -36,7 +36,7 @@ NAMES = expand_rows(
         " analysis.record.EMPTY ballots.SHIPPED bench.workbench.LOADED bench_rig.read_bench"
         " checkers.CHECKERS checkers.NEEDS checkers.breaker.DEFAULT_QUORUM_MS checkers.items.newest_items"
         " checkers.majority.AWAY_KINDS checkers.majority.BROKEN checkers.membership.DEFAULT_TIMING"
-        " cli.exhaustive.Command"
+        " cli.exhaustive.Command conditions.READINGS conditions.READ_WITHIN_S conditions.SLACK_MS"
         " cli.exhaustive.bounds_options cli.exhaustive.search_and_show doctor.access_point doctor.aside"
         " drivers.bench_broker.KINDS=ONE_BROKER drivers.bench_jig.CABLE_KINDS=CABLE"
         " drivers.bench_jig.STORAGE_KINDS=STORAGE_BY_JIG drivers.bench_power.KINDS=POWER"
@@ -74,7 +74,7 @@ NAMES = expand_rows(
         " healing.both=join_with_cleanup_error",
         "execution.faults.boards": "injector.TURN_TRIES=MAX_COMMAND_ATTEMPTS",
         "execution.faults.lifecycle": "injector.PROOF_WITHIN_S=PROOF_TIMEOUT_S",
-        "execution.faults.monitor": "injector.PowerHolds",
+        "execution.faults.holds": "injector.PowerHolds=Holds",
         "execution.faults.power": "injector.GIVEN_BACK_WITHIN_S=RESTORE_TIMEOUT_S injector.SILENCE_S",
         "execution.session": "session.SessionBed=SessionTestbed",
         "hardware.flashing.flash": "flash.RESCUES=MAX_ATTEMPTS",

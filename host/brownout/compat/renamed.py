@@ -265,8 +265,7 @@ RENAMED = {
     " MOST_MS=MAX_BRIDGE_LATENCY_MS PROBE_WITHIN_S=PROBE_TIMEOUT_S run=run_broker_fault"
     " run_broker_fault(life=active)",
     "execution.faults.flash_clock_heap": "HEADER_BYTES=BLOCK_HEADER_BYTES MAGIC=JOURNAL_BLOCK_MAGIC"
-    " READINGS=CLOCK_SAMPLE_COUNT READ_WITHIN_S=CLOCK_READ_TIMEOUT_S"
-    " RECORD_BYTES=FRAME_HEADER_BYTES SLACK_MS=CLOCK_TOLERANCE_MS"
+    " RECORD_BYTES=FRAME_HEADER_BYTES"
     " choose_bit_flips(bits=bit_count,draw=seed) rotten=choose_bit_flips"
     " run=run_flash_clock_or_heap_fault"
     " run_flash_clock_or_heap_fault(life=active)",
@@ -276,7 +275,7 @@ RENAMED = {
     "execution.faults.links": "LOOK_S=POLL_INTERVAL_S cuts_everything=blocks_all_messages"
     " link_proven=is_link_fault_proven link_rules_applied(life=active) run=run_link_fault"
     " run_link_fault(life=active) standing=link_rules_applied",
-    "execution.faults.monitor": "PowerHolds.held=held_boards",
+    "execution.faults.holds": "Holds.held=held_boards",
     "execution.faults.radio": "BACK_WITHIN_S=RECONNECT_TIMEOUT_S BrokerListener.hear=on_message"
     " BrokerListener.heard_since=boards_active_since"
     " BrokerListener.silent_s=silence_duration_s BrokerListener.wait_for=wait_for_traffic"

@@ -19,7 +19,7 @@ from ..util.clock import Clock
 PROPOSAL_IN_FLIGHT = "proposal in flight"
 # The kinds of event that callers wait for, besides the protocols' own (EVENT_ROLES). Most events of a run are ignored.
 TRACKED_EVENT_KINDS = frozenset(
-    ("boot", "connected", "file", "described", "degraded", "handed_over", "adversary", "member", "digest")
+    ("boot", "connected", "file", "described", "degraded", "handed_over", "adversary", "trapped", "member", "digest")
 )
 READY_TIMEOUT_S = 30.0  # from power-on until every board has reported that it is connected
 DIGEST_PERIOD_MS = 1000  # the default; a campaign may override it
@@ -179,6 +179,11 @@ class ClusterState:
         return (
             self._wait_for_event(get_latest, lambda event: event.fields["behaviour"] == behaviour, within_s) is not None
         )
+
+    def wait_for_trap(self, board: str, after_ns: int, within_s: float) -> BoardEvent | None:
+        """Waits for an event after `after_ns` in which the board reports that a trap has ended its current boot."""
+        get_latest = partial(self._last_event_in_boot, "trapped", board)
+        return self._wait_for_event(get_latest, lambda event: event.received_ns >= after_ns, within_s)
 
     def wait_for_hand_over(self, board: str, after_ns: int, within_s: float) -> BoardEvent | None:
         """Waits for an event after `after_ns` in which the board reports the turns that it has handed over."""

@@ -230,11 +230,12 @@ def ticks_ms():
     elapsed_us = time.ticks_diff(now_us, _clock_state[0])
     _clock_state[0] = now_us
     _clock_state[1] += elapsed_us + elapsed_us * ppm // 1000000
-    _clock_state[2] = max(_clock_state[2], _clock_state[1] // 1000 + ahead_ms)
+    counted_ms = _clock_state[1] // 1000 + ahead_ms
+    _clock_state[2] = max(_clock_state[2], counted_ms)
     if _clock_state[3] < 0:
         _clock_state[3] = _clock_state[2]
     if not sample_us:  # only on request; recording every reading took half of a board's time
-        struct.pack_into("<QII", _control_buffer, 32, now_us, _clock_state[2], _clock_state[3])
+        struct.pack_into("<QII", _control_buffer, 32, now_us, counted_ms, _clock_state[3])
         control.seek(56)
         control.write(memoryview(_control_buffer)[32:])
     return _clock_state[2]

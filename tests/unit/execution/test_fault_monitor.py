@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from brownout.checkers import check_history
 from brownout.config.campaign.planner import plan
-from brownout.config.faults.kinds import KINDS, POWERS_OFF
+from brownout.config.faults.kinds import KINDS, OFF_WHEN_TRIGGERED
 from brownout.config.rig.file import load_rig
 from brownout.contracts import PowerState
 from brownout.errors import PortClosedError, RigError
@@ -162,8 +162,8 @@ def test_fault_that_ends_early_is_unproven(case: EarlyEndCase) -> None:
     assert recovered_part == case.recovered_part
     after_s, _, planned_s = times.removesuffix(" s").partition(" s of ")
     at_s = {record.stage: record.at_ns / 1e9 for record in faults}
-    is_cut = KINDS[case.kind].power_effect == POWERS_OFF  # its time counts from before its proof
-    undone_s = UNDO_DELAY_S + (at_s[FaultStage.PROVEN] - at_s[FaultStage.APPLIED] if is_cut else 0.0)
+    is_armed = KINDS[case.kind].power_effect == OFF_WHEN_TRIGGERED  # its time counts from its proof
+    undone_s = UNDO_DELAY_S + (0.0 if is_armed else at_s[FaultStage.PROVEN] - at_s[FaultStage.APPLIED])
     assert undone_s - 0.2 <= float(after_s) <= undone_s + POLL_INTERVAL_S
     assert float(planned_s) == FAULT_DURATION_S
     assert faults[-1].stage is FaultStage.HEALED

@@ -16,6 +16,7 @@ from ...config.faults.kinds import OFF_WHEN_TRIGGERED, PAIR_CUT_KINDS, kinds_whe
 from ...history.types import (
     BOOT_SERIES_GAP,
     FIRST_UNCOUNTED_BOOT,
+    UNDONE_NS,
     BoardEvent,
     FaultRecord,
     FaultStage,
@@ -88,12 +89,15 @@ class RunIndex:
     def undone_ns(self, outage: Outage) -> int:
         """When a fault ended; the end of the run if it never did.
 
-        A fault that takes down a radio link is recorded as healed only when the boards are heard again. That wait is
-        part of their recovery.
+        A fault that takes down a radio link or a bridge is recorded as healed only when messages pass again. That wait
+        is part of the recovery.
         """
         if outage.until_ns is None:
             return self.ended_ns
         records = self.fault_records[outage.fault]
+        if undone_ns := next((record.evidence[UNDONE_NS] for record in records if UNDONE_NS in record.evidence), None):
+            return int(undone_ns)
+        # Earlier releases did not record that time.
         if "heard_again" not in records[-1].evidence or "for_s" not in self.planned_faults.get(outage.fault, ()):
             return outage.until_ns
         planned_end_ns = outage.from_ns + int(self.planned_faults[outage.fault]["for_s"] * 1e9)

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Protocol, cast
 
 from ...config.campaign.under_test import UnderTest
 from ...history.types import FaultStage
+from .brokers import REFUSES_LOGINS, STALLED, BrokerMode, make_broker_poll, take_brokers
+from .holds import BROKER, RETAINED_MESSAGE
 from .lifecycle import ActiveFault
-from .monitor import BROKER_KEY_PREFIX
 from .testbed import DeviceBroker
 
 REFUSAL_TIMEOUT_S = 60.0  # how long boards may take to try a login, or `back_within_s` if that is longer
@@ -33,30 +35,35 @@ def refuse_logins(active: ActiveFault) -> None:
     With `tries` it goes on until each has been refused that often, which outlasts firmware that counts its attempts.
     """
     testbed, broker = active.testbed, cast("DeviceBroker", active.testbed.broker)
-    broker.refuse_logins(str(active.fault.parameters["reason"]))
+    take_brokers(active, BrokerMode(REFUSES_LOGINS, str(active.fault.parameters["reason"])))
     active.record_stage(FaultStage.APPLIED, dict(active.fault.parameters))
     started_ns = testbed.now_ns()
     deadline_ns = started_ns + _attempt_timeout_ns(active)
     while True:
         state = broker.state()
         counts = state["refused_logins"] or {}
-        is_over = state["refused_logins"] is None or testbed.now_ns() > deadline_ns
+        is_overruled = active.shared.holds_on(BROKER).state("") >= STALLED  # for now, another fault stops the broker
+        is_over = (state["refused_logins"] is None and not is_overruled) or testbed.now_ns() > deadline_ns
         if (counts and all(counts.values())) or is_over or active.shared.no_new_faults.wait(POLL_INTERVAL_S):
             break
-    is_proven = any(counts.values())
-    active.record_proof(
-        is_proven, {"refused_logins": counts} | ({} if is_proven else {"error": "no board tried to log in"})
-    )
-    removed = {BROKER_KEY_PREFIX: "the broker's acceptance of logins"}
-    active.hold_resources_removed(
-        removed, lambda: removed if (now := broker.state())["running"] and now["refused_logins"] is None else ()
-    )
+    found_nothing = "" if state["refused_logins"] is None else "no board tried to log in"
+    active.record_proof(any(counts.values()), {"refused_logins": counts}, found_nothing)
+    active.in_effect_ns = testbed.now_ns()
     tries = int(active.fault.parameters.get("tries", 1))
-    while is_proven and tries > 1 and testbed.now_ns() < started_ns + MAX_EXTENDED_S * 1e9:
+
+    def list_accepting() -> list[str]:
+        now = broker.state()
+        is_accepting = now["running"] and now["refused_logins"] is None
+        return ["the broker's acceptance of logins"] if is_accepting else []
+
+    def needs_more_tries() -> bool:
+        if not active.is_proven or tries == 1 or active.shared.no_new_faults.is_set():
+            return False
         counts = broker.state()["refused_logins"] or {}
-        if min(counts.values(), default=tries) >= tries or active.shared.no_new_faults.wait(POLL_INTERVAL_S):
-            break
-    broker.start()
+        return min(counts.values(), default=tries) < tries and testbed.now_ns() < started_ns + MAX_EXTENDED_S * 1e9
+
+    active.hold_for_duration(make_broker_poll(active, list_accepting), should_prolong=needs_more_tries)
+    active.release(BROKER)
     active.record_stage(FaultStage.HEALED, {"state": broker.state()})
 
 
@@ -78,7 +85,7 @@ def drop_connections(active: ActiveFault) -> None:
             break
         boards = _wait_for_connections(active, boards)
     if not drop_count:
-        active.record_proof(False, {"error": "no board was connected"})
+        active.record_proof(False, {}, "no board was connected")
     active.record_stage(FaultStage.HEALED, {"drops": drop_count})
 
 
@@ -96,11 +103,19 @@ def _wait_for_connections(active: ActiveFault, boards: set[str]) -> set[str]:
 def leave_retained_command(active: ActiveFault) -> None:
     testbed = cast("CommandingTestbed", active.testbed)
     topic, text = (str(active.fault.parameters[name]) for name in ("topic", "text"))
-    active.record_stage(FaultStage.APPLIED, {"topic": topic, "text": text})  # first, since a board may restart at once
-    evidence = {board: {"published": testbed.publish_retained_command(board, topic, text)} for board in active.boards}
-    active.record_proof(all(entry["published"] for entry in evidence.values()), evidence)
+    board_by_name = {f"{topic} {board}": board for board in active.boards}
+    published: dict[str, bool] = {}
+
+    def switch_commands(names: list[str], _before: str | None, new_text: str | None) -> None:
+        for board in map(board_by_name.__getitem__, names):
+            published[board] = testbed.publish_retained_command(board, topic, new_text or "")
+
+    # first, since a board may restart at once
+    record_applied = partial(active.record_stage, FaultStage.APPLIED, {"topic": topic, "text": text})
+    active.take(RETAINED_MESSAGE, board_by_name, switch_commands, text, on_turn=record_applied)
+    evidence = {board: {"published": published[board]} for board in active.boards}
+    active.record_proof(all(published.values()), evidence)
     active.hold_for_duration()
-    active.record_stage(
-        FaultStage.HEALED,
-        {board: {"cleared": testbed.publish_retained_command(board, topic, "")} for board in active.boards},
-    )
+    published.clear()
+    active.release(RETAINED_MESSAGE)
+    active.record_stage(FaultStage.HEALED, {board: {"cleared": published.get(board, False)} for board in active.boards})

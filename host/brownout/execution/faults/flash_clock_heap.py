@@ -1,7 +1,7 @@
-"""Applies, proves and heals faults of a board's flash, clock and heap.
+"""Applies, proves and heals faults of a board's flash and heap, and hands those of its clock to clocks.py.
 
-A clock fault is proven by comparing the timestamps of the board's events with the host's clock. Bit rot is proven by
-reading the flash back; what the board finds at its next boot is recorded too. Must not judge how protocols react.
+Bit rot is proven by reading the flash back; what the board finds at its next boot is recorded too. Must not judge how
+protocols react.
 """
 
 from __future__ import annotations
@@ -9,20 +9,18 @@ from __future__ import annotations
 import struct
 from collections.abc import Mapping, Sequence
 from random import Random
-from statistics import median
 from typing import Any
 from zlib import crc32
 
 from ...history.types import FaultStage
+from .clocks import run_clock_fault
+from .holds import FLASH, HEAP
 from .lifecycle import ActiveFault
 
 BLOCK_BYTES = 4096
 JOURNAL_BLOCK_MAGIC = 0x314C4A42  # marks a journal block; see firmware/brownout_node/storage/journal.py
 BLOCK_HEADER_BYTES = 16
 FRAME_HEADER_BYTES = 6  # the size of a frame's header, including its checksum
-CLOCK_READ_TIMEOUT_S = 5.0
-CLOCK_SAMPLE_COUNT = 5  # how many times a clock is read; the median is used
-CLOCK_TOLERANCE_MS = 25.0  # the error that telemetry delays may add to the difference of two median readings
 
 
 def run_flash_clock_or_heap_fault(active: ActiveFault) -> None:
@@ -33,7 +31,7 @@ def run_flash_clock_or_heap_fault(active: ActiveFault) -> None:
         "worn": _fail_flash_operations,
         "pressure": _apply_heap_pressure,
     }
-    handlers.get(active.fault.kind, _run_clock_fault)(active)
+    handlers.get(active.fault.kind, run_clock_fault)(active)
 
 
 def _run_bitrot_fault(active: ActiveFault) -> None:
@@ -61,18 +59,24 @@ def _run_bitrot_fault(active: ActiveFault) -> None:
         for board, byte_pairs in read_back.items()
     }
     blocks = {board: sorted({offset // BLOCK_BYTES for offset, _bit in flips}) for board, flips in bit_flips.items()}
-    proven = all(bit_flips[board] and flipped_counts[board] == len(bit_flips[board]) for board in active.boards)
-    active.record_proof(proven, {"bits_turned": flipped_counts, "in_blocks": blocks})
+    active.record_board_proofs(
+        (board for board, flips in bit_flips.items() if flips and flipped_counts[board] == len(flips)),
+        {"bits_turned": flipped_counts, "in_blocks": blocks},
+        {board: f"the journal of {board} had no older block" for board, flips in bit_flips.items() if not flips},
+    )
     active.hold_for_duration()
+    stop_evidence = {}
     if stays_running:
         active.power_off(active.boards)
+        stop_evidence = {"off_ns": {board: [active.testbed.now_ns()] for board in active.boards}}
+        boot_numbers = active.testbed.cluster_state.boot_numbers(active.boards)
     powered_on = active.power_on(active.boards)
     evidence = active.wait_for_boot_evidence(powered_on, boot_numbers)
     for board in powered_on:
         event = active.testbed.cluster_state.last_boot_event(board)
         if "boot" in evidence.get(board, {}) and event is not None:
             evidence[board]["journal"] = event.fields["journal"]
-    active.record_stage(FaultStage.HEALED, evidence)
+    active.record_stage(FaultStage.HEALED, evidence | stop_evidence)
 
 
 def _fail_flash_operations(active: ActiveFault) -> None:
@@ -83,12 +87,22 @@ def _fail_flash_operations(active: ActiveFault) -> None:
     parameters = active.fault.parameters
     failure_mode = "full" if active.fault.kind == "full" else str(parameters.get("way", "fails"))
     sectors = [int(sector) for sector in parameters.get("which", range(32))]
-    boot_numbers = active.testbed.cluster_state.boot_numbers(active.boards)
+
+    def switch_flash(boards: list[str], _before: object, demand: tuple[str, Sequence[int], int] | None) -> None:
+        active.conditions.refuse(boards, *(demand or ("", (), 0)))
+
+    switched = active.take(
+        FLASH, active.boards, switch_flash, (failure_mode, tuple(sectors), int(parameters.get("after", 0)))
+    )
     started_ns = active.testbed.now_ns()
-    active.conditions.refuse(active.boards, failure_mode, sectors, int(parameters.get("after", 0)))
+    boot_numbers = active.testbed.cluster_state.boot_numbers(active.boards)
     active.record_stage(FaultStage.APPLIED, {"way": failure_mode, "sectors": sectors, "last_boots": boot_numbers})
+    shared_boards = [board for board in active.boards if board not in switched]  # an equal fault is under way on them
+    earlier_counts = active.conditions.refused(shared_boards) if shared_boards else {}
     active.hold_for_duration()
-    rejection_counts = active.conditions.refused(active.boards)
+    rejection_counts = {
+        board: count - earlier_counts.get(board, 0) for board, count in active.conditions.refused(active.boards).items()
+    }
     degraded_reasons = {
         board: active.testbed.cluster_state.degraded_reason(board, started_ns) for board in active.boards
     }
@@ -96,8 +110,9 @@ def _fail_flash_operations(active: ActiveFault) -> None:
         board: {"refused": rejection_counts[board], "the_board_said": degraded_reasons[board]}
         for board in active.boards
     }
-    active.record_proof(all(rejection_counts.values()), evidence)
-    active.conditions.refuse(active.boards, "", (), 0)
+    idle = {board: f"{board} neither wrote nor erased a failing sector" for board in active.boards}
+    active.record_board_proofs(filter(rejection_counts.get, active.boards), evidence, idle)
+    active.release(FLASH)
     evidence = {
         board: {"went_on": True}
         for board in active.boards
@@ -108,19 +123,27 @@ def _fail_flash_operations(active: ActiveFault) -> None:
 
 def _wait_for_degraded_boards(active: ActiveFault, reasons: Mapping[str, str | None]) -> dict[str, Any]:
     """Waits for their restarts. One during the fault does not count if the board has degraded again since."""
-    boots = {board: active.testbed.cluster_state.degraded_boot_number(board) for board in reasons if reasons[board]}
+    boots = {
+        board: active.testbed.cluster_state.degraded_boot_number(board)
+        for board in reasons
+        if reasons[board] and not active.rivals(board, FLASH, HEAP)
+    }
     return active.wait_for_boot_evidence(boots, boots)
 
 
 def _apply_heap_pressure(active: ActiveFault) -> None:
     """Fills the heap. A board that runs out of memory stops, reports it, and restarts when there is room again."""
     parameters = active.fault.parameters
-    boot_numbers = active.testbed.cluster_state.boot_numbers(active.boards)
-    started_ns = active.testbed.now_ns()
     free_kib = int(parameters.get("kib", 8))
-    active.conditions.press(active.boards, free_kib, int(parameters["draw"]))
+
+    def switch_heap(boards: list[str], _before: object, owner: str | None) -> None:
+        active.conditions.press(boards, *((free_kib, int(parameters["draw"])) if owner else (None, 0)))
+
+    active.take(HEAP, active.boards, switch_heap, active.fault.id)
+    started_ns = active.testbed.now_ns()
+    boot_numbers = active.testbed.cluster_state.boot_numbers(active.boards)
     active.record_stage(FaultStage.APPLIED, {"kib_left": free_kib, "last_boots": boot_numbers})
-    active.hold_for_duration()
+    restarts = active.hold_until_restart(boot_numbers)
     pressure_counts = active.conditions.pressed(active.boards)
     degraded_reasons = {
         board: active.testbed.cluster_state.degraded_reason(board, started_ns) for board in active.boards
@@ -128,9 +151,13 @@ def _apply_heap_pressure(active: ActiveFault) -> None:
     evidence = {
         board: {"pressed": pressure_counts[board], "the_board_said": degraded_reasons[board]} for board in active.boards
     }
-    active.record_proof(all(pressure_counts.values()), evidence)
-    active.conditions.press(active.boards, None, 0)
-    active.record_stage(FaultStage.HEALED, _wait_for_degraded_boards(active, degraded_reasons))
+    idle = {board: f"{board} did not run short of memory" for board in active.boards}
+    active.record_board_proofs(filter(pressure_counts.get, active.boards), evidence, idle)
+    active.release(HEAP)
+    boots = _wait_for_degraded_boards(active, degraded_reasons)
+    active.record_stage(
+        FaultStage.HEALED, {board: boots.get(board, {}) | restarts.get(board, {}) for board in {**boots, **restarts}}
+    )
 
 
 def choose_bit_flips(headers: Sequence[bytes], bit_count: int, seed: int) -> list[tuple[int, int]]:
@@ -166,51 +193,3 @@ def _parse_block_header(header: bytes) -> tuple[int, int] | None:
     """Parses a block header: (its number, the oldest block in use when it was begun). Returns None if it is invalid."""
     magic, sequence, oldest, checksum = struct.unpack("<IIII", header)
     return (int(sequence), int(oldest)) if magic == JOURNAL_BLOCK_MAGIC and checksum == crc32(header[:12]) else None
-
-
-def _run_clock_fault(active: ActiveFault) -> None:
-    kind, parameters = active.fault.kind, active.fault.parameters
-    ppm = int(parameters["ppm"]) if kind == "drift" else 0
-    ahead_ms = 0 if kind == "drift" else int(parameters["ms"])
-    offsets_before = {board: _measure_clock_offset_ms(active, board) for board in active.boards}
-    started_ns = active.testbed.now_ns()
-    active.conditions.clock(active.boards, ppm=ppm, ms=ahead_ms)
-    active.record_stage(FaultStage.APPLIED, {"ppm": ppm, "ms": ahead_ms})
-    active.hold_for_duration()
-    lasted_s = (active.testbed.now_ns() - started_ns) / 1e9
-    offsets_after = {board: _measure_clock_offset_ms(active, board) for board in active.boards}
-    expected_ms = ahead_ms + ppm * lasted_s / 1000
-    moved_ms = {
-        board: None
-        if (before_ms := offsets_before[board]) is None or (after_ms := offsets_after[board]) is None
-        else round(after_ms - before_ms, 1)
-        for board in active.boards
-    }
-    tolerance_ms = max(CLOCK_TOLERANCE_MS, abs(expected_ms) / 4)
-    proven = all(shift_ms is not None and abs(shift_ms - expected_ms) <= tolerance_ms for shift_ms in moved_ms.values())
-    active.record_proof(
-        proven, {"expected_ms": round(expected_ms, 1), "moved_ms": moved_ms, "within_ms": round(tolerance_ms, 1)}
-    )
-    if kind != "jump":  # a clock that jumped stays ahead
-        active.conditions.clock(active.boards, ppm=-ppm, ms=-ahead_ms)
-        active.shared.stop.wait(ahead_ms / 1000)  # one that was set back stands still, and so do its timers
-    final_offsets = {board: _measure_clock_offset_ms(active, board) for board in active.boards}
-    active.record_stage(
-        FaultStage.HEALED,
-        {"ahead_ms": {board: offset_ms and round(offset_ms, 1) for board, offset_ms in final_offsets.items()}},
-    )
-
-
-def _measure_clock_offset_ms(active: ActiveFault, board: str) -> float | None:
-    """Returns how far the board's clock is ahead of the run's, or None if the board is silent or restarts meanwhile."""
-    after_ns = active.testbed.now_ns()
-    offsets_ms = []
-    boot_numbers = set()
-    for _ in range(CLOCK_SAMPLE_COUNT):
-        sample = active.testbed.cluster_state.sample_clock_offset(board, after_ns, CLOCK_READ_TIMEOUT_S)
-        if sample is None:
-            break
-        boot_numbers.add(sample[0])
-        offsets_ms.append(sample[1])
-        after_ns = active.testbed.now_ns()
-    return median(offsets_ms) if offsets_ms and len(boot_numbers) == 1 else None

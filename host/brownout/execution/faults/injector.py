@@ -14,7 +14,7 @@ from ...config.faults.planned import PlannedFault, link_rules
 from ...errors import RigError
 from ...history.types import FaultRecord, FaultStage
 from ...util.clock import Task
-from . import boards, brokers, devices, flash_clock_heap, links, pause_uptime, power, radio, sag
+from . import boards, brokers, devices, flash_clock_heap, links, pause_uptime, power, radio, sag, traps
 from .lifecycle import ActiveFault, SharedFaultState
 from .testbed import FaultTestbed
 
@@ -31,7 +31,7 @@ class FaultInjector(SharedFaultState):
     ) -> None:
         super().__init__(testbed, record, start_ns)
         self.faults = list(faults)
-        self.errors: list[RigError] = []
+        self.errors: list[Exception] = []
         self._tasks: list[Task] = []
 
     def start(self) -> None:
@@ -70,9 +70,10 @@ class FaultInjector(SharedFaultState):
             return
         try:
             execute_fault(ActiveFault(self, fault))
-        except RigError as error:
+        except Exception as error:  # the session raises it; a thread would end without a word
             self.errors.append(error)
-            self.record_stage(fault, FaultStage.UNPROVEN, (), {"error": str(error)})
+            description = str(error) if isinstance(error, RigError) else f"{type(error).__name__}: {error}"
+            self.record_stage(fault, FaultStage.UNPROVEN, (), {"error": description})
 
 
 def execute_fault(active: ActiveFault) -> None:
@@ -80,7 +81,11 @@ def execute_fault(active: ActiveFault) -> None:
     kind = kinds.KINDS.get(active.fault.kind)
     if kind is None or kind.handler not in FAULT_HANDLERS:
         raise RigError(f"fault {active.fault.id}: nothing on this rig carries out {active.fault.kind!r}")
-    FAULT_HANDLERS[kind.handler](active)
+    try:
+        FAULT_HANDLERS[kind.handler](active)
+    except Exception:
+        active.release_all()
+        raise
 
 
 def _dispatch_link_fault(active: ActiveFault) -> None:
@@ -108,7 +113,7 @@ FAULT_HANDLERS: Mapping[str, Callable[[ActiveFault], None]] = {  # keyed by `han
     kinds.SITES: brokers.run_broker_fault,
     kinds.DEVICE: _dispatch_device_fault,
     kinds.CABLE: boards.run_unplug_fault,
-    kinds.TRAP: boards.run_trap_fault,
+    kinds.TRAP: traps.run_trap_fault,
     kinds.MALICIOUS: boards.run_byzantine_fault,
     kinds.CONDITION: flash_clock_heap.run_flash_clock_or_heap_fault,
     kinds.PAUSE: pause_uptime.run_pause_fault,

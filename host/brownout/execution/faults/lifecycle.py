@@ -3,8 +3,9 @@
     planned -> applied -> proven or unproven -> healed
 
 The first stage, `planned`, means that the fault is due and its boards are chosen, but nothing has been done to them
-yet. A fault is proven when an independent observation confirms it, such as a console that falls silent. If the
-fault's effect wears off too soon (a board comes back on, for example), the fault becomes unproven.
+yet. A fault is proven when an independent observation confirms it, such as a console that falls silent, and no other
+fault can have caused that. If the fault's effect wears off too soon (a board comes back on, for example), the fault
+becomes unproven.
 
 The code for each kind of fault is in the other files of this folder, whose functions take an ActiveFault. injector.py
 schedules the faults and chooses that code.
@@ -12,34 +13,28 @@ schedules the faults and chooses that code.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 from typing import Any, TypeVar
 
 from brownout_node.core import schema
 
-from ...config.faults.kinds import PAUSE, POWERS_OFF, kinds_where
 from ...config.faults.planned import PlannedFault
 from ...contracts import Conditions, PowerState, Supply, Support
 from ...errors import RigError
-from ...history.types import FaultRecord, FaultStage
-from .monitor import (
-    PowerHolds,
-    RecoveryPoll,
-    RestorationLog,
-    VoltageRequests,
-    hold_fault,
-    make_power_poll,
-    make_removal_poll,
-    restoration_keys_for_restart,
-)
+from ...history.types import NOTHING_TO_ACT_ON, UNDONE_NS, BoardEvent, FaultRecord, FaultStage
+from .holds import CABLE, FIRMWARE, FLASH, POWER, PROCESSOR, SUPPLY, Holds, Resource, Switch
+from .monitor import RecoveryPoll, hold_fault, make_power_poll
 from .testbed import FaultTestbed
 
 Equipment = TypeVar("Equipment")
-# Their `for_s` counts from when they are applied, so that their proof does not lengthen them.
-TIMED_FROM_APPLIED_KINDS = kinds_where(lambda kind: kind.power_effect == POWERS_OFF or kind.handler == PAUSE)
+Result = TypeVar("Result")
 PROOF_TIMEOUT_S = 5.0  # how long to wait for the observation that proves a fault, or for its trigger
+RIVAL_POLL_S = 0.05  # how often a fault that waits looks at what the other faults hold
+# While another fault holds one of these, a board may be unable to report a boot or to receive a command.
+SILENCING_RESOURCES = (POWER, SUPPLY, PROCESSOR, CABLE)
 
 
 class SharedFaultState:
@@ -50,35 +45,48 @@ class SharedFaultState:
         self.record = record
         self.start_ns = start_ns  # the campaign's time zero, on the run's clock
         self.next_write_timeout_s = 0.0  # if `cut_mid_write` misses its target write, how long it waits for another
-        self.power_holds = PowerHolds()  # which faults keep which boards off
-        self.pause_holds = PowerHolds()  # which faults keep which boards paused
-        self.voltage_requests = VoltageRequests()  # which faults lower the supply voltage of which boards
-        self.restoration_log = RestorationLog()  # the cables, brokers and boards that faults have restored so far
+        self.nominal_v: dict[str, float] = {}  # board -> its supply voltage without a fault
+        self.clock_changes: dict[str, list[Any]] = defaultdict(list)  # board -> what clocks.py has done to its clock
         self.stop = testbed.clock.signal()  # aborts the run: active faults are healed at once
         self.no_new_faults = testbed.clock.signal()  # set by Ctrl-C; faults that are in place run their course
+        self._holds: dict[Resource, Holds] = {}
         self._switches_free = testbed.clock.condition()
-        self._locked_boards: set[str] = set()  # boards that a fault is switching right now
+        self._locked: set[tuple[str, str]] = set()  # the (resource, instance) pairs that are being switched right now
+
+    def holds_on(self, resource: Resource) -> Holds:
+        return self._holds.setdefault(resource, Holds(resource))
+
+    @property
+    def power_holds(self) -> Holds:
+        return self.holds_on(POWER)
 
     @contextmanager
-    def lock_switches(self, boards: Iterable[str]) -> Iterator[None]:
-        """Locks these boards' power switches, so that updating `power_holds` and switching the power happen atomically.
+    def lock(
+        self, resource: Resource, names: Iterable[str], is_ready: Callable[[], bool] = lambda: True
+    ) -> Iterator[None]:
+        """Locks these instances once `is_ready`, so that updating their holds and switching them happen atomically.
 
         Otherwise one fault could switch a board on just after another fault has begun to keep it off.
         """
-        requested = set(boards)
+        requested = {(resource.shares_lock_with or resource.name, name) for name in names}
         with self._switches_free:
-            while not self._switches_free.wait_for(lambda: not requested & self._locked_boards):
+            while not self._switches_free.wait_for(lambda: not requested & self._locked and is_ready()):
                 continue  # under the simulated clock, another fault may wake first and take these switches
-            self._locked_boards |= requested
+            self._locked |= requested
         try:
             yield
         finally:
             with self._switches_free:
-                self._locked_boards -= requested
+                self._locked -= requested
                 self._switches_free.notify_all()
 
-    def wait_before_healing(self, fault: PlannedFault) -> None:
-        """Called when a fault's duration is over. An injector may keep the fault in place for longer."""
+    def lock_switches(self, boards: Iterable[str]) -> AbstractContextManager[None]:
+        """Locks these boards' power switches."""
+        return self.lock(POWER, boards)
+
+    def should_prolong(self, fault: PlannedFault) -> bool:
+        """Asked when a fault's duration is over. An injector may keep the fault in place for longer."""
+        return False
 
     def record_stage(
         self, fault: PlannedFault, stage: FaultStage, boards: tuple[str, ...], evidence: Mapping[str, Any]
@@ -106,9 +114,11 @@ class ActiveFault:
         self.testbed = shared.testbed
         self.fault = fault
         self.boards: tuple[str, ...] = ()
-        self._is_proven = False
-        self._in_effect_ns: int | None = None
+        self.is_proven = False
+        self.in_effect_ns: int | None = None  # when `for_s` begins: by default when the fault is applied
         self.switch_states: Mapping[str, PowerState] = {}  # the state of each power switch when the fault was proven
+        self._switches: dict[Resource, Switch] = {}  # how it switches each resource that it has taken
+        self._has_missed_trigger = False
 
     @property
     def conditions(self) -> Conditions:
@@ -123,48 +133,7 @@ class ActiveFault:
             raise RigError(f"fault {self.fault.id}: nothing on this rig {capability}")
         return equipment
 
-    def record_stage(self, stage: FaultStage, evidence: Mapping[str, Any]) -> None:
-        self.shared.record_stage(self.fault, stage, self.boards, evidence)
-        if stage is FaultStage.APPLIED and self.fault.kind in TIMED_FROM_APPLIED_KINDS:
-            self._in_effect_ns = self.testbed.now_ns()
-
-    def record_proof(self, is_proven: bool, evidence: Mapping[str, Any]) -> None:
-        self._is_proven = is_proven
-        self.record_stage(FaultStage.PROVEN if is_proven else FaultStage.UNPROVEN, evidence)
-
-    def hold_for_duration(self) -> None:
-        """Keeps the fault in place for its duration, or until the run is aborted.
-
-        Polls the boards that a proven fault has powered off. If a board comes back early, the fault becomes unproven.
-        """
-        boards = self.shared.power_holds.boards_held_by(self.fault.id)
-        self._hold_and_poll(
-            make_power_poll(self.testbed, boards, self.switch_states) if self._is_proven and boards else None
-        )
-
-    def hold_resources_removed(
-        self, removed: Mapping[str, str], list_present: Callable[[], Iterable[str]], count_at_removal: int | None = None
-    ) -> None:
-        """Like `hold_for_duration`, for a fault that removes something other than power, such as a cable or a broker.
-
-        removed: maps each resource's key to a readable name, such as {"cables/b1/": "the cable of b1"}.
-        list_present: returns the keys of the resources that have reappeared; those that another fault restored are
-        ignored.
-        count_at_removal: the value of `shared.restoration_log.count()` when the resources were removed, which tells
-            later restorations from earlier ones. The default is its current value.
-        """
-        restoration_log = self.shared.restoration_log
-        self._hold_and_poll(
-            make_removal_poll(self.testbed, restoration_log, removed, list_present, count_at_removal)
-            if self._is_proven
-            else None
-        )
-        restoration_log.record(removed)
-
-    def _hold_and_poll(self, poll: RecoveryPoll | None) -> None:
-        on_unproven = partial(self.record_stage, FaultStage.UNPROVEN)
-        hold_fault(self.testbed, self.shared.stop, self.fault.for_s, poll, on_unproven, self._in_effect_ns)
-        self.shared.wait_before_healing(self.fault)
+    # Stages.
 
     def wait_and_select_boards(self) -> None:
         """Waits for the fault's trigger, if it has one, then chooses its boards: only now is the proposer known."""
@@ -181,43 +150,222 @@ class ActiveFault:
             return {}
         event = self.testbed.cluster_state.wait_for_trigger(self.fault.when, PROOF_TIMEOUT_S)
         if event is None:
+            self._has_missed_trigger = True
             return {"reached": False}
         return {"reached": True, "board": event.board, "boot": event.boot, "sequence": event.sequence}
 
+    def record_stage(self, stage: FaultStage, evidence: Mapping[str, Any]) -> None:
+        self.shared.record_stage(self.fault, stage, self.boards, evidence)
+        if stage is FaultStage.APPLIED:
+            self.in_effect_ns = self.testbed.now_ns()
+
+    def record_proof(self, is_proven: bool, evidence: Mapping[str, Any], found_nothing: str = "") -> None:
+        """found_nothing: if the fault is unproven only because there was nothing to act on, what was missing."""
+        self.is_proven = is_proven
+        if found_nothing and not is_proven:
+            evidence = {**evidence, NOTHING_TO_ACT_ON: found_nothing}
+        self.record_stage(FaultStage.PROVEN if is_proven else FaultStage.UNPROVEN, evidence)
+        if is_proven and self._has_missed_trigger:  # it has happened, but not at the moment that it was to test
+            reason = f"there was no {self.fault.when} within {PROOF_TIMEOUT_S:.0f} s"
+            self.record_stage(FaultStage.UNPROVEN, {NOTHING_TO_ACT_ON: reason})
+
+    def record_board_proofs(self, proven: Iterable[str], evidence: Mapping[str, Any], idle: Mapping[str, str]) -> None:
+        """Records the proof of a fault that has to act on each of its boards.
+
+        idle: board -> a sentence that says why there was nothing to act on, if that is known.
+        """
+        proven_boards = set(proven)
+        unproven = [board for board in self.boards if board not in proven_boards]
+        is_only_idle = all(board in idle for board in unproven)
+        self.record_proof(not unproven, evidence, "; ".join(idle[board] for board in unproven) if is_only_idle else "")
+
+    def record_healed(self, undone_ns: int, evidence: Mapping[str, Any]) -> None:
+        """For a fault whose healing takes time to confirm. undone_ns: when it released what it held."""
+        self.record_stage(FaultStage.HEALED, {**evidence, UNDONE_NS: undone_ns})
+
+    # Resources.
+
+    def take(
+        self,
+        resource: Resource,
+        names: Iterable[str],
+        switch: Switch,
+        demand: Any = True,
+        *,
+        on_turn: Callable[[], None] = lambda: None,
+    ) -> list[str]:
+        """Holds these instances until `release`, or changes the demand. Returns those that had to be switched.
+
+        on_turn: is called just before they are switched, after any wait for other faults.
+        """
+        instances, holds = tuple(names), self.shared.holds_on(resource)
+        self._switches[resource] = switch
+        with self.shared.lock(resource, instances, partial(holds.accepts, instances, demand)):
+            on_turn()
+            before = {name: None if resource.is_set_by_each else holds.state(name) for name in instances}
+            holds.hold(self.fault.id, instances, demand)
+            return self._switch_changed(resource, before)
+
+    def release(self, resource: Resource, names: Iterable[str] | None = None) -> list[str]:
+        """Releases these instances, by default all that it holds. Returns those whose state has changed by that."""
+        holds = self.shared.holds_on(resource)
+        instances = tuple(holds.boards_held_by(self.fault.id) if names is None else names)
+        with self.shared.lock(resource, instances):
+            before = {name: holds.state(name) for name in instances}
+            holds.release(self.fault.id, instances)
+            return self._switch_changed(resource, before)
+
+    def _switch_changed(self, resource: Resource, before: Mapping[str, Any]) -> list[str]:
+        names_by_change: dict[tuple[Any, Any], list[str]] = defaultdict(list)
+        for name, old_state in before.items():
+            if (new_state := self.shared.holds_on(resource).state(name)) != old_state:
+                names_by_change[old_state, new_state].append(name)
+        for (old_state, new_state), names in names_by_change.items():
+            self._switches[resource](names, old_state, new_state)
+        return [name for names in names_by_change.values() for name in names]
+
+    def release_all(self) -> None:
+        """Releases everything after an error, as far as the rig lets it. The run's final healing reports leftovers."""
+        for resource in reversed(self._switches):
+            with suppress(RigError):
+                self.release(resource)
+
+    def rivals(self, name: str, *resources: Resource) -> list[str]:
+        """The other faults that hold this instance of any of these resources."""
+        holders = {holder for resource in resources for holder in self.shared.holds_on(resource).holders(name)}
+        return sorted(holders - {self.fault.id})
+
+    def explain_idle_boards(self, boards: Iterable[str], *resources: Resource) -> dict[str, str]:
+        """For `record_board_proofs`: those of these boards of which another fault holds one of these resources."""
+        return {
+            board: f"{', '.join(rivals)} had taken the {resource.name} of {board}"
+            for board in boards
+            for resource in reversed(resources)
+            if (rivals := self.rivals(board, resource))
+        }
+
     def power_off(self, boards: Iterable[str]) -> None:
         """Keeps these boards off until `power_on`, and switches off those that are not off already."""
-        names = tuple(boards)
-        with self.shared.lock_switches(names):
-            newly_held = self.shared.power_holds.hold(self.fault.id, names)
-            if newly_held:
-                self.testbed.power.off(newly_held)
+        self.take(POWER, boards, self._switch_power)
+
+    def keep_off(self, board: str) -> None:
+        """Like `power_off`, for a board that has lost its power by itself. Call it with its switch locked."""
+        self._switches[POWER] = self._switch_power
+        self.shared.holds_on(POWER).hold(self.fault.id, [board])
 
     def power_on(self, boards: Iterable[str]) -> list[str]:
         """Switches on those of these boards that no other fault keeps off, and returns them."""
-        names = tuple(boards)
-        with self.shared.lock_switches(names):
-            released = self.shared.power_holds.release(self.fault.id, names)
-            if released:
-                # Powering on also restarts a board whose firmware another fault has frozen, so record it as restored.
-                self.shared.restoration_log.record(restoration_keys_for_restart(released))
-                self.testbed.power.on(released)
-        return released
+        return self.release(POWER, boards)
+
+    def _switch_power(self, boards: list[str], _was_off: bool | None, is_off: bool | None) -> None:
+        self.end_halts(boards)
+        (self.testbed.power.off if is_off else self.testbed.power.on)(boards)
+
+    def end_halts(self, boards: Iterable[str]) -> None:
+        """Must be called before boards are restarted, since that also ends the halt of another fault's trap."""
+        self.shared.holds_on(FIRMWARE).forget(boards)
+
+    # Waiting.
+
+    def hold_for_duration(
+        self,
+        poll: RecoveryPoll | None = None,
+        *,
+        is_over: Callable[[], bool] | None = None,
+        should_prolong: Callable[[], bool] = lambda: False,
+    ) -> None:
+        """Keeps the fault in place for its duration, or until the run is aborted.
+
+        poll: tells whether what a proven fault has taken away is back early, which makes the fault unproven. By
+            default it looks at the boards that the fault keeps off.
+        is_over: tells whether the fault has ended in a way that it may, as a pause does when its board restarts.
+        """
+        if poll is None and (boards := self.shared.holds_on(POWER).boards_held_by(self.fault.id)):
+            poll = make_power_poll(self.testbed, boards, self.switch_states)
+        hold_fault(
+            self.testbed,
+            self.shared.stop,
+            self.fault.for_s,
+            poll if self.is_proven else None,
+            partial(self.record_stage, FaultStage.UNPROVEN),
+            self.in_effect_ns,
+            is_over=is_over,
+            should_prolong=lambda: self.shared.should_prolong(self.fault) or should_prolong(),
+        )
+
+    def hold_until_restart(self, boot_numbers: Mapping[str, int]) -> dict[str, dict[str, int]]:
+        """Like `hold_for_duration`, for a fault that a restart undoes. It is over once all its boards have restarted.
+
+        boot_numbers: the boots on which it acts.
+        Returns the evidence for its healing: when the new boot was reported, for each board that has restarted.
+        """
+        cluster_state = self.testbed.cluster_state
+        evidence: dict[str, dict[str, int]] = {}
+
+        def have_all_restarted() -> bool:
+            for board in self.boards:
+                boot = cluster_state.last_boot_event(board)
+                if boot is not None and boot.boot != boot_numbers.get(board):
+                    evidence.setdefault(board, {UNDONE_NS: boot.received_ns})
+            return len(evidence) == len(self.boards)
+
+        self.hold_for_duration(is_over=have_all_restarted)
+        have_all_restarted()
+        return evidence
+
+    def run_concurrently(self, function: Callable[[str], Result], names: Sequence[str]) -> dict[str, Result]:
+        """Calls the function with each name at the same time, so that waiting takes no longer with more boards."""
+        results: dict[str, Result] = {}
+        errors: list[Exception] = []
+
+        def call(name: str) -> None:
+            try:
+                results[name] = function(name)
+            except Exception as error:
+                errors.append(error)
+
+        tasks = [self.testbed.clock.start(partial(call, name), f"fault {self.fault.id}, {name}") for name in names[1:]]
+        for name in names[:1]:
+            call(name)
+        for task in tasks:
+            task.join()
+        if errors:
+            raise errors[0]
+        return {name: results[name] for name in names}
+
+    def wait_for_release(self, board: str, *resources: Resource) -> None:
+        """Waits until no other fault holds any of these resources of the board, or the run is aborted."""
+        while self.rivals(board, *resources) and not self.shared.stop.wait(RIVAL_POLL_S):
+            continue
+
+    def wait_for_boot(self, board: str, previous_boot: int | None) -> tuple[BoardEvent | None, list[str]]:
+        """Returns the event of the board's next boot, or else the other faults that keep it from reporting one."""
+        deadline_ns = self.testbed.now_ns() + int(self.testbed.rig.boots_within_s(board) * 1e9)
+        while (event := self.testbed.cluster_state.wait_for_boot(board, previous_boot, RIVAL_POLL_S)) is None:
+            # A board may boot in spite of a sag or a failing flash, so these count only when the time is up.
+            is_late = self.testbed.now_ns() >= deadline_ns
+            rivals = self.rivals(board, POWER, PROCESSOR, CABLE, *((SUPPLY, FLASH) if is_late else ()))
+            if rivals or is_late:
+                return None, rivals
+        return event, []
 
     def wait_for_boot_evidence(
         self, boards: Iterable[str], previous_boots: Mapping[str, int], *, wiped: bool = False
     ) -> dict[str, Any]:
-        """Waits for each board to report a new boot; one that does not makes the fault unproven.
+        """Waits for each board to report a new boot; one that does not, though it could, makes the fault unproven.
 
         previous_boots: each board's boot number before the fault.
         wiped: if true, each board must also report that its journal is gone.
         """
         evidence: dict[str, Any] = {}
-        for board in boards:
-            timeout_s = self.testbed.rig.boots_within_s(board)
-            event = self.testbed.cluster_state.wait_for_boot(board, previous_boots.get(board), timeout_s)
+        boots = self.run_concurrently(lambda board: self.wait_for_boot(board, previous_boots.get(board)), list(boards))
+        for board, (event, rivals) in boots.items():
             if event is None:
-                evidence[board] = {"booted": False}
-                self.record_stage(FaultStage.UNPROVEN, {board: f"no boot event within {timeout_s:.0f} s of power on"})
+                evidence[board] = {"booted": False} | ({"held_by": rivals} if rivals else {})
+                if not rivals:
+                    timeout_s = self.testbed.rig.boots_within_s(board)
+                    problem = f"no boot event within {timeout_s:.0f} s of power on"
+                    self.record_stage(FaultStage.UNPROVEN, {board: problem})
                 continue
             evidence[board] = {"boot": event.boot, "reset_cause": event.fields["reset_cause"]}
             if wiped:

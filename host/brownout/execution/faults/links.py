@@ -7,16 +7,18 @@ faults that take down whole links. Must not depend on what applies the rules: a 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Any
 
 from ...config.faults.kinds import PAIR_CUT_KINDS
 from ...contracts import LinkCount
 from ...errors import RigError
-from ...history.types import ENDED_EARLY, FaultStage
+from ...history.types import ENDED_EARLY, NOTHING_TO_ACT_ON, FaultStage
 from ...on_gateway.links.rule import LinkRule
+from .holds import LINK_RULE
 from .lifecycle import ActiveFault
 
+MIN_CHANCE = 1e-4  # a rule that loses no message, although that is less likely than this, does not work
 POLL_INTERVAL_S = 0.2  # the polling interval for counters, which send no notifications
 
 
@@ -29,16 +31,18 @@ def run_link_fault(active: ActiveFault, rules: Sequence[LinkRule]) -> None:
 
 @contextmanager
 def link_rules_applied(active: ActiveFault, rules: Sequence[LinkRule]) -> Iterator[None]:
-    """Applies the rules for the duration of the block. After a RigError, any that were applied are removed at once."""
-    link, rule_ids = active.testbed.link, [rule.id for rule in rules]
-    try:
-        link.apply(rules)
-        yield
-    except RigError:
-        with suppress(RigError):  # the first error is the cause; the run's final healing reports any leftovers
+    """Applies the rules for the duration of the block. After an error, the injector removes them."""
+    link = active.testbed.link
+
+    def switch_rules(rule_ids: list[str], _before: bool | None, is_applied: bool | None) -> None:
+        if is_applied:
+            link.apply(rules)
+        else:
             link.clear(rule_ids)
-        raise
-    link.clear(rule_ids)
+
+    active.take(LINK_RULE, [rule.id for rule in rules], switch_rules)
+    yield
+    active.release(LINK_RULE)
 
 
 def _prove_link_fault(active: ActiveFault, rule_ids: set[str]) -> None:
@@ -67,11 +71,28 @@ def _poll_link_counters(active: ActiveFault, rule_ids: set[str], deadline_ns: in
         # Programs run only on rigs where Brownout carries every message, so active rules are evidence enough.
         is_fully_blocked = bool(counts) and blocks_all_messages(kind) and not any(count.passed for count in counts)
         is_proven = is_link_fault_proven(kind, active.boards, counts) or (is_fully_blocked and testbed.may_send_nothing)
-        active.record_proof(is_proven, link_evidence(counts))
+        _record_final_proof(active, is_proven, counts)
     elif blocks_all_messages(kind) and any(count.passed for count in counts):
         active.record_proof(False, {"leaked": link_evidence(counts)})
     elif removed_rule_ids := active_rule_ids - {count.rule for count in counts}:
         active.record_proof(False, {ENDED_EARLY: f"something else removed {', '.join(sorted(removed_rule_ids))} early"})
+
+
+def _record_final_proof(active: ActiveFault, is_proven: bool, counts: list[LinkCount]) -> None:
+    """Records the proof of a fault that the counters had not proven while it lasted."""
+    evidence, passed_count = link_evidence(counts), sum(count.passed for count in counts)
+    percent = active.fault.parameters.get("percent")
+    if is_proven or not counts or (passed_count and blocks_all_messages(active.fault.kind)):
+        active.record_proof(is_proven, evidence)
+    elif percent is not None and passed_count:  # the rule has drawn a lot for each of these messages
+        is_chance = (1 - percent / 100) ** passed_count >= MIN_CHANCE
+        note = {NOTHING_TO_ACT_ON: f"by chance, none of {passed_count} messages was lost"} if is_chance else {}
+        active.record_proof(is_chance, evidence | note)
+    else:
+        matched = {name for count in counts if count.matched for name in (count.source, count.target)}
+        quiet_boards = ", ".join(board for board in active.boards if board not in matched)
+        scope = f" to or from {quiet_boards}" if matched else ""
+        active.record_proof(False, evidence, f"no message{scope} matched its rule")
 
 
 def blocks_all_messages(kind: str) -> bool:

@@ -14,6 +14,7 @@ from typing import Any
 from ...errors import RigError
 from ...history.types import FaultStage
 from ...on_gateway.links.rule import LinkRule
+from .holds import BROKER, FIRMWARE, POWER, PROCESSOR, SUPPLY
 from .lifecycle import PROOF_TIMEOUT_S, ActiveFault
 from .links import link_rules_applied
 from .testbed import FaultTestbed
@@ -62,19 +63,16 @@ def run_radio_fault(active: ActiveFault, rules: Sequence[LinkRule]) -> None:
     testbed = active.testbed
     listener = BrokerListener(testbed)
     with testbed.monitor_traffic(active.boards, listener.on_message) as is_listening:
-        traffic_before = listener.wait_for_traffic(_powered_boards(active), testbed.now_ns(), TRAFFIC_TIMEOUT_S)
+        traffic_before = listener.wait_for_traffic(_reachable_boards(active), testbed.now_ns(), TRAFFIC_TIMEOUT_S)
         with link_rules_applied(active, rules):
-            started_ns = testbed.now_ns()
             active.record_stage(FaultStage.APPLIED, {"rules": len(rules), "heard_before": traffic_before})
             proven_ns = _prove_links_down(active, listener, is_listening, [rule.id for rule in rules])
-            active.shared.stop.wait(max(0.0, active.fault.for_s - (testbed.now_ns() - started_ns) / 1e9))
-            active.shared.wait_before_healing(active.fault)
+            active.hold_for_duration()
             if proven_ns and (leaked := listener.boards_active_since(proven_ns)):
                 active.record_proof(False, {"leaked": leaked})
-        active.record_stage(
-            FaultStage.HEALED,
-            {"heard_again": listener.wait_for_traffic(_powered_boards(active), testbed.now_ns(), RECONNECT_TIMEOUT_S)},
-        )
+        undone_ns = testbed.now_ns()
+        heard_again = listener.wait_for_traffic(_reachable_boards(active), undone_ns, RECONNECT_TIMEOUT_S)
+        active.record_healed(undone_ns, {"heard_again": heard_again})
 
 
 def run_link_flap(active: ActiveFault, rules: Sequence[LinkRule]) -> None:
@@ -99,13 +97,17 @@ def run_link_flap(active: ActiveFault, rules: Sequence[LinkRule]) -> None:
                 leaked.intersection_update(listener.boards_active_since(drained_ns))
             stop.wait(period_s / 2)
     has_matched = evidence["matched"] > 0 or testbed.may_send_nothing
-    active.record_proof(has_matched and not leaked, evidence | ({"leaked": sorted(leaked)} if leaked else {}))
+    found_nothing = "" if leaked or "error" in evidence else "no message matched its rule"
+    evidence |= {"leaked": sorted(leaked)} if leaked else {}
+    active.record_proof(has_matched and not leaked, evidence, found_nothing)
     active.record_stage(FaultStage.HEALED, {})
 
 
-def _powered_boards(active: ActiveFault) -> list[str]:
-    """Returns the fault's boards that no other fault keeps off."""
-    return [board for board in active.boards if board not in active.shared.power_holds.held_boards()]
+def _reachable_boards(active: ActiveFault) -> list[str]:
+    """Returns the fault's boards that no other fault keeps from sending to the broker."""
+    if active.shared.holds_on(BROKER).held_boards():
+        return []
+    return [board for board in active.boards if not active.rivals(board, POWER, PROCESSOR, FIRMWARE)]
 
 
 def _prove_links_down(
@@ -124,9 +126,11 @@ def _wait_for_link_silence(
 ) -> int:
     testbed, stop = active.testbed, active.shared.stop
     listening_since_ns = testbed.now_ns()  # silence before this time proves nothing
+    planned_end_ns = listening_since_ns + int(active.fault.for_s * 1e9)
     deadline_ns = listening_since_ns + int(max(active.fault.for_s, PROOF_TIMEOUT_S) * 1e9)
     while True:
-        if not is_listening():
+        # While another fault keeps the broker down nothing can be heard, and the report of the links must do.
+        if not is_listening() and not active.shared.holds_on(BROKER).held_boards():
             listening_since_ns = testbed.now_ns()
         silent_s = listener.silence_duration_s(listening_since_ns)
         disconnected = {count.source for count in testbed.link.counts(rule_ids) if count.matched}
@@ -136,6 +140,11 @@ def _wait_for_link_silence(
         if silent_s >= MIN_SILENCE_S and disconnected >= set(active.boards):
             active.record_proof(True, evidence)
             return int(testbed.now_ns())
+        idle = active.explain_idle_boards(set(active.boards) - disconnected, POWER, SUPPLY, PROCESSOR, FIRMWARE)
+        is_due = testbed.now_ns() >= planned_end_ns and silent_s >= MIN_SILENCE_S
+        if idle and is_due and idle.keys() | disconnected >= set(active.boards):
+            active.record_board_proofs(disconnected, evidence, idle)
+            return 0
         if stop.is_set() or testbed.now_ns() >= deadline_ns:
             leaked = listener.boards_active_since(testbed.now_ns() - int(MIN_SILENCE_S * 1e9))
             active.record_proof(False, evidence | ({"leaked": leaked} if leaked else {}))

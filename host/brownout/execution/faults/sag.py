@@ -7,13 +7,19 @@ running or restarted, and the reset cause that it reported.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from functools import partial
 from itertools import pairwise
 from typing import Any
 
 from ...config.faults.voltage import interpolate_voltage, lowest_point_index, sag_curve
+from ...errors import RigError
 from ...history.types import FaultStage
+from ...util.clock import Signal
+from .holds import POWER, SUPPLY
 from .lifecycle import ActiveFault
 
+POWER_POLL_S = 0.25
 RAMP_STEP_S = 0.01  # a supply whose commands take longer makes fewer, larger steps
 # the tolerance of a reading, in volts or as a fraction; the larger one applies
 TOLERANCE_V, TOLERANCE_FRACTION = (0.05, 0.02)
@@ -21,7 +27,7 @@ TOLERANCE_V, TOLERANCE_FRACTION = (0.05, 0.02)
 
 def run_sag_fault(active: ActiveFault) -> None:
     parameters, testbed = active.fault.parameters, active.testbed
-    cached_nominal_v = active.shared.voltage_requests.nominal_v
+    cached_nominal_v = active.shared.nominal_v
     for board, reading in active.supply.read(active.boards).items():
         if reading.volts:  # one that is off reads 0 V
             cached_nominal_v.setdefault(board, round(reading.volts, 2))  # read at the first sag; only sags change it
@@ -38,14 +44,35 @@ def run_sag_fault(active: ActiveFault) -> None:
         if not proofs:
             proofs.append(_prove_low_voltage(active, nominal_v))
 
+    off_times_ns: dict[str, list[int]] = {board: [] for board in active.boards}
+    is_over = testbed.clock.signal()
+    for board in () if testbed.may_store_nothing else active.boards:  # the observer of users' firmware notes stops
+        testbed.clock.start(partial(_note_stops, active, board, off_times_ns[board], is_over), f"supply of {board}")
     try:
         for repetition in range(int(parameters["times"])):
             delay_s = started_ns / 1e9 + repetition * float(parameters["period_s"]) - testbed.now_ns() / 1e9
             if active.shared.stop.wait(max(0.0, delay_s)) or not _apply_sag(active, nominal_v, prove_once):
                 break
     finally:
-        _set_voltages(active, nominal_v)
-    active.record_stage(FaultStage.HEALED, _collect_sag_outcomes(active, boot_numbers, start_counts, started_ns))
+        is_over.set()
+    active.release(SUPPLY)
+    stops = {board: list(times_ns) for board, times_ns in off_times_ns.items() if times_ns}
+    outcomes = _collect_sag_outcomes(active, boot_numbers, start_counts, started_ns)
+    active.record_stage(FaultStage.HEALED, outcomes | ({"off_ns": stops} if stops else {}))
+
+
+def _note_stops(active: ActiveFault, board: str, off_times_ns: list[int], is_over: Signal) -> None:
+    """Notes each time at which the low voltage stops the board. One that the rig cannot report stays unknown."""
+    testbed = active.testbed
+    with suppress(RigError):
+        while not is_over.is_set():
+            if not testbed.wait_for_power(board, on=True, within_s=POWER_POLL_S):
+                continue
+            while not is_over.is_set() and not testbed.wait_for_power(board, on=False, within_s=POWER_POLL_S):
+                continue
+            if not is_over.is_set() and not active.rivals(board, POWER):
+                active.end_halts([board])
+                off_times_ns.append(testbed.now_ns())
 
 
 def _apply_sag(active: ActiveFault, nominal_v: Mapping[str, float], on_lowest_point: Callable[[], None]) -> bool:
@@ -81,10 +108,18 @@ def _apply_sag(active: ActiveFault, nominal_v: Mapping[str, float], on_lowest_po
 
 
 def _set_voltages(active: ActiveFault, volts: Mapping[str, float]) -> None:
-    with active.shared.lock_switches(volts):
-        changed_voltages = active.shared.voltage_requests.request_voltages(active.fault.id, volts)
-        for new_v in sorted(set(changed_voltages.values())):
-            active.supply.set([board for board in changed_voltages if changed_voltages[board] == new_v], new_v)
+    """Demands these voltages. The lowest demand of all faults wins."""
+    nominal_v = active.shared.nominal_v
+
+    def switch_supply(boards: list[str], _before_v: float | None, after_v: float | None) -> None:
+        targets_v = {board: nominal_v[board] if after_v is None else after_v for board in boards}
+        for target_v in sorted(set(targets_v.values())):
+            active.supply.set([board for board in boards if targets_v[board] == target_v], target_v)
+
+    lowered_v = {board: board_v for board, board_v in volts.items() if board_v < nominal_v[board]}
+    for demand_v in sorted(set(lowered_v.values())):
+        active.take(SUPPLY, [board for board in lowered_v if lowered_v[board] == demand_v], switch_supply, demand_v)
+    active.release(SUPPLY, [board for board in volts if board not in lowered_v])
 
 
 def _prove_low_voltage(active: ActiveFault, nominal_v: Mapping[str, float]) -> bool:
@@ -92,19 +127,21 @@ def _prove_low_voltage(active: ActiveFault, nominal_v: Mapping[str, float]) -> b
     target_v = min(float(active.fault.parameters[name]) for name in voltage_keys)
     readings = active.supply.read(active.boards)
     max_v = target_v + max(TOLERANCE_V, TOLERANCE_FRACTION * target_v)
+    drained = [board for board in active.boards if active.shared.holds_on(SUPPLY).state(board) == 0]  # by another sag
     sagged_boards = [
         board
         for board, reading in readings.items()
-        if reading.volts <= max_v and reading.volts < nominal_v.get(board, 0.0) and (reading.volts or not target_v)
+        if reading.volts <= max_v
+        and reading.volts < nominal_v.get(board, 0.0)
+        and (reading.volts or not target_v or board in drained)
     ]
     evidence: dict[str, Any] = {}
     for board, reading in readings.items():
         amperes_entry = {} if reading.amperes is None else {"amperes": reading.amperes}
         evidence[board] = {"volts": reading.volts, **amperes_entry, **dict(reading.evidence)}
     # a supply that is off reads 0 V at any setting, which proves nothing
-    proven = len(sagged_boards) == len(active.boards)
-    active.record_proof(proven, evidence)
-    return proven
+    active.record_board_proofs(sagged_boards, evidence, active.explain_idle_boards(active.boards, POWER))
+    return active.is_proven
 
 
 def _board_start_counts(active: ActiveFault) -> dict[str, Any]:

@@ -82,18 +82,18 @@ class RecoveryAwareInjector(FaultInjector):
             self._set_clock_paused(paused=True)
             self.no_new_faults.wait(POLL_INTERVAL_S)
 
-    def wait_before_healing(self, fault: PlannedFault) -> None:
+    def should_prolong(self, fault: PlannedFault) -> bool:
         """Gives boards their planned time without a network after power-on, however slow their switches were."""
         if KINDS[fault.kind].group not in ("link", "broker"):
-            return
+            return False
         end_s = fault.at_s + fault.for_s
         for cut in self.faults:
             is_inside = fault.at_s <= cut.at_s + cut.for_s < end_s
             if is_inside and KINDS[cut.kind].power_effect == POWERS_OFF and cut.id in self._started_ns and cut.boards:
-                while self._is_still_off(cut) and not self.stop.wait(POLL_INTERVAL_S):
-                    continue
                 powered_s = min(self.recovery.power_on_times_ns(cut.boards)) / 1e9
-                self.stop.wait(max(0.0, powered_s + end_s - cut.at_s - cut.for_s - self.testbed.now_ns() / 1e9))
+                if self._is_still_off(cut) or self.testbed.now_ns() / 1e9 < powered_s + end_s - cut.at_s - cut.for_s:
+                    return True
+        return False
 
     def _is_still_off(self, cut: PlannedFault) -> bool:
         with self._lock:

@@ -23,7 +23,7 @@ from ...history.consoles import notices
 from ...history.consoles.lines import PartialLine
 from ...history.consoles.parser import BootStart, ConsoleFinding, ConsoleParser, ResetReason, is_start_line
 from ...history.consoles.parser import ConsoleCrash as Panic
-from ...history.types import ANNOUNCED_RESTART, BoardEvent, Crash
+from ...history.types import ANNOUNCED_RESTART, SILENT_BOOT, BoardEvent, Crash
 from ...util.patterns import SlowPatternError, TimeLimitedPattern, captured_key_values
 from .broker_sessions import BrokerSessions
 
@@ -123,11 +123,11 @@ class BoardObserver(Telemetry):
             for board, state in self._boot_states.items():
                 is_silent = state.next_boot_cause and self._now_ns() > state.next_boot_from_ns + SILENT_BOOT_NS
                 if is_silent and state.has_power:
-                    self._start_expected_boot(board, state)
+                    self._start_expected_boot(board, state, is_silent=True)
 
-    def _start_expected_boot(self, board: str, state: BootState) -> None:
+    def _start_expected_boot(self, board: str, state: BootState, *, is_silent: bool = False) -> None:
         self._console_parsers[board].expect_restart()
-        self._start_boot(board, state, state.next_boot_cause, self._now_ns())
+        self._start_boot(board, state, state.next_boot_cause, self._now_ns(), is_silent=is_silent)
         state.is_starting, state.marks_power_on = True, False
 
     def _expect_next_boot(self, board: str, cause: str, stale_output_ns: int) -> None:
@@ -357,13 +357,14 @@ class BoardObserver(Telemetry):
             crash = self.crashes[state.crash_index]
             self.crashes[state.crash_index] = replace(crash, trace=f"{crash.trace}\n{text}".strip())
 
-    def _start_boot(self, board: str, state: BootState, cause: str, now_ns: int) -> None:
+    def _start_boot(self, board: str, state: BootState, cause: str, now_ns: int, *, is_silent: bool = False) -> None:
         missed_early_output = state.boot > 0 and self.opened_ns(board) > state.started_ns
         state.boot, state.sequence, state.started_ns = state.boot + 1, 0, now_ns
         state.next_boot_cause, state.restart_due_ns = "", 0
         state.has_startup_line = state.is_starting = False
         fields = {"reset_cause": cause, "journal": schema.JOURNAL_VALID, "next_height": 0}
         fields |= {"unheard": True} if missed_early_output else {}
+        fields |= {SILENT_BOOT: True} if is_silent else {}
         self._emit_event(board, "boot", {**fields, "implementation": "", "version": "", "firmware": ""}, SERIAL_CHANNEL)
         early_events, state.early_events = state.early_events, []
         for at_ns, kind, early_fields in early_events:

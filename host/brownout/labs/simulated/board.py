@@ -301,6 +301,11 @@ class SimBoard(PoweredBoard, Replica):
 
     now = now_ms
 
+    def counted_ms(self) -> int:
+        """What its clock would show if it could run backwards. Reading this changes nothing."""
+        drifted_ns = (self.engine.now_ns - self._drift_updated_ns) * self.drift_ppm // 1_000_000
+        return (self.engine.now_ns - self._clock_origin_ns + drifted_ns) // 1_000_000 + self.ahead_ms
+
     def adjust_clock(self, ppm: int, ms: int) -> None:
         """Makes the clock run `ppm` faster from now on, and jump ahead by `ms`."""
         if self.node is not None:

@@ -46,6 +46,10 @@ class SimConditions(PauseAndUptime):
         for board in boards:
             self._boards[board].adjust_clock(ppm, ms)
 
+    def sample_clocks(self, boards: Sequence[str]) -> dict[str, tuple[int, int]]:
+        running = (self._boards[board] for board in boards if self._boards[board].node is not None)
+        return {board.name: (board.engine.now_ns, board.counted_ms()) for board in running}
+
     def headers(self, board: str) -> list[bytes]:
         data = self._boards[board].flash.data
         return [bytes(data[offset : offset + 16]) for offset in range(0, len(data), BLOCK_BYTES)]

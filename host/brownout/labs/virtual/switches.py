@@ -214,8 +214,8 @@ class VirtualBrokerSwitch(_VirtualSwitch):
     def kill(self, site: str | None = None) -> None:
         self._control.request("broker", "kill", *_site_args(site))
 
-    def stall(self) -> None:
-        self._control.request("broker", "stall")
+    def stall(self, site: str | None = None) -> None:
+        self._control.request("broker", "stall", *_site_args(site))
 
     def start(self, site: str | None = None) -> None:
         self._control.request("broker", "start", *_site_args(site))

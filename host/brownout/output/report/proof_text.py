@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
+from ...history.types import NOTHING_TO_ACT_ON, UNDONE_NS
+
 EvidenceFields = Mapping[str, Any]
 
 
@@ -24,6 +26,7 @@ def _describe_broker_state(state: Any) -> str:
 
 # Evidence key -> a phrase for its value. The phrase is empty if another key says it better.
 PHRASE_BY_EVIDENCE_KEY: Mapping[str, Callable[[Any], str]] = {
+    NOTHING_TO_ACT_ON: lambda missing: f"found nothing to act on: {missing}",
     "on": lambda on: "still on" if on else "off",
     "enumerated": lambda is_present: "serial port still there" if is_present else "serial port gone",
     "port_gone": lambda is_gone: "serial port gone" if is_gone else "serial port still there",
@@ -50,7 +53,19 @@ PHRASE_BY_EVIDENCE_KEY: Mapping[str, Callable[[Any], str]] = {
     "given_back": lambda was_restored: "its state was restored" if was_restored else "its state was not restored",
 }
 # Keys to leave out, because they prove nothing or repeat another key.
-OMITTED_KEYS = {"pid", "process", "starts", "reset_cause", "flash", "held", "armed", "fault", "site", "journal"}
+OMITTED_KEYS = {
+    "pid",
+    "process",
+    "starts",
+    "reset_cause",
+    "flash",
+    "held",
+    "armed",
+    "fault",
+    "site",
+    "journal",
+    UNDONE_NS,
+}
 
 
 def format_fields(fields: EvidenceFields) -> str:

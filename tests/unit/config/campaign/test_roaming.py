@@ -95,7 +95,7 @@ def test_roaming_boards_disconnect_and_reconnect() -> None:
     assert run.verdict == "valid", run.document["checks"]
     evidence = evidence_by_stage(run.history.faults)
     assert evidence[FaultStage.PROVEN] == {"b1": {"link_gone": True}, "b2": {"link_gone": True}, "silent_s": 1.0}
-    assert evidence[FaultStage.HEALED] == {"heard_again": {"b1": True, "b2": True}}
+    assert evidence[FaultStage.HEALED]["heard_again"] == {"b1": True, "b2": True}
     connected = [event for event in run.history.events if event.kind == "connected"]
     assert sorted(event.board for event in connected) == sorted([*BOARDS, "b1", "b2"]), "they connected anew"
 
