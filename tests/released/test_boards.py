@@ -20,15 +20,15 @@ pytestmark = pytest.mark.system
 
 DATA_FOLDER = Path(__file__).parent / "data"
 BOARDS = ("b1", "b2", "b3", "b4", "b5")
-CLUSTER_ID = 7
-STATES = {  # a release's folder -> the height and digest of all five boards when their power went
-    ".": (14, "39d308a7ff07e02d"),
-    "5f14385": (121, "9be301f9413e11a8"),
-    "732726a": (143, "569d19bf9d81875d"),
-    "68cec10": (157, "809bf86cd55f2b43"),
-    "9b73c6d": (146, "32af02336cac86ce"),
-    "2bcbe19": (321, "a24c398449abab14"),
+BACKUP_STATES = {  # a release's folder -> the cluster, height and digest of all five boards
+    ".": (7, 14, "39d308a7ff07e02d"),
+    "5f14385": (7, 121, "9be301f9413e11a8"),
+    "732726a": (7, 143, "569d19bf9d81875d"),
+    "68cec10": (7, 157, "809bf86cd55f2b43"),
+    "9b73c6d": (7, 146, "32af02336cac86ce"),
+    "2bcbe19": (7, 321, "a24c398449abab14"),
 }
+FLASH_STATES = BACKUP_STATES | {"2bcbe19": (10, 336, "980d67110fea7568")}  # its flash images are of another run
 LabCommand = Callable[..., Any]
 
 
@@ -40,7 +40,7 @@ def run_lab_command(release: str, tmp_path: Path) -> Iterator[LabCommand]:
     for board in BOARDS:
         (image,) = (DATA_FOLDER / release / "flash").glob(f"*{board}.bin.gz")
         (lab / "flash" / f"{board}.bin").write_bytes(gzip.decompress(image.read_bytes()))
-    cluster_file.write_incarnation(lab, cluster_file.Incarnation(CLUSTER_ID))
+    cluster_file.write_incarnation(lab, cluster_file.Incarnation(FLASH_STATES[release][0]))
 
     session = CliSession(tmp_path)
 
@@ -57,9 +57,11 @@ def lab_folder(home: Path) -> Path:
     return home / "state" / "brownout" / "lab"
 
 
-@pytest.mark.parametrize("release", [".", *(pytest.param(name, marks=pytest.mark.rest) for name in [*STATES][1:])])
+@pytest.mark.parametrize(
+    "release", [".", *(pytest.param(name, marks=pytest.mark.rest) for name in [*FLASH_STATES][1:])]
+)
 def test_released_journals_survive_flash_and_restore(release: str, run_lab_command: LabCommand, tmp_path: Path) -> None:
-    height, digest = STATES[release]
+    cluster, height, digest = FLASH_STATES[release]
     flashed = run_lab_command("flash", "--json")
     assert [(row["board"], row["genesis"]) for row in flashed] == [(board, False) for board in BOARDS]
     assert release != "." or all(row["written"] for row in flashed)  # it was another firmware
@@ -68,7 +70,7 @@ def test_released_journals_survive_flash_and_restore(release: str, run_lab_comma
     }
 
     address = json.loads((lab_folder(tmp_path) / "lab.json").read_text())["mqtt"]
-    client = CommandClient((address["host"], address["port"]), "bed", CLUSTER_ID, 5000)
+    client = CommandClient((address["host"], address["port"]), "bed", cluster, 5000)
     replies: list[tuple[float, int, int]] = []
 
     def has_reply() -> bool:
@@ -82,8 +84,9 @@ def test_released_journals_survive_flash_and_restore(release: str, run_lab_comma
 
     subprocess.run(["tar", "-xzf", DATA_FOLDER / release / "backup.tar.gz"], cwd=tmp_path, check=True)
     backup = tmp_path / ("bk" if release == "." else "backup")
+    _, height, digest = BACKUP_STATES[release]
     restored = run_lab_command("restore", str(backup), "--discard-later", "--json")
-    assert (restored["verified"], restored["height"], restored["cluster"]) == (True, height, CLUSTER_ID + 1)
+    assert (restored["verified"], restored["height"], restored["cluster"]) == (True, height, cluster + 1)
     # Once a majority has the state, the boards vote on: the last of them may tell a later one.
     assert restored["boards"][BOARDS[0]]["digest"] == digest
     assert restored["decided_at"] >= height

@@ -308,6 +308,9 @@ class DeviceRig(HealthCheckMixin, VirtualTimeTestbed):
             self.clock.sleep(for_s)
         return self.now_s < until_s
 
+    def narrow_change(self, change):
+        return None
+
     def wait_for_port_loss(self, board, timeout_s):
         return not self.devices[board].console.is_plugged
 

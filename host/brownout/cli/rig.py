@@ -136,6 +136,7 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
     Cuts each board's power to check that the switch really turns it off, and that the hub can power all boards. Exits
     with code 4 if not. The result is saved in place of the previous one, and a campaign is refused if its faults may
     use a switch that failed this time, unless you run it with --trust-switches. Boards that are set aside are skipped.
+    It also measures how long switches and boots take, so that plans can leave room for them.
 
     A switch is reported as `untried` if the board's serial port remains while the switch is off, and the board's output
     does not show whether it restarted. Campaigns may still use such a switch.
@@ -195,6 +196,7 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
     lines = []
     for finding in findings:
         times_text = f"off {finding.off_ms} ms, on {finding.on_ms} ms" if finding.off_ms else ""
+        times_text += f", boot {finding.boot_ms / 1000:.1f} s" if finding.off_ms and finding.boot_ms else ""
         lines.append(f"{finding.board:12} {finding.outlet:20} {finding.verdict:8} {times_text} {finding.detail}")
     print_result(as_json, [asdict(finding) for finding in findings], [*lines, f"written to {path}"])
     unusable_boards = [finding.board for finding in findings if finding.verdict not in USABLE_VERDICTS]

@@ -26,6 +26,7 @@ UDEV = (  # access to the hubs and, from Linux 6.0, to the sysfs files that swit
 )
 PERMISSION_ADVICE = "the user lacks permission; see the udev rules in docs/reference/power-drivers.md"
 _PORT_LINE_PATTERN = re.compile(r"^  Port (\d+): ([0-9a-f]{4})( .*)?$", re.MULTILINE)
+_HUB_VERSION_PATTERN = re.compile(r"^Current status for hub .*, USB (\d)", re.MULTILINE)
 
 
 class Uhubctl:
@@ -46,6 +47,11 @@ class Uhubctl:
 
     def switch(self, numbers: Sequence[int], on: bool) -> list[list[str]]:
         return self._build_uhubctl_commands(numbers, "-a", "on" if on else "off")
+
+    def drops_ports_early(self, switch_output: str) -> bool:
+        """Whether the USB 2 half was switched first, so that boards left the bus while the other still fed them."""
+        versions = _HUB_VERSION_PATTERN.findall(switch_output)
+        return "3" in versions and versions[0] != "3"
 
     def query(self, numbers: Sequence[int]) -> list[list[str]]:
         return self._build_uhubctl_commands(numbers)

@@ -16,6 +16,7 @@ from ..errors import HealError, RigError, UsageError, join_with_cleanup_error
 from ..hardware.flashing import next_release
 from ..subjects.protocols.registry import DEFAULT_PROTOCOLS, signing_keys_entry
 from . import readiness
+from .bench.qualify import saved_hardware_times
 from .lab import LabSetup
 from .watched_rig import POWER_POLL_INTERVAL_S, WatchedRig
 
@@ -161,7 +162,9 @@ class Testbed(WatchedRig):
             ready_times_ns = [
                 event.received_ns for event in self.telemetry.events() if event.kind in ("boot", "connected")
             ]
-            metadata["boot_s"] = round((max(ready_times_ns) - self._powered_ns) / 1e9, 1)
+            qualified_boot_s, switch_times = saved_hardware_times(self.rig, self.names)
+            metadata["boot_s"] = round(max(qualified_boot_s, (max(ready_times_ns) - self._powered_ns) / 1e9), 1)
+            metadata["switch_times"] = switch_times
         return metadata
 
     def prepare_upgrade(self, boards: Sequence[str]) -> Callable[[], None]:

@@ -16,12 +16,12 @@ from .parts import BenchComponents
 from .servers import BROKER_PORT, SSH_PORT
 
 PHYSICAL = (
-    "cut", "cycle", "power_flap", "blackout", "reset", "cut_mid_write", "wipe", "isolate", "broker_kill",
+    "cut", "cycle", "power_flap", "blackout", "reset", "cut_mid_write", "wipe", "restore", "isolate", "broker_kill",
     "broker_stall", "unplug", "roaming",
 )  # fmt: skip
 INJECTED = (
     "split", "one_way", "loss", "delay", "bandwidth", "link_flap", "drop", "hold", "duplicate", "trap",
-    "silent",
+    "bitrot", "silent",
     "equivocate", "lie", "replay_old", "delay_votes", "corrupt", "broker_off", "broker_refuse", "broker_drop",
     "retained_command",
 )  # fmt: skip

@@ -53,6 +53,7 @@ def test_custom_driver_switches_outlet(tmp_path: Path, example_driver_source: st
     assert isinstance(rig.place, BenchSpec)
     spec = rig.place.outlets["own"]
     gateway = LocalGateway("east")
+    program.with_suffix(".3").write_text("on\n")
     power = BenchPower(
         {"b1": PowerFeed("b1", "own", 3)},
         {"own": PowerSwitch(gateway, open_outlets(spec))},

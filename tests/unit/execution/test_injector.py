@@ -20,6 +20,10 @@ TIMEOUT_S = 10.0
 BLOCKED_WAIT_S = 0.3
 
 
+def make_testbed(clock: Any, **parts: Any) -> SimpleNamespace:
+    return SimpleNamespace(clock=clock, now_ns=clock.now_ns, names=(), narrow_change=lambda _change: None, **parts)
+
+
 def make_blackout(injector: FaultInjector, name: str) -> ActiveFault:
     return ActiveFault(injector, PlannedFault(id=name, kind="blackout", at_s=0.0, for_s=1.0, boards=("b1", "b2")))
 
@@ -42,7 +46,7 @@ class SlowPower:
 
 def test_starting_fault_waits_for_busy_switch() -> None:
     power = SlowPower()
-    testbed: Any = SimpleNamespace(clock=WallClock(), power=power)
+    testbed: Any = make_testbed(WallClock(), power=power)
     injector = FaultInjector(testbed, [], lambda _record: None, 0)
     first, second = make_blackout(injector, "f01"), make_blackout(injector, "f02")
     first.power_off(["b1", "b2"])
@@ -71,7 +75,7 @@ def test_behaviour_command_is_retried_while_board_off() -> None:
             raise PortClosedError(f"{board} is off")
 
     watch = SimpleNamespace(wait_for_behaviour=lambda _board, _behaviour, _timeout_s: len(sent_behaviours) == 3)
-    testbed: Any = SimpleNamespace(clock=WallClock(), set_behaviour=send_behaviour, cluster_state=watch)
+    testbed: Any = make_testbed(WallClock(), set_behaviour=send_behaviour, cluster_state=watch)
     assert set_board_behaviour(make_blackout(FaultInjector(testbed, [], lambda _record: None, 0), "f01"), "b1", 2, ())
     assert sent_behaviours == [2, 2, 2]
 
@@ -80,7 +84,7 @@ def test_switch_access_is_serialized_in_virtual_time() -> None:
     engine = SimEngine()
     clock = VirtualClock(engine)
     log: list[str] = []
-    testbed: Any = SimpleNamespace(clock=clock)
+    testbed: Any = make_testbed(clock)
     injector = FaultInjector(testbed, [], lambda _record: None, 0)
 
     def use_switch(name: str) -> None:

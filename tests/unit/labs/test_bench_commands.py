@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import shlex
 import subprocess
-from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from bench_files import FULL_BENCH_RIG, SHELL_INJECTION_TEXTS
@@ -21,7 +20,8 @@ from brownout.drivers.command import CommandDriver, fill_template
 from brownout.errors import RigError, UsageError
 from brownout.hardware.gateway.connection import shell_line_with_timeout
 from brownout.labs.bench import links
-from brownout.labs.bench.plan_validation import require_wiring
+from brownout.labs.bench.jig import Jig
+from brownout.labs.bench.plan_validation import boards_without_reset_pin
 from brownout.labs.bench.qualify import OutletFinding, require_proven_outlets, write_qualification
 from brownout.labs.kinds import lab_kind_for
 from brownout.labs.testbed import redact_passwords
@@ -218,10 +218,9 @@ def test_invalid_rig_value_is_rejected(tmp_path: Path, old_text: str, new_text: 
         parse_rig(TomlTable.read(path))
 
 
-def test_reset_without_reset_lines_is_rejected(tmp_path: Path) -> None:
+def test_board_without_reset_lines_is_reset_at_its_prompt(tmp_path: Path) -> None:
     path = tmp_path / "rig.toml"
-    reset_campaign = replace(campaign_with_fault(tmp_path, 'kind = "reset"\nselect = ["b1"]'), voters=1)
-    for model, command, is_rejected in (
+    for model, command, needs_prompt in (
         ("pico", "/home/brownout/bin/brownout-serial", True),
         ("esp32", "/home/brownout/bin/brownout-serial", False),
         ("pico", "boardjig", False),
@@ -231,8 +230,11 @@ def test_reset_without_reset_lines_is_rejected(tmp_path: Path) -> None:
         )
         path.write_text(text + '[faults]\nreset = "physical"\n')
         rig = read_rig(path)
-        with pytest.raises(UsageError, match="may hit b1.*RUN or EN") if is_rejected else contextlib.nullcontext():
-            require_wiring(plan(reset_campaign, rig, 1), rig)
+        commands, restarted = [], []
+        jig = Jig(rig.place.jig, {"b1": SimpleNamespace(run=commands.append)}, {"b1": "/dev/ttyACM0"})
+        jig.pinless_boards, jig.restart_boards = boards_without_reset_pin(rig), restarted.extend
+        jig.run("reset", ["b1"])
+        assert (restarted, commands) == ((["b1"], []) if needs_prompt else ([], [[command, "reset", "/dev/ttyACM0"]]))
 
 
 SECOND_BOARD_TOML = """

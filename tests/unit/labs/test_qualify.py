@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 from brownout.errors import RigError
 from brownout.labs.bench.qualify import BROWN_OUT_PATTERN, OutletFinding, qualify_outlets, run_hub_load_test
+from brownout.labs.bench.switch_times import SwitchWindow
 from brownout_virtual.bench.physics import INRUSH_S, Outlet, Supply
 
 LOAD_S = 0.2
@@ -31,6 +33,7 @@ class FakeHubBoards:
         self.outlet_by_board = {outlet.board: outlet for outlet in outlets if outlet.board}
         self.supply = Supply(self.set_power, list(outlets), frozenset(weak_hubs), self.brown_out, lambda: self.clock_s)
         self.stagger_s = 0.0
+        self.switch_windows: dict[str, SwitchWindow] = {}
         self.ports: dict[str, tuple[int, str]] = {}
         for board in self.outlet_by_board:
             master, slave = os.openpty()
@@ -60,6 +63,8 @@ class FakeHubBoards:
         return self.ports[board][1]
 
     def switch_without_waiting(self, board: str, on: bool) -> bool:
+        now_ns = time.monotonic_ns()
+        self.switch_windows[board] = SwitchWindow(now_ns - (1_400_000_000 if on else 700_000_000), now_ns)
         return self.supply.switch(self.outlet_by_board[board].device, self.outlet_by_board[board].number, on)
 
     def off(self, boards: Sequence[str]) -> None:
@@ -159,6 +164,7 @@ def test_only_new_boot_proves_outlet(tmp_path: Path) -> None:
         outlet_by_board, boards, boards.is_enumerated, ignore_progress, reboot_detector=boot_tracker
     )
     assert [finding.verdict for finding in findings] == ["proven", "lies", "failed", "lies"]
+    assert (findings[0].switch_ms, findings[0].boot_ms is None, findings[1].boot_ms) == (1400.0, False, None)
     assert "its port vanished, but the board kept running" in findings[1].detail
     assert "gives no prompt" in findings[2].detail
     assert findings[3].detail == "the switch says off, and the board is still there after 4 s"

@@ -23,6 +23,7 @@ from ...subjects.protocols.registry import single_board_config
 from ..faults import kinds
 from ..rig.file import Rig
 from ..rig.ledger import read_set_aside_boards
+from ..rig.wired import PROMPT_KINDS
 from .file import BOUND_SETTINGS, MAX_DURATION_S, TIMING_SETTINGS, Campaign, FaultSpec
 from .workload import WorkloadPlan
 
@@ -39,12 +40,20 @@ def fit_campaign_to_rig(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[s
     if rig.place.fits_campaigns:
         campaign = _reduce_to_available_boards(campaign, rig, notes)
     campaign = _fit_load_to_boards(campaign, rig, notes)
+    if rig.place.is_wired and any(fault.parameters.get("board") == "running" for fault in campaign.faults):
+        notes.append("bitrot stops a board first, since only its prompt reaches the flash of a real board")
     reason, slowdown = rig.pace
-    has_custom_timing = campaign.timing or campaign.under_test  # its times already suit its boards
-    if slowdown > 1 and not has_custom_timing:
+    if slowdown > 1 and (own_times := times_set_by(campaign)):
+        notes.append(f"not made {slowdown:g} times as slow, since it sets timing.{own_times[0]} itself: {reason}")
+    elif slowdown > 1 and campaign.under_test is None:
         campaign = slow_down_campaign(campaign, slowdown)
         notes.append(f"{slowdown:g} times as slow: {reason}")
     return campaign, tuple(dict.fromkeys(notes))
+
+
+def times_set_by(campaign: Campaign) -> list[str]:
+    """The times among its [timing] keys. A campaign that has any is taken to suit its boards already."""
+    return [name for name in campaign.timing if name.endswith("_ms")]
 
 
 def _fit_load_to_boards(campaign: Campaign, rig: Rig, notes: list[str]) -> Campaign:
@@ -72,6 +81,9 @@ def fault_support(campaign: Campaign, rig: Rig) -> Mapping[str, Support]:
         return {kind: support if kind in FAULTS else Support.ABSENT for kind, support in rig.support.items()}
     if campaign.program is not None:  # it is told the time, by a number that never wraps
         return {**rig.support, kinds.UPTIME: Support.ABSENT}
+    if campaign.under_test is not None and rig.place.is_wired:  # only Brownout's firmware opens its journal
+        absent_kinds = ("bitrot",) if "wipe" in rig.place.jig else PROMPT_KINDS
+        return {**rig.support, **dict.fromkeys(absent_kinds, Support.ABSENT)}
     if campaign.under_test is None or not rig.place.is_serial_only:
         return rig.support
     wired_kinds = (*kinds.POWER_FAULTS, *kinds.SUPPLY_KINDS, *kinds.CABLE_KINDS, kinds.PAUSE, kinds.UPTIME)

@@ -1,48 +1,73 @@
-"""Adds pauses to a plan for boards that boot slowly. An ESP32 needs about ten seconds to reach the broker.
+"""Adds pauses to a plan for slow switches and boots. A hub takes 1.4 s for each port, a Raspberry Pi 25 s to boot.
 
-A fault that hits a board while it is booting cannot be proven: a split, for example, has no traffic to block. Must not
-measure boot times: the testbed does that when it first powers the boards on.
+Without them two cuts would merge into one, and a fault that hits a booting board could not be proven: a split, for
+example, has no traffic to block. Must not measure: `rig qualify` does, and the testbed when it first starts the boards.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Mapping
 from dataclasses import replace
 from math import ceil
+from types import MappingProxyType
+from typing import NamedTuple
 
-from ..faults.kinds import POWER_FAULTS
+from ..faults.kinds import KINDS, POWER_FAULTS
 from ..faults.planned import PlannedFault
 from .planner import Plan
 
-FAST_BOOT_S = 3.0  # if boards boot within this time, the plan is unchanged
+
+class SwitchTime(NamedTuple):
+    """How long a board's switch takes to turn it off or on. One switch turns its boards one after the other."""
+
+    switch: str
+    seconds: float
 
 
-def with_boot_pauses(plan: Plan, boot_s: float) -> Plan:
-    """Inserts a pause after each power fault, so that no fault begins within `boot_s` of its end.
+def with_boot_pauses(plan: Plan, boot_s: float, switch_times: Mapping[str, SwitchTime] = MappingProxyType({})) -> Plan:
+    """Inserts a pause after each fault that restarts boards, so that the next begins only when they are back.
 
     Faults keep their order and their overlaps: a fault that spans a pause is extended by it.
+    switch_times: by board, as far as they are known.
     """
-    if boot_s <= FAST_BOOT_S:
-        return plan
     faults, duration_s = plan.faults, plan.duration_s
-    for index in sorted(range(len(faults)), key=lambda index: _fault_end_s(faults[index])):
-        end_s = _fault_end_s(faults[index])
-        later_starts_s = [fault.at_s for fault in faults if fault.at_s >= end_s and fault is not faults[index]]
-        pause_s = (
-            ceil(end_s + boot_s - min(later_starts_s)) if later_starts_s and faults[index].kind in POWER_FAULTS else 0
-        )
-        if pause_s > 0:
+    for index in sorted(range(len(faults)), key=lambda index: planned_end_s(faults[index])):
+        fault, end_s = faults[index], planned_end_s(faults[index])
+        if not restarts_boards(fault):
+            continue
+        next_start_s = min((other.at_s for other in faults if other.at_s >= end_s and other is not fault), default=None)
+        back_s = end_s + _switching_s(fault, switch_times) + boot_s
+        if next_start_s is not None and (pause_s := ceil(back_s - next_start_s)) > 0:
             faults = tuple(
-                fault if fault is faults[index] else _shift_fault_for_pause(fault, end_s, pause_s) for fault in faults
+                other if other is fault else _shift_fault_for_pause(other, end_s, pause_s) for other in faults
             )
             duration_s += pause_s
     return plan if faults is plan.faults else replace(plan, faults=faults, duration_s=duration_s)
 
 
-def _fault_end_s(fault: PlannedFault) -> float:
+def restarts_boards(fault: PlannedFault) -> bool:
+    return fault.kind in POWER_FAULTS or (fault.kind in KINDS and bool(KINDS[fault.kind].power_effect))
+
+
+def planned_end_s(fault: PlannedFault) -> float:
     return fault.at_s + fault.for_s
+
+
+def _switching_s(fault: PlannedFault, switch_times: Mapping[str, SwitchTime]) -> float:
+    """How much longer than `for_s` the fault takes from its first command to its last."""
+    slowest_boards = sorted(switch_times, key=lambda board: switch_times[board].seconds)[-1:]
+    boards = fault.boards or slowest_boards  # the proposer is not known yet
+    seconds_by_switch: dict[str, float] = defaultdict(float)
+    for switch, seconds in (switch_times[board] for board in boards if board in switch_times):
+        seconds_by_switch[switch] += seconds
+    together_s = max(seconds_by_switch.values(), default=0.0)
+    if stagger_s := float(fault.parameters.get("stagger_s", 0.0)):
+        return sum(seconds_by_switch.values()) + stagger_s * (len(boards) - 1) + together_s
+    return int(fault.parameters.get("times", 1)) * (2 * together_s + float(fault.parameters.get("period_s", 0.0)))
 
 
 def _shift_fault_for_pause(fault: PlannedFault, at_s: float, pause_s: float) -> PlannedFault:
     if fault.at_s >= at_s:
         return replace(fault, at_s=fault.at_s + pause_s)
-    return replace(fault, for_s=fault.for_s + pause_s) if _fault_end_s(fault) > at_s else fault
+    return replace(fault, for_s=fault.for_s + pause_s) if planned_end_s(fault) > at_s else fault

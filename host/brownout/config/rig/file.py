@@ -47,7 +47,7 @@ FAULT_SUPPORT_KEYS = TableKeys(RIG_FILE, "[faults]",
     " campaign tells to break the protocol.\n\nWithout this table, a desk and a `[virtual]` rig with a `run` command"
     " get the faults that Brownout derives from the rest of the file,"
     " and other rigs get none. Listing a fault does not make it possible: on real"
-    " boards, for example, `sag` still needs an adjustable supply, and `wipe` a command in `[jig]`.", {
+    " boards, for example, `sag` still needs an adjustable supply, and `unplug` commands in `[jig]`.", {
     name: Key(tuple(map(str, Support)), kind.summary, str(Support.ABSENT)) for name, kind in KINDS.items()
 })  # fmt: skip
 
@@ -79,6 +79,7 @@ class LabConfig:
     heap = ""  # of boards that have the memory which the rig file gives them: a size, or the platform to imitate
     fits_campaigns = False  # campaigns that need more boards are made smaller
     stretches_campaigns = False  # campaigns are slowed down to match its boards
+    is_wired = False  # its boards are real: switches and boots take time, and only a prompt reaches their flash
     jig: Mapping[str, tuple[str, ...]] = MappingProxyType({})  # commands for what is wired to boards
     outlets: Mapping[str, Any] = MappingProxyType({})  # name of a [power] table -> its OutletsSpec
     safety: SafetySpec | None = None

@@ -29,10 +29,10 @@ JIG_PLACEHOLDERS: dict[str, tuple[str, ...]] = {  # command -> the placeholders 
 }
 JIG_COMMANDS_BY_FAULT = {
     "cut_mid_write": ("arm",),
-    "wipe": ("wipe",),
-    "restore": ("wipe",),
     "unplug": ("plug", "unplug"),
 }
+# Faults of a journal that Brownout's own firmware lets the host cause at the board's prompt, with no wiring.
+PROMPT_KINDS = ("wipe", "restore", "bitrot")
 SWITCH_HINT = "[power.NAME], such as a USB hub that uhubctl can switch, relays or a network plug"
 SUPPLY_HINT = "[power.NAME] whose driver sets one, such as ppk2 or sigrok; docs/guides/supply.md has the supplies"
 UNSUPPORTED_HINT = "it is not possible on real boards; use --rig virtual"
@@ -89,13 +89,14 @@ JIG_KEYS = TableKeys(RIG_FILE, "[jig]",
     " `raspberry-pi` do not use these commands.", {
     "reset": Key(TEXTS,
         'the command that pulses the reset pin. On a gateway, `[".brownout/bin/brownout-serial", "reset", "{port}"]`'
-        " resets an ESP32 through the RTS line. A desk ignores this key unless every board has an `outlet`", None),
+        " resets an ESP32 through the RTS line. Picos, and all boards if this key is missing, are reset at their"
+        " prompt. A desk ignores this key unless every board has an `outlet`", None),
     "unplug": Key(TEXTS,
         "the command that disconnects the data lines of the board's USB cable, and leaves its power on", None),
     "plug": Key(TEXTS, "the command that reconnects the data lines after `unplug`", None),
     "wipe": Key(TEXTS,
         "the command that erases the journal, the flash area with the board's state; it runs while the board's "
-        "outlet is off", None),
+        "outlet is off. Without it, Brownout erases the journal at the board's prompt", None),
     "arm": Key(TEXTS,
         "the command that prepares a circuit to cut the power during the board's flash write or erase number"
         " `{operation}`, counted from this command; `{byte}` says how far into it. Both are keys of the fault"
@@ -109,7 +110,7 @@ def describe_missing_wiring(
     """Describes what a rig file lacks for this fault; empty if nothing is missing."""
     if kind in DESK_KINDS:
         return ""
-    if KINDS[kind].handler in (SITES, CONDITION, PAUSE, UPTIME):
+    if KINDS[kind].handler in (SITES, CONDITION, PAUSE, UPTIME) and kind not in PROMPT_KINDS:
         return UNSUPPORTED_HINT
     if KINDS[kind].handler == SUPPLY:
         unsupplied_text = ", ".join(board.name for board in boards if not find_board_voltage_supply(board, outlets))
@@ -151,6 +152,7 @@ def desk_fault_support(
     best_support = {kind: Support.INJECTED if kind in DESK_KINDS else Support.PHYSICAL for kind in KINDS}
     if all(board.outlet for board in boards):
         best_support["reset"] = Support.PHYSICAL
+    best_support |= dict.fromkeys(("bitrot",) if "wipe" in jig else PROMPT_KINDS, Support.INJECTED)
     return {
         kind: Support.ABSENT if describe_missing_wiring(kind, boards, jig, outlets) else support
         for kind, support in best_support.items()
@@ -165,7 +167,7 @@ def limit_support_to_wiring(
 ) -> dict[str, Support]:
     """Returns the support that [faults] declares, but ABSENT for kinds whose [jig] command or supply is missing."""
     unsupported = {
-        kind for kind in CHIP_ONLY_KINDS if any(command not in jig for command in JIG_COMMANDS_BY_FAULT[kind])
+        kind for kind in CHIP_ONLY_KINDS if any(command not in jig for command in JIG_COMMANDS_BY_FAULT.get(kind, ()))
     }
     unsupported |= {kind for kind in SUPPLY_KINDS if describe_missing_wiring(kind, boards, jig, outlets)}
     return {kind: Support.ABSENT if kind in unsupported else support for kind, support in declared.items()}
@@ -177,6 +179,7 @@ class WiredLabConfig(LabConfig):
 
     table_header = "[[board]]"
     rung = "bench"
+    is_wired = True
     tables = ("broker", "gateway", "wifi", "power", "links", "jig", "safety", "access_point")
 
     outlets: Mapping[str, OutletsSpec] = field(default_factory=dict)

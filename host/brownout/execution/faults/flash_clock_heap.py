@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Mapping, Sequence
+from functools import partial
 from random import Random
 from typing import Any
 from zlib import crc32
@@ -15,7 +16,9 @@ from zlib import crc32
 from ...history.types import FaultStage
 from .clocks import run_clock_fault
 from .holds import FLASH, HEAP
+from .journals import edit_journals_and_power_off
 from .lifecycle import ActiveFault
+from .testbed import OpenJournal
 
 BLOCK_BYTES = 4096
 JOURNAL_BLOCK_MAGIC = 0x314C4A42  # marks a journal block; see firmware/brownout_node/storage/journal.py
@@ -38,16 +41,22 @@ def _run_bitrot_fault(active: ActiveFault) -> None:
     """Flips bits in the journal's older blocks, then restarts the board, which reads them all only at boot."""
     parameters = active.fault.parameters
     boot_numbers = active.testbed.cluster_state.boot_numbers(active.boards)
-    stays_running = parameters.get("board", "off") == "running"
-    if not stays_running:
-        active.power_off(active.boards)
-    bit_flips = {
-        board: choose_bit_flips(
-            active.conditions.headers(board), int(parameters.get("bits", 16)), int(parameters["draw"])
-        )
-        for board in active.boards
-    }
-    read_back = {board: active.conditions.flip(board, bit_flips[board]) for board in active.boards}
+    is_wired = active.testbed.rig.place.is_wired
+    stays_running = parameters.get("board", "off") == "running" and not is_wired
+    choose_flips = partial(choose_bit_flips, bit_count=int(parameters.get("bits", 16)), seed=int(parameters["draw"]))
+
+    def flip_at_prompt(journal: OpenJournal) -> tuple[list[tuple[int, int]], list[tuple[int, int]]]:
+        flips = choose_flips(journal.read_headers())
+        return flips, journal.flip(flips)
+
+    if is_wired:
+        results = edit_journals_and_power_off(active, active.boards, flip_at_prompt)
+        bit_flips, read_back = ({board: result[part] for board, result in results.items()} for part in (0, 1))
+    else:
+        if not stays_running:
+            active.power_off(active.boards)
+        bit_flips = {board: choose_flips(active.conditions.headers(board)) for board in active.boards}
+        read_back = {board: active.conditions.flip(board, bit_flips[board]) for board in active.boards}
     active.record_stage(
         FaultStage.APPLIED, {"last_boots": boot_numbers, "board": "running" if stays_running else "off"}
     )

@@ -9,14 +9,18 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 
+from ...config.campaign.slow_boots import planned_end_s, restarts_boards
 from ...config.faults import kinds
 from ...config.faults.planned import PlannedFault, link_rules
 from ...errors import RigError
 from ...history.types import FaultRecord, FaultStage
 from ...util.clock import Task
 from . import boards, brokers, devices, flash_clock_heap, links, pause_uptime, power, radio, sag, traps
+from .campaign_clock import CampaignClock
 from .lifecycle import ActiveFault, SharedFaultState
 from .testbed import FaultTestbed
+
+POLL_INTERVAL_S = 0.1  # how often a fault that is due looks whether it may begin
 
 
 class FaultInjector(SharedFaultState):
@@ -33,8 +37,15 @@ class FaultInjector(SharedFaultState):
         self.faults = list(faults)
         self.errors: list[Exception] = []
         self._tasks: list[Task] = []
+        self.campaign_clock = CampaignClock(testbed.now_ns, start_ns)
+        self._unfinished: dict[str, PlannedFault] = {}  # the faults that have begun, and not ended
+        self._restarted_ns: dict[str, int] = {}  # board -> when the last fault that restarted it ended
+        self._networked_boards: set[str] = set()
 
     def start(self) -> None:
+        if self.testbed.rig.place.is_wired:
+            names = self.testbed.names
+            self._networked_boards = {*names} - {*self.testbed.cluster_state.wait_for_connections(names, 0.0)}
         for fault in self.faults:
             self.schedule_fault(fault)
 
@@ -58,8 +69,32 @@ class FaultInjector(SharedFaultState):
         self.no_new_faults.set()
 
     def wait_for_start_time(self, fault: PlannedFault) -> None:
-        """Waits for the fault's start time, or until the run is aborted."""
-        self.stop.wait(max(0.0, fault.at_s - (self.testbed.now_ns() - self.start_ns) / 1e9))
+        """Waits for the fault's start time, or until the run is aborted.
+
+        Real switches and boots may take longer than the plan allows. The campaign's clock then stands still.
+        """
+        clock = self.campaign_clock
+        self.stop.wait(max(0.0, fault.at_s - clock.elapsed_s()))
+        while self.testbed.rig.place.is_wired and not self.stop.is_set():
+            remaining_s = fault.at_s - clock.elapsed_s()
+            if remaining_s <= 0:
+                is_behind = self._is_hardware_behind(fault)
+                clock.set_paused(paused=is_behind)
+                if not is_behind:
+                    return
+            self.stop.wait(max(remaining_s, POLL_INTERVAL_S) if clock.is_paused else remaining_s)
+
+    def _is_hardware_behind(self, fault: PlannedFault) -> bool:
+        """Whether a fault that was to end before this one is still going, or a board is still joining its network."""
+        if unfinished := list(self._unfinished.values()):  # one that is meant to last may keep boards from joining
+            return any(other.at_s < fault.at_s and planned_end_s(other) <= fault.at_s for other in unfinished)
+        now_ns, rig = self.testbed.now_ns(), self.testbed.rig
+        joining_boards = [
+            board
+            for board, restarted_ns in list(self._restarted_ns.items())
+            if board in self._networked_boards and now_ns - restarted_ns < rig.boots_within_s(board) * 1e9
+        ]
+        return bool(self.testbed.cluster_state.wait_for_connections(joining_boards, 0.0))
 
     def _can_start_fault(self, _fault: PlannedFault) -> bool:
         return not self.stop.is_set()
@@ -68,12 +103,18 @@ class FaultInjector(SharedFaultState):
         self.wait_for_start_time(fault)
         if not self._can_start_fault(fault):
             return
+        active = ActiveFault(self, fault)
+        self._unfinished[fault.id] = fault
         try:
-            execute_fault(ActiveFault(self, fault))
+            execute_fault(active)
         except Exception as error:  # the session raises it; a thread would end without a word
             self.errors.append(error)
             description = str(error) if isinstance(error, RigError) else f"{type(error).__name__}: {error}"
             self.record_stage(fault, FaultStage.UNPROVEN, (), {"error": description})
+        finally:
+            if restarts_boards(fault):
+                self._restarted_ns |= dict.fromkeys(active.boards, self.testbed.now_ns())
+            del self._unfinished[fault.id]
 
 
 def execute_fault(active: ActiveFault) -> None:

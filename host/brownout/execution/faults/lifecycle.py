@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import asdict
 from functools import partial
 from typing import Any, TypeVar
 
@@ -24,7 +25,7 @@ from brownout_node.core import schema
 from ...config.faults.planned import PlannedFault
 from ...contracts import Conditions, PowerState, Supply, Support
 from ...errors import RigError
-from ...history.types import NOTHING_TO_ACT_ON, UNDONE_NS, BoardEvent, FaultRecord, FaultStage
+from ...history.types import CHANGES, NOTHING_TO_ACT_ON, UNDONE_NS, BoardEvent, FaultRecord, FaultStage, ObservedChange
 from .holds import CABLE, FIRMWARE, FLASH, POWER, PROCESSOR, SUPPLY, Holds, Resource, Switch
 from .monitor import RecoveryPoll, hold_fault, make_power_poll
 from .testbed import FaultTestbed
@@ -119,6 +120,7 @@ class ActiveFault:
         self.switch_states: Mapping[str, PowerState] = {}  # the state of each power switch when the fault was proven
         self._switches: dict[Resource, Switch] = {}  # how it switches each resource that it has taken
         self._has_missed_trigger = False
+        self._unrecorded_changes: list[ObservedChange] = []
 
     @property
     def conditions(self) -> Conditions:
@@ -155,9 +157,21 @@ class ActiveFault:
         return {"reached": True, "board": event.board, "boot": event.boot, "sequence": event.sequence}
 
     def record_stage(self, stage: FaultStage, evidence: Mapping[str, Any]) -> None:
-        self.shared.record_stage(self.fault, stage, self.boards, evidence)
+        changes, self._unrecorded_changes = self._unrecorded_changes, []
+        # A board's first sign of life comes only after its switch has answered.
+        changes = [change if change.is_taken else self.testbed.narrow_change(change) or change for change in changes]
+        change_evidence = {CHANGES: [asdict(change) for change in changes]} if changes else {}
+        self.shared.record_stage(self.fault, stage, self.boards, {**evidence, **change_evidence})
         if stage is FaultStage.APPLIED:
-            self.in_effect_ns = self.testbed.now_ns()
+            self.in_effect_ns = max((change.latest_ns for change in changes), default=self.testbed.now_ns())
+
+    def note_change(self, resource: Resource, names: Sequence[str], started_ns: int, *, is_taken: bool) -> None:
+        """Notes, for the next stage's record, that a command from `started_ns` until now has switched these."""
+        boards = [name for name in names if name in self.testbed.names] or self.boards or [""]
+        for board in boards:
+            command = ObservedChange(resource.name, board, is_taken, started_ns, self.testbed.now_ns())
+            if (change := self.testbed.narrow_change(command)) is not None:
+                self._unrecorded_changes.append(change)
 
     def record_proof(self, is_proven: bool, evidence: Mapping[str, Any], found_nothing: str = "") -> None:
         """found_nothing: if the fault is unproven only because there was nothing to act on, what was missing."""
@@ -221,7 +235,9 @@ class ActiveFault:
             if (new_state := self.shared.holds_on(resource).state(name)) != old_state:
                 names_by_change[old_state, new_state].append(name)
         for (old_state, new_state), names in names_by_change.items():
+            started_ns = self.testbed.now_ns()
             self._switches[resource](names, old_state, new_state)
+            self.note_change(resource, names, started_ns, is_taken=new_state is not None)
         return [name for names in names_by_change.values() for name in names]
 
     def release_all(self) -> None:
@@ -252,6 +268,12 @@ class ActiveFault:
         """Like `power_off`, for a board that has lost its power by itself. Call it with its switch locked."""
         self._switches[POWER] = self._switch_power
         self.shared.holds_on(POWER).hold(self.fault.id, [board])
+
+    def switch_off_locked(self, boards: Sequence[str]) -> None:
+        """Like `power_off`, for boards that have power. Call it with their switches locked."""
+        for board in boards:
+            self.keep_off(board)
+        self._switch_changed(POWER, dict.fromkeys(boards))
 
     def power_on(self, boards: Iterable[str]) -> list[str]:
         """Switches on those of these boards that no other fault keeps off, and returns them."""

@@ -13,7 +13,8 @@ from ...config.faults import kinds
 from ...errors import PortClosedError
 from ...history.types import SILENT_BOOT, BoardEvent, FaultStage
 from .boards import MAX_COMMAND_ATTEMPTS
-from .holds import CABLE, POWER, PROCESSOR, SUPPLY
+from .holds import CABLE, FIRMWARE, POWER, PROCESSOR, SUPPLY
+from .journals import edit_journals_and_power_off
 from .lifecycle import PROOF_TIMEOUT_S, SILENCING_RESOURCES, ActiveFault
 from .traps import run_cut_mid_write
 
@@ -33,7 +34,12 @@ def _run_power_cut(active: ActiveFault, *, record_healed: bool = True) -> None:
     hand_over_evidence = _request_hand_overs(active) if active.fault.parameters.get("first") == kinds.HAND_OVER else {}
     boot_numbers = active.testbed.cluster_state.boot_numbers(active.boards)
     off_times_ns = {}
-    if stagger_s:
+    rig = active.testbed.rig
+    has_no_wipe_command = "wipe" not in rig.place.jig or set(active.boards) & set(rig.computers)
+    should_wipe_at_prompt = should_wipe and rig.place.is_wired and has_no_wipe_command
+    if should_wipe_at_prompt:
+        edit_journals_and_power_off(active, active.boards, lambda journal: journal.wipe())
+    elif stagger_s:
         for index, board in enumerate(active.boards):
             if index:
                 active.shared.stop.wait(stagger_s)
@@ -44,7 +50,7 @@ def _run_power_cut(active: ActiveFault, *, record_healed: bool = True) -> None:
     stagger_evidence = {"off_ns": off_times_ns} if stagger_s else {}
     active.record_stage(FaultStage.APPLIED, {"last_boots": boot_numbers, **hand_over_evidence, **stagger_evidence})
     active.record_proof(*_collect_cut_evidence(active))
-    if should_wipe:
+    if should_wipe and not should_wipe_at_prompt:
         active.testbed.storage.wipe(active.boards)
     active.hold_for_duration()
     evidence = active.wait_for_boot_evidence(active.power_on(active.boards), boot_numbers, wiped=should_wipe)
@@ -122,7 +128,9 @@ def _run_reset_fault(active: ActiveFault) -> None:
         # first: a fast board may boot before its switch replies
         active.record_stage(FaultStage.APPLIED, {"last_boots": boot_numbers})
         if boards:
+            started_ns = testbed.now_ns()
             testbed.power.reset(boards)
+            active.note_change(FIRMWARE, boards, started_ns, is_taken=True)
         starts_after = _count_starts(active)
     starts_before = {board: state.evidence.get("starts") for board, state in states.items()}
     evidence = active.wait_for_boot_evidence(boards, boot_numbers)

@@ -12,9 +12,20 @@ from typing import Any, Protocol
 from ...config.rig.file import Rig
 from ...config.rig.sites import Sites
 from ...contracts import Broker, Cable, Conditions, Link, Power, Storage, Supply, Support
+from ...history.types import ObservedChange
 from ...util.clock import Clock
 from ..cluster_state import ClusterState
 from ..saved_state import StateClient
+
+
+class OpenJournal(Protocol):
+    """The journal region of a board that has been stopped. See contracts.Conditions for `flip`."""
+
+    def read_headers(self) -> list[bytes]: ...
+
+    def flip(self, bits: Sequence[tuple[int, int]]) -> list[tuple[int, int]]: ...
+
+    def wipe(self) -> None: ...
 
 
 class FaultTestbed(Protocol):
@@ -64,6 +75,9 @@ class FaultTestbed(Protocol):
     def wait_for_silence(self, board: str, for_s: float, timeout_s: float) -> bool:
         """Waits up to `timeout_s` for the board's console to be silent for `for_s`."""
 
+    def narrow_change(self, change: ObservedChange) -> ObservedChange | None:
+        """Narrows the interval of a command by what was seen meanwhile. None if this rig's changes take no time."""
+
     def wait_for_port_loss(self, board: str, timeout_s: float) -> bool: ...
 
     def wait_for_power(self, board: str, *, on: bool, within_s: float) -> bool: ...
@@ -101,6 +115,15 @@ class FaultTestbed(Protocol):
 
     def create_state_client(self) -> AbstractContextManager[StateClient]:
         """Opens a client that saves and restores boards' states."""
+
+
+class WiredTestbed(FaultTestbed, Protocol):
+    """A testbed of real boards, whose flash is reached through their prompts."""
+
+    def open_journal(self, board: str) -> AbstractContextManager[OpenJournal]:
+        """Stops a board at its prompt. It is not listened to until `resume_listening`."""
+
+    def resume_listening(self, boards: Sequence[str]) -> None: ...
 
 
 class DeviceBroker(Broker, Protocol):

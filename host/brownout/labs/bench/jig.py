@@ -10,7 +10,7 @@ A cable counts as unplugged while its port is gone. Must not run a shell.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from types import MappingProxyType
 
 from ...contracts import Gateway
@@ -22,7 +22,11 @@ class Jig:
     """Runs each board's jig commands on its gateway. ports: board -> its serial port there.
 
     computer_templates: replacement commands for the boards that are computers.
+    restart_boards: if it is set, it resets the `pinless_boards`, and all boards if there is no `reset` command.
     """
+
+    restart_boards: Callable[[Sequence[str]], None] | None = None
+    pinless_boards: Collection[str] = ()
 
     def __init__(
         self,
@@ -38,6 +42,14 @@ class Jig:
 
     def run(self, action: str, boards: Sequence[str], values: Mapping[str, str] = MappingProxyType({})) -> None:
         """Runs the action for each board. values: the template's placeholders besides `board` and `port`."""
+        if action == "reset" and self.restart_boards is not None:
+            pinless_boards = [
+                board
+                for board in boards
+                if board in self.pinless_boards or action not in self._computer_templates.get(board, self._templates)
+            ]
+            self.restart_boards(pinless_boards)
+            boards = [board for board in boards if board not in pinless_boards]
         for board in boards:
             if action not in self._computer_templates.get(board, self._templates):
                 command_source = (

@@ -19,10 +19,11 @@ from typing import Any
 from ...config.campaign.planner import Plan
 from ...config.rig.file import Rig
 from ...config.rig.ledger import SafetySpec, WearLedger
-from ...contracts import CommandResult, Gateway, Switches
+from ...contracts import CommandResult, Gateway, Power, Switches
 from ...errors import RigError, UsageError
 from ...hardware.flashing.board_image import JOURNAL_BLOCKS
 from ...hardware.flashing.build import FirmwareFile
+from ...hardware.flashing.restart import restart_board, restart_with_borrowed_ports
 from ...hardware.gateway.certificates import SERVER_NAME, has_late_start_date
 from ...hardware.gateway.computers import JIG_COMMANDS, ComputerBoards
 from ...hardware.gateway.connection import SshGateway, open_gateway
@@ -31,6 +32,7 @@ from ...hardware.gateway.serial_tunnel import SerialTunnel
 from ...hardware.gateway.setup import LEASE_TOOL, SERIAL_TOOL
 from ...hardware.transport import broker_keys
 from ...hardware.transport.broker_keys import BrokerCredentials
+from ...hardware.transport.cables import SerialHub
 from ...history.types import InfrastructureFailure
 from ...on_gateway.links.rule import LinkRule
 from ...on_gateway.links.server import DEVICES, REPLICAS
@@ -43,6 +45,7 @@ from .devices import DeviceBroker, DeviceEvents, is_device_login_refused, needs_
 from .jig import Jig, JigCable, JigStorage
 from .links import BY_PORT, PROXY_TIMEOUT_S, BenchLink, LeaseHolder, LinkMechanism, NftablesIsolation
 from .links_service import plain_board_names
+from .plan_validation import boards_without_reset_pin
 from .power import PowerFeed
 from .qualify import boards_with_self_powered_ports
 from .supply import AdjustablePower
@@ -87,6 +90,7 @@ class BenchLab(Lab):
     device_events: DeviceEvents | None = None  # set while the proxy serves users' own firmware
     device_proxy_problem = ""  # why it cannot
     _counts_syns = False
+    _hub: SerialHub | None = None
 
     def __init__(self, rig: Rig) -> None:
         if not isinstance(rig.place, BenchSpec) or rig.broker is None:
@@ -297,6 +301,8 @@ class BenchLab(Lab):
             self.ledger,
             computers,
         )
+        jig.pinless_boards = boards_without_reset_pin(self.rig)
+        jig.restart_boards = partial(self._restart_at_prompts, power)
         power.self_powered_ports |= boards_with_self_powered_ports(self.rig.source)
         adjustable_supply = power if power.adjustable_boards(self._board_names()) else None
         mechanisms, lease_holders = self._build_link_mechanisms(
@@ -321,6 +327,15 @@ class BenchLab(Lab):
             supply=adjustable_supply,
             meter=adjustable_supply,
         )
+
+    def set_serial_hub(self, hub: SerialHub) -> None:
+        self._hub = hub
+
+    def _restart_at_prompts(self, power: Power, boards: Sequence[str]) -> None:
+        def restart(board: str) -> None:
+            restart_board(board, self.serial_port(board), self.rig.board(board).console_baud_rate, power)
+
+        restart_with_borrowed_ports(self._hub, boards, restart)
 
     def _build_link_mechanisms(
         self, board_gateways: dict[str, Gateway]

@@ -76,8 +76,8 @@ def format_bench_rig_file(
             for hub, name in hub_names.items()
         ),
     ]
-    has_reset_lines = all(load_board_model(board.model).platform == "esp32" for board in boards)
-    if has_reset_lines:
+    platforms = {load_board_model(board.model).platform for board in boards}
+    if "esp32" in platforms:
         sections.append(format_table("[jig]", {"reset": [f"{gateway.tools}/{SERIAL_TOOL}", "reset", "{port}"]}))
     if not all(board.tls for board in boards):
         sections.append(PLAIN_COMMENT)
@@ -91,6 +91,6 @@ def format_bench_rig_file(
         [BoardSpec(board.name, outlet=outlets.get(board.name, "")) for board in boards], (), {}
     )
     support |= dict.fromkeys((*BROKER_FAULTS, *(["isolate"] if facts.has_nftables else [])), Support.PHYSICAL)
-    support["reset"] = Support.PHYSICAL if has_reset_lines else Support.ABSENT
+    support["reset"] = Support.PHYSICAL if platforms == {"esp32"} else Support.INJECTED
     faults = {kind: str(level) for kind, level in support.items() if level is not Support.ABSENT}
     return "\n".join([*sections, FAULTS_COMMENT + format_table("[faults]", faults)])

@@ -10,11 +10,10 @@ from ...config.rig.boards import COMPUTER_MODEL, load_board_model
 from ...config.rig.file import Rig
 from ...config.rig.ledger import SafetySpec
 from ...config.rig.outlets import open_outlets
-from ...config.rig.wired import find_board_voltage_supply
+from ...config.rig.wired import PROMPT_KINDS, find_board_voltage_supply
 from ...contracts import Adjustable
 from ...errors import UsageError
 from ...hardware.gateway.setup import SERIAL_TOOL
-from ...on_gateway.serial_agent import NO_RESET_MESSAGE
 from .budgets import require_cut_budget
 from .qualify import require_proven_outlets
 
@@ -29,22 +28,18 @@ def validate_bench_plan(plan: Plan, rig: Rig, *, trust_switches: bool) -> None:
 
 
 def require_wiring(plan: Plan, rig: Rig) -> None:
-    """Raises UsageError if the plan needs wiring that a board lacks: to a computer's flash, or to a chip's reset."""
-    boards_without_reset = _boards_without_reset(rig)
+    """Raises UsageError if the plan needs wires to the flash of a board that is a computer."""
     for fault in plan.faults:
         candidates = set(fault.boards or [board.name for board in plan.boards])  # some are chosen during the run
-        if fault.kind in CHIP_ONLY_KINDS and (affected := candidates & set(rig.computers)):
+        if (
+            fault.kind in CHIP_ONLY_KINDS
+            and fault.kind not in PROMPT_KINDS
+            and (affected := candidates & set(rig.computers))
+        ):
             raise UsageError(
                 f"fault {fault.id} ({fault.kind}) may hit {', '.join(sorted(affected))}, a {COMPUTER_MODEL}:"
-                " nothing is wired to "
-                "its flash, and its journal cannot be reached without power. Let the campaign select other boards, or "
-                "set it aside: brownout rig set-aside"
-            )
-        if fault.kind == "reset" and (affected := candidates & boards_without_reset):
-            raise UsageError(
-                f"fault {fault.id} (reset) may hit {', '.join(sorted(affected))},"
-                f" and `{SERIAL_TOOL} reset` does nothing "
-                f"there: {NO_RESET_MESSAGE}, and name the command that pulls it in [jig] reset"
+                " nothing is wired to its flash. Let the campaign select other boards, or set it aside: brownout rig"
+                " set-aside"
             )
 
 
@@ -74,7 +69,7 @@ def require_safe_voltages(plan: Plan, rig: Rig) -> None:
                 cast("Adjustable", open_outlets(supply_spec)).set(1, step_v)
 
 
-def _boards_without_reset(rig: Rig) -> set[str]:
+def boards_without_reset_pin(rig: Rig) -> set[str]:
     """The boards that the jig would reset by serial control lines, which a chip with native USB does not have."""
     if not any(argument.rpartition("/")[2] == SERIAL_TOOL for argument in rig.place.jig.get("reset", ())):
         return set()

@@ -21,9 +21,11 @@ from ...contracts import CommandResult, Gateway, Outlets, PowerState
 from ...errors import GatewayToolError, RigError, UsageError, run_all_collecting_errors
 from ..lab import wait_until
 from .jig import Jig
+from .switch_times import SwitchWindow, watch_ports
 
 PORT_LOSS_TIMEOUT_S = 2.0  # for a port to disappear after its power is cut
 COMPUTER_LOSS_TIMEOUT_S = 8.0  # the same for a computer, whose port is a connection that has to time out
+MAX_OUTLET_S = 3.0  # how much longer a command may take for each outlet; the slowest known hub needs 1.4 s
 POLL_INTERVAL_S = 0.01
 STATE_NAMES = {True: "on", False: "off", None: "unknown"}
 Result = TypeVar("Result")
@@ -58,14 +60,14 @@ class PowerSwitch:
     command_lock: AbstractContextManager[object] = field(default_factory=nullcontext)
     timeout_s: float = 10.0
 
-    def run(self, argv: Sequence[str]) -> CommandResult:
-        """Runs one of the driver's commands. If the driver recognises the tool's error, its advice is appended.
+    def run(self, argv: Sequence[str], outlet_count: int = 0) -> CommandResult:
+        """Runs one of the driver's commands, which switches that many outlets.
 
-        Such drivers have `advice`, which maps fragments of the tool's output to a sentence.
+        A driver may have `advice`, which maps fragments of the tool's errors to a sentence that is appended to them.
         """
         try:
             with self.command_lock:
-                return self.gateway.run(argv, timeout_s=self.timeout_s)
+                return self.gateway.run(argv, timeout_s=self.timeout_s + outlet_count * MAX_OUTLET_S)
         except GatewayToolError as error:
             advice: Mapping[str, str] = getattr(self.outlets, "advice", {})
             hint = next((sentence for fragment, sentence in advice.items() if fragment in str(error)), None)
@@ -122,7 +124,12 @@ class BenchPower:
         self._last_set_states: dict[str, bool | None] = {}  # the last state set, for switches that cannot be read back
         self.self_powered_ports: set[str] = set()  # boards whose serial adapters have power of their own
         self.power_on_counts: dict[str, int] = {}
-        self.switched_at_ns: dict[str, int] = {}  # board -> when its switch had answered; shows the spread of a cut
+        self.switch_windows: dict[str, SwitchWindow] = {}  # board -> when it was last switched
+
+    @property
+    def switched_at_ns(self) -> dict[str, int]:
+        """Board -> when its switch had answered."""
+        return {board: window.ended_ns for board, window in self.switch_windows.items()}
 
     # Switching.
 
@@ -175,18 +182,22 @@ class BenchPower:
         errors_by_board: dict[str, GatewayToolError] = {}
 
         def send_commands(name: str, feeds: list[PowerFeed]) -> None:
-            commands = self._switches[name].outlets.switch([feed.outlet for feed in feeds], on)
+            switch = self._switches[name]
+            drops_ports_early = getattr(switch.outlets, "drops_ports_early", lambda _output: False)
+            commands = switch.outlets.switch([feed.outlet for feed in feeds], on)
+            started_ns, can_trust_ports = time.monotonic_ns(), True
             for index, argv in enumerate(commands):
                 try:
-                    self._switches[name].run(argv)
+                    can_trust_ports &= not drops_ports_early(switch.run(argv, len(feeds)).stdout) or on
                 except GatewayToolError as error:
                     affected_feeds = feeds[index : index + 1] if len(commands) == len(feeds) else feeds
                     errors_by_board.update(dict.fromkeys([feed.board for feed in affected_feeds], error))
-            now_ns = time.monotonic_ns()
             for feed in feeds:
-                self.switched_at_ns[feed.board] = now_ns
+                port_changed_ns = ports_changed_ns.get(feed.board) if can_trust_ports else None
+                self.switch_windows[feed.board] = SwitchWindow(started_ns, time.monotonic_ns(), port_changed_ns)
 
-        self._run_per_switch(boards, send_commands)
+        with watch_ports(boards, self.is_enumerated, on) as ports_changed_ns:
+            self._run_per_switch(boards, send_commands)
         self._last_set_states |= {board: None if board in errors_by_board else on for board in boards}
         mismatched_boards = [board for board, state in self._read_switch_states(boards).items() if state is not on]
         mismatched_boards = [

@@ -1,4 +1,4 @@
-"""Verifies a bench's switches: which outlet feeds which board, how fast it acts, and which switches lie.
+"""Verifies a bench's switches: which outlet feeds which board, how long it and a boot take, and which switches lie.
 
 One outlet at a time is switched off and on while all serial ports are watched. If the board's port stays, it may still
 have power; if another board's port disappears, the outlets are ganged or cross-wired. A port that disappears does not
@@ -25,6 +25,7 @@ from types import MappingProxyType
 from typing import Any, Self
 
 from ...config.campaign.planner import Plan
+from ...config.campaign.slow_boots import SwitchTime
 from ...config.faults.kinds import KINDS, POWERS_OFF
 from ...config.rig.file import Rig
 from ...contracts import Progress
@@ -61,6 +62,8 @@ class OutletFinding:
     detail: str = ""
     work_us: float = 0.0  # its time for the benchmark in speed.py; 0 if unknown
     port_stays: bool = False  # its serial port stays while the board has no power
+    switch_ms: float | None = None  # how long its switch takes to turn it off or on
+    boot_ms: float | None = None  # from then until the board answers
 
 
 def qualify_outlets(
@@ -138,6 +141,7 @@ def _test_outlet(
             reboot_detector.mark_boot(board)
         off_timeout_s = COMPUTER_LOSS_TIMEOUT_S if board in probe.computer_boot_timeouts_s else SETTLE_TIMEOUT_S
         finding.off_ms = probe.switch_and_measure_ms(board, False, lambda: not is_enumerated(board), off_timeout_s)
+        off_window = probe.power.switch_windows[board]
         if reboot_detector is not None and finding.off_ms is None:
             reboot_detector.observe_while_off(board)
         if probe.computer_boot_timeouts_s.keys() - {board}:
@@ -150,6 +154,9 @@ def _test_outlet(
         has_rebooted = finding.on_ms is not None and _has_rebooted(
             board, reboot_detector, port_disappeared=finding.off_ms is not None
         )
+        on_window = probe.power.switch_windows[board]
+        finding.switch_ms = round(max(end - start for start, end, _ in (off_window, on_window)) / 1e6, 1)
+        finding.boot_ms = round((time.monotonic_ns() - on_window.ended_ns) / 1e6, 1) if has_rebooted else None
     except RigError as error:
         finding.verdict, finding.detail = "failed", str(error)
         try:
@@ -347,6 +354,17 @@ def saved_benchmark_times(rig_file: str) -> dict[str, float]:
         board: float(entry["work_us"])
         for board, entry in _read_saved_findings(rig_file).items()
         if entry.get("work_us")
+    }
+
+
+def saved_hardware_times(rig: Rig, boards: Sequence[str]) -> tuple[float, dict[str, SwitchTime]]:
+    """What the last `rig qualify` measured of these boards: (the longest boot in seconds, each one's switch)."""
+    entries = {board: entry for board, entry in _read_saved_findings(rig.source).items() if board in boards}
+    stagger_s = rig.safety.stagger_s if rig.safety else 0.0
+    return max((entry.get("boot_ms") or 0.0 for entry in entries.values()), default=0.0) / 1000, {
+        board: SwitchTime(rig.board(board).outlet.rpartition("/")[0], entry["switch_ms"] / 1000 + stagger_s)
+        for board, entry in entries.items()
+        if entry.get("switch_ms")
     }
 
 

@@ -12,15 +12,10 @@ import secrets
 import socket
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from types import MappingProxyType
 from typing import Any
-
-import serial
-from mpremote.transport import TransportError
 
 from ...config.rig.boards import BoardSpec
 from ...config.rig.file import Rig
@@ -29,7 +24,7 @@ from ...config.rig.ledger import WearLedger
 from ...contracts import Gateway, LinkCount, Power, PowerState, Switches
 from ...errors import RigError, UsageError
 from ...hardware.flashing.board_image import JOURNAL_BLOCKS
-from ...hardware.flashing.prompt import BoardPrompt, pulse_reset_pin
+from ...hardware.flashing.restart import restart_board, restart_with_borrowed_ports, try_pin_reset
 from ...hardware.gateway.connection import LocalGateway
 from ...hardware.transport.cable import open_port
 from ...hardware.transport.cables import SerialHub
@@ -49,14 +44,6 @@ from .ports import locate_boards
 POLL_INTERVAL_S = 0.05
 # a documentation address; no packet is sent, the kernel only picks the source address
 ROUTE_PROBE_ADDRESS = ("192.0.2.1", 9)
-RESTART_SCRIPT = """
-try:
-    import brownout_rom
-    brownout_rom.reset("reset")
-except ImportError:
-    import machine
-    machine.reset()
-"""
 
 
 def local_ip_address() -> str:
@@ -256,7 +243,7 @@ class DeskLab(Lab):
     def open_switches(self) -> Switches:
         local_gateway = LocalGateway()
         unswitched_power = UnswitchedPower(self.rig, self._ports, lambda: self._hub, self._runs_custom_firmware)
-        jig = DeskJig(self.spec.jig, dict.fromkeys(self._ports, local_gateway), self._ports)
+        jig = Jig(self.spec.jig, dict.fromkeys(self._ports, local_gateway), self._ports)
         jig.restart_boards = unswitched_power.reset
         power: Power = unswitched_power
         adjustable_supply: AdjustablePower | None = None
@@ -293,18 +280,6 @@ class DeskLab(Lab):
         return switches
 
 
-class DeskJig(Jig):
-    """Without a `reset` command in [jig], boards are reset by `restart_boards`."""
-
-    restart_boards: Callable[[Sequence[str]], None]
-
-    def run(self, action: str, boards: Sequence[str], values: Mapping[str, str] = MappingProxyType({})) -> None:
-        if action == "reset" and "reset" not in self._templates:
-            self.restart_boards(boards)
-        else:
-            super().run(action, boards, values)
-
-
 # Stand-ins for what cannot be switched here.
 
 
@@ -332,38 +307,18 @@ class UnswitchedPower:
 
         Those lines may be wired to its reset pin. switched_power: the boards' power, if it can be switched.
         """
-        with ThreadPoolExecutor(max(1, len(boards))) as pool:
-            for future in [pool.submit(self._reset_board, board, switched_power) for board in boards]:
-                future.result()
 
-    def _reset_board(self, board: str, switched_power: Power | None) -> None:
-        hub, port = self.get_hub(), self.ports[board]
-        if hub is not None:
-            hub.release_port(board)
-        try:
-            baud_rate = self.rig.board(board).console_baud_rate
+        def restart(board: str) -> None:
+            port, baud_rate = self.ports[board], self.rig.board(board).console_baud_rate
             if not self.prefers_reset_pin or not try_pin_reset(port, baud_rate):
                 restart_board(board, port, baud_rate, switched_power)
-        finally:
-            if hub is not None:
-                hub.open_when_present(board)
+
+        restart_with_borrowed_ports(self.get_hub(), boards, restart)
 
     def cut_mid_write(self, board: str, *, operation: int, byte: int) -> None:
         raise RigError(
             f"board {board}: nothing switches its power: it needs an `outlet` of a [power.NAME], and `arm` in [jig]"
         )
-
-
-def try_pin_reset(port: str, baud_rate: int) -> bool:
-    """Resets a board through its cable's control lines. Returns False if they are not wired to a reset pin."""
-    try:
-        if GatewayPort(port).has_native_usb():
-            return False
-        with open_port(port, baud_rate) as cable:
-            pulse_reset_pin(cable)
-    except (OSError, RigError):
-        return False
-    return True
 
 
 def has_reset_pin(port: str) -> bool:
@@ -373,26 +328,6 @@ def has_reset_pin(port: str) -> bool:
             return not GatewayPort(port).has_native_usb() and cable.cts in (True, False)
     except (OSError, RigError):
         return False
-
-
-def restart_board(board: str, port: str, baud_rate: int, switched_power: Power | None = None) -> None:
-    """Restarts a board, whatever it is running."""
-    try:
-        with BoardPrompt(board, port, baud_rate) as prompt:
-            prompt.in_raw_repl = False  # the board resets before the raw REPL can be left
-            prompt.exec_raw_no_follow(RESTART_SCRIPT)
-        return
-    except (TransportError, serial.SerialException, OSError):
-        return  # the port disappeared as the board reset
-    except RigError as error:
-        prompt_error = error
-    if switched_power is not None:
-        switched_power.off([board])
-        switched_power.on([board])
-        return
-    if not try_pin_reset(port, baud_rate):
-        message = f"board {board} gives no prompt, and its cable cannot reset it; unplug it and plug it in again"
-        raise RigError(message, definite=False) from prompt_error
 
 
 class NoLinks:

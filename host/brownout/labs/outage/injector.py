@@ -14,10 +14,8 @@ from typing import Any
 from ...checkers.analysis.work_timeline import DISTURBING_KINDS
 from ...config.faults.kinds import KINDS, POWERS_OFF
 from ...config.faults.planned import PlannedFault
-from ...execution.faults.injector import FaultInjector
+from ...execution.faults.injector import POLL_INTERVAL_S, FaultInjector
 from .recovery_monitor import RecoveryMonitor
-
-POLL_INTERVAL_S = 0.1
 
 
 class RecoveryAwareInjector(FaultInjector):
@@ -34,8 +32,6 @@ class RecoveryAwareInjector(FaultInjector):
         self.next_write_timeout_s = self.testbed.under_test.writes_within_s
         self.recovery = RecoveryMonitor(self.testbed.observer, self.testbed.names, self.testbed.under_test)
         self._lock = threading.Lock()
-        self._total_paused_ns = 0  # the total length of the completed pauses
-        self._paused_since_ns: int | None = None
 
     def skip_pending_faults(self) -> None:
         """Drops the faults that have not begun. Active faults run their course."""
@@ -51,7 +47,7 @@ class RecoveryAwareInjector(FaultInjector):
         try:
             self._wait_until_fault_can_start(fault)
         finally:
-            self._set_clock_paused(paused=False)
+            self.campaign_clock.set_paused(paused=False)
             with self._lock:
                 self.pending_fault_count -= 1
                 self._active_faults.append(fault)
@@ -62,10 +58,10 @@ class RecoveryAwareInjector(FaultInjector):
         # Waiting for a new sign would put every cut just after one, so a sign that is not overdue is enough.
         healthy_since_ns: int | None = None
         while not self.no_new_faults.is_set():
-            remaining_s = fault.at_s - self._elapsed_s()
+            remaining_s = fault.at_s - self.campaign_clock.elapsed_s()
             if remaining_s > 0:
                 self.no_new_faults.wait(
-                    remaining_s if self._paused_since_ns is None else max(remaining_s, POLL_INTERVAL_S)
+                    max(remaining_s, POLL_INTERVAL_S) if self.campaign_clock.is_paused else remaining_s
                 )
                 continue
             if healthy_since_ns is None:
@@ -79,7 +75,7 @@ class RecoveryAwareInjector(FaultInjector):
                     self.testbed.has_missed_too_often = True
                     self.skip_pending_faults()
                 return
-            self._set_clock_paused(paused=True)
+            self.campaign_clock.set_paused(paused=True)
             self.no_new_faults.wait(POLL_INTERVAL_S)
 
     def should_prolong(self, fault: PlannedFault) -> bool:
@@ -128,18 +124,3 @@ class RecoveryAwareInjector(FaultInjector):
     def _is_long_outage(self, fault: PlannedFault) -> bool:
         """One with `tries` is there to use up a board's patience, which a power cut in between would renew."""
         return int(fault.parameters.get("tries", 1)) > 1
-
-    def _elapsed_s(self) -> float:
-        """Returns the elapsed campaign time, which excludes pauses."""
-        with self._lock:
-            now_ns = self.testbed.now_ns() if self._paused_since_ns is None else self._paused_since_ns
-            return float(now_ns - self.start_ns - self._total_paused_ns) / 1e9
-
-    def _set_clock_paused(self, *, paused: bool) -> None:
-        with self._lock:
-            now_ns = self.testbed.now_ns()
-            if paused and self._paused_since_ns is None:
-                self._paused_since_ns = now_ns
-            elif not paused and self._paused_since_ns is not None:
-                self._total_paused_ns += now_ns - self._paused_since_ns
-                self._paused_since_ns = None

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
-from ...history.types import NOTHING_TO_ACT_ON, UNDONE_NS
+from ...history.types import CHANGES, NOTHING_TO_ACT_ON, UNDONE_NS
 
 EvidenceFields = Mapping[str, Any]
 
@@ -65,6 +65,7 @@ OMITTED_KEYS = {
     "site",
     "journal",
     UNDONE_NS,
+    CHANGES,
 }
 
 

@@ -82,18 +82,12 @@ HUB = '[power.hub]\ndriver = "uhubctl"\ndevice = "1-1"\n'
         ("blackout", [OUTLETS[0], "", OUTLETS[2]], HUB, "for blackout: .* give b2 an `outlet` of a"),
         ("torn-write", OUTLETS, HUB, "for cut_mid_write: \\[jig\\] needs `arm`; campaigns that it can run"),
         (
-            "wiped-voter",
-            OUTLETS,
-            HUB + '[jig]\narm = ["x"]\n',
-            "for wipe: \\[jig\\] needs `wipe`; campaigns that it can run",
-        ),
-        (
             "torn-write",
             OUTLETS,
             HUB + '[faults]\ncut_mid_write = "physical"\ncut = "physical"\n',
             "for cut_mid_write: \\[jig\\] needs `arm`; ",
         ),
-        ("bitrot", OUTLETS, HUB, "for bitrot: it is not possible on real boards; use --rig virtual"),
+        ("pressure", OUTLETS, HUB, "for pressure: it is not possible on real boards; use --rig virtual"),
         ("blackout", OUTLETS, HUB + '[faults]\ncut = "physical"\n', "for blackout: \\[faults\\] must set blackout ="),
     ],
 )
@@ -159,7 +153,10 @@ def test_slow_boards_stretch_campaign_timing(tmp_path: Path) -> None:
     assert fitted == slow_down_campaign(without_spare_clients, 2.5)
     assert notes[1:] == ("2.5 times as slow: b2 takes 47 ms",)
     custom_timing = replace(without_spare_clients, timing={"tick_ms": 40})
-    assert fit_campaign_to_rig(custom_timing, rig) == (custom_timing, ())
+    note = "not made 2.5 times as slow, since it sets timing.tick_ms itself: b2 takes 47 ms"
+    assert fit_campaign_to_rig(custom_timing, rig) == (custom_timing, (note,))
+    with_fan_out, _ = fit_campaign_to_rig(replace(without_spare_clients, timing={"gossip_fanout": 3}), rig)
+    assert (with_fan_out.duration_s, with_fan_out.timing["gossip_fanout"]) == (2.5 * custom_timing.duration_s, 3)
     chip = load_rig("chip")
     slow_chip = chip.with_place(clock_mhz=50)
     assert fit_campaign_to_rig(campaign, slow_chip)[1][1:] == ("2.5 times as slow: the boards run at 50 MHz",)

@@ -1,0 +1,37 @@
+"""Damages the journals of real boards, which have no wires to their flash: at their prompts, before a power cut."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TypeVar, cast
+
+from .holds import CABLE, FIRMWARE, POWER
+from .lifecycle import ActiveFault
+from .testbed import OpenJournal, WiredTestbed
+
+Result = TypeVar("Result")
+
+
+def edit_journals_and_power_off(
+    active: ActiveFault, boards: Sequence[str], edit: Callable[[OpenJournal], Result]
+) -> dict[str, Result]:
+    """Stops each board, edits its journal, and keeps it off until `power_on`. Waits for faults that keep it off."""
+    testbed = cast("WiredTestbed", active.testbed)
+
+    def stop_and_edit(board: str) -> Result:
+        testbed.wait_for_power(board, on=True, within_s=testbed.rig.boots_within_s(board))
+        started_ns = testbed.now_ns()
+        with testbed.open_journal(board) as journal:
+            active.note_change(FIRMWARE, [board], started_ns, is_taken=True)
+            return edit(journal)
+
+    for board in boards:
+        active.wait_for_release(board, CABLE)
+    with active.shared.lock(POWER, boards, lambda: not any(active.rivals(board, POWER) for board in boards)):
+        active.end_halts(boards)
+        try:
+            results = active.run_concurrently(stop_and_edit, boards)
+        finally:  # a board that is left at its prompt would never run again
+            active.switch_off_locked(boards)
+            testbed.resume_listening(boards)
+    return results
