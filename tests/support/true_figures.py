@@ -121,9 +121,13 @@ class Truth:
             if (state is not None) != (board in running):
                 running ^= {board}
                 switches.append((at, frozenset(running)))
-        for (at, boards), (next_at, _) in zip(switches, [*switches[1:], (math.inf, None)], strict=True):
-            if next_at - at >= TOGETHER:
-                changes.append((at, "running", None, boards))
+        groups = []  # a stop, or the starts within TOGETHER of the first of them
+        for (_, before), (at, boards) in zip([(0, frozenset()), *switches], switches, strict=False):
+            if boards > before and groups and groups[-1][0] is not None and at - groups[-1][0] < TOGETHER:
+                groups[-1][1:] = at, boards
+            else:
+                groups.append([at if boards > before else None, at, boards])
+        changes += [(at, "running", None, boards) for _, at, boards in groups]
         changes += [(at, "links", fault, rules) for at, fault, rules in observation.links]
         moments = [Moment(-1, frozenset(), {}, {board: {} for board in self.numbers}, {})]
         forgotten = {}

@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from dataclasses import replace
 
+from ..config.faults.kinds import kind_named, kinds_where
 from ..history.types import Check, FaultStage
 from .analysis.boots import Outage
 from .analysis.run import Run
@@ -23,7 +24,7 @@ WRONG = (
     "Running out of memory under the fault `pressure` is excused, and too little memory for Wi-Fi is `unknown`"
 )
 RESUME_GRACE_NS = 2_000_000_000  # a suspended process may fail this long after it resumes: its waits were interrupted
-LASTING_DAMAGE_KINDS = ("bitrot", "worn", "sag")
+LASTING_DAMAGE_KINDS = kinds_where(lambda kind: kind.damages_flash)
 OUT_OF_MEMORY_MARKERS = ("MemoryError", "no memory")
 WIFI_MEMORY_ERROR = re.compile(r"no memory for (Wi-Fi: \d+ bytes left)")  # firmware/brownout_node/shell.py
 FREE_MEMORY_HINT = (
@@ -36,7 +37,7 @@ def check(run: Run) -> Check:
     findings = Findings("crashes")
     seen_errors: set[tuple[str, str]] = set()
     degrading_faults = _find_degrading_faults(run)
-    memory_outages = [outage for outage in degrading_faults if outage.kind == "pressure"]
+    memory_outages = [outage for outage in degrading_faults if kind_named(outage.kind).group == "memory"]
     logged = find_logged_tracebacks(run)
     logged_ids = {*map(id, logged)}
     for crash in sorted(run.history.manifest.get("crashes", ()), key=lambda crash: crash["at_ns"]):

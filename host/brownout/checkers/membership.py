@@ -14,6 +14,7 @@ from itertools import pairwise
 
 from brownout_node.core import schema
 
+from ..config.faults.kinds import kinds_where
 from ..history.types import BoardEvent, Check
 from .analysis.boots import Outage
 from .analysis.run import Run
@@ -25,7 +26,7 @@ WRONG = (
     "was declared dead before its time to answer was over"
 )
 PROBE_SLACK_NS = 500_000_000  # allows for late ticks and a slow switch
-INTERMITTENT_KINDS = ("power_flap", "sag")  # a board may be running during part of these faults
+INTERMITTENT_KINDS = kinds_where(lambda kind: kind.is_intermittent)  # a board may run during part of these
 MAX_CONFIRMATIONS = 3  # with this many from other boards, Lifeguard waits no longer than plain membership
 
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from brownout_node.core import schema
 
-from ..config.faults.kinds import OFF_WHEN_TRIGGERED, POWERS_OFF, kinds_where
+from ..config.faults.kinds import JOURNAL_LOST, OFF_WHEN_TRIGGERED, POWERS_OFF, kinds_where
 from ..history.types import BoardEvent, Check, FaultRecord, FaultStage, Operation
 from ..subjects.protocols.operations import LOG_OPERATIONS
 from .analysis.boots import Boot
@@ -26,6 +26,7 @@ WRONG = (
     "after a reboot, a board forgot something that it had announced, such as its position in the log, its votes, "
     "its logical clock or a write that it had confirmed; or it lost its journal without a fault to explain that"
 )
+ROTTING_KINDS = kinds_where(lambda kind: kind.damages_flash and kind.journal_effect == JOURNAL_LOST)
 # Faults that are proven while the board is off, and leave its firmware and journal intact.
 CLEAN_POWER_OFF_KINDS = frozenset(
     kinds_where(
@@ -78,7 +79,7 @@ class ReportedDurableState:
 def check(run: Run) -> Check:
     findings = Findings("promises")
     bitrot_faults = [
-        record for record in run.history.faults if record.kind == "bitrot" and record.stage is FaultStage.APPLIED
+        record for record in run.history.faults if record.kind in ROTTING_KINDS and record.stage is FaultStage.APPLIED
     ]
     reboot_count = 0
     for board, boots in run.boots.items():

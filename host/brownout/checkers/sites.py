@@ -7,7 +7,7 @@ skipped if another fault affected the board, its record has a gap, or the host l
 
 from __future__ import annotations
 
-from ..config.faults.kinds import kinds_where
+from ..config.faults.kinds import kind_named, kinds_where
 from ..config.rig.sites import CABLE, Sites
 from ..history.types import Check
 from .analysis.boots import Boot, Outage
@@ -21,7 +21,7 @@ WRONG = (
 )
 SETTLE_TIME_NS = 1_500_000_000  # a board whose route changed this recently may still be switching
 WITHHOLDING_KINDS = frozenset(kinds_where(lambda kind: kind.withholds_messages))
-ROUTE_KINDS = ("broker", "uplink")  # the faults that take a route away
+ROUTE_KINDS = kinds_where(lambda kind: kind.takes_route)
 DEFAULT_REROUTE_TIMEOUT_S = 3.0
 
 
@@ -34,7 +34,7 @@ def check(run: Run) -> Check:
         if outage.kind not in ROUTE_KINDS or outage.fault not in run.effective:
             continue
         site = str(outage.applied.evidence["site"])
-        for board in run.boards if outage.kind == "broker" else sorted(outage.boards):
+        for board in run.boards if kind_named(outage.kind).stops_broker else sorted(outage.boards):
             boot = _settled_boot_at(run, board, outage.from_ns)
             if (
                 boot is None
@@ -105,7 +105,7 @@ def _has_interfering_fault(run: Run, sites: Sites, board: str, outage: Outage, t
         for name in run.boards
         if name != board
         and (sites.home_site(name) != site or len(sites.route_names(name)) > 1)
-        and not (outage.kind == "broker" and _is_broker_between(sites, site, board, name))
+        and not (kind_named(outage.kind).stops_broker and _is_broker_between(sites, site, board, name))
         and not any(name in other.boards for other in other_outages)
     ]
     return not reachable_boards

@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
+from ...config.faults.kinds import RUNS_OFF, STEPS_AND_WAITS, STEPS_FOR_GOOD, kind_named
 from ...history.types import FaultRecord, FaultStage
 
 FOREVER_NS = 10**15  # eleven days: longer than any run
@@ -30,9 +31,10 @@ def find_clock_changes(faults: Iterable[FaultRecord]) -> dict[str, list[ClockCha
     changes: dict[str, list[ClockChange]] = defaultdict(list)
     to_undo: dict[str, FaultRecord] = {}
     for record in faults:
-        if record.stage is FaultStage.APPLIED and record.kind in ("skew", "drift", "jump"):
+        effect = kind_named(record.kind).clock_effect
+        if record.stage is FaultStage.APPLIED and effect in (RUNS_OFF, STEPS_AND_WAITS, STEPS_FOR_GOOD):
             applied, sign = record, 1
-            if record.kind != "jump":
+            if effect != STEPS_FOR_GOOD:
                 to_undo[record.id] = record
         elif record.stage in (FaultStage.PROVEN, FaultStage.UNPROVEN) and record.id in to_undo:
             applied, sign = to_undo.pop(record.id), -1

@@ -10,7 +10,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import groupby
 from typing import Any
@@ -18,21 +18,24 @@ from typing import Any
 from ...config.faults import kinds
 from ...config.faults.partitions import ALL_OTHERS, isolation_cuts
 from ...config.faults.planned import PlannedFault, link_rules
+from ...config.rig.sites import Sites
 from ...history.types import FaultRecord, FaultStage
 from .boots import Boot, Outage
-from .run_index import RunIndex
+from .run_index import POWER_OFF_KINDS, RunIndex
 
 HOST = kinds.HOST
-# What a fault does to the links that it affects.
-CUT = "cut"  # no message passes
-DOUBTFUL = "doubtful"  # the record cannot say what passes when: a flapping link, a filter, a route between sites
-SLOWED = "slowed"  # messages pass, but some are lost or late
-# Boards that stop or start within this time of each other do so together. Otherwise a blackout, whose boards never
-# boot in the same instant, would seem to leave each of them alone in turn.
+CUT, DOUBTFUL, SLOWED = kinds.CUT, kinds.DOUBTFUL, kinds.SLOWED
+# Boards that start within this time of the first of them do so together. Otherwise a blackout, whose boards never boot
+# in the same instant, would seem to leave the first of them alone.
 TOGETHER_NS = 50_000_000
 CLOCK_SLACK_NS = 20_000_000  # how much later than its true time an event may be dated
 NEVER_NS = 2**62
 DEGRADED_KINDS = frozenset(("degraded", "safe_mode"))
+RETURN_HOME_NS = 10_000_000_000  # how long after a fault a board may still use another site's broker
+# Faults after which boards may use another broker than their own.
+REROUTING_KINDS = kinds.kinds_where(
+    lambda kind: kind.takes_route or kind.handler == kinds.BROKER or kind.separation == kinds.ISOLATES_BOARDS
+)
 Link = tuple[str, str]  # from, to; either may be HOST
 
 
@@ -46,6 +49,7 @@ class LinkFault:
     from_ns: int
     until_ns: int
     loss: float = 0.0
+    frozen: frozenset[str] = frozenset()  # the boards that it cut off by freezing them
 
 
 @dataclass(frozen=True)
@@ -76,6 +80,11 @@ class Period:
         return self.links_with(CUT)
 
     @cached_property
+    def frozen(self) -> frozenset[str]:
+        """The running boards that are paused, and so cannot notice anything."""
+        return frozenset().union(*(fault.frozen for fault in self.link_faults))
+
+    @cached_property
     def contacts(self) -> Mapping[str, frozenset[str]]:
         """Running board -> itself, and those with which it can exchange messages, directly or through one other."""
         if not self.cut_links:
@@ -95,7 +104,9 @@ class Connectivity:
         boards = list(run.history.board_names().values())
         stop_times_ns = _find_stop_times(run)
         self.uptimes = {board: _find_uptimes(run, board, stop_times_ns[board]) for board in boards}
-        self.link_faults = [fault for outage in run.outages if (fault := _find_link_fault(run, outage, boards))]
+        self.link_faults = [
+            fault for outage in run.outages for fault in _iter_link_faults(run, outage, self.uptimes) if fault.links
+        ]
         # (from when, the boards that ran): periods that only a board's start or stop ends
         self.running_sets = _find_running_sets(self.uptimes)
         self._running_starts_ns = [from_ns for from_ns, _ in self.running_sets]
@@ -162,14 +173,14 @@ def _iter_fault_stop_times(
 ) -> Iterator[tuple[str, int]]:
     """Yields (board, time) for each stop that one fault caused at a known time."""
     applied = outage.applied
-    power_effect = kinds.KINDS[outage.kind].power_effect if outage.kind in kinds.KINDS else ""
+    kind = kinds.kind_named(outage.kind)
     if recorded := next((record.evidence["off_ns"] for record in records if "off_ns" in record.evidence), None):
         yield from ((board, at_ns) for board, times_ns in recorded.items() for at_ns in times_ns)
-    elif power_effect == kinds.OFF_WHEN_TRIGGERED:
+    elif kind.power_effect == kinds.OFF_WHEN_TRIGGERED:
         # The proof is recorded when the last board has gone off; of a halt, only after a silence.
         if len(applied.boards) == 1 and outage.from_ns != applied.at_ns and parameters.get("action") != "halt":
             yield applied.boards[0], outage.from_ns
-    elif power_effect and outage.kind not in ("sag", "upgrade") and applied.evidence.get("board") != "running":
+    elif kind.power_effect and not kind.is_stop_delayed and applied.evidence.get("board") != "running":
         stagger_ns = int(parameters.get("stagger_s", 0) * 1e9)
         yield from ((board, applied.at_ns - place * stagger_ns) for place, board in enumerate(applied.boards[::-1]))
 
@@ -188,8 +199,17 @@ def _find_uptimes(run: RunIndex, board: str, stop_times_ns: Sequence[int]) -> li
         elif next_ns == NEVER_NS:
             uptimes.append(Uptime(boot, from_ns, NEVER_NS, True))
         else:
-            uptimes.append(Uptime(boot, from_ns, min(last_event_ns, next_ns), False))
+            uptimes.append(
+                Uptime(boot, from_ns, min(_earliest_stop_ns(run, board, last_event_ns, next_ns), next_ns), False)
+            )
     return uptimes
+
+
+def _earliest_stop_ns(run: RunIndex, board: str, last_event_ns: int, next_boot_ns: int) -> int:
+    """A board that stopped at an unknown time ran until its last event, or until the fault that stopped it began."""
+    causes = (outage for outage in run.outages if board in outage.boards and outage.kind in POWER_OFF_KINDS)
+    starts_ns = (outage.applied.at_ns for outage in causes if outage.overlaps(last_event_ns, next_boot_ns))
+    return max(last_event_ns, min(starts_ns, default=last_event_ns))
 
 
 def _find_running_sets(uptimes_by_board: Mapping[str, Iterable[Uptime]]) -> list[tuple[int, frozenset[str]]]:
@@ -203,11 +223,16 @@ def _find_running_sets(uptimes_by_board: Mapping[str, Iterable[Uptime]]) -> list
     )
     running: set[str] = set()
     running_sets: list[tuple[int, frozenset[str]]] = [(-NEVER_NS, frozenset())]
+    first_start_ns = -NEVER_NS  # of the starts that count as one
     for at_ns, simultaneous_changes in groupby(changes, key=lambda change: change[0]):
         for _, is_start, board in simultaneous_changes:
             (running.add if is_start else running.discard)(board)
-        if at_ns - running_sets[-1][0] < TOGETHER_NS:
+        if not running >= running_sets[-1][1]:
+            first_start_ns = -NEVER_NS
+        elif at_ns - first_start_ns < TOGETHER_NS:
             running_sets.pop()
+        else:
+            first_start_ns = at_ns
         running_sets.append((at_ns, frozenset(running)))
     return running_sets
 
@@ -215,37 +240,86 @@ def _find_running_sets(uptimes_by_board: Mapping[str, Iterable[Uptime]]) -> list
 # Who could reach whom.
 
 
-def _find_link_fault(run: RunIndex, outage: Outage, boards: Sequence[str]) -> LinkFault | None:
-    """What a fault did to links; None if it left them alone."""
-    kind, everybody = kinds.KINDS.get(outage.kind), (*boards, HOST)
-    if kind is None:
-        return None
+def _iter_link_faults(run: RunIndex, outage: Outage, uptimes: Mapping[str, Sequence[Uptime]]) -> Iterator[LinkFault]:
+    """What a fault did to links."""
+    kind, boards, records = kinds.kind_named(outage.kind), list(uptimes), run.fault_records[outage.fault]
+    if not kind.link_effect:
+        return
     parameters = run.planned_faults.get(outage.fault, {}).get("parameters")
     loss = (parameters or {}).get("percent", 0.0) / 100
-    if kind.handler == kinds.BROKER:
-        effect, links = CUT, _expand_cuts([(everybody, everybody)], everybody)
-    elif kind.handler in (kinds.SITES, kinds.MALICIOUS):
-        effect, links = DOUBTFUL, _expand_cuts(isolation_cuts(outage.applied.boards or boards), everybody)
-    elif kind.handler == kinds.CABLE:
-        cable_only = {entry["name"] for entry in run.history.plan.get("boards", ()) if entry.get("mesh") == "serial"}
-        effect, links = CUT, _expand_cuts(isolation_cuts(outage.boards & cable_only), everybody)
-    elif kind.separation == kinds.ISOLATES_BOARDS:
-        effect, links = CUT, _expand_cuts(isolation_cuts(outage.applied.boards), everybody)
-    elif kind.handler != kinds.LINKS or outage.kind == "duplicate":
-        return None
-    elif parameters is None:  # the plan is missing, so only the proof names the links
-        effect, links = CUT, outage.cut_pairs
-    else:
-        planned = PlannedFault(outage.fault, outage.kind, 0.0, 0.0, outage.applied.boards, parameters=parameters)
-        rules = link_rules(planned, outage.applied.boards, boards)
-        links = _expand_cuts([(rule.sources, rule.targets) for rule in rules], everybody)
-        is_filtered = any(name in parameters for name in ("kinds", "height", "body", "nth"))
-        is_cut = kind.cuts_pairs or loss == 1 or (kind.withholds_messages and not is_filtered)
-        effect = CUT if is_cut else DOUBTFUL if is_filtered or outage.kind == "link_flap" else SLOWED
-    if effect == CUT and _has_leaked(run.fault_records[outage.fault]):
+    is_filtered = any(name in (parameters or ()) for name in ("kinds", "height", "body", "nth"))
+    effect = CUT if loss == 1 else kind.link_effect
+    if effect == CUT and (is_filtered or _has_leaked(records)):
         effect = DOUBTFUL
     until_ns = NEVER_NS if outage.until_ns is None else run.undone_ns(outage)
-    return LinkFault(outage.fault, effect, links, outage.from_ns, until_ns, loss) if links else None
+    fault = LinkFault(outage.fault, effect, frozenset(), outage.from_ns, until_ns, loss)
+    if kind.freezes_boards:  # until it ends, or the board stops
+        for board in outage.applied.boards:
+            stops_ns = (uptime.until_ns for uptime in uptimes.get(board, ()) if uptime.until_ns > outage.from_ns)
+            end_ns = min(until_ns, next(stops_ns, until_ns))
+            if _was_frozen(records, board):
+                yield replace(fault, links=_isolate([board], boards), until_ns=end_ns, frozen=frozenset((board,)))
+    elif kind.handler == kinds.SITES:
+        yield from _iter_site_faults(run, outage, fault, boards)
+    elif kind.is_intermittent:  # boards may need time to come back between the cuts
+        links = _find_links(run, outage, parameters, boards)
+        yield replace(fault, effect=DOUBTFUL, links=links)
+        for from_ns, end_ns in (span for record in records for span in record.evidence.get("cuts_ns", ())):
+            yield replace(fault, links=links, from_ns=from_ns, until_ns=end_ns)
+    else:
+        yield replace(fault, links=_find_links(run, outage, parameters, boards))
+
+
+def _was_frozen(records: Iterable[FaultRecord], board: str) -> bool:
+    """A pause does nothing to a board that is off when it begins."""
+    entries = (record.evidence.get(board) for record in records)
+    return not any(isinstance(entry, Mapping) and entry.get("stopped") is False for entry in entries)
+
+
+def _find_links(
+    run: RunIndex, outage: Outage, parameters: Mapping[str, Any] | None, boards: Sequence[str]
+) -> frozenset[Link]:
+    kind, everybody = kinds.kind_named(outage.kind), (*boards, HOST)
+    if kind.handler == kinds.BROKER:
+        return _expand_cuts([(everybody, everybody)], everybody)
+    if kind.handler == kinds.CABLE:
+        cable_only = {entry["name"] for entry in run.history.plan.get("boards", ()) if entry.get("mesh") == "serial"}
+        return _isolate(outage.boards & cable_only, boards)
+    if kind.handler != kinds.LINKS or kind.separation == kinds.ISOLATES_BOARDS:
+        return _isolate(outage.applied.boards, boards)
+    if parameters is None:  # the plan is missing, so only the proof names the links
+        return outage.cut_pairs
+    planned = PlannedFault(outage.fault, outage.kind, 0.0, 0.0, outage.applied.boards, parameters=parameters)
+    rules = link_rules(planned, outage.applied.boards, boards)
+    return _expand_cuts([(rule.sources, rule.targets) for rule in rules], everybody)
+
+
+def _iter_site_faults(run: RunIndex, outage: Outage, fault: LinkFault, boards: Sequence[str]) -> Iterator[LinkFault]:
+    """A fault of a site's broker, of the routes to it, or of a bridge. It surely cuts boards that have one route."""
+    doubtful = replace(fault, effect=DOUBTFUL, links=_isolate(outage.applied.boards or boards, boards))
+    if not run.history.plan.get("sites"):
+        yield doubtful
+        return
+    sites, evidence = Sites.from_json(run.history.plan["sites"]), outage.applied.evidence
+    networked = [entry["name"] for entry in run.history.plan.get("boards", ()) if entry.get("mesh") != "serial"]
+    if kinds.kind_named(outage.kind).takes_route:
+        at_site = sites.boards_at_site(evidence["site"], outage.applied.boards or boards)
+        stranded = [board for board in at_site if board in networked and len(sites.route_names(board)) == 1]
+        yield replace(fault, links=_isolate(stranded, boards))
+        yield doubtful
+        return
+    route_faults = (other for other in run.outages if other.kind in REROUTING_KINDS)
+    if any(other.overlaps(fault.from_ns - RETURN_HOME_NS, fault.until_ns) for other in route_faults):
+        yield doubtful  # boards may be at other brokers than their own
+        return
+    near_sites = sites.names[: 1 + min(map(sites.names.index, evidence["between"]))]
+    near = [board for board in boards if sites.home_site(board) in near_sites]
+    far = [board for board in boards if board not in near]
+    yield replace(fault, links=_expand_cuts([(near, far), (far, near)], boards))
+
+
+def _isolate(isolated: Iterable[str], boards: Sequence[str]) -> frozenset[Link]:
+    return _expand_cuts(isolation_cuts(tuple(isolated)), (*boards, HOST))
 
 
 def _has_leaked(records: Iterable[FaultRecord]) -> bool:

@@ -14,6 +14,7 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping
 from functools import cached_property
 from typing import Any, NamedTuple
 
+from ...config.faults.kinds import CABLE_KINDS, STEPS_AND_WAITS, kind_named
 from ...subjects.protocols.registry import filter_protocols, vote_steps_by_event
 from ...subjects.protocols.votes import DECISION, HEIGHT_SUBJECT
 from .connectivity import HOST, NEVER_NS, Connectivity
@@ -148,8 +149,8 @@ def iter_unheard_periods(run: RunIndex, connectivity: Connectivity) -> Iterator[
 
     The events are lost if the board stops. Their times are if its clock stands still, so that only arrival dates them.
     """
-    unplugs = [outage for outage in run.outages if outage.kind == "unplug"]
-    for skew in (outage for outage in run.outages if outage.kind == "skew"):
+    unplugs = [outage for outage in run.outages if outage.kind in CABLE_KINDS]
+    for skew in (outage for outage in run.outages if kind_named(outage.kind).clock_effect == STEPS_AND_WAITS):
         for unplug in unplugs:
             if skew.boards & unplug.boards and skew.overlaps(unplug.from_ns, run.undone_ns(unplug)):
                 yield max(skew.from_ns, unplug.from_ns), run.undone_ns(unplug) + RESEND_NS

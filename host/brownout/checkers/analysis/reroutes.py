@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from ...config.faults.kinds import SITE_KINDS
+from ...config.faults.kinds import SITE_KINDS, kind_named
 from ...config.rig.sites import Sites
 from ...history.types import BoardEvent, FaultRecord, History
 from .distribution import summarise_distribution
@@ -47,7 +47,7 @@ def find_reroutes(history: History) -> list[Reroute]:
     """All route changes that boards reported, in time order."""
     sites = Sites.from_json(history.plan["sites"])
     site_faults = (record for record, _ in applied_faults_with_heal_times(history) if "site" in record.evidence)
-    route_faults = [record for record in site_faults if record.kind in ("broker", "uplink")]
+    route_faults = [record for record in site_faults if kind_named(record.kind).takes_route]
     return [_build_reroute(event, sites, route_faults) for event in history.received("rerouted")]
 
 
@@ -57,7 +57,7 @@ def _build_reroute(event: BoardEvent, sites: Sites, route_faults: Iterable[Fault
     cause = None
     for record in route_faults:
         is_recent = record.at_ns <= event.received_ns < record.at_ns + MAX_CAUSE_DELAY_NS
-        affects_board = record.kind == "broker" or event.board in record.boards
+        affects_board = kind_named(record.kind).stops_broker or event.board in record.boards
         if is_recent and affects_board and record.evidence["site"] == source and not is_home:
             cause = record
     fault, heard_ms = (None, None) if cause is None else (cause.id, (event.received_ns - cause.at_ns) / 1e6)

@@ -244,7 +244,9 @@ def _build_outages(history: History) -> list[Outage]:
         record_by_stage = {record.stage: record for record in records} | {FaultStage.APPLIED: applied}
         proof = record_by_stage.get(FaultStage.PROVEN)
         heal_record = record_by_stage.get(FaultStage.HEALED)
-        from_ns = proof.at_ns if proof is not None and applied.kind in TRIGGERED_POWER_OFF_KINDS else applied.at_ns
+        from_ns = applied.at_ns
+        if proof is not None and applied.kind in TRIGGERED_POWER_OFF_KINDS:  # when it had struck on all its boards
+            from_ns = max((times_ns[0] for times_ns in proof.evidence.get("off_ns", {}).values()), default=proof.at_ns)
         boards = frozenset(board for record in record_by_stage.values() for board in record.boards)
         cut_links = _links_proven_cut(proof)
         affected_boards = boards | {board for pair in cut_links for board in pair if board != "host"}

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import pairwise
 
-from ...config.faults.kinds import CABLE_KINDS, PAUSE, SUPPLY, UPTIME, kinds_where
+from ...config.faults.kinds import SUPPLY, WRAPS, kind_named, kinds_where
 from ...history.types import ANNOUNCED_RESTART, BoardEvent
 from .boots import Boot, Outage
 from .interval_index import duration_excluding_ns
@@ -31,11 +31,7 @@ POWERED_RESET_CAUSES = ("soft", "hard", "wdt", "watchdog", "reset", "deepsleep",
 NETWORK_KINDS = frozenset(kinds_where(lambda kind: kind.group in ("link", "broker")))
 CLOCK_KINDS = frozenset(kinds_where(lambda kind: kind.group == "clock"))
 DEGRADING_KINDS = frozenset(kinds_where(lambda kind: kind.group in ("storage", "memory") or kind.handler == SUPPLY))
-REBOOTING_KINDS = (
-    DEGRADING_KINDS
-    | frozenset(kinds_where(lambda kind: kind.power_effect))
-    | {*CABLE_KINDS, "retained_command", PAUSE}  # a pause may outlast a watchdog
-)
+REBOOTING_KINDS = DEGRADING_KINDS | frozenset(kinds_where(lambda kind: kind.power_effect or kind.may_restart_boards))
 
 
 @dataclass(frozen=True)
@@ -118,11 +114,12 @@ def _is_boot_explained(run: RunIndex, previous_boot: Boot, boot: Boot) -> bool:
             or outage.applied.at_ns > first_received_ns
         ):
             continue
-        if outage.kind == "cut_mid_write" and first_received_ns < outage.from_ns:
+        kind = kind_named(outage.kind)
+        if kind.interrupts_write and first_received_ns < outage.from_ns:
             continue  # the cut was only armed
-        if outage.kind == UPTIME and previous_boot.began_ns > outage.from_ns:
+        if kind.clock_effect == WRAPS and previous_boot.began_ns > outage.from_ns:
             continue  # it starts the board once; a restart at the wrap is the board's own
-        grace_ns = SELF_RECOVERY_GRACE_NS if outage.kind in (*DEGRADING_KINDS, "retained_command") else HEAL_GRACE_NS
+        grace_ns = SELF_RECOVERY_GRACE_NS if outage.kind in DEGRADING_KINDS or kind.leaves_command else HEAL_GRACE_NS
         # it can still fire
         is_still_armed = outage.kind in TRIGGERED_POWER_OFF_KINDS and outage.fault not in run.proven
         if outage.until_ns is None or is_still_armed or start_ns <= outage.until_ns + grace_ns:

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from ...config.campaign.under_test import UnderTest
-from ...config.faults.kinds import POWER_FAULTS
+from ...config.faults.kinds import CABLE_KINDS, POWER_FAULTS
 from ...history.consoles.parser import classify_reset_reason
 from ...history.types import DEAD_CONNECTION, BoardEvent, MqttEventKind
 from .run import Run
@@ -138,7 +138,7 @@ def find_console_gaps(run: Run, board: str) -> list[tuple[int, int]]:
     recorded_gaps = [
         (event.fields["from_ns"], event.received_ns) for event in sorted_board_events(run, board, "console_gap")
     ]
-    unplugged = [fault for fault in run.outages if fault.kind == "unplug" and board in fault.boards]
+    unplugged = [fault for fault in run.outages if fault.kind in CABLE_KINDS and board in fault.boards]
     return [*recorded_gaps, *((fault.from_ns, fault.until_ns or run.ended_ns) for fault in unplugged)]
 
 

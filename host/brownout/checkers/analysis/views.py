@@ -15,9 +15,9 @@ from typing import NamedTuple
 
 from brownout_node.core import schema
 
-from ...config.faults.kinds import KINDS
+from ...config.faults.kinds import kind_named
 from .boots import Outage
-from .connectivity import DOUBTFUL, HOST, NEVER_NS, SLOWED, TOGETHER_NS, Connectivity, Period, Uptime
+from .connectivity import CUT, DOUBTFUL, HOST, NEVER_NS, TOGETHER_NS, Connectivity, Period, Uptime
 from .distribution import Duration
 from .interval_index import IntervalIndex
 from .run_index import RunIndex
@@ -114,18 +114,17 @@ class Views:
 
     def measure_fault(self, outage: Outage) -> tuple[list[ViewChange], list[ViewChange]]:
         """The views that this fault made wrong: (by taking a board out of reach, by bringing it back)."""
-        link_faults = (fault for fault in self._connectivity.link_faults if fault.effect != SLOWED)
-        links = next((fault.links for fault in link_faults if fault.fault == outage.fault), frozenset())
-        stops_boards = outage.kind in KINDS and KINDS[outage.kind].group in ("power", "storage", "memory", "firmware")
-        stopped = outage.applied.boards if stops_boards or outage.kind == "trap" else ()
-        frozen = outage.applied.boards if outage.kind == "pause" else ()  # they cannot suspect anybody
+        link_faults = [fault for fault in self._connectivity.link_faults if fault.fault == outage.fault]
+        links = frozenset().union(*(fault.links for fault in link_faults if fault.effect == CUT))
+        kind = kind_named(outage.kind)
+        stopped = outage.applied.boards if kind.power_effect or kind.group in ("storage", "memory") else ()
         from_ns = self._run.fault_records[outage.fault][0].at_ns
         until_ns = self._run.undone_ns(outage) + TOGETHER_NS
         periods = self._connectivity.periods_between(from_ns - 1, until_ns)
         departures: list[ViewChange] = []
         returns: list[ViewChange] = []
         for before, after in zip(periods, periods[1:], strict=False):
-            for observer in (before.running & after.running).difference(frozen):
+            for observer in (before.running & after.running) - before.frozen - after.frozen:
                 for subject in before.contacts[observer] ^ after.contacts[observer]:
                     is_back = subject in after.contacts[observer]
                     has_switched = (subject in before.running) != (subject in after.running)

@@ -18,7 +18,7 @@ from functools import cached_property
 from itertools import pairwise
 
 from ...config.campaign.under_test import LINE, TOPIC
-from ...config.faults.kinds import KINDS
+from ...config.faults.kinds import KINDS, SLOWED, WRAPS, kinds_where
 from ...config.faults.planned import AMOUNT_PARAMETERS
 from ...history.types import ANNOUNCED_RESTART, FaultStage, MqttEventKind
 from .boots import Outage
@@ -37,9 +37,9 @@ from .uptime import (
 
 BAD_NETWORK = "bad network"  # connected, but slow or lossy
 # Faults that may silence a board, or hide its signs of work, although it keeps its power and network.
-DISTURBING_KINDS = frozenset((*AMOUNT_PARAMETERS, "sag", "unplug", "retained_command", "pause"))
+DISTURBING_KINDS = frozenset(kinds_where(lambda kind: kind.hides_work))
 # Faults that may take power or network away at any time while they last.
-DELAYED_KINDS = frozenset(("power_flap", "link_flap", "sag", "cut_mid_write", "broker_drop"))
+DELAYED_KINDS = frozenset(kinds_where(lambda kind: kind.is_intermittent or kind.interrupts_write))
 RACE_WINDOW_NS = 100_000_000  # a fault that begins this soon after an outage was started during it
 
 
@@ -370,8 +370,9 @@ class WorkTimeline:
 
 
 def _outage_cause(fault: Outage) -> str:
-    if fault.kind in AMOUNT_PARAMETERS:
+    kind = KINDS[fault.kind]
+    if kind.link_effect == SLOWED:
         return BAD_NETWORK
-    if fault.kind == "uptime":  # it begins with a power cycle
+    if kind.clock_effect == WRAPS:  # it begins with a power cycle
         return POWER
-    return {"power": POWER, "link": NETWORK, "broker": NETWORK}.get(KINDS[fault.kind].group, "")
+    return {"power": POWER, "link": NETWORK, "broker": NETWORK}.get(kind.group, "")

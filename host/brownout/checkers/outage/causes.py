@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from ...config.faults.kinds import POWER_FAULTS
+from ...config.faults.kinds import FLICKER_KINDS, POWER_FAULTS
 from ...history.types import MqttEventKind
 from ..analysis.run import Run
 from ..analysis.uptime import event_time_ns, sorted_board_events
@@ -46,7 +46,7 @@ def find_fault_kinds(timeline: WorkTimeline, restored_ns: int) -> list[str]:
 
 def explain_outage(fault_kinds: Collection[str]) -> str:
     """Returns a clause to append to a finding; empty if the faults' own names say it all."""
-    if "power_flap" in fault_kinds:
+    if not FLICKER_KINDS.isdisjoint(fault_kinds):
         return f": {FLICKER}"
     has_booted = not POWER_FAULTS.isdisjoint(fault_kinds)
     explanations = (texts[0 if has_booted else 1] for kind, texts in EXPLANATIONS.items() if kind in fault_kinds)

@@ -13,6 +13,7 @@ from functools import cached_property
 from itertools import pairwise
 
 from ...config.campaign.under_test import LINE
+from ...config.faults.kinds import FLICKER_KINDS, kind_named
 from ...history.types import DEAD_CONNECTION, BoardEvent, Check, MqttEventKind
 from ..analysis.boots import Outage
 from ..analysis.interval_index import duration_excluding_ns
@@ -191,7 +192,7 @@ class SilenceReporter:
         detail = f"{board} did not work again within {round(silence.allowed_ns / 1e9, 1):g} s of {reference}"
         late_text = f", only after {(silence.until_ns - silence.from_ns) / 1e9:.1f} s"
         ending = late_text if silence.ends_with_work else explain_outage(fault_kinds)
-        if not silence.ends_with_work and "power_flap" not in fault_kinds and self._has_logged_in_during(silence):
+        if not silence.ends_with_work and FLICKER_KINDS.isdisjoint(fault_kinds) and self._has_logged_in_during(silence):
             ending = ", although it connected to the broker"
         return f"{detail} at {run.moment(silence.from_ns)}{ending}"
 
@@ -218,7 +219,7 @@ class SilenceReporter:
 
     def _may_be_undetected_power_cut(self, fault: Outage, silence: WorkSilence) -> bool:
         """Earlier releases noticed a board's cut late if they were waiting for another board to write."""
-        is_armed = fault.kind == "cut_mid_write" and fault.applied.at_ns < silence.until_ns <= fault.from_ns
+        is_armed = kind_named(fault.kind).interrupts_write and fault.applied.at_ns < silence.until_ns <= fault.from_ns
         return is_armed and len(fault.boards) > 1 and self._has_written_flash(fault.fault)
 
     def _has_written_flash(self, fault_id: str) -> bool:

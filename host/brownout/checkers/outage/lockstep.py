@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from itertools import pairwise
 from statistics import median
 
-from ...config.faults.kinds import POWER_FAULTS
+from ...config.faults.kinds import POWER_FAULTS, kinds_where
 from ...history.types import MqttEventKind
 from ..analysis.boots import Outage
 from ..analysis.run import Run
 from ..analysis.uptime import event_time_ns, sorted_board_events
 
-FLEET_WIDE_KINDS = ("broker_kill", "broker_refuse")  # all boards notice these at once, and then fail fast
+FLEET_WIDE_KINDS = kinds_where(lambda kind: kind.fails_fast)
 MIN_BOARDS = 3
 MIN_RETRIES = 8  # fewer may coincide by chance
 FIRST_ATTEMPT_NS = 300_000_000  # an attempt this soon after the loss is no retry

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from ...config.campaign.under_test import MAX_AWAITED_KEEP_ALIVE_S, TOPIC
+from ...config.faults.kinds import kind_named, kinds_where
 from ...history.types import Check, MqttEventKind
 from ..analysis.expectations import ALL_CONNECTIONS, CONNECT, BoardExpectations, Expectation
 from ..analysis.run import Run
@@ -22,7 +23,7 @@ from .restless import report_restless_connections
 
 WRONG = "a board did not connect to its broker again, never stopped reconnecting, or retried too fast or in lockstep"
 SECOND_NS = 1_000_000_000
-PORT_CLOSING_KINDS = frozenset(("broker_kill", "broker_off", "roaming"))
+PORT_CLOSING_KINDS = frozenset(kinds_where(lambda kind: kind.closes_port))
 
 
 def check(run: Run) -> Check:
@@ -108,7 +109,7 @@ def _report_uncounted_attempts(run: Run, findings: Findings) -> str:
     kinds = {outage.kind for outage in run.outages}
     if run.history.manifest.get("counts_syns", True) or not kinds & PORT_CLOSING_KINDS:
         return ""
-    if "broker_refuse" not in kinds:
+    if not any(kind_named(kind).refuses_logins for kind in kinds):
         findings.metrics["retries_unseen"] = True
     return "attempts at a closed port were not counted, which takes root or CAP_NET_RAW"
 

@@ -15,6 +15,7 @@ from ...config.campaign.under_test import (
     DEFAULT_RESTARTS_PATTERN,
     UnderTest,
 )
+from ...config.faults.kinds import FLICKER_KINDS
 from ...history.types import BoardEvent, Check
 from ..analysis.interval_index import IntervalIndex
 from ..analysis.run import Run
@@ -198,7 +199,7 @@ def _report_comparison(
         if comparison.report_event.kind == "forgot":
             description = f"it had {expected_value!r} and says {comparison.report_event.fields['text']!r}"
         faults = run.outages_in(comparison.power_off_ns, comparison.report_event.received_ns)
-        cause_text = explain_outage({fault.kind for fault in faults if board in fault.boards} & {"power_flap"})
+        cause_text = explain_outage({fault.kind for fault in faults if board in fault.boards} & FLICKER_KINDS)
         findings.wrong(
             f"{board} lost `{key}`{saved_text}, at {time_text}; {description}{cause_text}",
             comparison.expected_event,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import pairwise
 
+from ...config.faults.kinds import FLICKER_KINDS
 from ...history.types import MqttEventKind
 from ..analysis.interval_index import duration_excluding_ns
 from ..analysis.run import Run
@@ -39,7 +40,7 @@ def describe_starved_boots(run: Run, board: str, timeline: WorkTimeline) -> Iter
         if kinds not in tested_kinds:  # or another outage like it has made up for this one
             yield f"{TOO_SLOW} {board} booted before its network, at {run.moment(powered_ns)}"
     for fault in timeline.faults:
-        is_flicker = fault.kind == "power_flap" and fault.applied.evidence.get("period_s", 0) >= MIN_FLICKER_PERIOD_S
+        is_flicker = fault.kind in FLICKER_KINDS and fault.applied.evidence.get("period_s", 0) >= MIN_FLICKER_PERIOD_S
         if is_flicker and _is_mostly_starved(run, fault.from_ns, fault.until_ns or run.ended_ns):
             yield f"{TOO_SLOW} {board} booted between the power cycles from {run.moment(fault.from_ns)}"
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from ...config.faults.kinds import kinds_where
 from ...history.types import Check
 from ..analysis.answers import DELIVERY
 from ..analysis.expectations import ANSWER, BoardExpectations, Expectation
@@ -17,7 +18,7 @@ from .causes import find_fault_kinds
 from .overdue import is_proven_by, report_if_overdue
 
 WRONG = "a board that answered requests before an outage did not answer them after it"
-STATE_LOSING_KINDS = frozenset(("broker_kill", "broker_off"))
+STATE_LOSING_KINDS = frozenset(kinds_where(lambda kind: kind.loses_sessions))
 SECOND_NS = 1_000_000_000
 
 

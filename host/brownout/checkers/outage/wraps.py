@@ -9,7 +9,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from typing import NamedTuple
 
-from ...config.faults.kinds import UPTIME, WRAP_US_BY_COUNTER
+from ...config.faults.kinds import WRAP_US_BY_COUNTER, WRAPS, kind_named
 from ...history.types import FaultStage
 from ..analysis.run import Run
 from ..analysis.uptime import sorted_board_events, under_test_config
@@ -31,7 +31,7 @@ class Wrap(NamedTuple):
 def find_wraps(run: Run, board: str) -> list[Wrap]:
     wraps = []
     for outage in run.outages:
-        if outage.kind == UPTIME and board in outage.boards:
+        if kind_named(outage.kind).clock_effect == WRAPS and board in outage.boards:
             counter, uptime_us = outage.applied.evidence["counter"], outage.applied.evidence["uptime_us"]
             for record in run.fault_records[outage.fault]:
                 if record.stage in (FaultStage.PROVEN, FaultStage.UNPROVEN) and "powered_ns" in record.evidence:

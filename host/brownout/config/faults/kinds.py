@@ -77,6 +77,12 @@ JOURNAL_LOST, JOURNAL_AT_RISK = "lost", "at_risk"
 MINORITY_SELECTORS = ("one", "one", "minority", "proposer")  # the selectors from which a random fault picks
 # What it cuts off from the rest of the cluster.
 ISOLATES_BOARDS, SPLITS_GROUPS = "boards", "groups"
+# What it does to the links that it affects.
+CUT = "cut"  # no message passes
+DOUBTFUL = "doubtful"  # the record cannot say what passes when: a filter, a malicious board, a change of route
+SLOWED = "slowed"  # messages pass, but some are lost or late
+# What it does to its boards' clocks.
+RUNS_OFF, STEPS_AND_WAITS, STEPS_FOR_GOOD, WRAPS = "rate", "step and wait", "step", "wrap"
 
 
 @dataclass(frozen=True)
@@ -85,7 +91,7 @@ class FaultKind:
 
     default_selector: None if the kind does not select boards.
     default_duration_s: None if the campaign must give one, 0 if the fault is instantaneous.
-    Checkers use these fields to decide which boards to excuse, so a forgotten field causes wrong verdicts.
+    Checks, figures and reports know a kind only by these fields, so a forgotten field causes wrong verdicts.
     """
 
     name: str
@@ -106,6 +112,21 @@ class FaultKind:
     # the selectors from which a random fault picks, if there are more than two voters
     random_selectors: tuple[str, ...] = ()
     needs_chip: bool = False  # needs wires to a chip's pins, so it is unavailable on boards that are computers
+    link_effect: str = ""  # CUT | DOUBTFUL | SLOWED; empty if every message still arrives in time
+    clock_effect: str = ""  # RUNS_OFF | STEPS_AND_WAITS | STEPS_FOR_GOOD | WRAPS
+    is_intermittent: bool = False  # what it takes away comes and goes while it lasts
+    is_stop_delayed: bool = False  # its boards stop at some time after it is applied, if at all
+    interrupts_write: bool = False  # its boards lose power inside a flash operation
+    damages_flash: bool = False  # a board may find the damage long after the fault
+    freezes_boards: bool = False  # they keep their state and their connections, but do nothing
+    may_restart_boards: bool = False  # as a side effect, such as a watchdog that bites
+    leaves_command: bool = False  # boards receive it whenever they connect, and may act on it seconds later
+    hides_work: bool = False  # a board may show no sign of work, although it keeps its power and its network
+    takes_route: bool = False  # boards lose their route to one site's broker, and may take another
+    closes_port: bool = False  # attempts to connect do not get as far as a login
+    refuses_logins: bool = False
+    fails_fast: bool = False  # all boards notice it at once, and each attempt to connect fails at once
+    loses_sessions: bool = False  # the broker forgets its subscriptions
 
     @property
     def has_duration(self) -> bool:
@@ -173,7 +194,7 @@ _ALL_KINDS = (
               allowed_in_nemesis=True, parameters=_HAND_OVER_PARAMETERS),
     FaultKind("power_flap", "power", "the power goes off and on several times in quick succession",
               POWER, "one", 0.0, power_effect=RESTARTS, random_selectors=MINORITY_SELECTORS,
-              allowed_in_nemesis=True, parameters=(
+              allowed_in_nemesis=True, is_intermittent=True, parameters=(
                   FaultParameter("times", "integer", 1, 50, default=3, meaning="the number of power cycles"),
                   FaultParameter("period_s", "number", 0.02, 60, default=0.3, unit="seconds",
                                  meaning="the length of one cycle, half with the power off and half with it on. The"
@@ -189,7 +210,8 @@ _ALL_KINDS = (
               " MicroPython prompt",
               POWER, "one", 0.0, power_effect=RESTARTS, random_selectors=MINORITY_SELECTORS, allowed_in_nemesis=True),
     FaultKind("cut_mid_write", "power", "the power fails partway through a chosen flash write or erase",
-              POWER, "one", 0.5, power_effect=OFF_WHEN_TRIGGERED, allowed_in_nemesis=True, needs_chip=True, parameters=(
+              POWER, "one", 0.5, power_effect=OFF_WHEN_TRIGGERED, allowed_in_nemesis=True, needs_chip=True,
+              interrupts_write=True, parameters=(
                   FaultParameter("operation", "integer", 1, 100_000, default=1,
                                  random_values=range(1, 21), is_varied_by_search=True,
                                  meaning="which flash write or erase is interrupted, counted from the start of the"
@@ -201,7 +223,8 @@ _ALL_KINDS = (
               )),
     FaultKind("sag", "power",
               "the supply voltage drops to a chosen level and recovers; the boards may keep running or restart",
-              SUPPLY, "one", 0.5, power_effect=RESTARTS, allowed_in_nemesis=True, parameters=(
+              SUPPLY, "one", 0.5, power_effect=RESTARTS, allowed_in_nemesis=True,
+              is_intermittent=True, is_stop_delayed=True, damages_flash=True, hides_work=True, parameters=(
                   FaultParameter("to_v", "number", 0, 5.25, required=True, unit="volts", random_values=SAG_LEVELS_V,
                                  meaning="the lowered supply voltage, which is held for `for_s`"),
                   FaultParameter("down_s", "number", 0, 3600, default=0.1, unit="seconds",
@@ -220,52 +243,55 @@ _ALL_KINDS = (
               )),
     FaultKind("isolate", "link", "all network messages to and from the boards are dropped, including the host's",
               LINKS, "one", separation=ISOLATES_BOARDS, random_selectors=MINORITY_SELECTORS, cuts_pairs=True,
-              allowed_in_nemesis=True),
+              allowed_in_nemesis=True, link_effect=CUT),
     FaultKind("split", "link", "a network partition: the groups of boards cannot reach each other",
-              LINKS, separation=SPLITS_GROUPS, cuts_pairs=True, allowed_in_nemesis=True),
+              LINKS, separation=SPLITS_GROUPS, cuts_pairs=True, allowed_in_nemesis=True, link_effect=CUT),
     FaultKind("one_way", "link", "messages in one direction are lost",
-              LINKS, cuts_pairs=True, parameters=(
+              LINKS, cuts_pairs=True, link_effect=CUT, parameters=(
                   FaultParameter("from", "ends", required=True, meaning="the senders whose messages are lost"),
                   FaultParameter("to", "ends", required=True,
                                  meaning="the receivers that no longer get messages from those senders"),
               )),
     FaultKind("loss", "link", "a percentage of the messages that the boards exchange is lost",
-              LINKS, "all", allowed_in_nemesis=True, parameters=(
+              LINKS, "all", allowed_in_nemesis=True, link_effect=SLOWED, hides_work=True, parameters=(
                   FaultParameter("percent", "number", 0.1, 100, required=True, unit="percent", random_values=(5.0,
                                  10.0, 20.0), meaning="the share of the messages that is lost. With your own firmware,"
                                  " or Linux's traffic control (`tc`), it is a share of TCP packets, which are then sent"
                                  " again"),
               )),
     FaultKind("delay", "link", "the messages that the boards exchange are delayed",
-              LINKS, "all", allowed_in_nemesis=True, parameters=(
+              LINKS, "all", allowed_in_nemesis=True, link_effect=SLOWED, hides_work=True, parameters=(
                   FaultParameter("ms", "number", 1, 60_000, required=True, unit="milliseconds", random_values=(20.0,
                                  50.0, 100.0), meaning="the delay that is added to each message. With Linux's traffic"
                                  " control (`tc`), a message between two selected boards may be delayed twice"),
               )),
     FaultKind("bandwidth", "link", "the messages that the boards exchange are rate-limited",
-              LINKS, "all", allowed_in_nemesis=True, parameters=(
+              LINKS, "all", allowed_in_nemesis=True, link_effect=SLOWED, hides_work=True, parameters=(
                   FaultParameter("bytes_per_s", "number", 100, 1e9, required=True, unit="bytes per second",
                                  random_values=(4000.0, 16000.0), meaning="the highest rate from each sender to each"
                                                 " receiver. If the rig causes the fault with Linux's traffic control"
                                                 " (`tc`), the limit applies to all traffic to a board together"),
               )),
     FaultKind("link_flap", "link", "the boards are isolated and reconnected several times",
-              LINKS, "one", random_selectors=MINORITY_SELECTORS, allowed_in_nemesis=True, parameters=(
+              LINKS, "one", random_selectors=MINORITY_SELECTORS, allowed_in_nemesis=True,
+              link_effect=CUT, is_intermittent=True, parameters=(
                   FaultParameter("times", "integer", 1, 50, default=3,
                                  meaning="how many times the network is cut. Together the cycles last `for_s`, plus the"
                                  " time that the rig takes to cut and restore the network"),
               )),
     FaultKind("roaming", "link", "an access point goes down, and all its boards lose Wi-Fi until it returns. Where the"
               " rig cannot take Wi-Fi away, only their connections to the broker fail",
-              LINKS, "all", separation=ISOLATES_BOARDS, random_selectors=("minority", "all"), allowed_in_nemesis=True),
+              LINKS, "all", separation=ISOLATES_BOARDS, random_selectors=("minority", "all"), allowed_in_nemesis=True,
+              link_effect=CUT, closes_port=True),
     FaultKind("broker_kill", "broker", "the broker is killed, and restarts without its state",
-              BROKER, stops_broker=True, allowed_in_nemesis=True),
+              BROKER, stops_broker=True, allowed_in_nemesis=True,
+              link_effect=CUT, closes_port=True, fails_fast=True, loses_sessions=True),
     FaultKind("broker_stall", "broker", "the broker stops responding, and resumes later",
-              BROKER, stops_broker=True, allowed_in_nemesis=True),
+              BROKER, stops_broker=True, allowed_in_nemesis=True, link_effect=CUT),
     FaultKind("broker_off", "broker", "like `broker_kill`, but nothing answers at its port, as when its machine is off",
-              DEVICE, stops_broker=True),
+              DEVICE, stops_broker=True, closes_port=True, loses_sessions=True),
     FaultKind("broker_refuse", "broker", "the broker drops its clients and refuses their logins",
-              DEVICE, parameters=(
+              DEVICE, refuses_logins=True, fails_fast=True, parameters=(
                   FaultParameter("reason", "choice", default=LOGIN_REFUSALS[0], choices=LOGIN_REFUSALS,
                                  meaning="the error with which the broker answers an MQTT login, or no answer at all"),
                   FaultParameter("tries", "integer", 1, 1000, default=1,
@@ -274,17 +300,17 @@ _ALL_KINDS = (
               )),
     FaultKind("broker_drop", "broker", "the boards' connections to the broker are reset repeatedly, each time after all"
               " boards have reconnected",
-              DEVICE, None, 25.0, parameters=(
+              DEVICE, None, 25.0, is_intermittent=True, parameters=(
                   FaultParameter("times", "integer", 1, 10_000, default=25,
                                  meaning="how many times the connections are reset; fewer if a board does not reconnect"
                                  " in time, or once both `for_s` and 180 s have passed"),
               )),
     FaultKind("broker", "broker", "one site's broker is killed, and restarts without its state; the others stay up",
-              SITES, stops_broker=True, parameters=(
+              SITES, stops_broker=True, link_effect=CUT, takes_route=True, loses_sessions=True, parameters=(
                   FaultParameter("site", "site", required=True, meaning="the site whose broker is killed"),
               )),
     FaultKind("bridge", "broker", "the bridge between the brokers of two sites is cut; each side runs on its own",
-              SITES, stops_broker=True, parameters=(
+              SITES, stops_broker=True, link_effect=CUT, parameters=(
                   FaultParameter("between", "sites", required=True,
                                  meaning="the two neighbouring sites whose brokers are disconnected from each other, in"
                                  " the order in which `[sites]` lists them"),
@@ -292,15 +318,15 @@ _ALL_KINDS = (
     FaultKind("uplink", "link",
               "the selected boards can no longer connect to one site's broker, which keeps running and stays reachable"
               " by other routes",
-              SITES, "one", parameters=(
+              SITES, "one", link_effect=CUT, takes_route=True, parameters=(
                   FaultParameter("site", "site", required=True,
                                  meaning="the site whose broker the selected boards can no longer reach"),
               )),
     FaultKind("drop", "message", "the messages that match a filter, such as a type or a sender, are dropped",
-              LINKS, withholds_messages=True, parameters=_MESSAGE_FILTER_PARAMETERS),
+              LINKS, withholds_messages=True, link_effect=CUT, parameters=_MESSAGE_FILTER_PARAMETERS),
     FaultKind("hold", "message", "the messages that match a filter are held back until the fault ends; if there are"
               " too many, the rest are dropped",
-              LINKS, withholds_messages=True, parameters=_MESSAGE_FILTER_PARAMETERS),
+              LINKS, withholds_messages=True, link_effect=CUT, parameters=_MESSAGE_FILTER_PARAMETERS),
     FaultKind("duplicate", "message", "the messages that match a filter are delivered several times",
               LINKS, parameters=(
                   *_MESSAGE_FILTER_PARAMETERS,
@@ -309,7 +335,7 @@ _ALL_KINDS = (
               )),
     FaultKind("retained_command", "message", "a command is left on the broker as a retained MQTT message, so a board"
               " receives it again each time it subscribes",
-              DEVICE, "all", parameters=(
+              DEVICE, "all", may_restart_boards=True, leaves_command=True, hides_work=True, parameters=(
                   FaultParameter("topic", "topic", required=True,
                                  meaning="the MQTT topic on which the command is retained; `{board}` becomes the"
                                  " board's `topic_name`, by default its name"),
@@ -333,9 +359,11 @@ _ALL_KINDS = (
                                  " `[[fault]]`"),
               )),
     FaultKind("pause", "board", "the board freezes and then resumes, as in a long garbage collection or erase",
-              PAUSE, "one", separation=ISOLATES_BOARDS),
+              PAUSE, "one", separation=ISOLATES_BOARDS,
+              link_effect=CUT, freezes_boards=True, may_restart_boards=True, hides_work=True),
     *(
-        FaultKind(name, "board", f"a malicious board {summary}", MALICIOUS, "malicious", 2.0, _VICTIM_PARAMETERS)
+        FaultKind(name, "board", f"a malicious board {summary}", MALICIOUS, "malicious", 2.0, _VICTIM_PARAMETERS,
+                  link_effect=DOUBTFUL)
         for name, summary in (
             ("silent", "sends nothing to other boards"),
             ("equivocate", "sends different values to different boards"),
@@ -347,8 +375,9 @@ _ALL_KINDS = (
     ),
     FaultKind("upgrade", "firmware", "the boards are flashed with an imitation of a newer release of Brownout's"
               " firmware, and are power-cycled",
-              UPGRADE, "one", 0.3, power_effect=POWERS_OFF),
-    FaultKind("unplug", "serial", "the serial cable is unplugged", CABLE, "one", allowed_in_nemesis=True),
+              UPGRADE, "one", 0.3, power_effect=POWERS_OFF, is_stop_delayed=True),
+    FaultKind("unplug", "serial", "the serial cable is unplugged", CABLE, "one", allowed_in_nemesis=True,
+              link_effect=CUT, may_restart_boards=True, hides_work=True),
     FaultKind("wipe", "storage", "the board's journal is erased while its power is off",
               POWER, "one", 0.5, power_effect=POWERS_OFF, journal_effect=JOURNAL_LOST, needs_chip=True),
     FaultKind("restore", "storage",
@@ -359,7 +388,8 @@ _ALL_KINDS = (
                                  meaning="how long before the power cut the backup is taken"),
               )),
     FaultKind("bitrot", "storage", "bits flip in the journal's older blocks, and the board restarts",
-              CONDITION, "one", 0.5, power_effect=RESTARTS, journal_effect=JOURNAL_LOST, parameters=(
+              CONDITION, "one", 0.5, power_effect=RESTARTS, journal_effect=JOURNAL_LOST,
+              damages_flash=True, parameters=(
                   FaultParameter("bits", "integer", 1, 4096, default=16, random_values=BITROT_BIT_COUNTS,
                                  is_varied_by_search=True, meaning="how many random bits flip, in addition to one bit"
                                  " that is chosen so that it damages a stored record"),
@@ -370,7 +400,7 @@ _ALL_KINDS = (
               CONDITION, "one"),
     FaultKind("worn", "storage",
               "sectors of the journal wear out: erases and writes fail, or silently do nothing",
-              CONDITION, "one", journal_effect=JOURNAL_AT_RISK, parameters=(
+              CONDITION, "one", journal_effect=JOURNAL_AT_RISK, damages_flash=True, parameters=(
                   FaultParameter("sectors", "integer", 1, 32, default=24,
                                  meaning="how many of the journal's 32 flash sectors wear out. If the campaign makes"
                                  " the journal smaller, some of the worn sectors may lie outside it"),
@@ -382,23 +412,23 @@ _ALL_KINDS = (
               )),
     FaultKind("skew", "clock",
               "the board's clock jumps ahead; after the fault's duration, it stands still until real time catches up",
-              CONDITION, "one", parameters=(
+              CONDITION, "one", clock_effect=STEPS_AND_WAITS, parameters=(
                   FaultParameter("ms", "integer", 20, 3_600_000, required=True, unit="milliseconds",
                                  meaning="how far the clock is set ahead"),
               )),
     FaultKind("drift", "clock", "the board's clock runs too fast or too slow",
-              CONDITION, "one", parameters=(
+              CONDITION, "one", clock_effect=RUNS_OFF, parameters=(
                   FaultParameter("ppm", "integer", -900_000, 9_000_000, required=True, unit="parts per million",
                                  meaning="the clock's rate error; a negative value makes it slow"),
               )),
     FaultKind("jump", "clock", "the board's clock jumps forward and stays ahead",
-              CONDITION, "one", 0.0, parameters=(
+              CONDITION, "one", 0.0, clock_effect=STEPS_FOR_GOOD, parameters=(
                   FaultParameter("ms", "integer", 20, 3_600_000, required=True, unit="milliseconds",
                                  meaning="how far the clock jumps forward"),
               )),
     FaultKind("uptime", "clock", "the board restarts with its clock set far ahead, so that a time counter such as"
               " `millis()` overflows at the end of the fault's duration, or sooner if it cannot count that long",
-              UPTIME, "one", 5.0, power_effect=RESTARTS, parameters=(
+              UPTIME, "one", 5.0, power_effect=RESTARTS, clock_effect=WRAPS, parameters=(
                   FaultParameter("counter", "choice", default="millis", choices=tuple(WRAP_US_BY_COUNTER),
                                  meaning="the [time counter](faults.md#notes-on-individual-faults) that overflows. The"
                                  " choices listed before it overflow at the same moment, so `millis` tests all four"),
@@ -430,6 +460,11 @@ def kinds_where(predicate: Callable[[FaultKind], object]) -> tuple[str, ...]:
     return tuple(kind.name for kind in _ALL_KINDS if predicate(kind))
 
 
+def kind_named(name: str) -> FaultKind:
+    """Returns the row of a recorded fault. A kind that only a later release knows gets one that claims nothing."""
+    return KINDS.get(name) or FaultKind(name, "", "", "")
+
+
 ROAMING = "roaming"  # affects all boards on one access point; see execution/faults/radio.py
 POWER_FAULTS = frozenset(kinds_where(lambda kind: kind.handler == POWER))
 BROKER_FAULTS = frozenset(kinds_where(lambda kind: kind.handler == BROKER))
@@ -442,6 +477,7 @@ SUPPLY_KINDS = kinds_where(lambda kind: kind.handler == SUPPLY)
 CABLE_KINDS = kinds_where(lambda kind: kind.handler == CABLE)
 DEVICE_KINDS = kinds_where(lambda kind: kind.handler == DEVICE)
 CLOCK_KINDS = kinds_where(lambda kind: kind.group == "clock")
+FLICKER_KINDS = frozenset(kinds_where(lambda kind: kind.handler == POWER and kind.is_intermittent))
 CHIP_ONLY_KINDS = kinds_where(lambda kind: kind.needs_chip)
 DESK_KINDS = (  # these need no switched power or wiring, only links, the broker or the board itself
     "reset",

@@ -81,12 +81,13 @@ def run_link_flap(active: ActiveFault, rules: Sequence[LinkRule]) -> None:
     flap_count = int(active.fault.parameters.get("times", 3))
     period_s = active.fault.for_s / max(1, flap_count)
     rule_ids = {rule.id for rule in rules}
-    evidence: dict[str, Any] = {"matched": 0}
+    evidence: dict[str, Any] = {"matched": 0, "cuts_ns": []}
     listener, leaked = BrokerListener(testbed), set(active.boards)
     with testbed.monitor_traffic(active.boards, listener.on_message) if testbed.link.silences(rules) else nullcontext():
         for flap_index in range(flap_count):
             with link_rules_applied(active, rules):
-                drained_ns = testbed.now_ns() + int(period_s / 4 * 1e9)  # messages in transit have arrived by then
+                cut_ns = testbed.now_ns()
+                drained_ns = cut_ns + int(period_s / 4 * 1e9)  # messages in transit have arrived by then
                 if flap_index == 0:
                     active.record_stage(FaultStage.APPLIED, {"times": flap_count, "rules": len(rules)})
                 stop.wait(period_s / 2)
@@ -95,6 +96,7 @@ def run_link_flap(active: ActiveFault, rules: Sequence[LinkRule]) -> None:
                 except RigError as error:  # the other cuts may still prove the fault
                     evidence["error"] = str(error)
                 leaked.intersection_update(listener.boards_active_since(drained_ns))
+            evidence["cuts_ns"].append([cut_ns, testbed.now_ns()])
             stop.wait(period_s / 2)
     has_matched = evidence["matched"] > 0 or testbed.may_send_nothing
     found_nothing = "" if leaked or "error" in evidence else "no message matched its rule"

@@ -14,7 +14,7 @@ from typing import Any
 from brownout_node.core import schema
 
 from ...checkers.analysis.store_holdings import StoreContents, read_item
-from ...config.faults.kinds import HOST
+from ...config.faults.kinds import HOST, POWERS_OFF, kinds_where
 from ...config.faults.kinds import KINDS as FAULT_KINDS
 from ...config.faults.planned import PlannedFault, link_rules
 from ...history.events import BootArrivals
@@ -29,7 +29,7 @@ MAX_STORED_HEIGHTS = 512  # heights whose digests are kept, to compare with late
 MAX_LOG_LINES = 200
 MAX_CONFLICTS = 20
 ACTIVE_STAGES = (FaultStage.APPLIED, FaultStage.PROVEN, FaultStage.UNPROVEN)
-IMMEDIATE_POWER_LOSS_KINDS = ("cut", "cycle", "blackout")
+IMMEDIATE_POWER_LOSS_KINDS = kinds_where(lambda kind: kind.power_effect == POWERS_OFF and not kind.is_stop_delayed)
 MEMBER_STATES = {schema.ALIVE: "alive", schema.SUSPECT: "suspect", schema.DEAD: "dead"}
 LINK_GROUPS = ("link", "message")
 WILDCARD_ENDPOINT = "*"

@@ -107,7 +107,7 @@ def describe_fault_proof(
         boards_by_description.setdefault(
             _describe_board_proof({**entry, **reboot_fields}, silent_s.get(board)), []
         ).append(board)
-    shared_evidence = {name: value for name, value in evidence.items() if name not in (*boards, "off_ns")}
+    shared_evidence = {name: value for name, value in evidence.items() if name not in (*boards, "off_ns", "cuts_ns")}
     parts = [
         description if len(boards) == 1 else f"{', '.join(names)} {description}"
         for description, names in boards_by_description.items()

@@ -18,7 +18,7 @@ from ...checkers.analysis.first_violation import describe_affected_boards
 from ...checkers.analysis.run import Run
 from ...checkers.analysis.run_database import RunDatabase
 from ...checkers.analysis.run_index import BROKER_KINDS, POWER_OFF_KINDS
-from ...config.faults.kinds import CABLE_KINDS
+from ...config.faults.kinds import CABLE_KINDS, FLICKER_KINDS
 from ...history.types import FaultRecord, FaultStage, Operation, Outcome
 from ...subjects.protocols.votes import DECISION, PROPOSAL, ordered_vote_names
 from . import svg
@@ -325,7 +325,7 @@ def _draw_lane_shading(run: Run, board: str, scale: AxisScale, y: float, row_hei
 def _outage_end_ns(run: Run, outage: Outage, board: str) -> int:
     """When the fault was over for this board."""
     until_ns = outage.until_ns or run.ended_ns
-    if outage.kind not in POWER_OFF_KINDS or outage.kind == "power_flap":
+    if outage.kind not in POWER_OFF_KINDS or outage.kind in FLICKER_KINDS:
         return until_ns
     return run.back_ns(board, outage.from_ns, until_ns)
 

@@ -5,9 +5,15 @@ A kind that is missing in one of them is no error anywhere else: a board that it
 
 from __future__ import annotations
 
+import ast
+from collections.abc import Iterator
+from pathlib import Path
+
+import brownout
 import pytest
-from brownout.checkers import promises, sites, voting
-from brownout.checkers.analysis import failover, reroutes, run, run_index
+from brownout.checkers import crashes, promises, sites, voting
+from brownout.checkers.analysis import failover, reroutes, run, run_index, unplanned, work_timeline
+from brownout.checkers.outage import lockstep, reconnects
 from brownout.compat import left
 from brownout.config.faults import kinds
 from brownout.config.faults.kinds import KINDS
@@ -48,6 +54,15 @@ KIND_SETS = (
     (tuple(filter(links.blocks_all_messages, KINDS)), "isolate split one_way"),
     (budgets.SINGLE_CUT_KINDS, "cut cycle blackout upgrade wipe restore"),
     (left.POWER, "cut cycle power_flap blackout reset cut_mid_write"),
+    (kinds.FLICKER_KINDS, "power_flap"),
+    (promises.ROTTING_KINDS, "bitrot"),
+    (crashes.LASTING_DAMAGE_KINDS, "sag bitrot worn"),
+    (sites.ROUTE_KINDS, "broker uplink"),
+    (lockstep.FLEET_WIDE_KINDS, "broker_kill broker_refuse"),
+    (reconnects.PORT_CLOSING_KINDS, "broker_kill broker_off roaming"),
+    (work_timeline.DISTURBING_KINDS, "loss delay bandwidth sag unplug retained_command pause"),
+    (work_timeline.DELAYED_KINDS, "power_flap link_flap sag cut_mid_write broker_drop"),
+    (unplanned.REBOOTING_KINDS, f"{POWER_OFF_KINDS} full worn pressure unplug retained_command pause"),
     (left.CABLE, "unplug"),
     (left.ONE_BROKER, "broker_kill broker_stall"),
     (left.BROKERS, "broker_kill broker_stall broker bridge uplink"),
@@ -64,3 +79,53 @@ def test_derived_kind_sets_match_expected(derived: frozenset[str] | tuple[str, .
 
 def test_every_fault_kind_has_handler() -> None:
     assert {kind.handler for kind in KINDS.values()} == set(injector.FAULT_HANDLERS)
+
+
+def iter_named_kinds(source: str) -> Iterator[tuple[int, str]]:
+    """Yields (line, name) where the source compares a kind with a name, or lists names of kinds."""
+    constants = {name: value for name, value in vars(kinds).items() if isinstance(value, str)}
+    tree = ast.parse(source)
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Compare):
+            operands = [node.left, *node.comparators]
+            subjects = [ast.unparse(operand).lower().removesuffix("']") for operand in operands]
+            if not any(subject.endswith(("kind", "kinds", "kind.name")) for subject in subjects):
+                continue
+            operands = [part for operand in operands for part in getattr(operand, "elts", [operand])]
+        elif isinstance(node, ast.Tuple | ast.List | ast.Set):
+            operands = [part for part in node.elts if isinstance(part, ast.Constant)]
+            if not all(part.value in KINDS for part in operands) or {part.value for part in operands} <= OTHER_WORDS:
+                continue
+        else:
+            continue
+        for operand in operands:
+            name = getattr(operand, "value", None) if isinstance(operand, ast.Constant) else None
+            name = name or constants.get(ast.unparse(operand).removeprefix("kinds."))
+            if name in KINDS:
+                yield node.lineno, name
+
+
+OTHER_WORDS = {"broker", "cut", "hold", "wipe", "reset"}  # they also name groups of kinds, causes and changes
+
+
+def test_analysis_names_no_kind() -> None:
+    """What checks, figures and reports need to know of a kind is a column of FaultKind."""
+    package = Path(brownout.__file__).parent
+    paths = [path for folder in ("checkers", "history", "output") for path in (package / folder).rglob("*.py")]
+    found = {f"{path.relative_to(package)}:{at}" for path in paths for at in iter_named_kinds(path.read_text())}
+    assert len(paths) > 100 and found == set()
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        'outage.kind == "cut"',
+        "fault.kind != UPTIME",
+        'line["kind"] in ("broker", "cut")',
+        '"power_flap" not in fault_kinds',
+        'SLOW = frozenset(("loss", "delay"))',
+        'seen & {"sag"}',
+    ],
+)
+def test_named_kind_is_found(source: str) -> None:
+    assert list(iter_named_kinds(source))
