@@ -8,7 +8,7 @@ from functools import cached_property
 from brownout_node.core import schema
 
 from ...history.events import decode_omitted_events
-from ...history.types import BoardEvent, FaultRecord
+from ...history.types import BoardEvent, FaultRecord, ObservedChange
 
 LEFT_OUT_KINDS = frozenset(("left_out",))
 
@@ -99,6 +99,27 @@ class Outage:
     applied: FaultRecord
     cut_pairs: frozenset[tuple[str, str]] = field(default_factory=frozenset)  # directed links, proven cut by counters
     silenced: frozenset[str] = field(default_factory=frozenset)  # boards that were proven to have no link at all
+    changes: tuple[ObservedChange, ...] = ()  # on rigs that run in real time: when it really took and returned things
+
+    @cached_property
+    def stops(self) -> dict[str, list[ObservedChange]]:
+        """Board -> the changes that stopped it, in order."""
+        stops: dict[str, list[ObservedChange]] = {}
+        for change in self.changes:
+            if change.is_taken and change.stops_or_starts_board:
+                stops.setdefault(change.board, []).append(change)
+        return stops
+
+    def start_error_ms(self, board: str | None = None) -> float:
+        """How much later than it is dated the fault may have begun: on that board, if it stopped it, or on any."""
+        first_stops = [stops[0] for name, stops in self.stops.items() if board in (None, name)]
+        changes = first_stops or [change for change in self.changes if change.is_taken]
+        return max((change.width_ms for change in changes), default=0.0)
+
+    def end_error_ms(self) -> float:
+        """How much earlier than it is dated the fault may have ended. A boot is dated by the board's own clock."""
+        returns = (change for change in self.changes if not change.is_taken and not change.stops_or_starts_board)
+        return max((change.width_ms for change in returns), default=0.0)
 
     def overlaps(self, from_ns: int, until_ns: int) -> bool:
         return self.from_ns <= until_ns and (self.until_ns is None or self.until_ns >= from_ns)

@@ -21,6 +21,7 @@ from ...config.faults.planned import PlannedFault, link_rules
 from ...config.rig.sites import Sites
 from ...history.types import FaultRecord, FaultStage
 from .boots import Boot, Outage
+from .interval_index import IntervalIndex
 from .run_index import POWER_OFF_KINDS, RunIndex
 
 HOST = kinds.HOST
@@ -30,6 +31,8 @@ CUT, DOUBTFUL, SLOWED = kinds.CUT, kinds.DOUBTFUL, kinds.SLOWED
 TOGETHER_NS = 50_000_000
 CLOCK_SLACK_NS = 20_000_000  # how much later than its true time an event may be dated
 NEVER_NS = 2**62
+MIN_JOINING_NS = 200_000_000  # a board that connects sooner after its boot has missed no probe
+CONNECTED_KINDS = frozenset(("connected",))
 DEGRADED_KINDS = frozenset(("degraded", "safe_mode"))
 RETURN_HOME_NS = 10_000_000_000  # how long after a fault a board may still use another site's broker
 # Faults after which boards may use another broker than their own.
@@ -107,6 +110,10 @@ class Connectivity:
         self.link_faults = [
             fault for outage in run.outages for fault in _iter_link_faults(run, outage, self.uptimes) if fault.links
         ]
+        self._observed_stops = IntervalIndex(
+            [stop for outage in run.outages for stops in outage.stops.values() for stop in stops[:1]],
+            lambda stop: (stop.earliest_ns, stop.latest_ns),
+        )
         # (from when, the boards that ran): periods that only a board's start or stop ends
         self.running_sets = _find_running_sets(self.uptimes)
         self._running_starts_ns = [from_ns for from_ns, _ in self.running_sets]
@@ -127,6 +134,11 @@ class Connectivity:
             until_ns = self._running_starts_ns[index] if index < len(self.running_sets) else NEVER_NS
             yield from_ns, until_ns, self.running_sets[index - 1][1]
             from_ns = until_ns
+
+    def stop_error_ms(self, at_ns: int) -> float:
+        """For how long after that time a board that counts as stopped may still have run."""
+        stops = self._observed_stops.iter_overlapping(at_ns, at_ns)
+        return max((stop.latest_ns - at_ns for stop in stops), default=0) / 1e6
 
     @cached_property
     def unsure_periods_ns(self) -> list[tuple[int, int]]:
@@ -174,6 +186,10 @@ def _iter_fault_stop_times(
     """Yields (board, time) for each stop that one fault caused at a known time."""
     applied = outage.applied
     kind = kinds.kind_named(outage.kind)
+    if outage.stops:
+        yield from ((board, stop.earliest_ns) for board, stops in outage.stops.items() for stop in stops)
+    if outage.stops and kind.power_effect != kinds.OFF_WHEN_TRIGGERED and not kind.is_stop_delayed:
+        return
     if recorded := next((record.evidence["off_ns"] for record in records if "off_ns" in record.evidence), None):
         yield from ((board, at_ns) for board, times_ns in recorded.items() for at_ns in times_ns)
     elif kind.power_effect == kinds.OFF_WHEN_TRIGGERED:
@@ -243,6 +259,7 @@ def _find_running_sets(uptimes_by_board: Mapping[str, Iterable[Uptime]]) -> list
 def _iter_link_faults(run: RunIndex, outage: Outage, uptimes: Mapping[str, Sequence[Uptime]]) -> Iterator[LinkFault]:
     """What a fault did to links."""
     kind, boards, records = kinds.kind_named(outage.kind), list(uptimes), run.fault_records[outage.fault]
+    yield from _iter_joining_periods(run, outage, boards)
     if not kind.link_effect:
         return
     parameters = run.planned_faults.get(outage.fault, {}).get("parameters")
@@ -268,6 +285,14 @@ def _iter_link_faults(run: RunIndex, outage: Outage, uptimes: Mapping[str, Seque
             yield replace(fault, links=links, from_ns=from_ns, until_ns=end_ns)
     else:
         yield replace(fault, links=_find_links(run, outage, parameters, boards))
+
+
+def _iter_joining_periods(run: RunIndex, outage: Outage, boards: Sequence[str]) -> Iterator[LinkFault]:
+    """A real board that a fault has restarted is out of reach until it has joined its network."""
+    for boot in run.boots_after(outage) if outage.changes else ():
+        from_ns, *connected_ns = map(run.times.happened_ns, [boot.events[0], *boot.of(CONNECTED_KINDS)[:1]])
+        if connected_ns and connected_ns[0] - from_ns > MIN_JOINING_NS:
+            yield LinkFault(outage.fault, CUT, _isolate([boot.board], boards), from_ns, connected_ns[0])
 
 
 def _was_frozen(records: Iterable[FaultRecord], board: str) -> bool:

@@ -7,6 +7,8 @@ from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
 STATISTICS = {"min": 0, "p50": 50, "p90": 90, "p99": 99, "max": 100}  # name -> percentile
+# A time is uncertain if what is unknown can move it by this much; for a fault's date, also by this share of it.
+UNCERTAIN_FROM_MS, MAX_ERROR_SHARE = 20.0, 0.2
 
 
 def percentile(ordered: Sequence[float], percent: float) -> float:
@@ -30,12 +32,17 @@ class Duration(NamedTuple):
     """A measured time.
 
     is_unfinished: what was awaited had not happened yet, so the true time is longer.
-    is_uncertain: events that never arrived could change it.
+    is_uncertain: events that never arrived could change it, or the fault is not dated well enough for it.
     """
 
     ms: float
     is_unfinished: bool = False
     is_uncertain: bool = False
+
+    def with_error(self, error_ms: float) -> Duration:
+        """Marks it if it may be off by too much, because a fault's date is known only to within `error_ms`."""
+        is_too_vague = error_ms >= max(UNCERTAIN_FROM_MS, MAX_ERROR_SHARE * self.ms)
+        return self._replace(is_uncertain=True) if is_too_vague else self
 
     def to_json(self) -> dict[str, Any]:
         return {"ms": round(self.ms, 3), "more_than": self.is_unfinished, "uncertain": self.is_uncertain}

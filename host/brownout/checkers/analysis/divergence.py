@@ -8,11 +8,9 @@ from itertools import groupby
 from typing import Any
 
 from .connectivity import Connectivity
-from .distribution import Duration
+from .distribution import UNCERTAIN_FROM_MS, Duration
 from .holdings import Holdings
 from .interval_index import IntervalIndex
-
-UNCERTAIN_FROM_MS = 20.0  # a figure is uncertain if lost events can move it by this much
 
 
 def count_distinct_states(holdings: Holdings, connectivity: Connectivity) -> list[tuple[int, int]]:

@@ -1,6 +1,6 @@
 """Measures fail-over: how long decisions and answers to clients took after the proposer lost power.
 
-Only cuts that were aimed at the proposer count. A cut begins when the switch reports that it is off; a planned
+Only cuts that were aimed at the proposer count. A cut begins when the board was last known to have power; a planned
 hand-over begins when it is requested. figures.py passes in events that are dated to when they happened. This
 module gives no verdicts.
 
@@ -23,7 +23,7 @@ from itertools import pairwise
 from typing import Any
 
 from ...config.faults.kinds import kinds_where
-from ...history.types import BoardEvent, FaultRecord, FaultStage, History, Operation
+from ...history.types import BoardEvent, FaultRecord, FaultStage, History, Operation, observed_changes
 from ...subjects.protocols.operations import LOG_OPERATIONS
 from .distribution import Duration, summarise_distribution, summarise_durations
 from .interval_index import IntervalIndex, RunningMaximum
@@ -50,20 +50,23 @@ class FailOver:
     # If commit_ms or takeover_ms is None, the time that it would have exceeded:
     ran_on_ms: float | None = None  # from the cut until the run ended
     awaited_ms: float | None = None  # how long a height waited for the board, which came back and proposed it
+    # The cut may have come a little later than `cut_ns`. That can move these two figures by so much:
+    commit_error_ms: float = 0.0
+    takeover_error_ms: float = 0.0
 
     @property
     def commit(self) -> Duration | None:
-        return _duration_or_bound(self.commit_ms, self.ran_on_ms)
+        return _duration_or_bound(self.commit_ms, self.ran_on_ms, self.commit_error_ms)
 
     @property
     def takeover(self) -> Duration | None:
         """None if it was never the board's turn while it was off."""
-        return _duration_or_bound(self.takeover_ms, self.awaited_ms)
+        return _duration_or_bound(self.takeover_ms, self.awaited_ms, self.takeover_error_ms)
 
 
-def _duration_or_bound(measured_ms: float | None, bound_ms: float | None) -> Duration | None:
+def _duration_or_bound(measured_ms: float | None, bound_ms: float | None, error_ms: float) -> Duration | None:
     if measured_ms is not None:
-        return Duration(measured_ms)
+        return Duration(measured_ms).with_error(error_ms)
     return None if bound_ms is None else Duration(bound_ms, is_unfinished=True)
 
 
@@ -114,19 +117,21 @@ def _measure_failover(
     healed_ns: int | None,
     ended_ns: int | None,
 ) -> FailOver:
-    cut_ns = int(record.evidence.get("asked_ns", record.at_ns))
+    stops = [change for change in observed_changes([record]) if change.board == board]
+    cut_ns, latest_cut_ns = (stops[0].earliest_ns, stops[0].latest_ns) if stops else (record.at_ns, record.at_ns)
+    if "asked_ns" in record.evidence:
+        cut_ns = latest_cut_ns = int(record.evidence["asked_ns"])
     decided_height = heights.decided.highest_until(cut_ns - 1)
     proposed_height = (
         heights.proposed_by_board[board].highest_until(cut_ns - 1) if board in heights.proposed_by_board else 0
     )
-    first_commit = next(
-        (event for event in heights.first_decisions_from(cut_ns) if int(event.fields["height"]) > decided_height), None
-    )
+    commit_ns, latest_commit_ns = heights.find_next_commit_ns(cut_ns), heights.find_next_commit_ns(latest_cut_ns)
+    error_ms = (latest_cut_ns - cut_ns) / 1e6
     takeover_ms, takeover_round = _measure_takeover(heights.first_decisions_from(cut_ns), cut_ns, healed_ns) or (
         None,
         None,
     )
-    commit_ms = None if first_commit is None else (first_commit.received_ns - cut_ns) / 1e6
+    commit_ms = None if commit_ns is None else (commit_ns - cut_ns) / 1e6
     waits_ms = longest_gap_ms(answers_ns, cut_ns, healed_ns), *waits.longest_waits_ms(board, cut_ns, healed_ns)
     is_planned, had_proposal_in_flight = "handed_over" in record.evidence, proposed_height > decided_height
     return FailOver(
@@ -141,6 +146,8 @@ def _measure_failover(
         *waits_ms,
         ran_on_ms=None if ended_ns is None else max(0, ended_ns - cut_ns) / 1e6,
         awaited_ms=None if healed_ns is None else heights.measure_wait_for_board_ms(board, cut_ns, healed_ns),
+        commit_error_ms=max(error_ms, ((latest_commit_ns or ended_ns or 0) - commit_ns) / 1e6 if commit_ns else 0.0),
+        takeover_error_ms=error_ms,
     )
 
 
@@ -160,6 +167,12 @@ class _HeightIndex:
         )
         self._first_decisions = first_decision_per_height(history)
         self._times_ns = [event.received_ns for event in self._first_decisions]
+
+    def find_next_commit_ns(self, cut_ns: int) -> int | None:
+        """When the first height was decided that no board had decided before that time."""
+        decided_height = self.decided.highest_until(cut_ns - 1)
+        decisions = self.first_decisions_from(cut_ns)
+        return next((event.received_ns for event in decisions if int(event.fields["height"]) > decided_height), None)
 
     def measure_wait_for_board_ms(self, board: str, cut_ns: int, healed_ns: int) -> float | None:
         """How long the height that was open at the heal had waited, if the board then proposed it in round 0."""
@@ -271,6 +284,8 @@ def _summarise_failovers(failovers: list[FailOver], timeout_ms: int) -> dict[str
         "commit_in_timeouts": summarise_durations(time._replace(ms=time.ms / timeout_ms) for time in commits),
         "takeover_ms": summarise_durations(takeovers),
         "takeover_in_timeouts": summarise_durations(time._replace(ms=time.ms / timeout_ms) for time in takeovers),
+        "commit_within_ms": round(max((failover.commit_error_ms for failover in failovers), default=0.0), 1),
+        "takeover_within_ms": round(max((failover.takeover_error_ms for failover in failovers), default=0.0), 1),
         "client_gap_ms": summarise_distribution(failover.client_gap_ms for failover in failovers),
         "asking_ms": summarise_distribution(failover.asking_ms for failover in failovers),
         "log_wait_ms": summarise_distribution(failover.log_wait_ms for failover in failovers),

@@ -155,7 +155,9 @@ class RunFigures:
         meters = {"store": self.run.store if self.spreads else None, LOG: self.run.log}
         return {
             fault.fault: {
-                name: meter.catch_up(self.run.undone_ns(fault)) if meter and fault.until_ns is not None else None
+                name: meter.catch_up(self.run.undone_ns(fault)).with_error(fault.end_error_ms())
+                if meter and fault.until_ns is not None
+                else None
                 for name, meter in meters.items()
             }
             for fault in self.run.outages
@@ -184,6 +186,10 @@ class RunFigures:
                     "fault": fault.fault,
                     "kind": fault.kind,
                     "lasted_ms": round_significant((until_ns - from_ns) / 1e6),
+                    "dated_within_ms": {
+                        "fault": round(fault.start_error_ms(), 1),
+                        "heal": round(fault.end_error_ms(), 1),
+                    },
                     "unavailable_ms": None if unavailable is None else round_significant(unavailable.ms),
                     "converged_ms": round_significant(store.ms) if is_known else None,
                     "catch_up": {name: duration_to_json(duration) for name, duration in catch_ups.items()},

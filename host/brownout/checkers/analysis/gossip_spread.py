@@ -12,13 +12,13 @@ from functools import cached_property
 from typing import Any, NamedTuple
 
 from .connectivity import NEVER_NS, Connectivity
-from .distribution import Duration
+from .distribution import UNCERTAIN_FROM_MS, Duration
 from .holdings import Holdings, Update
 from .interval_index import IntervalIndex
 
 SHARES = (0.5, 0.9, 1.0)  # of the running boards
 # A figure is uncertain if lost events can move it by this much.
-UNCERTAIN_FROM_NS = 20_000_000
+UNCERTAIN_FROM_NS = round(UNCERTAIN_FROM_MS * 1e6)
 UNCERTAIN_FROM_SHARE = 0.01
 
 
@@ -61,7 +61,8 @@ class SpreadMeter:
         is_uncertain = abs(end_ns - best_end_ns) >= UNCERTAIN_FROM_NS or self.is_blind(from_ns, known_until_ns)
         # The events of the run's very last moment were still on their way.
         is_uncertain |= end_ns == NEVER_NS and known_until_ns - from_ns < UNCERTAIN_FROM_NS
-        return Duration((known_until_ns - from_ns) / 1e6, end_ns == NEVER_NS, is_uncertain)
+        duration = Duration((known_until_ns - from_ns) / 1e6, end_ns == NEVER_NS, is_uncertain)
+        return duration.with_error(self._connectivity.stop_error_ms(known_until_ns))
 
     # Spread and staleness.
 

@@ -49,7 +49,14 @@ def time_recoveries(run: Run) -> list[FaultRecovery]:
             (ends_ns[index] - healed_ns) / 1e9 if (index := bisect_left(starts_ns, healed_ns)) < len(ends_ns) else None
             for starts_ns, ends_ns in ((decisions_ns, decisions_ns), (planned_ns, earliest_ends_ns))
         )
-        catch_ups = {board: meter.catch_up(healed_ns, board) for board in outage.applied.boards} if meter else {}
+        catch_ups = (
+            {
+                board: meter.catch_up(healed_ns, board).with_error(outage.end_error_ms())
+                for board in outage.applied.boards
+            }
+            if meter
+            else {}
+        )
         caught_up_s = {board: None if time.is_unfinished else time.ms / 1e3 for board, time in catch_ups.items()}
         times_s = healed_ns / 1e9, first_decision_s, first_operation_s, caught_up_s
         is_uncertain = any(time.is_uncertain for time in catch_ups.values())

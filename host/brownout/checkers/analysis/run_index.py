@@ -22,6 +22,7 @@ from ...history.types import (
     FaultStage,
     History,
     InfrastructureFailure,
+    observed_changes,
 )
 from ...subjects.protocols.registry import single_board_config
 from .boots import Boot, Outage
@@ -97,11 +98,21 @@ class RunIndex:
         records = self.fault_records[outage.fault]
         if undone_ns := next((record.evidence[UNDONE_NS] for record in records if UNDONE_NS in record.evidence), None):
             return int(undone_ns)
+        if outage.changes and (boots := self.boots_after(outage)):  # their reports may have waited for their ports
+            return min(outage.until_ns, max(self.times.happened_ns(boot.events[0]) for boot in boots))
         # Earlier releases did not record that time.
         if "heard_again" not in records[-1].evidence or "for_s" not in self.planned_faults.get(outage.fault, ()):
             return outage.until_ns
         planned_end_ns = outage.from_ns + int(self.planned_faults[outage.fault]["for_s"] * 1e9)
         return min(outage.until_ns, max(planned_end_ns, records[-2].at_ns))
+
+    def boots_after(self, outage: Outage) -> list[Boot]:
+        """The boots with which a fault's boards came back; none in a run of a user's own firmware."""
+        if self.history.plan.get("under_test"):
+            return []
+        evidence = self.fault_records[outage.fault][-1].evidence
+        numbers = {board: entry.get("boot") for board, entry in evidence.items() if isinstance(entry, Mapping)}
+        return [boot for board in numbers for boot in self.boots.get(board, ()) if boot.number == numbers[board]]
 
     def setting(self, name: str) -> int:
         """One of the boards' timing settings, such as `suspicion_ms`."""
@@ -245,6 +256,8 @@ def _build_outages(history: History) -> list[Outage]:
         proof = record_by_stage.get(FaultStage.PROVEN)
         heal_record = record_by_stage.get(FaultStage.HEALED)
         from_ns = applied.at_ns
+        if not history.plan.get("under_test"):  # whose signs of work must not seem to come after the cut
+            from_ns = min([from_ns, *(change.earliest_ns for change in observed_changes([applied]))])
         if proof is not None and applied.kind in TRIGGERED_POWER_OFF_KINDS:  # when it had struck on all its boards
             from_ns = max((times_ns[0] for times_ns in proof.evidence.get("off_ns", {}).values()), default=proof.at_ns)
         boards = frozenset(board for record in record_by_stage.values() for board in record.boards)
@@ -261,6 +274,7 @@ def _build_outages(history: History) -> list[Outage]:
                 applied,
                 cut_links,
                 _boards_proven_offline(proof),
+                tuple(observed_changes(records)),
             )
         )
     return outages

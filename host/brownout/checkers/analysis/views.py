@@ -119,7 +119,8 @@ class Views:
         kind = kind_named(outage.kind)
         stopped = outage.applied.boards if kind.power_effect or kind.group in ("storage", "memory") else ()
         from_ns = self._run.fault_records[outage.fault][0].at_ns
-        until_ns = self._run.undone_ns(outage) + TOGETHER_NS
+        joined_ns = [fault.until_ns for fault in link_faults if kind.power_effect]
+        until_ns = max([self._run.undone_ns(outage), *joined_ns]) + TOGETHER_NS
         periods = self._connectivity.periods_between(from_ns - 1, until_ns)
         departures: list[ViewChange] = []
         returns: list[ViewChange] = []
@@ -131,7 +132,10 @@ class Views:
                     if subject in stopped if has_switched else {(observer, subject), (subject, observer)} & links:
                         duration = self._time_until_right(observer, subject, after.from_ns, is_back)
                         if duration is not None:
-                            (returns if is_back else departures).append(ViewChange(subject, duration))
+                            error_ms = outage.end_error_ms() if is_back else outage.start_error_ms(subject)
+                            (returns if is_back else departures).append(
+                                ViewChange(subject, duration.with_error(error_ms))
+                            )
         return departures, returns
 
     def _time_until_right(self, observer: str, subject: str, from_ns: int, is_in_reach: bool) -> Duration | None:

@@ -19,7 +19,9 @@ from .svg import CHART_WIDTH, LEFT_GUTTER, RIGHT_MARGIN, AxisScale
 from .timelines import draw_fault_shading, run_time_scale
 
 NO_VALUE = "–"
-MARKS_NOTE = "“>” marks a case that had not finished, and “?” one that lost events make uncertain."
+MARKS_NOTE = (
+    "“>” marks a case that had not finished, and “?” one that lost events or the date of a fault make uncertain."
+)
 MIN_COUNTS = {"min": 1, "p50": 1, "p90": 10, "p99": 100, "max": 1}  # the 99th percentile of ten values is their maximum
 Figures = Mapping[str, Any]
 

@@ -1,0 +1,43 @@
+"""Says how a run's faults differed from its plan in time, and how well they are dated. Changes no verdict."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from .analysis.distribution import UNCERTAIN_FROM_MS
+from .analysis.run import Run
+
+MIN_NOTED_WAIT_S = 0.5
+
+
+def measure_fault_timing(run: Run) -> dict[str, Any]:
+    """Metrics of the check `faults`; empty where faults take no time, as in the simulator."""
+    outages = [outage for outage in run.outages if outage.changes]
+    if not outages:
+        return {}
+    cut_times_ns = {outage.fault: [stops[0].earliest_ns for stops in outage.stops.values()] for outage in outages}
+    return {
+        "dated_within_ms": round(max(max(outage.start_error_ms(), outage.end_error_ms()) for outage in outages), 1),
+        "cuts_apart_ms": {
+            fault: round((max(times) - min(times)) / 1e6, 1) for fault, times in cut_times_ns.items() if times[1:]
+        },
+        "paused_s": run.history.manifest.get("paused_s", 0.0),
+        "waited_s": run.history.manifest.get("waited_s", 0.0),
+    }
+
+
+def describe_fault_timing(timing: dict[str, Any]) -> str:
+    """Clauses for the check's detail, for what is large enough to matter."""
+    clauses = []
+    if timing.get("paused_s"):
+        clauses.append(f"the plan got {timing['paused_s']:g} s of pauses for slow switches and boots")
+    if timing.get("waited_s", 0.0) >= MIN_NOTED_WAIT_S:
+        clauses.append(f"the campaign stood still for {timing['waited_s']:g} s until switches and boards were ready")
+    if apart := {fault: ms for fault, ms in timing.get("cuts_apart_ms", {}).items() if ms >= UNCERTAIN_FROM_MS}:
+        widest = sorted(sorted(apart, key=apart.__getitem__)[-3:])
+        clauses.append(
+            "boards lost power over " + ", ".join(f"{apart[fault] / 1000:.2f} s in {fault}" for fault in widest)
+        )
+    if timing.get("dated_within_ms", 0.0) >= UNCERTAIN_FROM_MS:
+        clauses.append(f"faults are dated to within {timing['dated_within_ms']:.0f} ms")
+    return "".join(f"; {clause}" for clause in clauses)
