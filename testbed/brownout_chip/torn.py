@@ -6,8 +6,9 @@
     misread_cells(page, 1000, seed=1)  ->  a read on a weak supply: 1 bit in 1000 is wrong
 
 A program drives all cells of its page at once, so the bits that have already changed to 0 can be anywhere in the page.
-In an erase, most cells change to 1 together halfway through, and a few straggle: on an STM32F103, one in 22 old zeros
-remains, and 15 us later one in 300. Must not know what is stored, or use any randomness other than its seed.
+In an erase, most cells change to 1 together halfway through. A few are early, and a few straggle: on an STM32F103, one
+in 22 old zeros remains, and 15 us later one in 300. Must not know what is stored, or use any randomness other than its
+seed.
 """
 
 from __future__ import annotations
@@ -24,9 +25,12 @@ def torn_cells(old_cells: bytes, data: bytes | None, part: int, seed: int = 0) -
         all_ones = (1 << 8 * size_bytes) - 1
         if part >= ERASE_PARTS:
             return b"\xff" * size_bytes
-        if part < ERASE_PARTS // 2:
-            return old_cells
         zero_bits = all_ones & ~old_bits
+        if part < ERASE_PARTS // 2:  # from one in 32768 to one in 16
+            early_count = max(1, zero_bits.bit_count() >> (4 + (ERASE_PARTS // 2 - 1 - part) // 11)) if part else 0
+            return (old_bits | _sample_set_bits(zero_bits, size_bytes, early_count, seed)).to_bytes(
+                size_bytes, "little"
+            )
         # from one in 16 to one in 32768
         straggler_count = zero_bits.bit_count() >> (4 + (part - ERASE_PARTS // 2) // 11)
         return (all_ones & ~_sample_set_bits(zero_bits, size_bytes, max(straggler_count, 1), seed)).to_bytes(

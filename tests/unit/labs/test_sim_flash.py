@@ -75,14 +75,14 @@ def test_torn_program_clears_subset_of_bits(old: bytes, new: bytes, progress: in
 
 
 def test_torn_erase_spreads_over_whole_block() -> None:
-    """Before its middle nothing has risen; then all have, but for stragglers, which get fewer."""
+    """Before its middle a few bits have risen; then all have, but for stragglers, which get fewer."""
     old = bytes(4096)
     zero_bit_counts = []
     for progress in range(0, 257, 16):
         cells = torn_cells(old, None, progress, 3)
         zero_bit_counts.append(8 * 4096 - int.from_bytes(cells, "big").bit_count())
-    assert zero_bit_counts[:8] == [32768] * 8
-    assert zero_bit_counts[8:] == sorted(zero_bit_counts[8:], reverse=True)
+    assert zero_bit_counts[0] == 32768 > zero_bit_counts[1] and zero_bit_counts[7] >= 32768 - 2048
+    assert zero_bit_counts == sorted(zero_bit_counts, reverse=True)
     assert (zero_bit_counts[8], zero_bit_counts[-2], zero_bit_counts[-1]) == (2048, 2, 0)
     mid_erase = torn_cells(old, None, 130, 3)
     first_half_count, second_half_count = (2048 - half.count(0xFF) for half in (mid_erase[:2048], mid_erase[2048:]))

@@ -218,6 +218,7 @@ class Campaign:
     expects: tuple[str, ...] = ()  # checks that should find a violation; empty if the run should be valid
     under_test: UnderTest | None = None  # set if the boards run third-party firmware instead of protocols
     program: Program | None = None  # a program that each board runs instead of protocols
+    left_out: tuple[str, ...] = field(default=(), compare=False)  # the file's faults that fit.py has dropped, and why
 
     @property
     def boards(self) -> int:

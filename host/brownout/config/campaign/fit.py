@@ -98,6 +98,7 @@ def _substitute_unsupported_faults(campaign: Campaign, rig: Rig, notes: list[str
             faults.append(fault)
         elif fault.instead == NO_FALLBACK:
             notes.append(f"without {fault.kind}, which this rig cannot do")
+            campaign = _leave_out(campaign, fault, "this rig cannot do it")
         else:
             notes.append(f"{fault.instead} instead of {fault.kind}, which this rig cannot do")
             substitute = kinds.KINDS[fault.instead]
@@ -107,6 +108,11 @@ def _substitute_unsupported_faults(campaign: Campaign, rig: Rig, notes: list[str
                 replace(fault, kind=fault.instead, for_s=for_s, select=select, shape=None, groups=None, parameters={})
             )
     return campaign if len(notes) == 0 else replace(campaign, faults=tuple(faults))
+
+
+def _leave_out(campaign: Campaign, fault: FaultSpec, reason: str) -> Campaign:
+    """Notes a fault that the run will not have, so that its verdict can name it."""
+    return replace(campaign, left_out=(*campaign.left_out, f"{fault.kind} at {fault.at_s:g} s ({reason})"))
 
 
 def _reduce_to_available_boards(campaign: Campaign, rig: Rig, notes: list[str]) -> Campaign:
@@ -128,6 +134,7 @@ def _reduce_to_available_boards(campaign: Campaign, rig: Rig, notes: list[str]) 
     for fault in campaign.faults:
         if (restricted := _remove_boards_from_fault(fault, missing_boards, voter_count, can_switch_power)) is None:
             notes.append(f"without {fault.kind} at {fault.at_s:g} s, which needs more boards")
+            campaign = _leave_out(campaign, fault, "it needs more boards")
         else:
             faults.append(restricted)
     return replace(
@@ -165,6 +172,9 @@ def with_duration(campaign: Campaign, duration_s: float) -> Campaign:
             " For a long "
             "run, use a campaign with a [nemesis], such as the one that `brownout new outage --night` writes"
         )
+    for fault in campaign.faults:
+        if fault not in faults:
+            campaign = _leave_out(campaign, fault, f"the run ends at {duration_s:g} s")
     return replace(campaign, duration_s=duration_s, faults=faults)
 
 

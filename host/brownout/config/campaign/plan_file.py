@@ -29,5 +29,6 @@ def read_plan(document: dict[str, Any]) -> Plan:
         "protocols": tuple(document["protocols"]),
         "sites": None if document["sites"] is None else Sites.from_json(document["sites"]),
         "program": program,
+        "left_out": tuple(document.get("left_out", ())),
     }
     return Plan(**{**document, **parsed_fields})

@@ -41,7 +41,7 @@ from .under_test import UnderTest
 PROPOSER = "proposer"
 COPIED_FIELDS = ("protocols", "options", "checker", "sources", "sites", "under_test", "program")  # copied to the plan
 NEMESIS = "nemesis"  # the table that draws random faults; error messages name it as their place
-MIN_DRIFT_MS = 50  # a smaller drift is indistinguishable from telemetry delays
+MIN_DRIFT_MS = 50  # a smaller drift is hard to tell from the errors of reading a clock
 
 
 @dataclass(frozen=True)
@@ -65,6 +65,7 @@ class Plan:
     sites: Sites | None = None
     under_test: UnderTest | None = None  # set if the boards run third-party firmware
     program: Program | None = None  # a program that each board runs instead of protocols
+    left_out: tuple[str, ...] = ()  # the campaign's faults that this run does not have, and why
 
     @property
     def configuration(self) -> dict[str, Any]:
@@ -74,12 +75,14 @@ class Plan:
         return {**self.timing, **protocol_config_entries(self.protocols, {**self.options, **extra_options})}
 
     def to_document(self) -> dict[str, Any]:
-        optional_fields = ("sites", "under_test", "program")  # written only if they are set
+        optional_fields = ("sites", "under_test", "program", "left_out")  # written only if they are set
         document = {name: _to_sorted_json(value) for name, value in vars(self).items() if name not in optional_fields}
         document["boards"] = [asdict(board) for board in self.boards]
         document["faults"] = [fault.to_json() for fault in self.faults]
         if self.under_test is not None:
             document["under_test"] = asdict(self.under_test)
+        if self.left_out:
+            document["left_out"] = list(self.left_out)
         if self.program is not None:
             document["program"] = asdict(self.program)
         return document | ({} if self.sites is None else {"sites": self.sites.to_json()})
@@ -132,6 +135,7 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
         workload=asdict(campaign.workload),
         checks=asdict(campaign.checks) | {"progress_needs": progress_needs(campaign)},
         faults=faults,
+        left_out=campaign.left_out,
         **{name: getattr(campaign, name) for name in COPIED_FIELDS},
     )
 
@@ -338,7 +342,8 @@ class FaultPlanner:
         if spec.kind in ("bitrot", "pressure"):
             return {"draw": self.random.getrandbits(32)}
         if spec.kind == "worn":
-            sampled = self.random.sample(range(32), int(spec.parameters.get("sectors", 24)))
+            block_count = self.campaign.timing.get("journal_blocks", 32)
+            sampled = self.random.sample(range(block_count), min(block_count, int(spec.parameters.get("sectors", 24))))
             return {"which": sorted(sampled)}
         if spec.kind == "drift":
             total_drift_ms = abs(float(spec.parameters["ppm"])) * spec.for_s / 1000

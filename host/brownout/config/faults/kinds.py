@@ -324,8 +324,7 @@ _ALL_KINDS = (
               )),
     FaultKind("drop", "message", "the messages that match a filter, such as a type or a sender, are dropped",
               LINKS, withholds_messages=True, link_effect=CUT, parameters=_MESSAGE_FILTER_PARAMETERS),
-    FaultKind("hold", "message", "the messages that match a filter are held back until the fault ends; if there are"
-              " too many, the rest are dropped",
+    FaultKind("hold", "message", "the messages that match a filter are held back until the fault ends",
               LINKS, withholds_messages=True, link_effect=CUT, parameters=_MESSAGE_FILTER_PARAMETERS),
     FaultKind("duplicate", "message", "the messages that match a filter are delivered several times",
               LINKS, parameters=(
@@ -391,8 +390,8 @@ _ALL_KINDS = (
               CONDITION, "one", 0.5, power_effect=RESTARTS, journal_effect=JOURNAL_LOST,
               damages_flash=True, parameters=(
                   FaultParameter("bits", "integer", 1, 4096, default=16, random_values=BITROT_BIT_COUNTS,
-                                 is_varied_by_search=True, meaning="how many random bits flip, in addition to one bit"
-                                 " that is chosen so that it damages a stored record"),
+                                 is_varied_by_search=True, meaning="how many bits flip. One of them is chosen so that"
+                                 " it damages a stored record, and the others at random"),
                   FaultParameter("board", "choice", default="off", choices=BITROT_BOARD_STATES,
                                  meaning="whether the board is off or running while the bits flip"),
               )),
@@ -402,8 +401,8 @@ _ALL_KINDS = (
               "sectors of the journal wear out: erases and writes fail, or silently do nothing",
               CONDITION, "one", journal_effect=JOURNAL_AT_RISK, damages_flash=True, parameters=(
                   FaultParameter("sectors", "integer", 1, 32, default=24,
-                                 meaning="how many of the journal's 32 flash sectors wear out. If the campaign makes"
-                                 " the journal smaller, some of the worn sectors may lie outside it"),
+                                 meaning="how many of the journal's 32 flash sectors wear out; at most all of them, if"
+                                 " the campaign makes the journal smaller"),
                   FaultParameter("after", "integer", 0, 1_000_000, default=0,
                                  meaning="roughly how many more writes and erases of the journal succeed before the"
                                  " worn sectors begin to fail"),

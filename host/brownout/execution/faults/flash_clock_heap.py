@@ -191,10 +191,8 @@ def choose_bit_flips(headers: Sequence[bytes], bit_count: int, seed: int) -> lis
     # because a missing block is detected just by counting blocks, so rot in records would never be tested alone.
     required_offset = newest_first[0] * BLOCK_BYTES + BLOCK_HEADER_BYTES + random.randrange(FRAME_HEADER_BYTES)
     samples = random.sample(range(len(newest_first) * BLOCK_BYTES), bit_count)
-    offsets = {
-        required_offset,
-        *(newest_first[sample // BLOCK_BYTES] * BLOCK_BYTES + sample % BLOCK_BYTES for sample in samples),
-    }
+    drawn = (newest_first[sample // BLOCK_BYTES] * BLOCK_BYTES + sample % BLOCK_BYTES for sample in samples)
+    offsets = list(dict.fromkeys((required_offset, *drawn)))[:bit_count]
     return [(offset, random.randrange(8)) for offset in sorted(offsets)]
 
 

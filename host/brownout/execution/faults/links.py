@@ -15,6 +15,7 @@ from ...contracts import LinkCount
 from ...errors import RigError
 from ...history.types import ENDED_EARLY, NOTHING_TO_ACT_ON, FaultStage
 from ...on_gateway.links.rule import LinkRule
+from ...on_gateway.links.rules import MAX_HELD_BY_RULE
 from .holds import LINK_RULE
 from .lifecycle import ActiveFault
 
@@ -74,6 +75,8 @@ def _poll_link_counters(active: ActiveFault, rule_ids: set[str], deadline_ns: in
         _record_final_proof(active, is_proven, counts)
     elif blocks_all_messages(kind) and any(count.passed for count in counts):
         active.record_proof(False, {"leaked": link_evidence(counts)})
+    elif kind == "hold" and sum(count.matched for count in counts) > MAX_HELD_BY_RULE:
+        active.record_proof(False, {"error": f"it can keep {MAX_HELD_BY_RULE} messages, and dropped the rest"})
     elif removed_rule_ids := active_rule_ids - {count.rule for count in counts}:
         active.record_proof(False, {ENDED_EARLY: f"something else removed {', '.join(sorted(removed_rule_ids))} early"})
 

@@ -20,7 +20,7 @@ from random import Random
 from ...config.rig.sites import Sites
 from ...contracts import LinkCount
 from ...on_gateway.links.rule import LinkRule
-from ...on_gateway.links.rules import HOST, RuleBook, read_kind_and_height
+from ...on_gateway.links.rules import HOST, MAX_HELD_BY_RULE, RuleBook, read_kind_and_height
 from ...subjects.programs.bodies import has_matching_body
 from ...subjects.protocols.registry import MESSAGES
 from . import SimSpec
@@ -29,7 +29,7 @@ from .engine import SimEngine
 
 TOPIC_BYTES = 16  # the overhead of an MQTT packet, for links with limited bandwidth
 MAX_CACHED_HEADERS = 64
-MAX_HELD_MESSAGES = 1000  # the most messages that one rule holds back
+MAX_HELD_MESSAGES = MAX_HELD_BY_RULE
 
 
 @dataclass(frozen=True)

@@ -21,8 +21,8 @@ from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 
-from .rules import HOST, MessageRow, RuleBook
-from .session import MAX_HELD_MESSAGES, RelayedMessage, RelaySession, SessionSide
+from .rules import HOST, MAX_HELD_BY_RULE, MessageRow, RuleBook
+from .session import RelayedMessage, RelaySession, SessionSide
 
 LOOPBACK = "127.0.0.1"
 
@@ -226,8 +226,8 @@ class LinkProxy:
         holding_rules: set[str],
         seen_rules: set[str] | None = None,
     ) -> None:
-        """Holds a message until all `holding_rules` are lifted. Drops it if all have reached MAX_HELD_MESSAGES."""
-        holding_rules = {rule for rule in holding_rules if self._held_count_by_rule.get(rule, 0) < MAX_HELD_MESSAGES}
+        """Holds a message until all `holding_rules` are lifted. Drops it if all have reached MAX_HELD_BY_RULE."""
+        holding_rules = {rule for rule in holding_rules if self._held_count_by_rule.get(rule, 0) < MAX_HELD_BY_RULE}
         if not holding_rules:
             return
         for rule in holding_rules:

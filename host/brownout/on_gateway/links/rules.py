@@ -22,6 +22,7 @@ WILDCARD = "*"
 ACTIONS = ("drop", "hold", "duplicate", "delay", "loss", "bandwidth", "stall", "reset", "mute")
 CONNECTION_ACTIONS = ("stall", "reset", "mute")  # these act on connections, not on messages
 ACTIONS_WITH_AMOUNT = ("delay", "loss", "bandwidth")
+MAX_HELD_BY_RULE = 100_000  # messages that one `hold` rule keeps; any more are lost, and the fault is unproven
 HEIGHT_FIELDS = ("height:", "first:")  # a first field with one of these names is the message's height
 MessageRow = tuple[int, str, str]  # a row of the table of messages: kind, name, fields
 CBOR_UNSIGNED, CBOR_ARRAY = 0, 4  # major types of CBOR

@@ -56,7 +56,7 @@ def test_bit_rot_is_detected_at_next_boot(seed: int, flip_count: int) -> None:
     headers = block_headers(flash)
     flips = choose_bit_flips(headers, flip_count, seed)
     assert flips == choose_bit_flips(headers, flip_count, seed)
-    assert flip_count <= len(flips) <= flip_count + 1
+    assert len({position for position, _bit in flips}) == len(flips) == flip_count
     for position, bit in flips:
         flash.flip_bit(position, bit)
     journal = Journal(flash)
