@@ -1,0 +1,107 @@
+"""Campaigns on the mock bench at the speed of real hardware, held to the mock's own log of power and links."""
+
+import os
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from brownout import load_campaign, load_rig, run
+from brownout.config.faults.kinds import KINDS
+from brownout.labs.campaign_support import find_what_rig_lacks
+from brownout.util import resources
+from cli_runner import run_brownout
+from mock_truth import MockTruth
+from namespace_bench import NamespaceBench
+
+pytestmark = [pytest.mark.system, pytest.mark.needs("mosquitto"), pytest.mark.needs("nft")]
+BOARDS = ["b1", "b2", "b3", "b4", "b5"]
+SET_UP = """. ./env; ssh $PI apt install -y mosquitto nftables polkitd uhubctl
+BROWNOUT_WIFI_PASSWORD=password brownout rig new --bench --gateway $PI --wifi home --yes && brownout rig setup --install
+"""
+
+
+def set_up_as_in_tutorial(folder):
+    """Returns the rig of a bare mock bench, which has not been qualified."""
+    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    subprocess.run(["sh", "-ec", SET_UP], cwd=folder, check=True, env=os.environ | {"PATH": path})
+    return load_rig(str(folder / "home" / "rig.toml"))
+
+
+def run_and_compare(campaign, rig, folder):
+    """Returns the mock's truth about a run that had its expected verdict, and the metrics of its check `faults`."""
+    result = run(campaign, rig, 1, folder / "runs")
+    problems = [check["detail"] for check in result.document["checks"] if check["verdict"] != "valid"]
+    assert campaign.came_true(result.document), (campaign.name, problems)
+    truth = MockTruth(folder, result.folder)
+    truth.assert_power_agrees()
+    truth.assert_links_agree()
+    return truth, next(check for check in result.document["checks"] if check["name"] == "faults")
+
+
+@pytest.mark.rest
+def test_unmeasured_rig_waits_and_measured_rig_plans(tmp_path):
+    with NamespaceBench(tmp_path, {"east": BOARDS[:3]}, instant=False, bare=True):
+        rig = set_up_as_in_tutorial(tmp_path)
+        truth, faults = run_and_compare(load_campaign("blackout"), rig, tmp_path)
+        assert [len(boots) for boots in truth.figures.run.boots.values()] == [3, 3, 3]
+        assert faults["metrics"]["waited_s"] > 3
+        assert "the campaign stood still for" in faults["detail"]
+        off_ns = sorted(entry["at_ns"] for entry in truth.power_changes if not entry["has_power"])
+        apart_ms = faults["metrics"]["cuts_apart_ms"]["f01"]
+        assert apart_ms == pytest.approx((off_ns[2] - off_ns[0]) / 1e6, abs=faults["metrics"]["dated_within_ms"])
+        assert f"boards lost power over {apart_ms / 1000:.2f} s in f01" in faults["detail"]
+
+        run_brownout("rig", "qualify", rig.source, code=0)
+        fail_over = load_campaign("fail-over")
+        split = replace(load_campaign("split-brain").faults[0], at_s=6.3, for_s=2.0)
+        campaign = replace(fail_over, faults=(*fail_over.faults[:2], split), duration_s=9.0)
+        truth, faults = run_and_compare(campaign, rig, tmp_path)
+        assert faults["metrics"]["paused_s"] >= 6 > faults["metrics"]["waited_s"]
+        assert truth.assert_power_agrees() == 4
+        assert truth.assert_links_agree() >= 2
+        assert {"commit", "suspicion"} <= {name for name, *_ in truth.assert_fail_over_figures_agree()}
+        truth.assert_no_true_suspicion_is_false()
+
+
+@pytest.mark.rest
+def test_journals_are_damaged_and_boards_reset_without_a_jig(tmp_path):
+    with NamespaceBench(tmp_path, {"east": BOARDS[:3]}, bare=True):
+        rig = set_up_as_in_tutorial(tmp_path)
+        assert not rig.place.jig
+        faults = [("reset", 1), ("bitrot", 8), ("wipe", 11), ("restore", 14)]
+        (tmp_path / "c.toml").write_text(
+            '[campaign]\nname = "c"\nvoters = 3\nduration_s = 17\n[workload]\noperations_per_s = 30\n'
+            + "".join(f'[[fault]]\nkind = "{kind}"\nat_s = {at_s}\nselect = ["b2"]\n' for kind, at_s in faults)
+        )
+        truth, _ = run_and_compare(load_campaign(str(tmp_path / "c.toml")), rig, tmp_path)
+        lost_journal = [boot.start.fields["journal"] != 0 for boot in truth.figures.run.boots["b2"]]
+        assert lost_journal == [False, *(bool(KINDS[kind].journal_effect) for kind, _ in faults)]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("part", range(4))
+def test_every_campaign_of_the_tutorial_bench_agrees_with_the_mock(tmp_path, part):
+    with NamespaceBench(tmp_path, {"east": BOARDS}, instant=False, bare=True, heap="esp32"):
+        rig = set_up_as_in_tutorial(tmp_path)
+        run_brownout("rig", "qualify", rig.source, code=0)
+        campaigns = [load_campaign(name) for name in resources.bundled_campaigns()]
+        runnable = [campaign for campaign in campaigns if not find_what_rig_lacks(campaign, rig)[0]]
+        assert len(runnable) >= 24
+        for campaign in runnable[part::4]:
+            truth, _ = run_and_compare(campaign, rig, tmp_path)
+            if campaign.name == "fail-over":
+                truth.assert_fail_over_figures_agree()
+                truth.assert_no_true_suspicion_is_false()
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("computers", [BOARDS[:3], BOARDS[:1]], ids=["pis", "mixed"])
+def test_raspberry_pis_that_boot_slowly_agree_with_the_mock(tmp_path, computers):
+    with NamespaceBench(tmp_path, {"east": BOARDS[:3]}, instant=False, computers=computers) as bench:
+        rig = load_rig(str(bench.write_modified_rig("fitting", "[rig]\n", "[rig]\nfit_campaigns = true\n")))
+        for name in ("blackout", "fail-over", "split-brain"):
+            run_and_compare(load_campaign(name), rig, tmp_path)

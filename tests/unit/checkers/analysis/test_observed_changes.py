@@ -1,0 +1,40 @@
+"""Figures count from when a board was last known to have power, and are marked if that date is too vague for them."""
+
+from dataclasses import asdict, replace
+
+import pytest
+from brownout import load_campaign, load_rig, plan, simulate
+from brownout.checkers.analysis.figures import measure_run
+from brownout.history.types import CHANGES, FaultStage, ObservedChange
+
+
+@pytest.fixture(scope="module")
+def history():
+    campaign, rig = load_campaign("fail-over"), load_rig("sim")
+    campaign = replace(campaign, faults=(replace(campaign.faults[0], for_s=2.0),), duration_s=5.0)
+    return simulate(plan(campaign, rig, 1), rig).history
+
+
+def measure_with_slow_switch(history, width_ms):
+    """As if the switch had answered a second after the cut, which is known to within `width_ms`."""
+    faults = []
+    for record in history.faults:
+        if record.stage is FaultStage.APPLIED:
+            change = ObservedChange("power", record.boards[0], True, record.at_ns, record.at_ns + width_ms * 10**6)
+            evidence = {**record.evidence, CHANGES: [asdict(change)]}
+            record = replace(record, at_ns=record.at_ns + 10**9, evidence=evidence)
+        faults.append(record)
+    return measure_run(replace(history, faults=faults))
+
+
+@pytest.mark.parametrize(("width_ms", "is_marked"), [(0, False), (15, False), (700, True)])
+def test_late_switch_does_not_move_figures(history, width_ms, is_marked):
+    exact, figures = measure_run(history), measure_with_slow_switch(history, width_ms)
+    (exact_suspicion,), (suspicion,) = exact.first_suspicions(), figures.first_suspicions()
+    assert (suspicion.ms, suspicion.is_uncertain) == (exact_suspicion.ms, is_marked)
+    assert figures.overall["false_suspicions"]["count"] == exact.overall["false_suspicions"]["count"] == 0
+    (exact_failover,), (failover,) = exact.failovers, figures.failovers
+    assert (failover.takeover.ms, failover.takeover.is_uncertain) == (exact_failover.takeover.ms, is_marked)
+    assert failover.commit_ms == exact_failover.commit_ms
+    assert failover.commit_error_ms >= failover.takeover_error_ms == width_ms
+    assert figures.fault_rows(())[0]["dated_within_ms"] == {"fault": width_ms, "heal": 0}
