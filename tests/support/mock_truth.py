@@ -118,6 +118,7 @@ class MockTruth:
         """A suspicion that is called false is not about a board that really lacked power, or came from one."""
         names = {number: name for number, name, _ in self.history.manifest["roster"]}
         false_times_ns = [suspicion.at_ns for suspicion in self.figures.run.views.false_suspicions]
+        false_times_ns = [at_ns for at_ns in false_times_ns if at_ns >= self.history.manifest["began_ns"]]
         for event in self.history.events:
             if event.kind == "member" and event.fields["state"]:
                 at_ns, subject = self.figures.run.times.happened_ns(event), names[event.fields["board"]]

@@ -289,7 +289,9 @@ def _iter_link_faults(run: RunIndex, outage: Outage, uptimes: Mapping[str, Seque
 
 def _iter_joining_periods(run: RunIndex, outage: Outage, boards: Sequence[str]) -> Iterator[LinkFault]:
     """A real board that a fault has restarted is out of reach until it has joined its network."""
-    for boot in run.boots_after(outage) if outage.changes else ():
+    for boot in (boot for board in outage.stops for boot in run.boots.get(board, ())):
+        if not outage.overlaps(boot.began_ns, boot.began_ns):
+            continue
         from_ns, *connected_ns = map(run.times.happened_ns, [boot.events[0], *boot.of(CONNECTED_KINDS)[:1]])
         if connected_ns and connected_ns[0] - from_ns > MIN_JOINING_NS:
             yield LinkFault(outage.fault, CUT, _isolate([boot.board], boards), from_ns, connected_ns[0])
