@@ -14,21 +14,28 @@ class CampaignClock:
         self._start_ns = start_ns
         self._lock = threading.Lock()
         self._paused_since_ns: int | None = None
-        self.paused_ns = 0  # the total length of the completed pauses
+        self._completed_pauses_ns = 0
 
     @property
     def is_paused(self) -> bool:
         return self._paused_since_ns is not None
 
+    @property
+    def paused_ns(self) -> int:
+        """For how long it has stood still, in all."""
+        with self._lock:
+            ongoing_ns = 0 if self._paused_since_ns is None else self._now_ns() - self._paused_since_ns
+            return self._completed_pauses_ns + ongoing_ns
+
     def elapsed_s(self) -> float:
         with self._lock:
             now_ns = self._now_ns() if self._paused_since_ns is None else self._paused_since_ns
-            return (now_ns - self._start_ns - self.paused_ns) / 1e9
+            return (now_ns - self._start_ns - self._completed_pauses_ns) / 1e9
 
     def set_paused(self, *, paused: bool) -> None:
         with self._lock:
             if paused and self._paused_since_ns is None:
                 self._paused_since_ns = self._now_ns()
             elif not paused and self._paused_since_ns is not None:
-                self.paused_ns += self._now_ns() - self._paused_since_ns
+                self._completed_pauses_ns += self._now_ns() - self._paused_since_ns
                 self._paused_since_ns = None
