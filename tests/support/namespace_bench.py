@@ -36,7 +36,8 @@ class NamespaceBench:
         self.folder = folder
         options = BenchOptions(gateways=gateways, **{"instant": True, **features})
         self.description = start_persistent_lab(folder, options)
-        self.rig: Rig = read_rig(folder / "rig.toml")
+        if not options.bare:
+            self.rig: Rig = read_rig(folder / "rig.toml")
 
     def __enter__(self) -> NamespaceBench:
         return self
