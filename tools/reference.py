@@ -315,7 +315,7 @@ it. Each board keeps its state in its *journal*, an area of its flash.
 """
 NO_STRETCH_NOTE = (
     "On slow boards, Brownout normally stretches a campaign's times and lowers its load. It does not do so if the "
-    "campaign sets any key of this table, but still adds pauses for slow boots."
+    "campaign sets a time in this table, but still adds pauses for slow switches and boots."
 )
 FIRST_HEADERS = ("[rig]", "[[board]]", "[board.ssh]", "[campaign]", "[workload]", "[[fault]]")  # the rest by name
 
@@ -338,7 +338,7 @@ def declared_tables() -> list[Any]:
         (
             "[bounds]",
             "The sizes of the stores and queues in Brownout's firmware. Lower them to test, in a short run, what "
-            f"happens when they fill up. {NO_STRETCH_NOTE}",
+            "happens when they fill up.",
             BOUND_SETTINGS,
         ),
     ):

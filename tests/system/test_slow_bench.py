@@ -25,7 +25,7 @@ BROWNOUT_WIFI_PASSWORD=password brownout rig new --bench --gateway $PI --wifi ho
 def set_up_as_in_tutorial(folder):
     """Returns the rig of a bare mock bench, which has not been qualified."""
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    subprocess.run(["sh", "-ec", SET_UP], cwd=folder, check=True, env=os.environ | {"PATH": path})
+    subprocess.run(["sh", "-ec", SET_UP], cwd=folder, check=True, capture_output=True, env=os.environ | {"PATH": path})
     return load_rig(str(folder / "home" / "rig.toml"))
 
 
@@ -42,7 +42,7 @@ def run_and_compare(campaign, rig, folder):
 
 @pytest.mark.rest
 def test_unmeasured_rig_waits_and_measured_rig_plans(tmp_path):
-    with NamespaceBench(tmp_path, {"east": BOARDS[:3]}, instant=False, bare=True):
+    with NamespaceBench(tmp_path, {"east": BOARDS[:3]}, instant=False, bare=True, heap="esp32"):
         rig = set_up_as_in_tutorial(tmp_path)
         truth, faults = run_and_compare(load_campaign("blackout"), rig, tmp_path)
         assert [len(boots) for boots in truth.figures.run.boots.values()] == [3, 3, 3]
@@ -72,7 +72,8 @@ def test_journals_are_damaged_and_boards_reset_without_a_jig(tmp_path):
         assert not rig.place.jig
         faults = [("reset", 1), ("bitrot", 8), ("wipe", 11), ("restore", 14)]
         (tmp_path / "c.toml").write_text(
-            '[campaign]\nname = "c"\nvoters = 3\nduration_s = 17\n[workload]\noperations_per_s = 30\n'
+            '[campaign]\nname = "c"\nvoters = 3\nduration_s = 17\nprotocols = ["membership", "vote", "recovery"]\n'
+            "[workload]\noperations_per_s = 30\n"
             + "".join(f'[[fault]]\nkind = "{kind}"\nat_s = {at_s}\nselect = ["b2"]\n' for kind, at_s in faults)
         )
         truth, _ = run_and_compare(load_campaign(str(tmp_path / "c.toml")), rig, tmp_path)
