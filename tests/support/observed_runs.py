@@ -5,16 +5,20 @@ It looks into the protocols' objects and the network's rules, never at telemetry
 
 from __future__ import annotations
 
+from collections import defaultdict
+from itertools import permutations
 from random import Random
 from typing import NamedTuple
 
 from brownout.config.campaign.planner import plan
+from brownout.config.faults.kinds import CABLE, CABLE_KINDS, KINDS, SITES, SUPPLY_KINDS
 from brownout.execution.session import RunSession
 from brownout.labs.simulated.board import SimBoard
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.labs.simulated.testbed import SimTestbed
 from brownout_node.core import schema
 from brownout_node.core.node import Node
+from generated_faults import SIM_KINDS, draw_fault, protocols_for, sites_for
 from sim_runner import SIM_RIG, parse_campaign_text
 
 
@@ -29,7 +33,9 @@ class BoardState(NamedTuple):
 
 
 class Observation:
-    """states: (time, board, its state, or None while it does not run). links: (time, fault, its rules or None).
+    """states: (time, board, its state, or None while it does not run). links: (time, a cause, the pairs that it cuts).
+
+    causes: fault -> the causes in `links` that it is about. stopping: the faults that may stop their boards.
 
     created_ns: (key, stamp, writer) -> when that update first was in a board's memory.
     held: those of them that became durable.
@@ -38,7 +44,8 @@ class Observation:
 
     def __init__(self):
         self.states, self.links, self.created_ns, self.event_times_ns = [], [], {}, {}
-        self.held, self.history = set(), None
+        self.stops = []  # (time, board) whenever one lost its power or halted, even while it was booting
+        self.held, self.history, self.causes, self.stopping = set(), None, {}, set()
 
 
 def read_state(node):
@@ -53,8 +60,8 @@ def read_state(node):
 
 
 class ObservedBoard(SimBoard):
-    observation = None
-    _state = _observed_boot = None
+    observation = note_links = None
+    _state = _observed_generation = None
 
     def between_messages(self):
         """A step may overwrite an update that it has just written."""
@@ -62,17 +69,20 @@ class ObservedBoard(SimBoard):
             self._stores_in_step.append(read_state(self.node).store)
 
     def work(self, *, tick=False):
-        node, self._stores_in_step = self.node, []
-        if isinstance(node, Node) and self._observed_boot != node.boot and (gossip := node.protocol("gossip")):
+        if self.halted:
+            return
+        node, self._stores_in_step, is_new_boot = self.node, [], self._observed_generation != self.generation
+        self._observed_generation = self.generation
+        if isinstance(node, Node) and is_new_boot and (gossip := node.protocol("gossip")):
             purge_key = gossip._purge_key
             gossip._purge_key = lambda key: (self.between_messages(), purge_key(key))
         super().work(tick=tick)
         if not isinstance(node, Node):
             return
         observation, now_ns, state = self.observation, self.engine.now_ns, read_state(node)
-        if self._observed_boot != node.boot:
+        if is_new_boot:
             state = state._replace(is_wiped=node.condition != 0)
-            self._observed_boot, self._last_sequence = node.boot, 0
+            self._last_sequence = 0
         while self._last_sequence < node._event_sequence:
             self._last_sequence += 1
             observation.event_times_ns[self.name, node.boot, self._last_sequence] = now_ns
@@ -85,11 +95,27 @@ class ObservedBoard(SimBoard):
         for store in self._stores_in_step if self.node is node else ():
             if store.keys() - state.store.keys():  # a tombstone may come and go within one step
                 self._note(state._replace(store=store))
-        self._note(state if self.node is node else None)
+        self._note(state if self.node is node and not self.halted else None)
 
     def _drop_volatile_state(self):
         self._note(None)
+        self.observation.stops.append((self.engine.now_ns, self.name))
         super()._drop_volatile_state()
+        self.note_links()
+
+    def set_paused(self, is_paused):
+        self.is_paused, was_paused = is_paused and self.on, self.is_paused
+        self.note_links()  # before it takes a step
+        self.is_paused = was_paused
+        super().set_paused(is_paused)
+
+    def trapped(self, action):
+        self.observation.stops.append((self.engine.now_ns, self.name))
+        super().trapped(action)
+
+    def _stand_in(self, error):
+        self._note(None)
+        return super()._stand_in(error)
 
     def _note(self, state):
         if state != self._state:
@@ -98,7 +124,7 @@ class ObservedBoard(SimBoard):
 
 
 class Tap:
-    """Passes calls on to a switch, and reports each when it has returned."""
+    """Passes calls on to a switch, and reports when each has returned."""
 
     def __init__(self, switch, report):
         self._switch, self._report = switch, report
@@ -106,7 +132,7 @@ class Tap:
     def __getattr__(self, name):
         def call(*arguments):
             result = getattr(self._switch, name)(*arguments)
-            self._report(name, *arguments)
+            self._report()
             return result
 
         return call
@@ -114,25 +140,68 @@ class Tap:
 
 class ObservedTestbed(SimTestbed):
     def __init__(self, run_plan, observation):
-        self._observation = observation
+        self._observation, self._cuts = observation, {}
         super().__init__(run_plan, SIM_RIG)
         self.world.traced = False
-        self.link, self.broker = Tap(self.link, self._on_link_call), Tap(self.broker, self._on_broker_call)
+        self.link, self.broker, self.cable = (
+            Tap(switch, self._note_links) for switch in (self.link, self.broker, self.cable)
+        )
 
     def _make_board(self, *arguments):
         board = ObservedBoard(*arguments)
-        board.observation = self._observation
+        board.observation, board.note_links = self._observation, self._note_links
         return board
 
-    def _on_link_call(self, name, *arguments):
-        if name == "apply":
-            self._observation.links.append((self.now_ns(), arguments[0][0].id.split(".")[0], arguments[0]))
-        elif name == "clear" and arguments:
-            self._observation.links.append((self.now_ns(), arguments[0][0].split(".")[0], None))
+    def _note_links(self):
+        cuts = defaultdict(set)
+        for cause, pairs in self._iter_cuts():
+            cuts[cause].update(pairs)
+        for cause in sorted(cuts.keys() | self._cuts.keys()):
+            if cuts.get(cause) != self._cuts.get(cause):
+                self._observation.links.append((self.now_ns(), cause, cuts.get(cause, set())))
+        self._cuts = cuts
 
-    def _on_broker_call(self, name, *_):
-        if name in ("kill", "stall", "start"):
-            self._observation.links.append((self.now_ns(), "broker", None if name == "start" else "down"))
+    def _iter_cuts(self):
+        """Yields (cause, the pairs of boards between which it lets no message pass)."""
+        network, sites, pairs = self.world.network, self.sites, list(permutations(self.names, 2))
+
+        def around(*boards):
+            return [pair for pair in pairs if set(pair) & set(boards)]
+
+        for rule_id, active in network.rules._rules.items():
+            if active.rule.action in ("drop", "hold"):
+                yield rule_id.split(".")[0], set(pairs) & set(active.pairs)
+            elif active.rule.action == "reset":
+                yield rule_id.split(".")[0], around(*active.rule.sources)
+        if not network.is_broker_answering():
+            yield "broker", pairs
+        for name, board in self.world.boards.items():
+            if board.is_paused:
+                yield f"frozen {name}", around(name)
+            if board.mesh == "serial" and not board.plugged:
+                yield f"cable {name}", around(name)
+            routes = sites.route_names(name) if sites and board.mesh != "serial" else ()
+            if len(routes) == 1 and not network.is_broker_answering(routes[0]):
+                yield f"broker {routes[0]}", around(name)
+            if len(routes) == 1 and (name, routes[0]) in network.cut_uplinks:
+                yield f"uplink {routes[0]} {name}", around(name)
+        if not all(bridge.up for bridge in network.bridges.values()):
+            yield "bridge", [pair for pair in pairs if sites.home_site(pair[0]) != sites.home_site(pair[1])]
+
+
+def find_causes(record):
+    """The causes of cut links that a fault is about."""
+    kind, site = KINDS[record.kind], record.evidence.get("site")
+    if kind.handler == SITES:
+        if site is None:
+            return ["bridge"]
+        return [f"broker {site}"] if kind.stops_broker else [f"uplink {site} {board}" for board in record.boards]
+    by_board = "frozen" if kind.freezes_boards else "cable" if kind.handler == CABLE else ""
+    return (
+        [f"{by_board} {board}" for board in record.boards]
+        if by_board
+        else ["broker" if kind.stops_broker else record.id]
+    )
 
 
 def observe_run(campaign, seed):
@@ -141,11 +210,21 @@ def observe_run(campaign, seed):
     RunSession(run_plan, SIM_RIG, recorder, ObservedTestbed(run_plan, observation)).run()
     observation.history = recorder.history()
     observation.states = [row for row in observation.states if row[0] < observation.history.manifest["ended_ns"]]
+    for record in (record for record in observation.history.faults if record.stage == "applied"):
+        observation.causes[record.id] = find_causes(record)
+        if KINDS[record.kind].power_effect or KINDS[record.kind].group in ("storage", "memory"):
+            observation.stopping.add(record.id)
     return observation
 
 
-def generate_campaign(seed):
-    """Sizes, loads, deletes, and up to three faults of every family, which often overlap."""
+def draw_kinds(seed):
+    """Each kind that the simulator has comes in turn, and half the time another with it."""
+    random = Random(f"kinds {seed}")
+    return [SIM_KINDS[seed % len(SIM_KINDS)], *random.sample(SIM_KINDS, random.randrange(2))]
+
+
+def generate_campaign(seed, kinds=()):
+    """Sizes, loads, deletes, and up to three faults, which often overlap: one of each of `kinds`, and common ones."""
     random = Random(f"campaign {seed}")
     voter_count, learner_count = random.choice((2, 3, 3, 4, 5, 5, 7)), random.choice((0, 0, 0, 1, 2))
     protocols = random.choice(
@@ -155,10 +234,11 @@ def generate_campaign(seed):
     text = f"""
     [campaign]
     name = "generated"
-    duration_s = 4.5
+    duration_s = {7.5 if set(kinds) & set(SUPPLY_KINDS) else 4.5}
     voters = {voter_count}
     learners = {learner_count}
-    protocols = {protocols}
+    serial_only = {int(bool(set(kinds) & set(CABLE_KINDS)))}
+    protocols = {protocols_for(kinds, protocols)}
     [timing]
     gossip_fanout = {random.choice((1, 2, 2, 3))}
     gossip_early = {random.choice((0, 1))}
@@ -176,13 +256,19 @@ def generate_campaign(seed):
     progress_within_s = 3
     """
     has_broker_fault = False
-    for _ in range(random.choice((0, 1, 2, 2, 3, 3))):
+    for _ in range(max(0, random.choice((0, 1, 2, 2, 3, 3)) - len(kinds))):
         fault = generate_fault(random, names, voter_count)
         fault = fault if "vote" in protocols else fault.replace('"proposer"', '"one"')
-        if not ("broker" in fault and has_broker_fault):  # the first heal would end both
+        if not ("broker" in fault and has_broker_fault):
             text += f"[[fault]]\n{fault}\nat_s = {random.uniform(0.1, 2.2):.3f}\n"
         has_broker_fault |= "broker" in fault
-    return parse_campaign_text(text)
+    for kind in kinds:
+        some = sorted(random.sample(names[:voter_count], random.randint(1, (voter_count + 1) // 2)))
+        fault = draw_fault(
+            random, kind, some, [name for name in names if name not in some], random.choice((0.4, 1.2, 2.2))
+        )
+        text += f"[[fault]]\n{fault}\nat_s = {random.uniform(0.1, 2.2):.3f}\n"
+    return parse_campaign_text(text + sites_for(random, kinds, names))
 
 
 def generate_fault(random, names, voter_count):

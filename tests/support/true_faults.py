@@ -56,7 +56,7 @@ class CountingBoard(SimBoard):
         super().reset()
 
     def imitate_next_release(self):
-        self.flash.counts["upgrades"] += 1
+        self.flash.counts["upgrades"] = 1
         super().imitate_next_release()
 
     def _simulate_allocation(self):
@@ -99,6 +99,7 @@ class WatchedTestbed(SimTestbed):
                 "failing flash": board.flash.failure_mode,
                 "full heap": board.allocations_left is not None,
                 "behaviour": adversary and adversary.behaviour,
+                "no node": board.on and not isinstance(board.node, Node),
                 "starts": board.power_on_count,
                 **board.flash.counts,
             }

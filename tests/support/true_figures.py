@@ -80,7 +80,7 @@ def write_median(times):
 
 class Truth:
     """shift_change, shift_update: given a board and the time of one of its changes or writes, how much later that is
-    taken to be. stop_shifts: board -> the same for its stops.
+    taken to be. stop_shifts: board, or (board, time) -> the same for its stops.
     """
 
     def __init__(self, observation, shift_change=lambda board, at: 0, shift_update=None, stop_shifts=None):
@@ -112,7 +112,9 @@ class Truth:
     def replay(self, observation, shift_change, stop_shifts):
         changes, last_at = [], {}
         for at, board, state in observation.states:
-            shift = stop_shifts.get(board, 0) if state is None else shift_change(board, at)
+            shift = (
+                stop_shifts.get((board, at), stop_shifts.get(board, 0)) if state is None else shift_change(board, at)
+            )
             last_at[board] = max(last_at.get(board, 0), at + shift)
             changes.append((last_at[board], "state", board, state))
         changes.sort(key=lambda change: change[0])
@@ -128,7 +130,7 @@ class Truth:
             else:
                 groups.append([at if boards > before else None, at, boards])
         changes += [(at, "running", None, boards) for _, at, boards in groups]
-        changes += [(at, "links", fault, rules) for at, fault, rules in observation.links]
+        changes += [(at, "links", cause, pairs) for at, cause, pairs in observation.links]
         moments = [Moment(-1, frozenset(), {}, {board: {} for board in self.numbers}, {})]
         forgotten = {}
         for at, what, name, value in sorted(changes, key=lambda change: change[0]):
@@ -136,7 +138,7 @@ class Truth:
             if what == "running":
                 moment = moment._replace(running=value)
             elif what == "links":
-                moment = moment._replace(cuts={**moment.cuts, name: self.blocked_links(value)})
+                moment = moment._replace(cuts={**moment.cuts, name: value})
             elif value is not None:
                 had = {board: dict(versions) for board, versions in moment.had.items()}
                 if value.is_wiped:
@@ -156,17 +158,6 @@ class Truth:
             moments.append(moment)
         return moments
 
-    def blocked_links(self, rules):
-        pairs = [(source, target) for source in self.numbers for target in self.numbers if source != target]
-        if rules is None or rules == "down":
-            return set(pairs if rules else ())
-        return {
-            (source, target)
-            for source, target in pairs
-            for rule in rules
-            if rule.action == "drop" and {source, "*"} & set(rule.sources) and {target, "*"} & set(rule.targets)
-        }
-
     def at(self, time):
         return self.moments[bisect_right(self.starts, time) - 1]
 
@@ -185,7 +176,10 @@ class Truth:
             stages = {str(record.stage): record for record in reversed(self.history.faults) if record.id == fault_id}
             if "applied" in stages:
                 kind = stages["applied"].kind
-                begin = stages["proven" if kind == "cut_mid_write" and "proven" in stages else "applied"].at_ns
+                begin = stages["applied"].at_ns
+                if "proven" in stages and {"operation", "point"} & set(stages["applied"].evidence):  # it was only armed
+                    stops = [stop for stop in observation.stops if stop[0] <= stages["proven"].at_ns]
+                    begin = max(at for at, board in stops if board in stages["applied"].boards)
                 is_healed = "healed" in stages
                 faults.append(
                     {
@@ -194,7 +188,11 @@ class Truth:
                         "boards": stages["applied"].boards,
                         "planned": stages["planned"].at_ns,
                         "begin": begin,
-                        "end": stages["healed"].at_ns if is_healed else self.end,
+                        "end": stages["healed"].evidence.get("undone_ns", stages["healed"].at_ns)
+                        if is_healed
+                        else self.end,
+                        "causes": observation.causes[fault_id],
+                        "stops": fault_id in observation.stopping,
                         "is_healed": is_healed,
                     }
                 )
@@ -308,18 +306,18 @@ class Truth:
     def wrong_views(self, fault, is_heal):
         """(subject, the time until the view was right) for each view that the fault, or its heal, made wrong."""
         cases = []
-        stops = fault["kind"] in ("cut", "blackout", "wipe", "reset", "power_flap", "cut_mid_write")
-        name = "broker" if fault["kind"].startswith("broker") else fault["id"]
-        links = {link for moment in self.moments for link in moment.cuts.get(name, ())}
+        links = {link for moment in self.moments for cause in fault["causes"] for link in moment.cuts.get(cause, ())}
         for before, after in zip(self.moments, self.moments[1:], strict=False):
             if not fault["planned"] <= after.at <= fault["end"] + TOGETHER:
                 continue
             if (before.running, before.cuts) == (after.running, after.cuts):
                 continue
             for observer in before.running & after.running:
+                if before.cuts.get(f"frozen {observer}") or after.cuts.get(f"frozen {observer}"):
+                    continue
                 for subject in self.numbers:
                     if subject in before.running ^ after.running:
-                        is_its = stops and subject in fault["boards"]
+                        is_its = fault["stops"] and subject in fault["boards"]
                     else:
                         is_its = {(observer, subject), (subject, observer)} & links
                     was, is_now = self.can_talk(before, observer, subject), self.can_talk(after, observer, subject)
@@ -343,6 +341,8 @@ class Truth:
         requests = {"log": [], "gossip": []}
         for operation in self.history.operations:
             is_refused = str(operation.outcome) == "fail" and operation.status in REFUSALS
+            if operation.status == "full" and operation.finished_ns is not None:  # from a board whose flash has failed
+                is_refused = (operation.answered or operation.board) not in self.at(operation.finished_ns).running
             is_served = operation.finished_ns is not None and not is_refused
             until = (
                 operation.finished_ns

@@ -1,8 +1,8 @@
 """The timeline of who was up and could reach whom, with all faults combined.
 
 It is a list of periods in which nothing changed. A board runs from its boot event until it loses power, crashes or
-degrades. Links are as the plan and the fault records say. Every check and figure that depends on either reads this
-timeline. Gives no verdicts.
+degrades, except while it waits for its flash. Links are as the plan and the fault records say. Every check and figure
+that depends on either reads this timeline. Gives no verdicts.
 """
 
 from __future__ import annotations
@@ -33,12 +33,15 @@ CLOCK_SLACK_NS = 20_000_000  # how much later than its true time an event may be
 NEVER_NS = 2**62
 MIN_JOINING_NS = 200_000_000  # a board that connects sooner after its boot has missed no probe
 CONNECTED_KINDS = frozenset(("connected",))
+WAITED_KINDS = frozenset(("waited",))
+MAX_FLASH_WAIT_NS = 2_100_000_000  # a board that has retried a write may wait this long before it tries again
 DEGRADED_KINDS = frozenset(("degraded", "safe_mode"))
 RETURN_HOME_NS = 10_000_000_000  # how long after a fault a board may still use another site's broker
 # Faults after which boards may use another broker than their own.
 REROUTING_KINDS = kinds.kinds_where(
     lambda kind: kind.takes_route or kind.handler == kinds.BROKER or kind.separation == kinds.ISOLATES_BOARDS
 )
+WEAK_FLASH_KINDS = kinds.kinds_where(lambda kind: kind.damages_flash and kind.journal_effect != kinds.JOURNAL_LOST)
 Link = tuple[str, str]  # from, to; either may be HOST
 
 
@@ -104,6 +107,7 @@ class Connectivity:
     """periods: cover all time, in order. uptimes: board -> its boots' uptimes, in order."""
 
     def __init__(self, run: RunIndex) -> None:
+        self._run = run
         boards = list(run.history.board_names().values())
         stop_times_ns = _find_stop_times(run)
         self.uptimes = {board: _find_uptimes(run, board, stop_times_ns[board]) for board in boards}
@@ -115,7 +119,7 @@ class Connectivity:
             lambda stop: (stop.earliest_ns, stop.latest_ns),
         )
         # (from when, the boards that ran): periods that only a board's start or stop ends
-        self.running_sets = _find_running_sets(self.uptimes)
+        self.running_sets = _find_running_sets(run, self.uptimes)
         self._running_starts_ns = [from_ns for from_ns, _ in self.running_sets]
         self.periods = self._build_periods()
         self._period_starts_ns = [period.from_ns for period in self.periods]
@@ -148,6 +152,11 @@ class Connectivity:
             for uptimes in self.uptimes.values()
             for index, uptime in enumerate(uptimes)
             if not uptime.is_end_known
+        ] + [
+            period
+            for uptimes in self.uptimes.values()
+            for uptime in uptimes
+            if (period := _find_unreported_wait(self._run, uptime))
         ]
 
     def _build_periods(self) -> list[Period]:
@@ -228,13 +237,48 @@ def _earliest_stop_ns(run: RunIndex, board: str, last_event_ns: int, next_boot_n
     return max(last_event_ns, min(starts_ns, default=last_event_ns))
 
 
-def _find_running_sets(uptimes_by_board: Mapping[str, Iterable[Uptime]]) -> list[tuple[int, frozenset[str]]]:
+def _iter_flash_waits(run: RunIndex, uptime: Uptime) -> Iterator[tuple[int, int]]:
+    """Yields (from, until) in which the board did nothing but retry a write. It reports that with the step's time."""
+    for event in uptime.boot.of(WAITED_KINDS):
+        from_ns = run.times.happened_ns(event)
+        if event.now_ms > uptime.boot.events[0].now_ms:  # not a wait before it could boot
+            yield from_ns, min(from_ns + event.fields["ms"] * 1_000_000, event.received_ns)
+
+
+def _find_unreported_wait(run: RunIndex, uptime: Uptime) -> tuple[int, int] | None:
+    """The time before its stop in which a board with a failing flash may have waited, without living to report it."""
+    board, stop_ns = uptime.boot.board, uptime.until_ns
+    for outage in run.outages if stop_ns != NEVER_NS else ():
+        if (
+            outage.kind in WEAK_FLASH_KINDS
+            and board in outage.boards
+            and outage.overlaps(stop_ns - MAX_FLASH_WAIT_NS, stop_ns)
+        ):
+            own_stops = _iter_fault_stop_times(outage, run.fault_records[outage.fault], {})
+            from_ns = max(outage.from_ns, run.times.happened_ns(uptime.boot.events[-1]))
+            if from_ns < stop_ns and (board, stop_ns) not in own_stops:
+                return from_ns, stop_ns
+    return None
+
+
+def _iter_running_periods(run: RunIndex, uptime: Uptime) -> Iterator[tuple[int, int]]:
+    from_ns = uptime.from_ns
+    for wait_from_ns, wait_until_ns in _iter_flash_waits(run, uptime):
+        yield from_ns, min(wait_from_ns, uptime.until_ns)
+        from_ns = wait_until_ns
+    yield from_ns, uptime.until_ns
+
+
+def _find_running_sets(
+    run: RunIndex, uptimes_by_board: Mapping[str, Iterable[Uptime]]
+) -> list[tuple[int, frozenset[str]]]:
     changes = sorted(
         (at_ns, is_start, board)
         for board, uptimes in uptimes_by_board.items()
         for uptime in uptimes
-        if uptime.from_ns < uptime.until_ns
-        for at_ns, is_start in ((uptime.from_ns, True), (uptime.until_ns, False))
+        for from_ns, until_ns in _iter_running_periods(run, uptime)
+        if from_ns < until_ns
+        for at_ns, is_start in ((from_ns, True), (until_ns, False))
         if at_ns != NEVER_NS
     )
     running: set[str] = set()

@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 
 from brownout_node.core import codec
 
+from ...config.faults.kinds import BYZANTINE_KINDS
 from ...history.types import BoardEvent
 from ...subjects.protocols.operations import GOSSIP_OPERATIONS
 from .connectivity import CLOCK_SLACK_NS, HOST, NEVER_NS, Connectivity, Uptime
@@ -99,12 +100,24 @@ def build_store_holdings(run: RunIndex, connectivity: Connectivity) -> Holdings:
     holdings.unreported_count = max(unreported_count, len(holdings.blind_periods_ns))
     holdings.blind_periods_ns += [period for reader in readers for period in reader.blind_periods_ns]
     holdings.blind_periods_ns += iter_unheard_periods(run, connectivity)
+    holdings.blind_periods_ns += _find_forged_period(run)
     if any(reader.has_matched_digest for reader in readers):  # otherwise this firmware computes its digest differently
         holdings.blind_periods_ns += [period for reader in readers for period in reader.mismatch_periods_ns]
     if possible_changes := [change for reader in readers for change in reader.possible_changes]:
         holdings.best_case = _replay_changes([*changes, *possible_changes], connectivity.uptimes)
         holdings.best_case.updates = holdings.updates
     return holdings
+
+
+def _find_forged_period(run: RunIndex) -> list[tuple[int, int]]:
+    """If a board has merged an update that a malicious one may have forged: all time from the first malice on."""
+    starts_ns = [outage.from_ns for outage in run.outages if outage.kind in BYZANTINE_KINDS]
+    if not starts_ns:
+        return []
+    ids = {name: number for number, name in run.history.board_names().items()}
+    written = {read_item(event.fields, ids.get(event.board, 0)) for event in run.by_kind.get("written", ())}
+    is_forged = any(read_item(event.fields, 0) not in written for event in run.by_kind.get("merged", ()))
+    return [(min(starts_ns), NEVER_NS)] if is_forged else []
 
 
 def _find_updates(
@@ -160,24 +173,26 @@ def _iter_untraced_writes(
     written_by_key: Mapping[str, Sequence[tuple[int, Item]]],
     unreported_count: int,
 ) -> Iterator[tuple[int, int]]:
-    """Yields (when it was sent, when the board stopped) for each write that a board may have taken without a trace.
+    """Yields (when it was sent, until when it matters) for each write that a board may have taken without a trace.
 
     Its event was lost with the power. The next boot shows by its count that there was one, unless the journal is gone.
+    A board that has kept its journal comes back with that update, and holds it until the key is written again.
     """
     doubtful_uptimes = {
-        board: [uptime for uptime, after in pairwise(uptimes) if after.boot.lost_journal or unreported_count]
+        board: [(uptime, after) for uptime, after in pairwise(uptimes) if after.boot.lost_journal or unreported_count]
         for board, uptimes in connectivity.uptimes.items()
     }
     names = run.history.board_names()
     for write in run.history.operations:
-        for uptime in doubtful_uptimes.get(write.board, ()) if write.operation in GOSSIP_OPERATIONS else ():
+        for uptime, after in doubtful_uptimes.get(write.board, ()) if write.operation in GOSSIP_OPERATIONS else ():
             last_event_ns = run.times.happened_ns(uptime.boot.events[-1])
             if last_event_ns - CLOCK_SLACK_NS <= write.invoked_ns <= uptime.until_ns and not any(
                 names.get(item.version[1]) == write.board
                 and write.invoked_ns - CLOCK_SLACK_NS <= at_ns <= uptime.until_ns
                 for at_ns, item in written_by_key.get(write.key, ())
             ):
-                yield write.invoked_ns, uptime.until_ns
+                later_ns = (at_ns for at_ns, _ in written_by_key.get(write.key, ()) if at_ns > after.from_ns)
+                yield write.invoked_ns, uptime.until_ns if after.boot.lost_journal else next(later_ns, after.until_ns)
 
 
 def _date_write(connectivity: Connectivity, board: str, estimate_ns: int) -> int:

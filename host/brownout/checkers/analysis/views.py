@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from brownout_node.core import schema
 
-from ...config.faults.kinds import kind_named
+from ...config.faults.kinds import SITES, kind_named
 from .boots import Outage
 from .connectivity import CUT, DOUBTFUL, HOST, NEVER_NS, TOGETHER_NS, Connectivity, Period, Uptime
 from .distribution import Duration
@@ -117,6 +117,9 @@ class Views:
         link_faults = [fault for fault in self._connectivity.link_faults if fault.fault == outage.fault]
         links = frozenset().union(*(fault.links for fault in link_faults if fault.effect == CUT))
         kind = kind_named(outage.kind)
+        if kind.handler == SITES and not kind.takes_route and not links:  # a bridge, while boards may have moved
+            unknown = [ViewChange("", Duration(0.0, is_unfinished=True, is_uncertain=True))]
+            return unknown, unknown
         stopped = outage.applied.boards if kind.power_effect or kind.group in ("storage", "memory") else ()
         from_ns = self._run.fault_records[outage.fault][0].at_ns
         joined_ns = [fault.until_ns for fault in link_faults if kind.power_effect]

@@ -8,8 +8,8 @@ from functools import partial
 
 from ...config.faults.kinds import BYZANTINE_KINDS
 from ...errors import PortClosedError
-from ...history.types import FaultStage
-from .holds import BEHAVIOUR, CABLE, PROCESSOR
+from ...history.types import UNDONE_NS, FaultStage
+from .holds import BEHAVIOUR, CABLE, FIRMWARE, POWER, PROCESSOR
 from .lifecycle import PROOF_TIMEOUT_S, SILENCING_RESOURCES, ActiveFault
 from .monitor import make_removal_poll
 
@@ -40,12 +40,15 @@ def run_byzantine_fault(active: ActiveFault) -> None:
     honest_boards = [name for name in active.testbed.names if name not in active.boards]
     victims = tuple(active.fault.parameters.get("to", ())) or tuple(honest_boards[: len(honest_boards) // 2])
     confirmed: dict[str, bool] = {}
+    undone_ns: dict[str, int] = {}
 
     def switch_behaviour(boards: list[str], _before: object, demand: tuple[int, Sequence[str]] | None) -> None:
         def command(board: str) -> bool:
-            if demand is None:  # a board that missed this would stay malicious
-                active.wait_for_release(board, CABLE, PROCESSOR)
-            return set_board_behaviour(active, board, *(demand or (0, ())))
+            if demand is not None:
+                return set_board_behaviour(active, board, *demand)
+            active.wait_for_release(board, CABLE, PROCESSOR)  # a board that missed the command would stay malicious
+            undone_ns[board] = active.testbed.now_ns()
+            return bool(active.rivals(board, POWER, FIRMWARE)) or set_board_behaviour(active, board, 0, ())
 
         confirmed.update(active.run_concurrently(command, boards))
 
@@ -59,13 +62,9 @@ def run_byzantine_fault(active: ActiveFault) -> None:
     )
     active.in_effect_ns = active.testbed.now_ns()
     restarts = active.hold_until_restart(active.testbed.cluster_state.boot_numbers(active.boards))
-    released = active.release(BEHAVIOUR)
+    honest = {board: {"honest": confirmed[board], UNDONE_NS: undone_ns[board]} for board in active.release(BEHAVIOUR)}
     active.record_stage(
-        FaultStage.HEALED,
-        {
-            board: {"honest": board in released and confirmed[board], **restarts.get(board, {})}
-            for board in active.boards
-        },
+        FaultStage.HEALED, {board: honest.get(board, {}) | restarts.get(board, {}) for board in active.boards}
     )
 
 

@@ -72,12 +72,6 @@ class Holds:
             released = [name for name in boards if self._demands.get(name, {}).pop(fault, None) is not None]
             return [name for name in released if not self._demands[name]]
 
-    def forget(self, names: Iterable[str]) -> None:
-        """Drops all holds on instances that something else has brought back, as a restart does a halted board."""
-        with self._lock:
-            for name in names:
-                self._demands.pop(name, None)
-
     def state(self, name: str) -> Any:
         """The state that the demands on this instance lead to; None if there are none."""
         with self._lock:

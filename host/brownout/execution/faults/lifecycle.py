@@ -48,6 +48,8 @@ class SharedFaultState:
         self.next_write_timeout_s = 0.0  # if `cut_mid_write` misses its target write, how long it waits for another
         self.nominal_v: dict[str, float] = {}  # board -> its supply voltage without a fault
         self.clock_changes: dict[str, list[Any]] = defaultdict(list)  # board -> what clocks.py has done to its clock
+        self.upgraded_boards: set[str] = set()
+        self.halts_ended_ns: dict[str, dict[str, int]] = defaultdict(dict)  # trap -> board -> when it was restarted
         self.stop = testbed.clock.signal()  # aborts the run: active faults are healed at once
         self.no_new_faults = testbed.clock.signal()  # set by Ctrl-C; faults that are in place run their course
         self._holds: dict[Resource, Holds] = {}
@@ -285,7 +287,11 @@ class ActiveFault:
 
     def end_halts(self, boards: Iterable[str]) -> None:
         """Must be called before boards are restarted, since that also ends the halt of another fault's trap."""
-        self.shared.holds_on(FIRMWARE).forget(boards)
+        halts = self.shared.holds_on(FIRMWARE)
+        for board in boards:
+            for trap in halts.holders(board):
+                halts.release(trap, [board])
+                self.shared.halts_ended_ns[trap][board] = self.testbed.now_ns()
 
     # Waiting.
 

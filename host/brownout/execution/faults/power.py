@@ -5,7 +5,7 @@ The proof is the switch's state plus silence on every console. The fault is heal
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -131,12 +131,18 @@ def _run_reset_fault(active: ActiveFault) -> None:
             started_ns = testbed.now_ns()
             testbed.power.reset(boards)
             active.note_change(FIRMWARE, boards, started_ns, is_taken=True)
+        stop_evidence = _stop_evidence(active, boards)
         starts_after = _count_starts(active)
     starts_before = {board: state.evidence.get("starts") for board, state in states.items()}
     evidence = active.wait_for_boot_evidence(boards, boot_numbers)
     proven = [board for board in boards if _has_restarted(active, board, evidence[board], starts_before, starts_after)]
-    active.record_board_proofs(proven, evidence, idle)
+    active.record_board_proofs(proven, evidence | stop_evidence, idle)
     active.record_stage(FaultStage.HEALED, evidence)
+
+
+def _stop_evidence(active: ActiveFault, boards: Sequence[str]) -> dict[str, Any]:
+    """Says that these boards have just been stopped."""
+    return {"off_ns": {board: [active.testbed.now_ns()] for board in boards}}
 
 
 def _count_starts(active: ActiveFault) -> dict[str, Any]:
@@ -165,9 +171,15 @@ def run_upgrade_fault(active: ActiveFault) -> None:
     old_hashes = _firmware_hashes(active)
     active.record_stage(FaultStage.APPLIED, {"last_boots": boot_numbers, "firmware": old_hashes})
     active.end_halts(active.boards)  # flashing interrupts the firmware, even if it is halted
+    started_ns = active.testbed.now_ns()
+    upgraded_before = active.shared.upgraded_boards & set(active.boards)
+    active.shared.upgraded_boards.update(active.boards)
     flash_next_release()
+    is_instant = active.testbed.now_ns() == started_ns  # otherwise flashing has stopped the boards, at an unknown time
     active.power_off(active.boards)
-    active.record_proof(*_collect_cut_evidence(active))
+    stop_evidence = _stop_evidence(active, active.boards) if is_instant else {}
+    is_proven, evidence = _collect_cut_evidence(active)
+    active.record_proof(is_proven, evidence | stop_evidence)
     active.hold_for_duration()
     # the interrupt may have restarted a board with the old firmware
     boot_numbers = active.testbed.cluster_state.boot_numbers(active.boards)
@@ -179,8 +191,10 @@ def run_upgrade_fault(active: ActiveFault) -> None:
         board for board in powered_on if "boot" in evidence[board] and new_hashes[board] == old_hashes[board]
     ]
     if unchanged_boards:
-        active.record_stage(
-            FaultStage.UNPROVEN, dict.fromkeys(unchanged_boards, "it reports the same firmware as before")
+        problems = dict.fromkeys(unchanged_boards, "it reports the same firmware as before")
+        is_repeated = upgraded_before >= set(unchanged_boards)
+        active.record_proof(
+            False, problems, f"{', '.join(unchanged_boards)} had the next release" if is_repeated else ""
         )
     active.record_stage(FaultStage.HEALED, {**evidence, "firmware": new_hashes})
 

@@ -13,7 +13,7 @@ from typing import Any
 
 from ...contracts import PowerState
 from ...errors import PortClosedError, RigError
-from ...history.types import FaultStage
+from ...history.types import UNDONE_NS, FaultStage
 from .boards import MAX_COMMAND_ATTEMPTS
 from .holds import ARMED_CUT, CABLE, FIRMWARE, POWER, PROCESSOR, SUPPLY, TRAP
 from .lifecycle import PROOF_TIMEOUT_S, RIVAL_POLL_S, ActiveFault
@@ -97,7 +97,12 @@ def run_trap_fault(active: ActiveFault) -> None:
         restarted_boards = active.power_on(fired_ns)
     else:
         restarted_boards = _hold_halt(active, boot_numbers)
-    active.record_stage(FaultStage.HEALED, active.wait_for_boot_evidence(restarted_boards, boot_numbers))
+    heal_evidence = active.wait_for_boot_evidence(restarted_boards, boot_numbers)
+    ended_ns = active.shared.halts_ended_ns.pop(active.fault.id, {})  # by other faults
+    heal_evidence |= {board: {UNDONE_NS: at_ns} for board, at_ns in ended_ns.items()}
+    if ended_ns and not restarted_boards:
+        heal_evidence[UNDONE_NS] = max(ended_ns.values())
+    active.record_stage(FaultStage.HEALED, heal_evidence)
 
 
 def _arm_trap_in_this_boot(active: ActiveFault, board: str, armed_boots: dict[str, int | None]) -> None:
@@ -151,8 +156,9 @@ def _wait_for_halt(
                 active.take(FIRMWARE, [board], switch_halt)  # its report may have been lost, so it needs a reset too
             return None
         keep_armed()
-    if not active.rivals(board, POWER):
-        active.take(FIRMWARE, [board], switch_halt)
+    active.take(FIRMWARE, [board], switch_halt)
+    if active.rivals(board, POWER):  # it lost its power before the host had the report
+        active.end_halts([board])
     halts, silent_ns = active.shared.holds_on(FIRMWARE), event.received_ns + int(PROOF_TIMEOUT_S * 1e9)
     while halts.holders(board) and not testbed.wait_for_silence(board, HALT_SILENCE_S, 1.5 * HALT_SILENCE_S):
         if halts.holders(board) and testbed.now_ns() >= silent_ns:

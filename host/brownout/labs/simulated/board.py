@@ -132,6 +132,7 @@ class SimBoard(PoweredBoard, Replica):
         self._waiting_messages: list[tuple[int, bytes]] = []  # those that it has not read yet
         self.degraded: list[str] = []  # the reason for each time that it became degraded
         self.ahead_ms = 0
+        self._clock_generation = -1  # the one in which its clock was last started
         self.failed_allocations = 0  # allocations that failed since the last call of set_memory_pressure()
         self._firmware_info = firmware_info
         self._random = Random(f"{seed} board {name}")
@@ -149,6 +150,8 @@ class SimBoard(PoweredBoard, Replica):
 
     def imitate_next_release(self) -> None:
         """Makes its messages look like those of the next release. The code that runs stays the same."""
+        if self.release == next_release.RELEASE:
+            return
         self.release = next_release.RELEASE
         implementation, firmware = self._firmware_info
         self._firmware_info = (f"{implementation}, next release", bytes(byte ^ 0xFF for byte in firmware))
@@ -237,6 +240,7 @@ class SimBoard(PoweredBoard, Replica):
             return
         self._clock_origin_ns = self._drift_updated_ns = self.engine.now_ns
         self._last_clock_ms = 0
+        self._clock_generation = generation
         self._busy_until_ns = 0
         self._is_step_scheduled = self._is_flush_scheduled = False
         self.uplink.reset_at_boot()
@@ -301,6 +305,10 @@ class SimBoard(PoweredBoard, Replica):
 
     now = now_ms
 
+    @property
+    def is_clock_running(self) -> bool:
+        return self._clock_generation == self.generation
+
     def counted_ms(self) -> int:
         """What its clock would show if it could run backwards. Reading this changes nothing."""
         drifted_ns = (self.engine.now_ns - self._drift_updated_ns) * self.drift_ppm // 1_000_000
@@ -308,7 +316,7 @@ class SimBoard(PoweredBoard, Replica):
 
     def adjust_clock(self, ppm: int, ms: int) -> None:
         """Makes the clock run `ppm` faster from now on, and jump ahead by `ms`."""
-        if self.node is not None:
+        if self.is_clock_running:
             self.now_ms()  # account for the time so far at the old rate
             self._drift_updated_ns = self.engine.now_ns
         self.drift_ppm += ppm
@@ -332,6 +340,8 @@ class SimBoard(PoweredBoard, Replica):
         self.allocations_left -= 1
 
     def _inbox_under_pressure(self, inbox: list[tuple[int, bytes]], tick: bool) -> Iterator[tuple[int, bytes]]:
+        assert self.node is not None
+        self.node.now_ms = self.now_ms()  # as the node does before it allocates anything
         for message in inbox:
             self._simulate_allocation()
             yield message

@@ -47,7 +47,7 @@ class SimConditions(PauseAndUptime):
             self._boards[board].adjust_clock(ppm, ms)
 
     def sample_clocks(self, boards: Sequence[str]) -> dict[str, tuple[int, int]]:
-        running = (self._boards[board] for board in boards if self._boards[board].node is not None)
+        running = (self._boards[board] for board in boards if self._boards[board].is_clock_running)
         return {board.name: (board.engine.now_ns, board.counted_ms()) for board in running}
 
     def headers(self, board: str) -> list[bytes]:

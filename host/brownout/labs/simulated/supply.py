@@ -40,11 +40,14 @@ class PowerRails:
     def is_running(self, board: str) -> bool:
         return self.boards[board].on
 
+    def on_voltage_falling(self, board: str) -> None:
+        """Notes the position of the switch, before the board stops for lack of voltage and no longer shows it."""
+        self._undervolted.setdefault(board, self.boards[board].on)
+
     def on_undervoltage(self, board: str) -> None:
         """Stops a board whose voltage is too low for its processor."""
-        if board not in self._undervolted:
-            self._undervolted[board] = self.boards[board].on
-            self.boards[board].power_off("its supply was too low")
+        self.on_voltage_falling(board)
+        self.boards[board].power_off("its supply was too low")
 
     def on_voltage_restored(self, board: str) -> None:
         """Restarts a stopped board, if its switch is on, once the voltage suffices for processor and flash."""
@@ -68,6 +71,7 @@ class SimSupply:
         error_rates = flash_error_rates(self._thresholds, volts)
         if error_rates is None:  # the power fails in the middle of whatever the board is doing
             for board in filter(self._rails.is_running, boards):
+                self._rails.on_voltage_falling(board)
                 self._rails.boards[board].power_off_after_effects(self._random.randrange(MAX_EFFECTS_BEFORE_CUT))
         self._wait_for_switching()
         for board in boards:

@@ -1,8 +1,12 @@
 """Every figure of a report is held to the boards' real state, over generated campaigns.
 
-A figure may be off by 2 %, or by 15 ms, which is well within a tick. Some figures jump when two events swap places: an
-update that arrives a millisecond before its board loses power, or after. Such a figure must equal the truth of a run in
-which each board's changes happen up to 5 ms earlier or later, and its stops up to 10 ms, the time of a switch.
+The campaigns have every kind of fault that the simulator has. Clients' latencies must be exact. In a single run, any
+other figure may be off by 2 %, or by 15 ms, since boards' clocks are known only so well. But those errors have no
+direction: over a batch of runs, the median error of each short time is at most 1.25 ms, so that 2 ms are noticed.
+
+Some figures jump when two events swap places: an update that arrives a millisecond before its board loses power, or
+after. Such a figure must equal the truth of a run in which each board's changes happen up to 5 ms earlier or later, and
+its stops up to 10 ms, the time of a switch.
 """
 
 from __future__ import annotations
@@ -10,11 +14,11 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from itertools import compress
 from pathlib import Path
 from random import Random
-from statistics import fmean, median_low
+from statistics import fmean, median, median_low
 
 import pytest
 from brownout import load_campaign
@@ -25,15 +29,19 @@ from brownout.checkers.analysis.run_metrics import analyse_figures
 from brownout.checkers.analysis.run_summary import summarise_run
 from brownout.output.report.formats import render_report
 from brownout.subjects.protocols.skeleton import create_starter_protocol
-from observed_runs import generate_campaign, observe_run
-from sim_runner import find_check, parse_campaign_text, run_on_sim
+from observed_runs import draw_kinds, generate_campaign, observe_run
+from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim
 from thoroughness import quick_or_long
 from true_figures import MS, Between, Truth
 
 CAMPAIGN_COUNT = int(os.environ.get("BROWNOUT_CAMPAIGNS", quick_or_long(200, 1000)))
 BATCH_SIZE = 25
 TOLERANCE_MS = 15
+EXACT_MS = 0.01  # figures are rounded
+MAX_BIAS_MS = 1.25
+MIN_BIAS_RUNS = 5  # the median error of a figure is taken if so many runs of a batch have it
 SHIFT_TRIES = 60
+UNTIMED_EVENTS = ("connected", "rerouted", "waited")  # these are emitted outside a step, with the time of the last one
 # Writes that waited for a stalled broker, a tombstone that lasts one step, stores that agree for half a millisecond,
 # and suspicions, writes and decisions whose events were lost in a wipe, in a cut, or behind an unplugged cable.
 HARD_SEEDS = (1116, 1268, 1036, 1776, 1694, 2284, 2352, 2705, 3289, 3546, 3876, 4265, 4351, 4928)
@@ -68,7 +76,14 @@ def compare(reported, true, path=()):
         yield path, "uncertain", None, None
     else:
         name = "caught_up_s" if "caught_up_s" in path else path[-1]
-        yield path, "right" if is_close(name, reported, true) else "wrong", reported, true
+        is_right = is_close(name, reported, true)
+        if (
+            is_right
+            and isinstance(true, float)
+            and any(str(part).startswith(("operation_", "latency_")) for part in path)
+        ):
+            is_right = abs(reported - true) <= EXACT_MS  # the host's clock alone measures it
+        yield path, "right" if is_right else "wrong", reported, true
 
 
 def report_figures(figures):
@@ -79,9 +94,16 @@ def iter_shifted_truths(observation, run):
     """First with each change as near to its reported time as the 5 ms allow, then with random shifts."""
     errors = {}
     for event in run.history.events:
-        true_ns = observation.event_times_ns[event.board, event.boot, event.sequence]
+        true_ns = observation.event_times_ns.get((event.board, event.boot, event.sequence), 0)
         errors[event.board, true_ns] = max(-5 * MS, min(5 * MS, run.times.happened_ns(event) - true_ns))
-    for stop_shift in (0, 10 * MS, -10 * MS):  # a reset is recorded before it acts
+    recorded_stops = {
+        (board, at_ns): uptime.until_ns - at_ns
+        for at_ns, board in observation.stops
+        for uptime in run.connectivity.uptimes[board]
+        if abs(uptime.until_ns - at_ns) <= 10 * MS + 1
+    }
+    yield Truth(observation, lambda *change: errors.get(change, 0), None, recorded_stops)
+    for stop_shift in (0, 10 * MS):
         yield Truth(observation, lambda *change: errors.get(change, 0), None, dict.fromkeys(run.boards, stop_shift))
     random = Random(0)
     for _ in range(SHIFT_TRIES):
@@ -111,6 +133,32 @@ def judge_figures(observation, figures):
     return results
 
 
+def collect_errors_ms(results):
+    """Figure -> its median error in one run, for times of up to 100 ms. Rows of different faults count as one."""
+    errors_ms = defaultdict(list)
+    for path, (outcome, reported, true) in results.items():
+        name = ".".join(part for part in path if isinstance(part, str))
+        if (
+            outcome == "right"
+            and isinstance(true, float)
+            and 0 < true <= 100
+            and re.search(r"[._]ms\b|_ms_", name)
+            and "staleness" not in name
+        ):
+            errors_ms[name].append(reported - true)
+    return {name: median(errors) for name, errors in errors_ms.items()}
+
+
+def find_biases_ms(errors_by_run):
+    """Figure -> its median error over the runs, if that is too large to be chance."""
+    errors_ms = defaultdict(list)
+    for errors in errors_by_run:
+        for name, error_ms in errors.items():
+            errors_ms[name].append(error_ms)
+    biases_ms = {name: median(errors) for name, errors in errors_ms.items() if len(errors) >= MIN_BIAS_RUNS}
+    return {name: bias_ms for name, bias_ms in biases_ms.items() if abs(bias_ms) > MAX_BIAS_MS}
+
+
 def find_misdated_events(observation, run):
     """The events that lie outside their clock's bound."""
     send_times, misdated = first_send_times(run.history.operations), []
@@ -118,13 +166,10 @@ def find_misdated_events(observation, run):
         windows = estimate_boot_clock(boot.events, send_times, run.times.clock_changes.get(boot.board, ()))
         for event in boot.events:
             bound_ns = next(window for window in reversed(windows) if window.from_ms <= event.now_ms).bound_ns
-            true_ns = observation.event_times_ns[event.board, event.boot, event.sequence]
-            # `connected` is emitted outside a step, with the time of the last one
-            if (
-                bound_ns is not None
-                and event.kind != "connected"
-                and abs(run.times.happened_ns(event) - true_ns) > bound_ns
-            ):
+            true_ns = observation.event_times_ns.get((event.board, event.boot, event.sequence))
+            if event.kind in UNTIMED_EVENTS or None in (true_ns, bound_ns):  # a degraded board's steps are not observed
+                continue
+            if abs(run.times.happened_ns(event) - true_ns) > bound_ns:
                 misdated.append(event)
     return misdated
 
@@ -135,18 +180,61 @@ def find_misdated_events(observation, run):
     ids=lambda seeds: f"from-{seeds[0]}",
 )
 def test_figures_match_the_boards_real_state(seeds):
-    outcomes, problems = Counter(), []
+    outcomes, problems, errors_by_run = Counter(), [], []
     for seed in seeds:
-        observation = observe_run(generate_campaign(seed), seed)
+        observation = observe_run(generate_campaign(seed, () if seeds == HARD_SEEDS else draw_kinds(seed)), seed)
         figures = measure_run(observation.history)
         results = judge_figures(observation, figures)
         outcomes.update(result[0] for result in results.values())
         problems += [(seed, *path, *result[1:]) for path, result in results.items() if result[0] == "wrong"]
         problems += [(seed, event) for event in find_misdated_events(observation, figures.run)[:1]]
+        errors_by_run.append(collect_errors_ms(results))
     print(dict(outcomes))
+    assert find_biases_ms(errors_by_run) == {}
     assert not problems, "\n".join(map(str, problems))
     least_share = 0.8 if seeds == HARD_SEEDS else 0.85  # most of those were chosen for their lost events
     assert outcomes["right"] > least_share * outcomes.total(), "too few figures were held to the truth"
+
+
+def test_campaigns_have_every_kind_of_fault():
+    campaigns = (generate_campaign(seed, draw_kinds(seed)) for seed in range(quick_or_long(200, 1000)))
+    supported = {kind for kind, support in SIM_RIG.support.items() if support != "absent"}
+    assert {fault.kind for campaign in campaigns for fault in campaign.faults} == supported
+
+
+def add_to_times(node, error_ms, is_time=False):
+    if isinstance(node, dict):
+        return {name: add_to_times(value, error_ms, is_time or "_ms" in name) for name, value in node.items()}
+    return node + error_ms if is_time and isinstance(node, float) else node
+
+
+def test_error_of_2_ms_in_a_figure_of_5_ms_is_noticed():
+    text = '[campaign]\nname = "c"\nduration_s = 1\nvoters = 3\n[workload]\noperations_per_s = 30\nrumours_per_s = 20'
+    observations = [observe_run(parse_campaign_text(text), seed) for seed in range(MIN_BIAS_RUNS)]
+    reports = [report_figures(measure_run(observation.history)) for observation in observations]
+    truths = [Truth(observation).figures(0) for observation in observations]
+
+    def find_faulty_figures(error_ms):
+        runs = [
+            {path: result for path, *result in compare(add_to_times(report, error_ms), truth) if "curve" not in path}
+            for report, truth in zip(reports, truths, strict=True)
+        ]
+        wrong = {
+            ".".join(map(str, path)) for results in runs for path, result in results.items() if result[0] == "wrong"
+        }
+        return wrong | set(find_biases_ms(map(collect_errors_ms, runs)))
+
+    medians = {
+        f"metrics.{name}.p50": summary["p50"] for name, summary in truths[0]["metrics"].items() if "p50" in summary
+    }
+    medians |= {
+        f"analysis.metrics.{name}.median": value["median"]
+        for name, value in truths[0]["analysis"]["metrics"].items()
+        if value
+    }
+    small_figures = {name for name, true_ms in medians.items() if 0 < true_ms < 10}
+    assert len(small_figures) >= 8 and find_faulty_figures(0) == set()
+    assert small_figures <= find_faulty_figures(2) & find_faulty_figures(-2)
 
 
 # The numbers of a report that are no figure of the boards' state, and the test file that holds each to its truth.
