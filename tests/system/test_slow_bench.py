@@ -58,7 +58,7 @@ def test_unmeasured_rig_waits_and_measured_rig_plans(tmp_path):
         split = replace(load_campaign("split-brain").faults[0], at_s=6.3, for_s=2.0)
         campaign = replace(fail_over, faults=(*fail_over.faults[:2], split), duration_s=9.0)
         truth, faults = run_and_compare(campaign, rig, tmp_path)
-        assert faults["metrics"]["paused_s"] >= 6 > faults["metrics"]["waited_s"]
+        assert faults["metrics"]["paused_s"] >= 2 * 2.1  # for each cut, 1.4 s to switch off and 0.7 s to switch on
         assert truth.assert_power_agrees() == 4
         assert truth.assert_links_agree() >= 2
         assert {"commit", "suspicion"} <= {name for name, *_ in truth.assert_fail_over_figures_agree()}
@@ -66,14 +66,15 @@ def test_unmeasured_rig_waits_and_measured_rig_plans(tmp_path):
 
 
 @pytest.mark.rest
-def test_journals_are_damaged_and_boards_reset_without_a_jig(tmp_path):
-    with NamespaceBench(tmp_path, {"east": BOARDS[:3]}, bare=True):
+def test_journal_faults_resets_and_serial_only_boards_need_neither_jig_nor_tls(tmp_path):
+    with NamespaceBench(tmp_path, {"east": BOARDS[:3]}, bare=True, heap="esp32"):
         rig = set_up_as_in_tutorial(tmp_path)
         assert not rig.place.jig
+        assert not rig.board("b3").tls
         faults = [("reset", 1), ("bitrot", 8), ("wipe", 11), ("restore", 14)]
         (tmp_path / "c.toml").write_text(
             '[campaign]\nname = "c"\nvoters = 3\nduration_s = 17\nprotocols = ["membership", "vote", "recovery"]\n'
-            "[workload]\noperations_per_s = 30\n"
+            "serial_only = 1\n[workload]\noperations_per_s = 30\n"
             + "".join(f'[[fault]]\nkind = "{kind}"\nat_s = {at_s}\nselect = ["b2"]\n' for kind, at_s in faults)
         )
         truth, _ = run_and_compare(load_campaign(str(tmp_path / "c.toml")), rig, tmp_path)

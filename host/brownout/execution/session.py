@@ -30,6 +30,7 @@ from ..subjects.protocols.operations import GOSSIP_OPERATIONS
 from ..subjects.protocols.registry import filter_protocols, protocols_reporting_digests
 from .clients import Workload
 from .cluster_state import DIGEST_PERIOD_MS, PROBE_PERIOD_MS
+from .faults.campaign_clock import CampaignClock
 from .faults.injector import FaultInjector
 from .faults.testbed import FaultTestbed
 from .program_clients import ChunkedReplyWorkload, JsonWorkload
@@ -114,6 +115,7 @@ class RunSession:
     """The state of one run while it lasts."""
 
     injector_class: type[FaultInjector] = FaultInjector  # the class that carries out the run's faults
+    _campaign_clock: CampaignClock  # once the faults have started
 
     def __init__(
         self,
@@ -195,6 +197,7 @@ class RunSession:
                 workload.start(testbed.connect)
                 injector.start()
                 self.record.write_manifest(self.manifest)  # the live page needs `began_ns`
+                self._campaign_clock = injector.campaign_clock
                 self._wait_for_campaign_duration(start_ns)
                 self._end_faults(injector)
                 self._wait_for_progress()
@@ -215,12 +218,14 @@ class RunSession:
                 self.manifest |= self._final_metadata()
 
     def _add_boot_pauses(self) -> None:
-        """If the boards were slow to start, adds a pause of that length to the plan after each power fault."""
-        boot_s = self.manifest.get("boot_s", 0.0)
-        paused_plan = with_boot_pauses(self.plan, boot_s)
+        """If switches or boots are slow, adds a pause to the plan after each fault that restarts boards."""
+        if "boot_s" not in self.manifest:
+            return
+        boot_s = self.manifest["boot_s"]
+        paused_plan = with_boot_pauses(self.plan, boot_s, self.manifest.get("switch_times", {}))
         if paused_plan is not self.plan:
-            extra_s = paused_plan.duration_s - self.plan.duration_s
-            self.progress(f"boards take {boot_s:g} s to start: {extra_s:g} s of pauses after power faults", 1, 1)
+            extra_s = self.manifest["paused_s"] = round(paused_plan.duration_s - self.plan.duration_s, 3)
+            self.progress(f"{extra_s:g} s of pauses for switches, and for boots of {boot_s:g} s", 1, 1)
             self.plan = paused_plan
             self.record.write_plan(paused_plan.to_document())
 
@@ -277,7 +282,7 @@ class RunSession:
     def _wait_for_campaign_duration(self, start_ns: int) -> None:
         """Waits for the campaign's duration, and reports progress."""
         duration_s = self.plan.duration_s
-        while (elapsed_s := (self.testbed.now_ns() - start_ns) / 1e9) < duration_s:
+        while (elapsed_s := (self.testbed.now_ns() - start_ns - self._campaign_clock.paused_ns) / 1e9) < duration_s:
             self.progress(f"campaign {self.plan.campaign}", int(elapsed_s * 10), int(duration_s * 10))
             self._raise_background_error()
             self.testbed.clock.sleep(min(0.2, duration_s - elapsed_s))
@@ -294,6 +299,8 @@ class RunSession:
             injector.join(FAULT_END_TIMEOUT_S)
         if injector.errors:
             raise injector.errors[0]
+        if self.rig.place.is_wired:
+            self.manifest["waited_s"] = round(injector.campaign_clock.paused_ns / 1e9, 1)
         self.testbed.heal()
         self.manifest["healed_ns"] = self.testbed.now_ns()
         self.progress("healing", 1, 1)

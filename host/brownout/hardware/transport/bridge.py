@@ -72,11 +72,12 @@ class BoardBridge(asyncio.Protocol):
             self._ended.clear()
             try:
                 credentials = broker_keys.find_credentials(*self._address)
+                tls = credentials if credentials and credentials.ca else None
                 await loop.create_connection(
                     lambda: self,
                     *self._address,
-                    ssl=credentials.ssl_context if credentials else None,
-                    server_hostname=credentials.server if credentials else None,
+                    ssl=tls.ssl_context if tls else None,
+                    server_hostname=tls.server if tls else None,
                 )
                 await asyncio.wait_for(self._wait_for_accept_or_end(), ACCEPT_TIMEOUT_S)
                 if not self.established.is_set():

@@ -13,7 +13,10 @@ from functools import cached_property
 
 @dataclass(frozen=True)
 class BrokerCredentials:
-    """ca: the path of the authority's certificate. server: the name that the broker's certificate must have."""
+    """ca: the path of the authority's certificate; empty for a port without TLS.
+
+    server: the name that the broker's certificate must have.
+    """
 
     user: str
     password: str = field(repr=False)

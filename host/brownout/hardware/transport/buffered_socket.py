@@ -29,7 +29,7 @@ class PahoSocketWrapper:
 
     def wrap_socket(self, inner: socket.socket, **_options: Any) -> BufferedSocket:
         inner.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if self._credentials is not None:
+        if self._credentials is not None and self._credentials.ca:
             server_name = self._credentials.server
             inner = self._credentials.ssl_context.wrap_socket(
                 inner, server_hostname=server_name, do_handshake_on_connect=False

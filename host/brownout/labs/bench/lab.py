@@ -163,10 +163,11 @@ class BenchLab(Lab):
         host = self.rig.broker.host
         self._register_broker_credentials("host", host, self.rig.broker.port)
         for board in self.rig.boards:
-            self._register_broker_credentials(board.name, host, board.mqtt_port)
+            self._register_broker_credentials(board.name, host, board.mqtt_port, has_tls=board.tls)
 
-    def _register_broker_credentials(self, user: str, host: str, port: int) -> None:
-        credentials = BrokerCredentials(user, self._passwords[user], self.spec.broker.ca, SERVER_NAME)
+    def _register_broker_credentials(self, user: str, host: str, port: int, has_tls: bool = True) -> None:
+        ca_path = self.spec.broker.ca if has_tls else ""
+        credentials = BrokerCredentials(user, self._passwords[user], ca_path, SERVER_NAME)
         broker_keys.register_credentials(host, port, credentials)
 
     # The Lab interface.

@@ -24,7 +24,9 @@ from .jig import Jig
 from .switch_times import SwitchWindow, watch_ports
 
 PORT_LOSS_TIMEOUT_S = 2.0  # for a port to disappear after its power is cut
-COMPUTER_LOSS_TIMEOUT_S = 8.0  # the same for a computer, whose port is a connection that has to time out
+# The same for a computer, whose port is a connection that has to time out. One that was opened while the computer
+# was booting has measured a long round trip, and TCP then takes several times as long to give it up.
+COMPUTER_LOSS_TIMEOUT_S = 30.0
 MAX_OUTLET_S = 3.0  # how much longer a command may take for each outlet; the slowest known hub needs 1.4 s
 POLL_INTERVAL_S = 0.01
 STATE_NAMES = {True: "on", False: "off", None: "unknown"}
