@@ -207,10 +207,10 @@ class Conditions(Protocol):
         A clock never runs backwards: one that is set back stops until the time has caught up with it.
         """
 
-    def sample_clocks(self, boards: Sequence[str]) -> dict[str, tuple[int, int]]:
-        """Board -> (a time of the rig in ns, how many ms the board's clock had counted then, even if it stood still).
+    def read_clocks(self, boards: Sequence[str]) -> dict[str, tuple[int, int, int]]:
+        """For those of these boards that run: (which start of the board it is, the rig's time in ns, its own in ms).
 
-        The sample may be as old as the previous call, or older if the board does not run; it may then be missing too.
+        A clock that was set back is read as if it had run backwards.
         """
 
     def pause(self, boards: Sequence[str], *, paused: bool) -> None:

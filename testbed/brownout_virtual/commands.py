@@ -24,6 +24,7 @@ from .process import CommandError, LabError
 from .sites import VirtualSites
 
 MAX_NUMBER = 2**31 - 1
+CLOCK_READ_TRIES, CLOCK_READ_RETRY_S = 100, 0.005
 MAX_UPTIME_US = 2**52
 STOP_POLLS, STOP_POLL_S = 400, 0.005
 HOST_HEAD_START_S = 0.1  # for the host to subscribe to a restarted broker, before boards can publish there
@@ -55,6 +56,7 @@ flash flip BITS BOARD...                     flip bits of the journal; BITS: POS
 clock adjust PPM MS BOARD...                 speed clocks up by PPM, and move them ahead by MS
 clock reset BOARD...                         return clocks to their normal rate; they keep their offset
 clock look BOARD...                          a reading of each clock since the last query, and when it was taken
+clock read BOARD...                          the next reading of each clock; none of a board that does not run
 clock set-uptime US BOARD...                 let clocks begin at that time at the next start, with ticks of 30 bits
 clock uptime BOARD...                        the current uptime of those clocks
 processor stop|go|state BOARD...             pause boards, or resume them
@@ -314,7 +316,7 @@ class Commands:
         return _board_states(boards)
 
     async def _run_clock_command(self, args: Sequence[str]) -> Any:
-        actions = {"adjust": "PPM MS", "reset": "", "look": "", "set-uptime": "US", "uptime": ""}
+        actions = {"adjust": "PPM MS", "reset": "", "look": "", "read": "", "set-uptime": "US", "uptime": ""}
         action, values, boards = self._parse_chip_command("clock", args, actions)
         if action in ("set-uptime", "uptime"):
             for chip in boards if values else ():
@@ -322,6 +324,9 @@ class Commands:
             return {chip.name: {"uptime_us": chip.read_uptime_us()} for chip in boards}
         if action == "look":
             return {chip.name: chip.control.look() for chip in boards}
+        if action == "read":
+            readings = await asyncio.gather(*(_read_clock(chip) for chip in boards))
+            return {chip.name: reading for chip, reading in zip(boards, readings, strict=True)}
         clocks = {}
         for chip in boards:
             previous = chip.control.clock()
@@ -378,6 +383,18 @@ def _inject_flash_failures(values: Sequence[str], boards: Sequence[Chip]) -> Non
         raise CommandError(f"flash refuse: MASK is a hex number of up to 32 bits, not {mask_text!r}")
     for chip in boards:
         chip.control.refuse(failure_mode, mask, _parse_unsigned(after_operations))
+
+
+async def _read_clock(chip: Chip) -> dict[str, int]:
+    """Waits for the board to read its clock, as it does at every tick. Empty if it does not, or restarts first."""
+    old_sample, start = chip.control.look(), chip.starts
+    for _ in range(CLOCK_READ_TRIES):
+        if not chip.on or chip.is_paused:
+            break
+        await asyncio.sleep(CLOCK_READ_RETRY_S)
+        if (sample := chip.control.look()) != old_sample:
+            return {**sample, "start": start} if chip.starts == start else {}
+    return {}
 
 
 def _flip_journal_bits(bit_list: str, boards: Sequence[Chip]) -> Any:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import inf
 from types import SimpleNamespace
 from typing import Any
@@ -15,9 +15,9 @@ from brownout.config.faults.kinds import KINDS, OFF_WHEN_TRIGGERED
 from brownout.config.rig.file import load_rig
 from brownout.contracts import PowerState
 from brownout.errors import PortClosedError, RigError
-from brownout.execution.faults.monitor import has_regained_power, hold_fault
+from brownout.execution.faults.monitor import EarlyRecovery, has_regained_power, hold_fault
 from brownout.execution.session import RunSession
-from brownout.history.types import FaultRecord, FaultStage
+from brownout.history.types import SILENT_BOOT, FaultRecord, FaultStage
 from brownout.labs.simulated.engine import SimEngine
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.labs.simulated.tasks import VirtualClock
@@ -197,6 +197,40 @@ def test_externally_removed_link_rules_are_detected(extra_toml: str) -> None:
     (evidence,) = unproven_evidence(faults)
     assert evidence["ended_early"].startswith("something else removed f01.1")
     assert evidence["ended_early"] in faults_check_summary(verdict)
+
+
+def test_prolonged_fault_is_watched_until_it_ends() -> None:
+    clock = VirtualClock(SimEngine())
+    testbed: Any = SimpleNamespace(now_ns=clock.now_ns, poll_interval_s=POLL_INTERVAL_S)
+    problems: list[Any] = []
+
+    def poll() -> EarlyRecovery | None:
+        return EarlyRecovery("the broker", 3 * 10**9) if 3e9 <= clock.now_ns() < 4e9 else None
+
+    def should_prolong() -> bool:
+        return clock.now_ns() < 5e9
+
+    clock.run(lambda: hold_fault(testbed, clock.signal(), 1.0, poll, problems.append, should_prolong=should_prolong))
+    assert problems == [{"ended_early": "the broker came back after 3.0 s of 1.0 s"}] and clock.now_ns() >= 5e9
+
+
+class DeadResetPinTestbed(SimTestbed):
+    """As with a user's own firmware, the host assumes a boot of a board that stays silent."""
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self.power.reset = self._assume_boots  # type: ignore[method-assign]
+
+    def _assume_boots(self, boards: Any) -> None:
+        boots: Any = map(self.cluster_state.last_boot_event, boards)
+        self.cluster_state.on_events(
+            replace(boot, boot=boot.boot + 1, fields={**boot.fields, SILENT_BOOT: True}) for boot in boots
+        )
+
+
+def test_assumed_boot_does_not_prove_a_reset() -> None:
+    faults, _verdict = simulate_faults("[[fault]]\nkind = 'reset'\nat_s = 1.0\n", testbed_class=DeadResetPinTestbed)
+    assert [record.stage for record in faults[2:]] == [FaultStage.UNPROVEN, FaultStage.HEALED]
 
 
 def test_polling_adds_no_events_in_virtual_time() -> None:

@@ -21,7 +21,7 @@ BOARDS = ["b1", "b2", "b3", "b4"]
 FIRST_SEED = int(os.environ.get("BROWNOUT_FIRST_SEED", "1"))
 SLACK_NS = 3 * 10_000_000 + SAMPLE_NS  # a switch takes 10 ms, and may have to wait for those of other faults
 BOOT_NS = 240_000_000  # a fault that restarts boards is healed once they have booted, or another keeps them from it
-STATES_OF_A_BOOT = ("halted", "paused", "behaviour", "full heap")
+STATES_OF_A_BOOT = ("halted", "paused", "behaviour", "full heap", "no node")
 COUNTS = {
     "no node",
     "starts",
@@ -151,7 +151,10 @@ def iter_unkept_claims(claim, truth):
                 yield f"the supply of {name} fell by only {lowest} V"
             continue
         for from_ns, until_ns in [(start + SAMPLE_NS, end - 1) for start, end in spans] or [claim.span(name)]:
-            if is_right is not None and (lapse_ns := find_lapse_ns(truth, what, name, is_right, from_ns, until_ns)):
+            lapse_ns = is_right and find_lapse_ns(truth, what, name, is_right, from_ns, until_ns)
+            if what == "off" and lapse_ns and lapse_ns > claim.from_ns + claim.for_ns:  # its boot may take long
+                lapse_ns = find_lapse_ns(truth, "no node", name, bool, lapse_ns, until_ns)
+            if lapse_ns:
                 yield f"{what} {name} did not hold at {lapse_ns / 1e9:.3f} s"
     last_evidence = claim.records[-1].evidence
     was_restarted = all(UNDONE_NS in last_evidence.get(board, ()) for board in claim.boards) and all(

@@ -8,15 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from functools import partial
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from ...config.faults.kinds import KINDS
 from ...history.types import FaultStage
 from .holds import CLOCK, POWER, PROCESSOR, SUPPLY
 from .lifecycle import ActiveFault
 
-READ_TIMEOUT_S = 0.5  # a running board reads its clock at every tick
-READ_RETRY_S = 0.01
 MIN_READ_INTERVAL_S = 0.25  # clocks are read while the fault lasts too, since a board may restart or lose power
 MAX_READINGS = 20
 ROUNDING_MS = 2.0  # a clock counts whole milliseconds
@@ -37,9 +35,9 @@ class Reading(NamedTuple):
 
     from_ns: int
     until_ns: int
+    start: int  # tells the board's boots apart
     rig_ns: int
     board_ms: int
-    start: Any  # tells the board's boots apart
     change_count: int  # how many changes had been made to this clock
 
 
@@ -58,20 +56,26 @@ def run_clock_fault(active: ActiveFault) -> None:
     readings: dict[str, list[Reading]] = {board: [] for board in active.boards}
     idle: dict[str, str] = {}
 
-    def read_clocks() -> None:
-        with active.shared.lock(CLOCK, active.boards):
-            _read_clocks(active, readings)
+    def read_clocks() -> int:
+        """Returns how long that took, in ns."""
+        started_ns = testbed.now_ns()
+        _read_clocks(active, readings)
         idle.update(active.explain_idle_boards(active.boards, POWER, SUPPLY, PROCESSOR))
+        return testbed.now_ns() - started_ns
 
     if ahead_ms:
         read_clocks()
     active.take(CLOCK, active.boards, partial(_switch_clocks, active), (ppm, ahead_ms))
     active.record_stage(FaultStage.APPLIED, {"ppm": ppm, "ms": ahead_ms})
     end_ns = testbed.now_ns() + int(active.fault.for_s * 1e9)
-    read_clocks()
+    last_reading_ns = end_ns - read_clocks()  # so that reading does not prolong the fault
     interval_s = max(MIN_READ_INTERVAL_S, active.fault.for_s / MAX_READINGS)
-    while testbed.now_ns() < end_ns and not stop.wait(min(interval_s, (end_ns - testbed.now_ns()) / 1e9)):
+    for _ in range(MAX_READINGS + 1 if active.fault.for_s else 0):
+        is_stopped = stop.wait(max(0.0, min(interval_s, (last_reading_ns - testbed.now_ns()) / 1e9)))
         read_clocks()
+        if is_stopped or testbed.now_ns() >= last_reading_ns:
+            break
+    stop.wait(max(0.0, (end_ns - testbed.now_ns()) / 1e9))
     movements = {
         board: _measure_movement(active.fault.id, readings[board], active.shared.clock_changes[board])
         for board in active.boards
@@ -98,36 +102,31 @@ def _switch_clocks(
 
 
 def _read_clocks(active: ActiveFault, readings: dict[str, list[Reading]]) -> None:
-    """Adds a reading for each board that runs. The rig may at first return a sample that it took earlier."""
-    testbed, from_ns = active.testbed, active.testbed.now_ns()
-    states = testbed.power.state(active.boards)
-    waiting = [board for board, state in states.items() if state.on]
-    old_samples = active.conditions.sample_clocks(waiting) if waiting else {}
-    samples: dict[str, tuple[int, int]] = {}
-    while waiting and testbed.now_ns() < from_ns + READ_TIMEOUT_S * 1e9:
-        active.testbed.clock.sleep(READ_RETRY_S if testbed.now_ns() > from_ns else 0.0)
-        current_samples = active.conditions.sample_clocks(waiting)
-        samples |= {board: sample for board, sample in current_samples.items() if sample != old_samples.get(board)}
-        waiting = [
-            board
-            for board in waiting
-            if board in current_samples and board not in samples and not active.rivals(board, POWER, PROCESSOR)
-        ]
-    until_ns = testbed.now_ns()
-    for board, state in testbed.power.state(list(samples)).items() if samples else ():
-        start = state.evidence.get("starts")
-        if start == states[board].evidence.get("starts"):
+    """Adds a reading for each board that runs."""
+    with active.shared.lock(CLOCK, active.boards):
+        from_ns = active.testbed.now_ns()
+        for board, reading in active.conditions.read_clocks(active.boards).items():
             change_count = len(active.shared.clock_changes[board])
-            readings[board].append(Reading(from_ns, until_ns, *samples[board], start, change_count))
+            readings[board].append(Reading(from_ns, active.testbed.now_ns(), *reading, change_count))
+
+
+def _split_readings(fault: str, readings: Iterable[Reading], changes: Sequence[ClockChange]) -> list[list[Reading]]:
+    """Splits them at each restart, and where only other faults have changed the rate, at a time that is less exact."""
+    series: list[list[Reading]] = []
+    for reading in readings:
+        if series and series[-1][-1].start == reading.start:
+            between = changes[series[-1][-1].change_count : reading.change_count]
+            if any(change.fault == fault for change in between) or not any(change.ppm for change in between):
+                series[-1].append(reading)
+                continue
+        series.append([reading])
+    return series
 
 
 def _measure_movement(fault: str, readings: Iterable[Reading], changes: Sequence[ClockChange]) -> Movement:
-    """Adds up the movements between the first and the last reading of each boot."""
-    readings_by_boot: dict[Any, list[Reading]] = {}
-    for reading in readings:
-        readings_by_boot.setdefault(reading.start, []).append(reading)
+    """Adds up the movements between the first and the last reading of each series."""
     read_ms = expected_ms = own_ms = tolerance_ms = 0.0
-    for first, *later in readings_by_boot.values():
+    for first, *later in _split_readings(fault, readings, changes):
         if not later:
             continue
         last = later[-1]

@@ -46,9 +46,9 @@ class SimConditions(PauseAndUptime):
         for board in boards:
             self._boards[board].adjust_clock(ppm, ms)
 
-    def sample_clocks(self, boards: Sequence[str]) -> dict[str, tuple[int, int]]:
+    def read_clocks(self, boards: Sequence[str]) -> dict[str, tuple[int, int, int]]:
         running = (self._boards[board] for board in boards if self._boards[board].is_clock_running)
-        return {board.name: (board.engine.now_ns, board.counted_ms()) for board in running}
+        return {board.name: (board.generation, board.engine.now_ns, board.counted_ms()) for board in running}
 
     def headers(self, board: str) -> list[bytes]:
         data = self._boards[board].flash.data

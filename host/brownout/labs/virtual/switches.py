@@ -318,6 +318,14 @@ class VirtualConditions(_VirtualSwitch):
         answer = self._control.request_per_board(list(boards), "clock", "look")
         return {board: (1000 * answer[board]["monotonic_us"], answer[board]["counted_ms"]) for board in boards}
 
+    def read_clocks(self, boards: Sequence[str]) -> dict[str, tuple[int, int, int]]:
+        answer = self._control.request_per_board(list(boards), "clock", "read")
+        return {
+            board: (reading["start"], 1000 * reading["monotonic_us"], reading["counted_ms"])
+            for board, reading in answer.items()
+            if reading
+        }
+
     def headers(self, board: str) -> list[bytes]:
         answer = self._control.request_per_board([board], "flash", "headers")
         return [bytes.fromhex(header) for header in answer[board]["headers"]]
