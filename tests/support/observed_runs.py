@@ -6,6 +6,7 @@ It looks into the protocols' objects and the network's rules, never at telemetry
 from __future__ import annotations
 
 from collections import defaultdict
+from dataclasses import replace
 from itertools import permutations
 from random import Random
 from typing import NamedTuple
@@ -204,10 +205,16 @@ def find_causes(record):
     )
 
 
+class LoadOnlySession(RunSession):
+    def _examine_boards(self, workload):
+        """Saves the time: the examination is in no figure."""
+
+
 def observe_run(campaign, seed):
+    campaign = replace(campaign, workload=replace(campaign.workload, is_brief=True))
     run_plan, observation = plan(campaign, SIM_RIG, seed), Observation()
     recorder = InMemoryRunRecorder(run_plan)
-    RunSession(run_plan, SIM_RIG, recorder, ObservedTestbed(run_plan, observation)).run()
+    LoadOnlySession(run_plan, SIM_RIG, recorder, ObservedTestbed(run_plan, observation)).run()
     observation.history = recorder.history()
     observation.states = [row for row in observation.states if row[0] < observation.history.manifest["ended_ns"]]
     for record in (record for record in observation.history.faults if record.stage == "applied"):

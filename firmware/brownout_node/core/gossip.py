@@ -15,8 +15,9 @@ these updates.
   board's own updates. No older update to the key can be new to us after that. The vector is persisted in the same step,
   so that a delayed message is recognised as old even after a reboot.
 - A board that lost its journal numbers its updates in a new range (a "lineage"), so that no number is used twice. It
-  takes no writes and answers no repairs until it has completed one. From a board that was away, it may have copied keys
-  that the others deleted. So if two vectors agree but the states differ, all items are compared and such keys dropped.
+  takes no writes and answers no repairs until it has completed one, or every other board has sent an empty vector.
+  From a board that was away, it may have copied keys that the others deleted. So if two vectors agree but the states
+  differ, all items are compared and such keys dropped.
 - Clients cannot add a key beyond config.store_keys, tombstones included. Concurrent writers may exceed that together,
   so merging allows half as many again. An update that does not fit is not counted as seen.
 
@@ -67,7 +68,9 @@ class Gossip:
         self._can_push_early = config.gossip_early
         self._last_requests = []  # (client, request, status), latest last
         self._reported_hash = None
+        self.empty_peers = 0  # until it is ready: a bit mask of the peers that have nothing to copy
         self._restore_from_journal(stored)
+        self.ready = self.ready or not self._peers
         self._repair = Repair(self, self._random)
         self._next_push_ms = self._random.below(config.gossip_period_ms)
         self._next_sync_ms = self._random.below(config.sync_period_ms)
@@ -122,6 +125,8 @@ class Gossip:
         else:
             status = schema.OK
             self._write_key(key, value)
+            if value is None and not self._peers:  # no other board has to see the tombstone
+                self._purge_key(key)
         self._last_requests = [earlier for earlier in self._last_requests if earlier[0] != client][1 - _MAX_CLIENTS :]
         self._last_requests.append((client, request, status))
         self.node.reply(client, request, status, None, 0)
@@ -344,6 +349,12 @@ class Gossip:
         covered_keys = [key for key in self.base if known(self.vector, self.items[key][_UPDATE])]
         if should_persist or len(covered_keys) > _MAX_HIDDEN:
             self._persist_vector()
+
+    def note_empty(self, source):
+        """Stops waiting for a copy once no board is left that could have one."""
+        self.empty_peers |= 1 << self._peers.index(source)
+        if self.empty_peers == (1 << len(self._peers)) - 1:
+            self.complete({}, {}, False)
 
     def note_seen(self, source, vector):
         """Marks the tombstones that the vector of `source` covers, and drops those that every board has seen."""

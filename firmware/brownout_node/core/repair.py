@@ -91,7 +91,7 @@ def add_within(batch, wire, most):
 
 
 class Repair:
-    """One board's anti-entropy. `gossip` has items, vector, ready, digest(), merge(), complete() and note_seen()."""
+    """One board's anti-entropy. `gossip`: the Gossip whose store it repairs."""
 
     def __init__(self, gossip, random):
         self._gossip = gossip
@@ -161,9 +161,11 @@ class Repair:
         self._exchange += 1
         digest = None if self._is_reply else self._gossip.digest()
         pages = pages_of(self._vector)
+        # If all boards have lost their journals, none answers, and each has to hear from all the others.
+        is_stranded = self._attempts > 1 and self._gossip.empty_peers and not self._gossip.ready
         for page in range(len(pages)):
             fields = (self._exchange, page, len(pages), self._is_reply, pages[page], digest)
-            self._node.send(self._peer, schema.SYNC, fields)
+            self._node.send(schema.ALL if is_stranded else self._peer, schema.SYNC, fields)
 
     def on_repair(self, source, fields):
         exchange, is_last, items, versions, stamp = fields
@@ -213,6 +215,8 @@ class Repair:
             return  # the vector of a repair in progress is only tentative
         if gossip.ready:
             gossip.note_seen(source, vector)
+        elif not vector:
+            gossip.note_empty(source)
         is_idle = self._is_idle()
         lagging_lines = [line for line in vector if vector[line] > gossip.vector.get(line, 0)]
         if lagging_lines:

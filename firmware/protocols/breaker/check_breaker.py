@@ -12,6 +12,7 @@ from brownout.checkers.evidence import Findings
 from brownout.checkers.membership import detection_bound_ns
 from brownout.config.faults.kinds import kinds_where
 from brownout.history.types import BoardEvent, Check
+from brownout.subjects.protocols.registry import filter_protocols
 
 from . import check_breaker_answers
 
@@ -33,7 +34,9 @@ def check(run: Run) -> Check:
             _check_submissions_in_boot(boot, findings, opening_counts)
         for before, after in pairwise(boots):
             _check_stays_open_across_reboot(run, before, after, findings)
-    checked_outage_count = _check_opens_when_cut_off(run, findings)
+    has_membership = bool(filter_protocols(lambda protocol: protocol.acts_as == "membership", run.protocols))
+    checked_outage_count = _check_opens_when_cut_off(run, findings) if has_membership else 0
+    warning = "" if has_membership else "; warning: without the protocol `membership`, no breaker notices a lost quorum"
     check_breaker_answers.check_answers(run, findings)
     stale_read_count = sum(operation.status == "stale" for operation in run.history.operations)
     findings.metrics |= {
@@ -42,10 +45,10 @@ def check(run: Run) -> Check:
         "outages_to_notice": checked_outage_count,
     }
     if not (opening_counts or checked_outage_count):
-        return findings.not_tested("no breaker opened, and no outage required one to")
+        return findings.not_tested(f"no breaker opened, and no outage required one to{warning}")
     summary = ", ".join(f"{count} by {cause}" for cause, count in sorted(opening_counts.items())) or "none"
     return findings.check(
-        f"openings: {summary}; nothing entered the log while open; {stale_read_count} reads were marked stale"
+        f"openings: {summary}; nothing entered the log while open; {stale_read_count} reads were marked stale{warning}"
     )
 
 

@@ -97,7 +97,7 @@ def _applied_by_height(boot: Boot) -> Iterator[tuple[int, list[BoardEvent]]]:
         if event.sequence != next_sequence:
             height = 0
         next_sequence = event.sequence + 1
-        if height and event.kind in ("applied", "admitted"):
+        if height and event.kind in ("applied", "admitted", "bonded"):
             applied += [event] if event.kind == "applied" else []
             continue
         if height:

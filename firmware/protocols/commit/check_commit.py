@@ -14,8 +14,9 @@ from typing import Any
 from brownout.checkers.analysis.interval_index import RunningMaximum
 from brownout.checkers.analysis.run import Run
 from brownout.checkers.evidence import Findings, operation, step
-from brownout.history.types import BoardEvent, Check, Operation, Outcome
-from brownout_node.core import commit, schema
+from brownout.consistency.protocols.commit import parse_transfer
+from brownout.history.types import EXAMINATION_KEY, BoardEvent, Check, Operation, Outcome
+from brownout_node.core import schema
 
 PLACE = 140
 TransactionId = tuple[int, int]  # coordinator and number
@@ -65,8 +66,11 @@ def check(run: Run) -> Check:
     _check_commits_match_requests(transactions, transfers, findings)
     _check_transfer_answers(transfers, findings)
     accounts = _collect_and_check_accounts(run, transfers, findings)
+    money_text = "the money is all there"
     if wiped_boards:
-        findings.open(f"{', '.join(wiped_boards)} lost the journal, and with it the accounts")
+        money_text = f"{', '.join(wiped_boards)} lost the journal, and with it the accounts"
+        if EXAMINATION_KEY not in run.history.manifest:  # otherwise the check `answers` judges the other accounts
+            findings.open(money_text)
     else:
         for key, account in sorted(accounts.items()):
             _check_balance_history(run, key, account, transfers, findings)
@@ -81,7 +85,7 @@ def check(run: Run) -> Check:
     if not transactions:
         return findings.not_tested("there were no transactions")
     return findings.check(
-        f"{committed_count} transfers are done on both sides or on none, and the money is all there;"
+        f"{committed_count} transfers are done on both sides or on none, and {money_text};"
         " shards were blocked"
         f" {findings.metrics['blocked']} times, {blocked_s:.2f} s in all, {max_blocked_s:.2f} s at most"
     )
@@ -121,8 +125,7 @@ def _collect_transactions(run: Run) -> dict[TransactionId, TransactionEvents]:
 def _collect_transfers(run: Run) -> dict[RequestId, ClientTransfer]:
     transfers = {}
     for client_operation in run.history.operations:
-        target = commit.parsed(client_operation.value) if client_operation.operation == "transfer" else None
-        if target is not None and target[0] != client_operation.key:
+        if target := parse_transfer(client_operation):
             account_changes = {client_operation.key: -target[1], target[0]: target[1]}
             transfers[client_operation.client, client_operation.request] = ClientTransfer(
                 client_operation, account_changes

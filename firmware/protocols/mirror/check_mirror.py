@@ -15,9 +15,9 @@ from brownout.checkers.convergence import check_convergence, last_boot_digests
 from brownout.checkers.evidence import Findings
 from brownout.history.types import BoardEvent, Check, Operation, Outcome
 from brownout_node.core import codec
-from brownout_node.core.mirror import COUNTER, ELEMENT, REGISTER
 
 PLACE = 110
+COUNTER, ELEMENT, REGISTER = range(3)  # the field `type` of the event `mirrored`
 MIN_PROPAGATION_NS = 2_000_000_000  # a read this soon after an update may miss it
 Dot = tuple[int, int]
 ROW_TYPE_BY_EVENT = {"incremented": COUNTER, "added": ELEMENT, "assigned": REGISTER}

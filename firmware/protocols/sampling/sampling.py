@@ -2,6 +2,7 @@
 
 Each board prefers one value for a key. A poll asks `k` boards for their preference, and a value that `alpha` of them
 name wins the poll. The board prefers the value with the most wins, and accepts one that wins `beta` polls in a row.
+If no value can win, as when five boards are divided three to two, boards go over to the commonest one.
 sampling.md gives the options, the limits and the probability of an error.
 
 Preferred and accepted values are persisted before anybody hears of them; a reboot loses only the counts of polls. An
@@ -44,6 +45,7 @@ ABOUT = {"changes": "accepted"}
 _JOURNAL_KEY = 0x23000  # first journal key. Each slot holds (key, preferred value, whether it is accepted)
 _RECORD_SPEC = "kto"
 _MAX_VALUES = 4  # per key whose wins are counted
+_STUCK_POLLS = 8  # fully answered polls in a row without a winner, after which a board prefers the commonest value
 _MAX_WAITERS = 16  # requests that may wait for an accepted value
 _MAX_TIMEOUT_FACTOR = 16
 _MAX_QUERIES = 48  # of all running polls. More fill the heap, and queue on the links until the polls time out
@@ -62,6 +64,7 @@ class Decision:
         self.row = 0  # how many polls in a row it has won
         self.polls = 0
         self.unclear = 0  # polls that no value won
+        self.stuck = 0  # those since the last win that all boards answered
         self.poll = 0  # the number of the running poll, or 0
         self.asked = []  # boards that have not answered it yet
         self.answers = {}  # value -> how many boards have named it
@@ -254,18 +257,41 @@ class Sampling:
         decision.polls += 1
         if 2 * (self.node.now_ms - decision.began_ms) < self._query_ms * (decision.patience // 2):
             decision.patience //= 2  # the poll was fast, so shorten the time-outs again
-        successes = decision.successes
-        if value is None or (value not in successes and len(successes) >= _MAX_VALUES):
+        if value is None:
             decision.row = 0
             decision.unclear += 1
+            decision.stuck += not decision.asked
+            if decision.stuck >= _STUCK_POLLS:
+                self._prefer_commonest(key, decision)
             return
-        successes[value] = successes.get(value, 0) + 1
-        if value != decision.value and successes[value] > successes[decision.value]:
+        decision.stuck = 0
+        successes = decision.successes
+        self._count_successes(decision, value, successes.get(value, 0) + 1)
+        # Two boards would swap their values for ever, so the lower one keeps its own until it accepts the other's.
+        is_steady = len(self._peers) == 1 and self.node.board < self._peers[0]
+        if value != decision.value and successes[value] > successes[decision.value] and not is_steady:
             self._prefer_value(key, decision, value)
         decision.row = decision.row + 1 if value == decision.last else 1
         decision.last = value
         if decision.row >= self._beta:
             self._accept_value(key, decision, value)
+
+    def _count_successes(self, decision, value, count):
+        """Makes room for a further value by forgetting the one with the fewest successes."""
+        successes = decision.successes
+        if value not in successes and len(successes) >= _MAX_VALUES:
+            del successes[min([(successes[other], other) for other in successes if other != decision.value])[1]]
+        successes[value] = count
+
+    def _prefer_commonest(self, key, decision):
+        """Goes by the last poll and the board's own preference. All boards break a tie in the same way."""
+        decision.stuck = 0
+        answers = decision.answers
+        answers[decision.value] = answers.get(decision.value, 0) + 1
+        value = max([(answers[other], other) for other in answers])[1]
+        if value != decision.value:
+            self._count_successes(decision, value, decision.successes[decision.value])
+            self._prefer_value(key, decision, value)
 
     def _prefer_value(self, key, decision, value):
         decision.value = value

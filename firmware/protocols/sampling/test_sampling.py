@@ -235,7 +235,7 @@ def test_limits_are_answered_full_or_busy() -> None:
     assert cluster.execute_operation(1, CHOOSE, "k0", None)[0] == schema.REFUSED
 
 
-def test_fifth_value_is_never_counted() -> None:
+def test_fifth_value_replaces_the_weakest() -> None:
     cluster = make_cluster(2, sampling={"k": 1, "alpha": 1, "beta": 2})
     cluster.isolate(1)
     protocol = cluster.top_protocol(1)
@@ -243,7 +243,18 @@ def test_fifth_value_is_never_counted() -> None:
     decision = protocol.keys["k"]
     for number in range(1, 7):
         protocol._end_poll("k", decision, f"v{number}")
-    assert sorted(decision.successes) == ["v0", "v1", "v2", "v3"]
+    assert sorted(decision.successes) == ["v0", "v4", "v5", "v6"]
+
+
+@pytest.mark.parametrize("preferences", ["ab", "aab", "aabb", "aaabb", "aabbc", "abcde", "aaabbb", "aaabbcc"])
+def test_divided_boards_come_to_one_value(preferences: str) -> None:
+    for seed in range(quick_or_long(2, 30)):
+        cluster = make_cluster(len(preferences), seed, start=False, latency_ms=(5, 5))
+        for board, value in zip(cluster.boards, preferences, strict=True):
+            preload_journal(cluster, board, "k", value, False)
+            cluster.power_on(board)
+        cluster.require_eventually(lambda: None not in accepted_values(cluster, "k"), 5000)  # noqa: B023
+        assert len(set(accepted_values(cluster, "k"))) == 1
 
 
 def test_accepted_value_survives_power_cut() -> None:

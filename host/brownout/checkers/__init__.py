@@ -16,7 +16,7 @@ from typing import Any
 from ..history.folder import VERDICT, RunFolder, load_history
 from ..history.gc_tuning import disable_gc
 from ..history.integrity import read_verdict
-from ..history.types import Check, History, Verdict
+from ..history.types import EXAMINATION_KEY, Check, History, Verdict
 from ..subjects.protocols.operations import LOG_OPERATIONS
 from ..subjects.protocols.registry import PROTOCOLS
 from ..util import resources
@@ -148,6 +148,10 @@ def _downgrade_if_nothing_tested(checks: list[Check]) -> list[Check]:
 def _run_applicable_checks(run: Run) -> list[Check]:
     history = run.history
     checks = _run_protocol_or_outage_checks(history, run)
+    if (examination := history.manifest.get(EXAMINATION_KEY)) is not None:
+        names = ["answers"] * bool(examination["cluster"]["models"]) + ["examination"] * examination["is_due"]
+        position = next((index for index, check in enumerate(checks) if check.name == "liveness"), len(checks))
+        checks[position:position] = [_import_check_module(name).check(run) for name in names]
     if history.manifest.get("checks", {}).get("progress_needs") and not run.has_log:
         checks.append(_import_check_module("majority").check(run))
     if history.plan.get("sites"):
@@ -232,9 +236,11 @@ def check_to_json(check: Check, *, include_findings: bool = False) -> dict[str, 
 
 
 def overall_verdict(checks: list[Check]) -> Verdict:
-    """The worst verdict. Any other value from a campaign's own check, such as "ok", counts as valid."""
+    """The worst verdict. Any word that is no verdict counts as unknown."""
     verdicts = [check.verdict for check in checks]
-    return next((verdict for verdict in (Verdict.INVALID, Verdict.UNKNOWN) if verdict in verdicts), Verdict.VALID)
+    if Verdict.INVALID in verdicts:
+        return Verdict.INVALID
+    return Verdict.VALID if all(verdict == Verdict.VALID for verdict in verdicts) else Verdict.UNKNOWN
 
 
 def load_verdict(folder: Path) -> dict[str, Any]:

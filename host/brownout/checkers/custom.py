@@ -6,16 +6,20 @@ module must not hide an error in the check: it reports the error with its line.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from types import ModuleType
 
 from ..errors import UsageError
-from ..history.types import Check
+from ..history.types import Check, Verdict
 from ..subjects.protocols.registry import error_location, execute_source
 from .analysis.run import Run
 
 
 def check(run: Run, file: str, source: str) -> Check:
-    """Runs the check in `source`, the text of `file`. Raises UsageError if it defines no check, or the check raises."""
+    """Runs the check in `source`, the text of `file`. Raises UsageError if it defines no check, or the check raises.
+
+    A result whose verdict is none of the three is `unknown`, since the word may mean a failure.
+    """
     module = ModuleType(f"brownout_own_{file.removesuffix('.py')}")
     execute_source(file, source, module)
     check_function = getattr(module, "check", None)
@@ -27,4 +31,9 @@ def check(run: Run, file: str, source: str) -> Check:
         raise UsageError(f"{error_location(error, file)}: {type(error).__name__}: {error}") from error
     if not isinstance(result, Check):
         raise UsageError(f"{file}: check(run) returned {type(result).__name__}; it has to return a Check")
-    return result
+    if result.verdict not in tuple(Verdict):
+        allowed = ", ".join(f'"{verdict}"' for verdict in Verdict)
+        detail = f"{file} returned the verdict {result.verdict!r}; allowed: {allowed}. It said: {result.detail}"
+        is_failure = isinstance(result.verdict, str) and result.verdict.lower() == Verdict.INVALID
+        return replace(result, verdict=Verdict.INVALID if is_failure else Verdict.UNKNOWN, detail=detail)
+    return replace(result, verdict=Verdict(result.verdict))

@@ -40,7 +40,7 @@ def check(run: Run) -> Check:
         _check_log_writes_survive(run, log_writes, findings)
     else:
         _check_final_reads(run, log_writes, findings)
-    _check_gossip_writes_survive(run, gossip_writes, findings)
+    lost_count = _check_gossip_writes_survive(run, gossip_writes, findings)
     findings.metrics |= {"acknowledged_in_the_log": len(log_writes), "acknowledged_by_gossip": len(gossip_writes)}
     if not (log_writes or gossip_writes):
         return findings.not_tested("no write was acknowledged")
@@ -48,6 +48,10 @@ def check(run: Run) -> Check:
         [f"{len(log_writes)} acknowledged {'log ' if run.has_log else ''}writes"] if log_writes or run.has_log else []
     )
     summaries += [f"{len(gossip_writes)} gossip writes"] if gossip_writes or run.has_log else []
+    if lost_count:
+        findings.metrics["lost_with_journals"] = lost_count
+        loss_text = f"{lost_count} were lost with every journal that had them, which the fault excuses"
+        return findings.check(f"of {' and '.join(summaries)}, {loss_text}; no other is lost")
     return findings.check(f"{' and '.join(summaries)} are all still there")
 
 
@@ -129,8 +133,12 @@ def _report_missing_command(
             return
 
 
-def _check_gossip_writes_survive(run: Run, acknowledged_writes: list[Operation], findings: Findings) -> None:
-    """Matches acknowledged writes with the boards' events, then looks for each on every live board at the end."""
+def _check_gossip_writes_survive(run: Run, acknowledged_writes: list[Operation], findings: Findings) -> int:
+    """Matches acknowledged writes with the boards' events, then looks for each on every live board at the end.
+
+    Returns the number of writes that were lost with their journals.
+    """
+    lost_count = 0
     writes_by_board: dict[str, list[Operation]] = defaultdict(list)
     for write in acknowledged_writes:
         writes_by_board[write.board].append(write)
@@ -150,10 +158,21 @@ def _check_gossip_writes_survive(run: Run, acknowledged_writes: list[Operation],
         ]
         _report_unmatched_writes(run, board, unmatched, update_events, findings)
         acknowledged_pairs = {(write.key, _written_value(write)) for write in writes}
+        lost_count += sum(run.lost_journal_after(board, write.invoked_ns) for write in unmatched)
         for event in update_events.values():
+            if (event.fields["key"], event.fields["value"]) in acknowledged_pairs and _is_lost(run, board, event):
+                lost_count += 1
+                continue
             is_old_enough = is_end_undisturbed and run.ended_ns - event.received_ns >= min_age_ns
             if is_old_enough and (event.fields["key"], event.fields["value"]) in acknowledged_pairs:
                 _check_update_survives(run, board, event, final_stores, newest_deletes, findings)
+    return lost_count
+
+
+def _is_lost(run: Run, writer: str, event: BoardEvent) -> bool:
+    """Whether every board that is known to have had this update has lost its journal since."""
+    is_wiped = run.lost_journal_after(writer, event.received_ns)
+    return is_wiped and not _has_surviving_copy(run, writer, event.fields["stamp"])
 
 
 def _newest_delete_versions(run: Run) -> dict[str, UpdateVersion]:
@@ -273,8 +292,6 @@ def _check_update_survives(
     findings: Findings,
 ) -> None:
     key, stamp, writer_id = event.fields["key"], event.fields["stamp"], run.ids[writer]
-    if run.lost_journal_after(writer, event.received_ns) and not _has_surviving_copy(run, writer, stamp):
-        return
     for board, store in final_stores.items():
         item = store.get(key)
         if item is None and newest_deletes.get(key, (0, 0)) >= (stamp, writer_id):

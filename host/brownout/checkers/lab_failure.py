@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from ..history.types import Check, History, Verdict
+from ..history.types import EXAMINATION_KEY, Check, History, Verdict
 from .analysis.run import Run
 
 
@@ -31,10 +31,12 @@ def excuse_lab_failure(run: Run, checks: list[Check], run_checks: Callable[[Run]
 
 def _history_until(history: History, until_ns: int) -> History:
     crashes = [crash for crash in history.manifest.get("crashes", ()) if crash["at_ns"] < until_ns]
+    manifest = {key: value for key, value in history.manifest.items() if key != EXAMINATION_KEY}
     end_fields = {"healed_ns": until_ns, "ended_ns": until_ns, "finished": False}
     return replace(
         history,
+        examination=None,
         events=[event for event in history.events if event.received_ns < until_ns],
         faults=[record for record in history.faults if record.at_ns < until_ns],
-        manifest={**history.manifest, **end_fields, "crashes": crashes},
+        manifest={**manifest, **end_fields, "crashes": crashes},
     )

@@ -15,7 +15,8 @@ from itertools import pairwise
 from brownout_node.core import schema
 
 from ..config.faults.kinds import kinds_where
-from ..history.types import BoardEvent, Check
+from ..execution.cluster_state import probe_periods
+from ..history.types import EXAMINATION_KEY, BoardEvent, Check
 from .analysis.boots import Outage
 from .analysis.run import Run
 from .analysis.run_index import BROKER_KINDS, POWER_OFF_KINDS
@@ -23,7 +24,7 @@ from .evidence import Findings
 
 WRONG = (
     "a running board is still considered dead at the end, a board failed to notice another's long absence, or a board "
-    "was declared dead before its time to answer was over"
+    "was declared dead without a suspicion, or before its time to answer was over"
 )
 PROBE_SLACK_NS = 500_000_000  # allows for late ticks and a slow switch
 INTERMITTENT_KINDS = kinds_where(lambda kind: kind.is_intermittent)  # a board may run during part of these
@@ -61,7 +62,7 @@ def detection_bound_ns(run: Run) -> int:
 
 def max_probe_interval_ns(run: Run) -> int:
     """The longest time between two probes of one board by another. A probe also corrects a wrong `dead`."""
-    periods = 2 * max(1, len(run.boards) - 1) * _lifeguard_multipliers(run)[0]
+    periods = probe_periods(len(run.boards), bool(run.setting("random_order"))) * _lifeguard_multipliers(run)[0]
     return periods * run.setting("probe_period_ms") * 1_000_000 + PROBE_SLACK_NS
 
 
@@ -109,6 +110,9 @@ def _check_time_to_refute_suspicion(
     """Checks the time from a suspicion to the declaration of death, on the observer's own clock."""
     for (observer, observed), changes in sorted(views.items()):
         min_suspicion_ms = _min_suspicion_ms(run, observer, observed, views)
+        if (unsuspected := _find_death_without_suspicion(run, changes)) is not None:
+            findings.wrong(f"{observer} declared {observed} dead without suspecting it first", *unsuspected)
+            return
         for before, after in pairwise(changes):
             if (before.fields["state"], after.fields["state"]) != (schema.SUSPECT, schema.DEAD):
                 continue
@@ -117,6 +121,21 @@ def _check_time_to_refute_suspicion(
                 detail = f"{observer} declared {observed} dead after {waited_ms} ms of suspicion;"
                 findings.wrong(f"{detail} it must get {min_suspicion_ms} ms to refute it", before, after)
                 return
+
+
+def _find_death_without_suspicion(run: Run, changes: list[BoardEvent]) -> list[BoardEvent] | None:
+    """Returns the changes that show one. At a boot, all boards count as alive."""
+    if EXAMINATION_KEY not in run.history.manifest:  # runs of earlier releases keep their verdicts
+        return None
+    for before, after in pairwise([None, *changes]):
+        if after is None or after.fields["state"] != schema.DEAD:
+            continue
+        earlier = [before] if before is not None and before.boot == after.boot else []
+        boot = run.life_of(after)
+        is_recorded = boot.whole_until >= after.sequence and "member" not in boot.left_out.values()
+        if is_recorded and not any(event.fields["state"] == schema.SUSPECT for event in earlier):
+            return [*earlier, after]
+    return None
 
 
 def _min_suspicion_ms(run: Run, observer: str, observed: str, views: dict[tuple[str, str], list[BoardEvent]]) -> int:

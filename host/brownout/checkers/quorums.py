@@ -5,19 +5,24 @@ Gives no verdicts. Where the record leaves a doubt, a board or a link does not c
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_left, bisect_right
+from collections import defaultdict
 from collections.abc import Mapping
 from functools import cache
 
 from ..config.faults.kinds import kinds_where
 from ..subjects.protocols.registry import ALL_VOTERS, HUB
 from .analysis.boots import Boot
-from .analysis.connectivity import CUT, DOUBTFUL, HOST, NEVER_NS, SLOWED, Link
+from .analysis.connectivity import CUT, DOUBTFUL, HOST, NEVER_NS, SLOWED, Link, LinkFault
 from .analysis.interval_index import IntervalIndex
 from .analysis.run import Run, implied_next_height
 
 # A board that one of these affects may run, but is not expected to keep up. The other kinds show in the timeline.
 IMPAIRING_KINDS = frozenset(kinds_where(lambda kind: kind.group not in ("link", "broker", "message", "serial")))
+# A link that is no slower or lossier than this still counts. The timeouts of a user's protocol are not known.
+MAX_DELAY_IN_TIMEOUTS, MAX_LOSS = 0.1, 0.05
+OWN_MAX_DELAY_MS, OWN_MAX_LOSS = 5.0, 0.01
 NOISE_KEYS = ("loss_percent", "late_percent", "lasting", "unheard_percent")
 Neighbours = Mapping[str, frozenset[str]]  # board -> itself, and those with which it has a link in both directions
 
@@ -40,6 +45,7 @@ class QuorumTimeline:
         self._absences = IntervalIndex(absences, lambda absence: absence[1:])
         period_starts_ns = (period.from_ns for period in run.connectivity.periods)
         self._changes_ns = sorted({*period_starts_ns, *(until_ns for _, _, until_ns in absences)})
+        self._links_impaired_by = cache(self._find_impaired_links)
         self._find_members = cache(self._find_members_uncached)
 
     def changes_between(self, from_ns: int, until_ns: int) -> list[int]:
@@ -76,7 +82,26 @@ class QuorumTimeline:
 
     def _faulty_links(self, from_ns: int, until_ns: int) -> frozenset[Link]:
         periods = self._run.connectivity.periods_between(from_ns, until_ns - 1)
-        return frozenset().union(*(period.links_with(CUT, DOUBTFUL, SLOWED) for period in periods))
+        return frozenset().union(*(self._links_impaired_by(period.link_faults) for period in periods))
+
+    def _find_impaired_links(self, faults: tuple[LinkFault, ...]) -> frozenset[Link]:
+        """The links that these faults together make more than a little slow or lossy."""
+        run = self._run
+        max_delay_ms, max_loss = OWN_MAX_DELAY_MS, OWN_MAX_LOSS
+        if run.has_log:
+            shortest_timeout_ms = min(run.setting(name) for name in ("propose_timeout_ms", "vote_timeout_ms"))
+            max_delay_ms, max_loss = shortest_timeout_ms * MAX_DELAY_IN_TIMEOUTS, MAX_LOSS
+        strains: dict[Link, float] = defaultdict(float)  # 1 is as much as a link may have
+        for fault in faults:
+            planned = run.planned_faults.get(fault.fault, {})
+            strain = math.inf if fault.effect in (CUT, DOUBTFUL, SLOWED) else 0.0
+            if planned.get("kind") == "delay" and "ms" in planned.get("parameters", ()):
+                strain = planned["parameters"]["ms"] / max_delay_ms
+            elif planned.get("kind") == "loss" and fault.loss:
+                strain = fault.loss / max_loss
+            for link in fault.links:
+                strains[link] += strain
+        return frozenset(link for link, strain in strains.items() if strain > 1)
 
     def _find_members_uncached(
         self, boards: frozenset[str], faulty_links: frozenset[Link], weight_rows: tuple[tuple[str, int], ...]

@@ -14,6 +14,7 @@ from itertools import pairwise
 
 from ..history.consoles.notices import UNPLUGGED
 from ..history.types import BoardEvent, Check, Outcome
+from ..subjects.protocols.registry import PROTOCOLS
 from .analysis.boots import Boot
 from .analysis.run import Run
 from .analysis.run_index import BROKER_KINDS, POWER_OFF_KINDS
@@ -226,5 +227,6 @@ def _check_operation_count(run: Run, findings: Findings) -> None:
     done_count = sum(operation.outcome is Outcome.OK for operation in operations)
     findings.metrics["operations_done"] = done_count
     min_count = int(run.history.manifest.get("checks", {}).get("operations_at_least", DEFAULT_MIN_OPERATIONS))
-    if done_count < min_count:
+    has_no_operations = all(name in PROTOCOLS and not PROTOCOLS[name].operations for name in run.protocols)
+    if done_count < min_count and not has_no_operations:
         findings.open(f"only {done_count} operations were done, fewer than {min_count}: the run is too short to judge")

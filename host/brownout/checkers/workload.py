@@ -29,6 +29,7 @@ def check(run: Run) -> Check:
     model = checkable_model(run.history)
     assert model is not None and model.check is not None, "asked for where there is one"
     findings = Findings(model.name)
+    run = run.whole  # the closing examination's answers count too
     operations = run.history.operations
     write_name, *read_names = (spec.name for spec in model.operations)
     quiet_since_ns = max(

@@ -20,6 +20,7 @@ import queue
 import random
 from collections import Counter, deque
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cache, partial
 from typing import NamedTuple
@@ -28,10 +29,19 @@ from brownout_node.core import codec, schema
 from brownout_node.core.errors import MessageError
 
 from ..config.campaign.workload import PlannedOperation, WorkloadPlan
+from ..consistency.protocols.steps import Step
 from ..consistency.workloads import operation_definition, operation_id, planned_final_reads, supported_operations
+from ..errors import RigError
 from ..hardware.transport.mqtt import BrokerConnection, Connector
-from ..history.types import Operation, Outcome
-from ..subjects.protocols.operations import LOG_OPERATIONS, ClientOperation, OperationContext, numbered_keys
+from ..history.types import CLOSING, WITNESS, Operation, Outcome
+from ..subjects.protocols.operations import (
+    GOSSIP_KEY_COUNT,
+    LOG_OPERATIONS,
+    ClientOperation,
+    OperationContext,
+    numbered_keys,
+    random_gossip_key,
+)
 from ..subjects.protocols.registry import DEFAULT_PROTOCOLS
 from ..util.clock import Clock, Inbox, Task, WallClock
 from . import edge_cases
@@ -44,7 +54,8 @@ FINAL_READ_TIMEOUT_S = 10.0
 FINAL_READ_RETRY_S = 0.05
 IDLE_POLL_INTERVAL_S = 0.5  # the polling interval when nothing is due
 MIN_RECORDED_DELAY_S = 1e-4  # an operation that starts later than planned by less than this is on time
-GOSSIP_KEY_COUNT = 8
+WITNESS_PROBABILITY = 0.5  # the share of gossip writes after which some board is asked for that key
+MAX_WITNESS_DELAY_S = 0.4
 STATUS_NAMES = dict(schema.STATUSES)
 # These replies prove that nothing happened, but only if the request was sent once: an earlier try may have worked.
 REJECTION_STATUSES = ("busy", "expired", "full", "refused")
@@ -77,6 +88,8 @@ class ClientSlot:
     is_busy: bool = False
     latest: PendingOperation | None = None  # the last operation of its schedule, whichever client sent it
     stands_in_for: ClientSlot | None = None  # set for a spare client
+    purpose: str = ""  # of its operations
+    insists: bool = False  # it asks again if it is refused, as a final read does
 
 
 @dataclass
@@ -123,6 +136,7 @@ class Workload:
         self.plan = plan
         self.topic_prefix = topic_prefix
         self.operations: list[Operation] = []  # in order of invocation; owned by the task until `stop` returns
+        self.final_read_purpose = ""
         self._cluster = cluster
         self._boards = sorted(boards)
         self._seed = seed
@@ -150,6 +164,8 @@ class Workload:
         self._replayable_operations: deque[PendingOperation] = deque(maxlen=edge_cases.MAX_REPLAYABLE_REQUESTS)
         self._slots = [self._create_slot(f"client {number}") for number in self._client_numbers()]
         self._rumour_random = random.Random(f"{seed} rumours")
+        self._witness_random = random.Random(f"{seed} witnesses")
+        self._idle_witness_slots: list[ClientSlot] = []
         self._load_pattern = LoadPattern(plan, seed)
         self._silent_boards = SilentBoards(attempt_timeout_s)
         self._operation_spec = cache(lambda name: operation_definition(plan.model, name, self._protocols))
@@ -204,7 +220,7 @@ class Workload:
         board_groups = [[board] for board in target_boards] if from_each_board else [target_boards]
         reads = [
             (name, key, value, group)
-            for name, key in self._final_read_keys()
+            for name, key in self.final_read_keys()
             for value in self._operation_spec(name).begins(self.operations)
             for group in board_groups
         ]
@@ -220,7 +236,7 @@ class Workload:
         if self._connection is not None:
             self._connection.close()
 
-    def _final_read_keys(self) -> list[tuple[str, str]]:
+    def final_read_keys(self) -> list[tuple[str, str]]:
         """Returns (operation, key) for each final read, covering the keys that clients use."""
         plan = self.plan
         if not plan.operations:
@@ -228,6 +244,43 @@ class Workload:
         names = supported_operations(plan.model, self._protocols) if plan.model else LOG_OPERATIONS
         keys = sorted({entry.key for entry in plan.operations if entry.operation in names})
         return [(name, key) for name in names if self._operation_spec(name).closing for key in keys]
+
+    # The interface for the closing examination.
+
+    def now_ns(self) -> int:
+        return self._now_ns()
+
+    def call_later(self, delay_s: float, action: Callable[[], None]) -> None:
+        """Calls `action` in the workload's task. The next two methods must be called there."""
+        self._inbox.put(lambda: self._schedule_at(self._now_s() + delay_s, action))
+
+    def new_examiner(self) -> ClientSlot:
+        slot = self._create_slot("examination")
+        slot.random.seed(f"{self._seed} examination {slot.client}")
+        slot.purpose = CLOSING
+        return slot
+
+    def ask_board(self, slot: ClientSlot, step: Step, timeout_s: float, on_done: Callable[[Operation], None]) -> None:
+        """Sends a request to that board alone. A refusal ends it. One that cannot be repeated is given up sooner."""
+        spec, key, value, expected = self._operation_spec(step.operation), step.key, step.value, step.expected
+        if step.is_generated:
+            if spec.after not in ("", *slot.last_values):
+                spec = self._operation_spec(spec.after)
+            context = self._operation_context(slot, spec.name, self.plan.keys)
+            key = key or spec.key(context)
+            value, expected = (None if make is None else make(context, key) for make in (spec.value, spec.expected))
+        if step.is_generated or not self._can_retry(spec):
+            timeout_s = min(timeout_s, max(self.plan.operation_timeout_s, self._attempt_timeout_s))
+        pending = self._start_operation(slot, (spec.name, key, value, expected), [step.board], timeout_s)
+        pending.on_done = lambda: on_done(pending.operation)
+
+    def wait_for(self, inbox: Inbox) -> None:
+        """Waits until the workload's task puts something there. Raises RigError if the task has ended."""
+        while self._task is not None and self._task.is_alive():
+            with suppress(queue.Empty):
+                inbox.get(timeout=FINAL_READ_TIMEOUT_S)
+                return
+        raise RigError("the clients have stopped before the closing examination was over")
 
     # The task.
 
@@ -479,6 +532,19 @@ class Workload:
         if value is not None and self.plan.odd and self._rumour_random.random() < self.plan.odd:
             value = value.ljust(edge_cases.MAX_VALUE_BYTES, ".")
         self._start_operation(slot, (name, key, value, None), [board], self.plan.operation_timeout_s, planned_s=due_s)
+        has_witnesses = not self.plan.is_brief and self._operation_spec("read").key is random_gossip_key
+        if has_witnesses and self._witness_random.random() < WITNESS_PROBABILITY:
+            read_s = self._now_s() + self._witness_random.uniform(0.0, MAX_WITNESS_DELAY_S)
+            self._schedule_at(read_s, partial(self._read_as_witness, key, self._witness_random.choice(self._boards)))
+
+    def _read_as_witness(self, key: str, board: str) -> None:
+        """Reads a gossip key while its last write spreads."""
+        if self._is_draining:
+            return
+        slot = self._idle_witness_slots.pop() if self._idle_witness_slots else self._create_slot("witness", True)
+        slot.purpose = WITNESS
+        pending = self._start_operation(slot, ("read", key, None, None), [board], self._attempt_timeout_s)
+        pending.on_done = lambda: self._idle_witness_slots.append(slot)
 
     def _start_final_reads(
         self, reads: Sequence[tuple[str, str, str | None, list[str]]], timeout_s: float, results: Inbox
@@ -505,6 +571,7 @@ class Workload:
 
         for name, key, first_value, boards in reads:
             slot = self._create_slot(f"final {key}")
+            slot.purpose, slot.insists = self.final_read_purpose, True
             continue_read(slot, name, key, slot.random.sample(boards, len(boards)), None, first_value)
 
     # One operation.
@@ -523,6 +590,7 @@ class Workload:
         self._start_counts[request_fields[0]] += 1
         message = self._encode_request(slot.client, slot.request_count, *request_fields)
         operation = Operation(slot.process, slot.client, slot.request_count, *request_fields, boards[0], self._now_ns())
+        operation.purpose = slot.purpose
         now_s = self._now_s()
         if planned_s is not None and now_s - planned_s >= MIN_RECORDED_DELAY_S:
             operation.planned_ns = operation.invoked_ns - round((now_s - planned_s) * 1e9)
@@ -621,7 +689,7 @@ class Workload:
         if status in ("ok", "mismatch"):
             self._update_last_value(pending, reply)
             self._finish_operation(pending, Outcome.OK if status == "ok" else Outcome.FAIL, reply)
-        elif status in ("busy", "refused", "stale") and pending.on_done is not None:
+        elif status in ("busy", "refused", "stale") and pending.slot.insists:
             retry_at_s = self._now_s() + FINAL_READ_RETRY_S  # a final read retries until it gets a result
             self._schedule_at(retry_at_s, lambda: self._send_request(pending), pending)
         elif (

@@ -29,6 +29,15 @@ MAX_RECENT_WRITES = 64  # how many of each board's latest writes are remembered
 TRIGGERS = (PROPOSAL_IN_FLIGHT,)
 
 
+def probe_periods(board_count: int, is_random_order: bool) -> int:
+    """Within how many probe periods a board probes each other one.
+
+    Shuffled laps take two rounds of the others at most. A random order has no bound, but after 21 rounds the chance
+    that it has left a board out is below one in a billion.
+    """
+    return (21 if is_random_order else 2) * max(1, board_count - 1)
+
+
 class ClusterState:
     """The boards' current state. `on_events` must get every event exactly once. Thread-safe."""
 

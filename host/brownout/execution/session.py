@@ -1,8 +1,8 @@
 """Carries out one run: starts the boards, applies the load and the faults, heals them, and collects the boards' events.
 
 A run ends in a fixed order: all faults are healed, the load continues for a while (liveness means progress after the
-last heal), clients read every key, and the boards' last events are collected. The same code runs in real and in
-simulated time, because it waits only through the testbed's clock. The verdict is left to the checkers.
+last heal), clients read every key, the boards' last events are collected, and clients examine each board. The same code
+runs in real and in simulated time, because it waits only through the testbed's clock. Checkers give the verdict.
 """
 
 from __future__ import annotations
@@ -24,12 +24,23 @@ from ..contracts import Progress
 from ..errors import HealError, RigError, UsageError, join_with_cleanup_error
 from ..hardware.transport.mqtt import Connector
 from ..hardware.transport.telemetry import Telemetry
-from ..history.types import DIGEST_CHANGES_KEY, BoardEvent, Crash, FaultRecord, Gap, Operation, Outcome
+from ..history.types import (
+    CLOSING,
+    DIGEST_CHANGES_KEY,
+    EXAMINATION_KEY,
+    BoardEvent,
+    Crash,
+    FaultRecord,
+    Gap,
+    Operation,
+    Outcome,
+)
 from ..subjects.programs.command import MAELSTROM
 from ..subjects.protocols.operations import GOSSIP_OPERATIONS
 from ..subjects.protocols.registry import filter_protocols, protocols_reporting_digests
 from .clients import Workload
-from .cluster_state import DIGEST_PERIOD_MS, PROBE_PERIOD_MS
+from .cluster_state import DIGEST_PERIOD_MS, PROBE_PERIOD_MS, probe_periods
+from .examination import BoardRoles, ClosingExamination, describe_cluster, is_examination_due
 from .faults.campaign_clock import CampaignClock
 from .faults.injector import FaultInjector
 from .faults.testbed import FaultTestbed
@@ -40,6 +51,7 @@ POST_HEAL_TRICKLE_S = 0.5  # a shorter wait, for workloads that slow to a trickl
 FAULT_END_TIMEOUT_S = 60.0  # how long faults may outlast the campaign, for boards that come back slowly
 COLLECT_TIMEOUT_S = 6.0  # a board sends an unacknowledged event again after 3 s
 POLL_INTERVAL_S = 0.05
+EXAMINING = "examining"  # the phase that `progress` is told of
 FINAL_READ_INTERVAL_S = 0.5  # the pause between two rounds of final reads
 
 
@@ -131,6 +143,12 @@ class RunSession:
         self.progress = progress
         self.testbed = testbed
         self.manifest: dict[str, Any] = self._initial_manifest()
+        self._cluster = describe_cluster(plan)
+        self._roles = BoardRoles(self._cluster)
+        self._has_converged = False  # by the boards' own digests
+        if plan.under_test is None:
+            is_due = is_examination_due(plan, self._cluster)
+            self.manifest[EXAMINATION_KEY] = {"cluster": asdict(self._cluster), "is_due": is_due}
         self.gaps: list[Gap] = []
         self._ok_count = 0  # operations that were answered with ok
         self._last_gossip_writes: dict[str, Operation] = {}  # board -> its last successful gossip operation
@@ -189,6 +207,9 @@ class RunSession:
             self.record.write_manifest(self.manifest)
             testbed.telemetry.subscribe(self.record.append_events)
             self.record.append_events(testbed.telemetry.events())  # earlier ones; readers drop duplicates
+            if EXAMINATION_KEY in self.manifest:
+                testbed.telemetry.subscribe(self._roles.on_events)
+                self._roles.on_events(testbed.telemetry.events())
             workload = self._create_workload()
             start_ns = testbed.now_ns()
             self.manifest["began_ns"] = start_ns
@@ -206,6 +227,8 @@ class RunSession:
                 self._raise_background_error()
                 self._run_final_reads(workload)
                 self._collect_final_events()
+                if self.manifest.get(EXAMINATION_KEY, {}).get("is_due"):
+                    self._examine_boards(workload)
                 self.manifest["finished"] = True
             except BaseException as error:
                 injector.abort()
@@ -252,6 +275,21 @@ class RunSession:
                 return
             clock.sleep(FINAL_READ_INTERVAL_S)
 
+    def _examine_boards(self, workload: Workload) -> None:
+        self.progress(EXAMINING, 0, 1)
+        record = self.manifest[EXAMINATION_KEY] = {**self.manifest[EXAMINATION_KEY], "from_ns": self.testbed.now_ns()}
+        if self.plan.program is not None and self.plan.program.speaks == MAELSTROM:
+            record["load_facts"] = self.testbed.last_facts()  # its count of messages is a figure of the load
+        self.record.write_manifest(self.manifest)
+        examination = ClosingExamination(self.plan, self._cluster, workload, self._roles, self.testbed.clock)
+        if examination.examine_data_model() and MODELS[workload.plan.model or "register"].converges:
+            workload.final_read_purpose = CLOSING
+            self._run_final_reads(workload)
+        examination.examine_protocols(self._has_converged)
+        self._wait_for_missing_events()
+        self.manifest[EXAMINATION_KEY] = record | examination.to_json()
+        self.progress(EXAMINING, 1, 1)
+
     def _create_workload(self) -> Workload:
         program = self.plan.program
         workload_class = (
@@ -272,7 +310,7 @@ class RunSession:
         )
 
     def _on_operation_complete(self, operation: Operation) -> None:
-        self._ok_count += operation.outcome is Outcome.OK
+        self._ok_count += operation.outcome is Outcome.OK and not operation.purpose
         if operation.outcome is Outcome.OK and operation.operation in GOSSIP_OPERATIONS:
             self._last_gossip_writes[operation.board] = operation
         self.record.append_operation_complete(operation)
@@ -343,23 +381,28 @@ class RunSession:
         cluster_state.wait_for_height(testbed.names, cluster_state.decided_height, timeout_s)
         self.progress("collecting", 1, 3)
         period_ms = int(self.plan.timing.get("digest_period_ms", DIGEST_PERIOD_MS))
-        cluster_state.wait_for_equal_digests(
-            testbed.names, timeout_s, period_ms=period_ms, writes=self._last_gossip_writes.values()
+        self._has_converged = cluster_state.wait_for_equal_digests(
+            testbed.names, timeout_s + period_ms / 1e3, period_ms=period_ms, writes=self._last_gossip_writes.values()
         )
-        # A board that was wrongly declared dead is cleared by its next probe, which may take two rounds of all boards.
-        probe_rounds_s = 2 * len(testbed.names) * int(self.plan.timing.get("probe_period_ms", PROBE_PERIOD_MS)) / 1000
+        # A board that was wrongly declared dead is cleared by its next probe.
+        period_count = probe_periods(len(testbed.names) + 1, bool(self.plan.timing.get("random_order")))
+        probe_rounds_s = period_count * int(self.plan.timing.get("probe_period_ms", PROBE_PERIOD_MS)) / 1000
         cluster_state.wait_for_all_alive(testbed.names, max(timeout_s, probe_rounds_s))
         # Some protocols report board-local state after each boot; wait for those reports.
         if filter_protocols(lambda row: row.holds, self.plan.protocols):
             cluster_state.wait_for_account_reports(testbed.names, timeout_s)
         self._wait_for_equal_custom_digests(timeout_s)
         self.progress("collecting", 2, 3)
+        self._wait_for_missing_events()
+        self.progress("collecting", 3, 3)
+
+    def _wait_for_missing_events(self) -> None:
+        testbed = self.testbed
         testbed.clock.sleep(POLL_INTERVAL_S)  # the events of the last operation are still on their way
         deadline_ns = testbed.now_ns() + int(COLLECT_TIMEOUT_S * 1e9)
         while not testbed.telemetry.is_complete() and testbed.now_ns() < deadline_ns:
             testbed.clock.sleep(POLL_INTERVAL_S)
         testbed.check_standing()
-        self.progress("collecting", 3, 3)
 
     def _wait_for_equal_custom_digests(self, timeout_s: float) -> None:
         """Waits for equal digests in protocols that promise to converge, and records the digests."""

@@ -25,6 +25,7 @@ from typing import Any, BinaryIO
 from ..errors import UsageError
 from ..util.atomic_write import replace_atomically, write_text
 from . import integrity, table_files
+from .examination import split_off_examination
 from .gc_tuning import disable_gc
 from .integrity import EVENTS, FAULTS, GAPS, MANIFEST, OPERATIONS, PLAN, VERDICT, read_json_lines, read_json_object
 from .outliers import remove_outliers
@@ -166,6 +167,8 @@ class RunFolder:
         request_fields = {name: getattr(operation, name) for name in INVOKE_FIELDS}
         if operation.planned_ns is not None:
             request_fields["planned_ns"] = operation.planned_ns
+        if operation.purpose:
+            request_fields["purpose"] = operation.purpose
         self._operations_file.append(
             [{"type": "invoke", "index": index, "time_ns": operation.invoked_ns, **request_fields}]
         )
@@ -178,6 +181,8 @@ class RunFolder:
         completion: dict[str, Any] = {"type": str(operation.outcome), "index": index, "time_ns": operation.finished_ns}
         if len(operation.tried) > 1:
             completion["tried"] = operation.tried
+        if operation.repeated:
+            completion["repeated"] = operation.repeated
         if operation.gave_up_ns is not None:
             completion["gave_up_ns"] = operation.gave_up_ns
         self._operations_file.append([completion | {name: getattr(operation, name) for name in COMPLETION_FIELDS}])
@@ -268,7 +273,7 @@ def load_history(
         manifest = {**manifest, "damage": damage}
     if plan.get("under_test") and "crashes" not in manifest:  # the run is in progress, or its host was killed
         manifest = {**manifest, "crashes": [_crash_to_json(event) for event in events if event.kind == "crash"]}
-    return History(operations, events, faults, gaps, manifest, plan)
+    return split_off_examination(History(operations, events, faults, gaps, manifest, plan))
 
 
 def _crash_to_json(event: BoardEvent) -> dict[str, Any]:
@@ -299,7 +304,10 @@ def _parse_operations(lines: Iterable[dict[str, Any]], damage: list[str]) -> lis
         if line["type"] == "invoke":
             request_fields = {name: line[name] for name in INVOKE_FIELDS}
             operations[line["index"]] = Operation(
-                **request_fields, invoked_ns=line["time_ns"], planned_ns=line.get("planned_ns")
+                **request_fields,
+                invoked_ns=line["time_ns"],
+                planned_ns=line.get("planned_ns"),
+                purpose=line.get("purpose", ""),
             )
             continue
         operation = operations.get(line["index"])
@@ -309,6 +317,7 @@ def _parse_operations(lines: Iterable[dict[str, Any]], damage: list[str]) -> lis
         operation.outcome = Outcome(line["type"])
         operation.finished_ns, operation.gave_up_ns = line["time_ns"], line.get("gave_up_ns")
         operation.tried = list(line.get("tried", ()))
+        operation.repeated = [(at_ns, board) for at_ns, board in line.get("repeated", ())]
         for name in COMPLETION_FIELDS:
             setattr(operation, name, line.get(name))  # older runs do not record `answered`
     return list(operations.values())
@@ -471,13 +480,14 @@ def _require_complete_parquet(path: Path) -> None:
             raise UsageError(f"{path}: damaged or incomplete; copy it again")
 
 
-def create_events_view(connection: Connection, folder: Path) -> None:
+def create_events_view(connection: Connection, folder: Path, until_ns: int | None = None) -> None:
     """Creates a view `events` in `connection` over a folder's events, whether they are in Parquet or JSON Lines."""
     table = f"({_live_events_query(folder)})"
     if (folder / EVENTS).exists():
         _require_complete_parquet(folder / EVENTS)
         table = table_files.read_parquet_sql(folder / EVENTS)
-    connection.execute(f"CREATE TEMP VIEW events AS SELECT * FROM {table} WHERE {VALID_TIME_SQL}")
+    condition = VALID_TIME_SQL + ("" if until_ns is None else f" AND received_ns <= {int(until_ns)}")
+    connection.execute(f"CREATE TEMP VIEW events AS SELECT * FROM {table} WHERE {condition}")
 
 
 def _live_events_query(folder: Path) -> str:

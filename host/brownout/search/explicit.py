@@ -18,9 +18,10 @@ from ..config.faults.kinds import KINDS
 from ..config.faults.planned import PlannedFault
 from ..consistency.workloads import operation_definition
 from ..errors import UsageError
+from ..history.examination import all_operations
 from ..history.folder import load_history
 from ..history.integrity import VERDICT, read_json_object, read_verdict
-from ..history.types import FaultStage, History, Operation
+from ..history.types import CLOSING, FaultStage, History, Operation
 from ..labs.simulated.network import AffectedMessage, NetworkNoise
 from ..subjects.programs.command import MAELSTROM
 from ..subjects.protocols.operations import ClientOperation, unique_value
@@ -73,7 +74,9 @@ def make_explicit_campaign(
     started_ns = int(run.history.manifest["began_ns"])
     until_s = math.inf if include_after_heal else run_plan.duration_s
     model = run_plan.workload.get("model")
-    operations = _to_planned_operations(run.history.operations, started_ns, until_s, spread_clients, model)
+    witnessed = [operation for operation in all_operations(run.history) if operation.purpose != CLOSING]
+    requests = witnessed if "answers" in run.violated_checks else run.history.operations
+    operations = _to_planned_operations(requests, started_ns, until_s, spread_clients, model)
     voter_count = sum(board.weight > 0 for board in run_plan.boards)
     has_custom_code = run_plan.program is not None or set(run_plan.sources) - {run_plan.checker}
     return Campaign(

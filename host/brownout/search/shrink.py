@@ -45,7 +45,8 @@ READABLE_FAULT_COUNT = 3  # this many are easy to read; with more, `try_dropping
 ROOT_CAUSE_CHECKS = ("crashes", "promises", "voting")  # preferred: they show one board's mistake, not its consequences
 SHORT_CHECK_LIMITS = CheckLimits(1.0, 1.0, 0)
 EXPLICIT_VARIANTS = ((False, False), (True, False), (True, True))  # (include_after_heal, spread_clients), in order
-END_OF_RUN_CHECKS = ("liveness", "gossip", "membership", "durability", "linearizability")  # judged at the end of a run
+# These are judged at the end of a run.
+END_OF_RUN_CHECKS = ("liveness", "gossip", "membership", "durability", "linearizability", "answers", "examination")
 
 
 @dataclass(frozen=True)

@@ -380,6 +380,7 @@ class _RunGenerator:
             else min(ANSWER_TIMEOUT_S, max_workload.operation_timeout_s),
             full_s=0.0 if max_workload.operations else self.faulty_s,
             spare_clients=0,  # they would cost time and find nothing more
+            is_brief=True,
         )
 
     def _draw_noise(self) -> NetworkNoise:

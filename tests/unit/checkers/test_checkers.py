@@ -119,12 +119,10 @@ def test_invalid_outranks_unknown() -> None:
     assert checkers.overall_verdict(checks[:1]) is Verdict.VALID
 
 
-def test_unrecognised_custom_verdict_counts_as_valid() -> None:
-    custom_verdict: Any = "ok"
-    assert checkers.overall_verdict([Check("own", custom_verdict, "")]) is Verdict.VALID
-    assert (
-        checkers.overall_verdict([Check("own", custom_verdict, ""), Check("b", Verdict.UNKNOWN, "")]) is Verdict.UNKNOWN
-    )
+def test_word_that_is_no_verdict_counts_as_unknown() -> None:
+    word: Any = "failed"
+    assert checkers.overall_verdict([Check("own", word, "")]) is Verdict.UNKNOWN
+    assert checkers.overall_verdict([Check("own", word, ""), Check("b", Verdict.INVALID, "")]) is Verdict.INVALID
 
 
 LIST_LOADED_MODULES_SCRIPT = """
@@ -146,8 +144,8 @@ def test_run_loads_only_its_protocols_and_checkers() -> None:
     )
     check_names, checker_modules, protocol_modules = process.stdout.splitlines()
     assert check_names == (
-        "agreement promises voting validity durability linearizability gossip membership liveness majority recovery"
-        " crashes faults telemetry"
+        "agreement promises voting validity durability linearizability gossip membership answers examination liveness"
+        " majority recovery crashes faults telemetry"
     )
     assert (checker_modules, protocol_modules) == ("agreement gossip", "gossip membership vote")
 

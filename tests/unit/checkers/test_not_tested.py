@@ -67,7 +67,8 @@ def test_run_that_tested_nothing_is_unknown(finished_run):
     history = load_history(finished_run[1])
     first_boots = [event for event in history.events if (event.kind, event.boot) == ("boot", history.events[0].boot)]
     manifest = {**history.manifest, "checks": {"operations_at_least": 0}}
-    plan = {**history.plan, "faults": []}
+    del manifest["examination"]
+    history, plan = replace(history, examination=None), {**history.plan, "faults": []}
     verdict = check_history(
         replace(history, events=first_boots, operations=[], faults=[], manifest=manifest, plan=plan)
     )

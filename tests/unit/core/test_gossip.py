@@ -640,13 +640,35 @@ def test_wiped_board_rejects_writes_until_repaired() -> None:
     cluster.require_eventually(lambda: cluster.values_on_boards("k2") == {"newer"}, 3000)
 
 
-def test_wiped_boards_cannot_complete_mutual_repair() -> None:
-    cluster = make_gossip_cluster(3, start=False)
+@pytest.mark.parametrize("board_count", [1, 2, 3, 20])
+def test_boards_start_anew_once_all_are_wiped(board_count: int) -> None:
+    cluster = make_gossip_cluster(board_count, start=False)
     for board in cluster.boards:
         cluster.wipe(board)
         cluster.power_on(board)
+    cluster.run(3000)
+    for board in cluster.boards:
+        cluster.write(board, f"k{board}", "1")
+    cluster.require_eventually(cluster.has_converged, 10_000)
+
+
+def test_wiped_boards_wait_for_one_that_may_have_the_store() -> None:
+    cluster = make_gossip_cluster(3)
+    cluster.write(3, "a", "1")
+    cluster.isolate(3)
+    for board in (1, 2):
+        cluster.reboot(board, wipe=True)
     cluster.run(10_000)
-    assert {cluster.execute_operation(board, schema.WRITE, "a", "1")[0] for board in cluster.boards} == {schema.REFUSED}
+    assert {cluster.execute_operation(board, schema.WRITE, "a", "2")[0] for board in (1, 2)} == {schema.REFUSED}
+
+
+def test_deleted_keys_do_not_fill_a_lone_board() -> None:
+    cluster = make_gossip_cluster(1)
+    for number in range(70):
+        cluster.write(1, f"k{number}", "1")
+        cluster.delete(1, f"k{number}")
+    cluster.reboot(1)
+    assert cluster.read(1, "k0") is None and not cluster.gossip(1).items
 
 
 def test_repair_for_earlier_boot_is_ignored() -> None:

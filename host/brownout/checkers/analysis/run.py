@@ -16,6 +16,7 @@ from typing import Any
 from brownout_node.core import schema
 
 from ...config.faults.kinds import kinds_where
+from ...history.examination import whole_history
 from ...history.types import DIGEST_CHANGES_KEY, BoardEvent, History, Operation, Outcome
 from ...subjects.protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS, filter_protocols
 from . import unplanned
@@ -74,6 +75,11 @@ class Run(RunIndex):
         check_limits = manifest.get("checks", {})
         self.progress_ns = int(float(check_limits.get("progress_within_s", 10.0)) * 1e9)
         self.converge_ns = int(float(check_limits.get("converge_within_s", 10.0)) * 1e9)
+
+    @cached_property
+    def whole(self) -> Run:
+        """The index of the same run with its closing examination."""
+        return self if self.history.examination is None else Run(whole_history(self.history))
 
     @cached_property
     def connectivity(self) -> Connectivity:

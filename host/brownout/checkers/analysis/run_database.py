@@ -13,6 +13,7 @@ from typing import Any
 from brownout_node.core.config import Config
 
 from ...history import table_files
+from ...history.examination import examination_start_ns
 from ...history.folder import OPERATIONS, create_events_view, load_history
 from ...history.table_files import Connection
 from ...history.types import History
@@ -26,7 +27,9 @@ from .run import Run
 LOADED_KINDS = ("boot", "file", "described", "safe_mode", "lost_events")
 MEMORY_LIMIT = "500MB"
 OPERATION_COLUMNS = {
-    **dict.fromkeys(("type", "operation", "key", "value", "expected", "board", "result", "status"), "VARCHAR"),
+    **dict.fromkeys(
+        ("type", "operation", "key", "value", "expected", "board", "result", "status", "purpose"), "VARCHAR"
+    ),
     **dict.fromkeys(("index", "time_ns", "process", "client", "request", "height"), "BIGINT"),
 }
 # The proposals, votes and decisions of all protocols in one table. The column `step` is as in
@@ -59,14 +62,14 @@ OPERATIONS_SQL = """
 CREATE TEMP TABLE operations AS SELECT began."index" AS number, began.process, began.client, began.request,
     began.operation, began.key, began.value, began.expected, coalesce(ended.board, began.board) AS board,
     began.time_ns AS invoked_ns, ended.time_ns AS finished_ns, coalesce(ended.type, 'info') AS outcome, ended.result,
-    ended.status, ended.height
+    ended.status, ended.height, began.purpose
 FROM (SELECT * FROM lines WHERE type = 'invoke') AS began
 LEFT JOIN (SELECT * FROM lines WHERE type <> 'invoke') AS ended ON began."index" = ended."index"
 """
 
 
 class RunDatabase:
-    """One run, opened for analysis. Use it as a context manager.
+    """One run, opened for analysis, without its examination. Use it as a context manager.
 
     Its tables are `events`, `operations` and `timed`, and `votes`, `items`, `digests` and `members`, which are derived
     from `timed`. `timed` is `events` plus at_ns, the board's time converted to host time, and bound_ns, its error.
@@ -76,8 +79,9 @@ class RunDatabase:
         self.folder = folder
         self.connection = table_files.connect_to_shared_database(f"memory_limit = '{MEMORY_LIMIT}'", "threads = 2")
         self.history: History = load_history(folder, LOADED_KINDS, self.connection)
-        create_events_view(self.connection, folder)
+        create_events_view(self.connection, folder, examination_start_ns(self.history))
         create_operations_table(self.connection, folder)
+        self.connection.execute("DELETE FROM operations WHERE purpose IS NOT NULL")
         ((self.event_count, last_ns),) = self.fetch_rows("SELECT count(*), max(received_ns) FROM events")
         if self.history.manifest.get("ended_ns") is None:
             self.history.manifest = {**self.history.manifest, "ended_ns": last_ns or 0}

@@ -21,6 +21,7 @@ from ...execution.recording import tap
 from ...execution.recording.contents import read_boot_and_sequence
 from ...execution.recording.recording import packing_width
 from ...execution.recording.stream import RECEIVED, REFUSED, StreamEntry, parse_steps
+from ...history.examination import examination_start_ns
 from ...history.integrity import FLIGHT_BOARDS, FLIGHT_TAP, verify_checksums
 from ...subjects.protocols.registry import MESSAGES, PROTOCOLS, filter_protocols, vote_steps_by_event
 from ...subjects.protocols.votes import DECISION
@@ -80,7 +81,9 @@ def measure_traffic(database: RunDatabase) -> dict[str, Any] | None:
     board_ids = {name: int(board_config["board"]) for name, board_config in board_configs.items()}
     packing_widths = {name: packing_width(board_config) for name, board_config in board_configs.items()}
     tapped, sent_by_kind, chunks = _read_tapped_messages(
-        database.folder, {board_id: name for name, board_id in board_ids.items()}
+        database.folder,
+        {board_id: name for name, board_id in board_ids.items()},
+        examination_start_ns(database.history),
     )
     received = _count_received_messages(database, packing_widths, tapped, chunks)
     if (costs := measure_costs(database.figures.run, received)) is None:
@@ -207,13 +210,15 @@ class TappedMessageIndex:
 
 
 def _read_tapped_messages(
-    folder: Path, board_names: Mapping[int, str]
+    folder: Path, board_names: Mapping[int, str], until_ns: int | None = None
 ) -> tuple[TappedMessageIndex, dict[int, Counter[str]], RecordingChunks]:
     """Reads the tap. Returns contents, counts of sent messages by kind, and recording pieces not sent as events."""
     tapped = TappedMessageIndex()
     sent_by_kind: dict[int, Counter[str]] = {}
     chunks: RecordingChunks = {}
     for entry in tap.read_tap(folder):
+        if until_ns is not None and entry.at_ns > until_ns:
+            continue
         if entry.kind == tap.MESSAGE:
             summary = tapped.add(entry.board or schema.HOST, entry.data)
             if entry.board:

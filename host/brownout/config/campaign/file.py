@@ -15,6 +15,7 @@ from typing import Any
 from brownout_node.core.errors import ConfigError
 from brownout_node.core.schema import MAX_KEYS
 
+from ...consistency.protocols.work import slowest_answer_s
 from ...errors import UsageError
 from ...subjects.programs.command import MAELSTROM, Program, read_program
 from ...subjects.programs.protocol import PROGRAM, register_program_protocol
@@ -28,7 +29,7 @@ from ..faults import kinds
 from ..faults.voltage import total_sag_duration_s
 from ..rig.sites import Sites, read_sites
 from .under_test import MAX_REQUEST_LENGTH, UnderTest, read_publish_topic, read_under_test, require_black_box_faults
-from .workload import PlannedOperation, WorkloadPlan, read_workload
+from .workload import MAX_TIMEOUT_S, PlannedOperation, WorkloadPlan, read_workload
 
 MAX_DURATION_S = 86_400.0
 # Board timings that a campaign may set: (minimum, maximum, description). Defaults are in the firmware's config.py.
@@ -296,7 +297,8 @@ CHECK_KEYS = TableKeys(CAMPAIGN_FILE, "[checks]", "The limits by which a run is 
     "progress_within_s": Key(NUMBER, "how long the boards may take to complete a client operation after the last"
                              " fault, counted from the first attempt. During faults, it limits how long requests may"
                              " wait without progress (a decided log entry or a successful operation, depending on the"
-                             " protocol) while enough voters are connected (see `progress_needs`)",
+                             " protocol) while enough voters are connected (see `progress_needs`). With the protocol"
+                             " `work`, the default is as long as that of `operation_timeout_s`",
                              CheckLimits.progress_within_s),
     "converge_within_s": Key(NUMBER, "how long the boards may take to reach the same state after the last fault and the"
                              " last write. Each gossip update after the last fault must also spread within this time",
@@ -357,6 +359,8 @@ def parse_campaign(document: TomlTable) -> Campaign:
     register_program_protocol(program)
     protocols, sources = _read_protocols(campaign_table) if program is None else ((PROGRAM,), {})
     common_fields = _read_common_campaign_fields(document, campaign_table, "agreement")
+    options = _read_protocol_options(document, protocols)
+    answer_s = _slowest_answer_s(protocols, options)
     return Campaign(
         **{**common_fields, "sources": {**sources, **common_fields["sources"]}},
         voters=voter_count,
@@ -365,9 +369,9 @@ def parse_campaign(document: TomlTable) -> Campaign:
         timing=_read_board_settings(document.get_table("timing", {}), TIMING_SETTINGS)
         | _read_board_settings(document.get_table("bounds", {}), BOUND_SETTINGS),
         protocols=protocols,
-        options=_read_protocol_options(document, protocols),
-        workload=read_workload(document, common_fields["duration_s"], protocols),
-        checks=_parse_check_limits(document.get_table("checks", {})),
+        options=options,
+        workload=read_workload(document, common_fields["duration_s"], protocols, answer_s),
+        checks=_parse_check_limits(document.get_table("checks", {}), answer_s),
         sites=read_sites(document.get_table("sites")) if "sites" in document else None,
         program=program,
     )
@@ -630,10 +634,18 @@ def _parse_nemesis(table: TomlTable, duration_s: float) -> NemesisSpec:
     )
 
 
-def _parse_check_limits(table: TomlTable) -> CheckLimits:
+def _slowest_answer_s(protocols: tuple[str, ...], options: Mapping[str, Mapping[str, int]]) -> float:
+    """How long a correct board of `work` may take to answer; 0 without it. Default time limits are at least that."""
+    if "work" not in protocols:
+        return 0.0
+    return min(MAX_TIMEOUT_S, slowest_answer_s(registry.option_values("work", options)))
+
+
+def _parse_check_limits(table: TomlTable, answer_s: float = 0.0) -> CheckLimits:
     table.reject_unknown_keys(*CHECK_KEYS)
+    progress_s = max(CheckLimits.progress_within_s, answer_s)
     return CheckLimits(
-        progress_within_s=table.get_seconds("progress_within_s", 0.1, 3600, CheckLimits.progress_within_s),
+        progress_within_s=table.get_seconds("progress_within_s", 0.1, 3600, progress_s),
         converge_within_s=table.get_seconds("converge_within_s", 0.1, 3600, CheckLimits.converge_within_s),
         operations_at_least=table.get_integer("operations_at_least", 0, 1_000_000, CheckLimits.operations_at_least),
         ranges=_parse_register_ranges(table.get_table("ranges", {})),

@@ -15,6 +15,7 @@ from ...util.toml_keys import BOOLEAN, CAMPAIGN_FILE, INTEGER, NUMBER, TABLE, TE
 from ...util.toml_reader import REQUIRED, TomlTable, short_repr
 
 MAX_OPERATIONS = 100_000
+MAX_TIMEOUT_S = 600
 MAX_RESEND_DELAY_S = 86_400  # the longest delay before a request is repeated
 OPERATION_KEYS = TableKeys(CAMPAIGN_FILE, "[[operation]]",
                            "Each `[[operation]]` table of a campaign scripts one request from a client to the boards. A"
@@ -24,7 +25,8 @@ OPERATION_KEYS = TableKeys(CAMPAIGN_FILE, "[[operation]]",
     "client": Key(INTEGER, "the number of the client that sends it, 1 to 31; each client runs one operation at a"
                   " time", 1),
     "operation": Key(TEXT, "what the client requests: `put`, `get` or `cas` (compare and set) on the replicated log,"
-                     " `write` or `delete` on the gossip store, or an operation that another loaded protocol defines"),
+                     " `write`, `read` or `delete` on the gossip store, or an operation that another loaded"
+                     " protocol defines"),
     "key": Key(TEXT, "the key to read or write, up to 32 bytes"),
     "value": Key(TEXT, "the value to write, up to 64 bytes; by default a generated one. Operations that take no"
                  " value, such as `get`, refuse it", None),
@@ -75,6 +77,7 @@ class WorkloadPlan:
     consistency: the model's consistency level that answers are checked against; None for its default.
     availability: the minimum fraction of all operations that must succeed, including those during faults.
     spare_clients: see execution/spare_clients.py.
+    is_brief: the closing examination asks only a sample, and nothing is read beside the load. For searches.
     """
 
     clients: int = 3
@@ -93,6 +96,7 @@ class WorkloadPlan:
     availability: float = 0.0
     spare_clients: int = 128
     quiet_s: float = 0.0
+    is_brief: bool = False
 
     def operation_spec(self, operation: str) -> ClientOperation:
         return workloads.operation_definition(self.model, operation)
@@ -136,7 +140,8 @@ WORKLOAD_KEYS = TableKeys(CAMPAIGN_FILE, "[workload]",
                " `put` operations then delete their key. It applies only during the full load, and not to gossip"
                " updates. If it is 0 and `odd` is above 0, about half of the seeds use 0.4", 0),
     "operation_timeout_s": Key(NUMBER, "how long a client waits for an answer, including retries, before it gives up."
-                               " The final reads at the end of a run use `progress_within_s` instead",
+                               " The final reads at the end of a run use `progress_within_s` instead. With the"
+                               " protocol `work`, the default is eight times what its confirmations usually take",
                                WorkloadPlan.operation_timeout_s),
     "model": Key(TEXT, "the [data type](../guides/campaigns.md#models) that the boards implement, such as `counter` or"
                  " `set`. It decides which operations are sent and how the answers are checked. Without it, clients"
@@ -149,7 +154,10 @@ WORKLOAD_KEYS = TableKeys(CAMPAIGN_FILE, "[workload]",
 })  # fmt: skip
 
 
-def read_workload(document: TomlTable, duration_s: float, protocols: tuple[str, ...]) -> WorkloadPlan:
+def read_workload(
+    document: TomlTable, duration_s: float, protocols: tuple[str, ...], answer_s: float = 0.0
+) -> WorkloadPlan:
+    """answer_s: how long an answer may take; the default timeout is at least that."""
     table = document.get_table("workload", {})
     model = _read_workload_model(table, protocols)
     operations = _read_operations(document, duration_s, model, protocols)
@@ -172,7 +180,9 @@ def read_workload(document: TomlTable, duration_s: float, protocols: tuple[str, 
         if "gossip" in protocols
         else 0.0,
         deletes=table.get_number("deletes", 0, 1, defaults.deletes, description="a share"),
-        operation_timeout_s=table.get_seconds("operation_timeout_s", 0.1, 600, defaults.operation_timeout_s),
+        operation_timeout_s=table.get_seconds(
+            "operation_timeout_s", 0.1, MAX_TIMEOUT_S, max(defaults.operation_timeout_s, answer_s)
+        ),
         odd=table.get_number("odd", 0, 1, defaults.odd, description="a share"),
         full_s=table.get_seconds("full_s", 0, 86400, defaults.full_s),
         quiet_s=table.get_seconds("quiet_s", 0, 86400, defaults.quiet_s),

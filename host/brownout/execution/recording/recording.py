@@ -18,6 +18,7 @@ from ...config.campaign.plan_file import read_plan
 from ...errors import UsageError
 from ...history import integrity
 from ...history.events import SERIAL
+from ...history.examination import whole_history
 from ...history.folder import load_history
 from ...history.types import BoardEvent, History
 from ...subjects.programs.processes import register_program
@@ -82,7 +83,7 @@ class Recording:
 def read_recording(folder: Path, program_folder: Path | None = None) -> Recording:
     """Raises UsageError if the folder is not a recorded run. program_folder: where its program is now, if it moved."""
     boards_json = tap.read_board_configs(folder)
-    history = load_history(folder, include_recordings=True)
+    history = whole_history(load_history(folder, include_recordings=True))
     integrity.verify_checksums(folder, history.manifest, (integrity.FLIGHT_BOARDS,))
     if "boards" not in history.plan:
         raise UsageError(f"{folder}: plan.json is needed to know what the boards ran; copy the whole folder")

@@ -26,6 +26,7 @@ from ...checkers.analysis.run_summary import summarise_run, summarise_run_folder
 from ...checkers.analysis.traffic import count_messages, measure_costs
 from ...config.campaign.planner import Plan
 from ...errors import HealError, RigError, UsageError
+from ...execution.session import EXAMINING
 from ...history.folder import MANIFEST
 from ...history.gc_tuning import raise_gc_threshold
 from ...history.study_folder import FAILED, RUNS, ResultStore, RunRow
@@ -159,12 +160,21 @@ def simulate_run(folder: Path | None, firmware: Path | None, firmware_hash: str,
     _require_firmware_hash(firmware, firmware_hash)
     received: list[bytes] = []
     factories = BoardFactories(node=partial(ReceiveLoggingNode, received))
+    load_message_counts: list[int] = []
+
+    def note_end_of_load(what: str, done: int, total: int) -> None:
+        if what == EXAMINING and done < total:
+            load_message_counts.append(len(received))
+
     with _simulator_lock:
         try:
             plan = run.cell.plan_run(run.seed)
-            history = simulate(plan, run.cell.rig, parts=lambda _: factories, traced=False, checked=False).history
+            history = simulate(
+                plan, run.cell.rig, parts=lambda _: factories, traced=False, progress=note_end_of_load, checked=False
+            ).history
         except RigError as error:
             return run.cell.fingerprint, RunRow(run.seed, FAILED, found=str(error))
+        del received[min(load_message_counts, default=len(received)) :]
         index = Run(history)  # checks and figures share its timelines
         checks = checkers.run_checks(history, index)
         metrics = summarise_run(RunFigures(index), measure_costs(index, count_messages(received, index.boards)))

@@ -13,7 +13,8 @@ from typing import Any
 
 LOG_OPERATIONS = ("put", "get", "cas")
 GOSSIP_OPERATIONS = ("write", "delete")  # generated as rumours, at their own rate
-LOCAL_READ_OPERATIONS = ("read",)  # a read of one board's local state, whose answer proves nothing
+LOCAL_READ_OPERATIONS = ("read",)  # a read of one board's local state, which shows no progress
+GOSSIP_KEY_COUNT = 8
 
 
 @dataclass(frozen=True)
@@ -47,6 +48,10 @@ def last_seen_value(context: OperationContext, key: str) -> str | None:
 
 def random_key(context: OperationContext) -> str:
     return f"k{context.random.randrange(context.key_count)}"
+
+
+def random_gossip_key(context: OperationContext) -> str:
+    return f"g{context.random.randrange(GOSSIP_KEY_COUNT)}"
 
 
 @dataclass(frozen=True)
@@ -156,4 +161,5 @@ DEFAULT_OPERATIONS = (
     ClientOperation("cas", expected=last_seen_value, weight=2),
     ClientOperation("write", weight=0, again=False),
     ClientOperation("delete", value=None, weight=0, again=False),
+    ClientOperation("read", key=random_gossip_key, value=None, weight=0, elsewhere=False),
 )

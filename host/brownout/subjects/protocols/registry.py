@@ -31,7 +31,7 @@ from ...util import resources
 from . import operations, votes
 from .digest_reports import OPTIONS_KEY as DIGEST_REPORTS_KEY
 from .digest_reports import with_digest_reports
-from .operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS, ClientOperation, numbered_keys
+from .operations import GOSSIP_OPERATIONS, ClientOperation, numbered_keys
 
 DEFAULT_PROTOCOLS = ("membership", "gossip", "vote")
 # What a protocol may need for progress, the strongest promise first: one voter that reaches a majority, a majority
@@ -441,7 +441,7 @@ def operation_definition(name: str) -> ClientOperation:
 
 def client_operations(protocols: Iterable[str]) -> tuple[str, ...]:
     """The operations that a campaign with these protocols may list."""
-    return tuple(name for name in protocol_operations(protocols) if name not in LOCAL_READ_OPERATIONS)
+    return protocol_operations(protocols)
 
 
 def mixable_operations(protocols: Iterable[str]) -> tuple[str, ...]:
@@ -480,6 +480,12 @@ def check_options(protocols: Sequence[str], options: Mapping[str, Mapping[str, i
         if name not in PROTOCOLS:
             raise ConfigError(f"protocols: {name!r}; allowed: {', '.join(PROTOCOLS)}")
         config.options_of(name, PROTOCOLS[name].options)
+
+
+def option_values(name: str, options: Mapping[str, Mapping[str, int]]) -> dict[str, int]:
+    """All options of a protocol: those that the campaign sets, and the defaults of the others."""
+    declarations = (declaration.split(":") for declaration in PROTOCOLS[name].options.split())
+    return {**{option: int(default) for option, default, *_limits in declarations}, **options.get(name, {})}
 
 
 def protocol_config_entries(protocols: Sequence[str], options: Mapping[str, Mapping[str, int]]) -> dict[str, Any]:

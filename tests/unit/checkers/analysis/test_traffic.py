@@ -17,6 +17,7 @@ from brownout.config.campaign.planner import plan
 from brownout.config.rig.file import load_rig
 from brownout.execution.recording import tap
 from brownout.execution.recording.tap import HOST, RecordingWriter
+from brownout.execution.session import EXAMINING
 from brownout.labs.simulated.runs import simulate
 from brownout.labs.simulated.transcript import TranscriptRecorder, received_messages
 from brownout.subjects.protocols import registry
@@ -151,12 +152,19 @@ def test_traffic_matches_simulated_board_transcripts(tmp_path: Path) -> None:
     assert counts is not None and counts["unknown"] == 0
     # The same run again, bit for bit, with somebody at each board's ear.
     transcript_recorder = TranscriptRecorder()
-    history = simulate(plan(campaign, rig, 1), rig, parts=transcript_recorder.create_recording_factories).history
+    item_counts: dict[object, int] = {}  # of each transcript, when the load was over
+
+    def note_end_of_load(phase: str, step: int, _step_count: int) -> None:
+        if (phase, step) == (EXAMINING, 0):
+            item_counts.update({key: len(one.items) for key, one in transcript_recorder.transcripts.items()})
+
+    parts = transcript_recorder.create_recording_factories
+    history = simulate(plan(campaign, rig, 1), rig, parts=parts, progress=note_end_of_load).history
     message_counts: Counter[str] = Counter()
     bytes_by_kind: Counter[str] = Counter()
     copy_count = 0
-    for transcript in transcript_recorder.transcripts.values():
-        for data in received_messages(transcript.items):
+    for key, transcript in transcript_recorder.transcripts.items():
+        for data in received_messages(transcript.items[: item_counts[key]]):
             _, source, _, _, kind, fields = codec.decode_message(data)
             if source >= schema.FIRST_CLIENT or kind in (schema.TRAP, schema.DESCRIBE, schema.TELEMETRY_ACK):
                 continue  # of the host

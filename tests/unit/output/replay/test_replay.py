@@ -399,8 +399,9 @@ def test_messages_are_referenced_compactly_by_sequence(recorded_run: Path) -> No
     receptions = [
         entry for boot in boots for entries in boot.steps for entry in entries if entry.kind == stream.RECEIVED
     ]
-    by_sequence_count = sum(entry.sequence_delta > 0 for entry in receptions if entry.source != schema.HOST)
-    assert 0.9 * len(receptions) < by_sequence_count < len(receptions), "and the first of each boot is not"
+    from_boards = [entry for entry in receptions if entry.source != schema.HOST]
+    by_sequence_count = sum(entry.sequence_delta > 0 for entry in from_boards)
+    assert 0.9 * len(from_boards) < by_sequence_count < len(from_boards), "and the first of each boot is not"
     sent_bytes = sum(len(record.data) for record in tap.read_tap(recorded_run) if record.kind == tap.MESSAGE)
     received_bytes = sum(
         len(data)

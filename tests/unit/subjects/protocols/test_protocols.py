@@ -253,8 +253,8 @@ def test_invalid_protocol_settings_are_rejected(text: str, message: str) -> None
 
 
 def test_operations_derive_from_protocols() -> None:
-    assert client_operations(registry.DEFAULT_PROTOCOLS) == ("write", "delete", "put", "get", "cas")
-    assert mixable_operations(registry.DEFAULT_PROTOCOLS) == ("put", "get", "cas")
+    assert client_operations(registry.DEFAULT_PROTOCOLS) == ("write", "delete", "read", "put", "get", "cas")
+    assert mixable_operations(registry.DEFAULT_PROTOCOLS) == ("read", "put", "get", "cas")
     assert default_mix(registry.DEFAULT_PROTOCOLS) == {"put": 4, "get": 4, "cas": 2}
     assert default_mix(["membership", "gossip"]) == {}
     assert planned_final_reads(["gossip"], 3) == []

@@ -1,0 +1,50 @@
+"""Judges the closing examination (execution/examination.py): did every board do in time what it was asked?
+
+Whether the answers were right is for answers.py, register.py and workload.py to say. Runs of earlier releases had no
+examination, and have no such check.
+"""
+
+from __future__ import annotations
+
+from ..history.types import CLOSING, EXAMINATION_KEY, Check, Operation
+from .analysis.run import Run
+from .evidence import Findings
+
+WRONG = (
+    "after the last fault, a board did not serve some kind of operation, did not return what the others return, or did "
+    "not regain its right to vote, within `progress_within_s` or `converge_within_s`"
+)
+
+
+def check(run: Run) -> Check:
+    findings, record = Findings("examination"), run.history.manifest[EXAMINATION_KEY]
+    if "failures" not in record:
+        return findings.not_tested("the run ended before its closing examination was over")
+    whole = run.whole
+    operations = {(one.client, one.request): one for one in whole.history.operations if one.purpose == CLOSING}
+    for failure in record["failures"]:
+        evidence = [operations[client, request] for client, request in failure["requests"]]
+        board, limit_ns = failure["board"], int(failure["limit_s"] * 1e9)
+        detail = f"after the last fault, {board} did not {failure['must']} within {failure['limit_s']:g} s"
+        detail += _describe_last_answer(evidence[-1]) if evidence else ""
+        boot = whole.last_boot(board)
+        if not evidence and (boot is None or not boot.is_whole):
+            findings.open(f"{detail}, but some of its events are missing")
+        else:
+            events = () if evidence or boot is None else (boot.events[0], boot.events[-1])
+            findings.overdue(whole, failure["from_ns"], limit_ns, detail, *evidence, *events)
+    served = {(one.board, one.operation) for one in operations.values() if one.status in ("ok", "mismatch")}
+    board_count, kind_count = len({board for board, _ in served}), len({name for _, name in served})
+    findings.metrics |= {"requests": len(operations), "boards": board_count, "kinds": kind_count}
+    if not operations:
+        return findings.not_tested("the boards have no operations that it knows")
+    summary = f"in the end {board_count} of {len(run.boards)} boards served {kind_count} kinds of operation"
+    if record["leader_only"]:
+        summary += f"; only one board at a time served {', '.join(record['leader_only'])}, as a leader would"
+    return findings.check(summary)
+
+
+def _describe_last_answer(operation: Operation) -> str:
+    if operation.answered is None:
+        return "; it gave no answer"
+    return f"; its last answer was {repr(operation.result) if operation.status == 'ok' else operation.status}"

@@ -1,0 +1,120 @@
+"""`commit`: accounts between which a transfer moves its amount at one instant, or not at all."""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+
+from ...history.types import Operation, Outcome
+from .model import Circumstances, Cluster, ProtocolModel, Report
+from .steps import Examiner, Script, Step, has_status, is_answered, own_key, sample
+from .values import Tally, describe_range, parse_amount, parse_integer
+
+MAX_ACCOUNTS = 64  # per board
+MAX_PREPARED = 16
+MAX_SESSIONS = 32
+MAX_KEY_BYTES = 32
+MAX_RECENT_TRANSFERS = 64
+EXAMINED_AMOUNT = 17
+START_UP_RESENDS = 16  # in non-blocking mode a board first reads the log, which may take this many times `resend_ms`
+
+
+def parse_transfer(operation: Operation) -> tuple[str, int] | None:
+    """Returns (receiving account, amount); None if this is no transfer that a board may make."""
+    target, _, amount_text = (operation.value or "").rpartition(":")
+    amount = parse_amount(amount_text)
+    is_valid = operation.operation == "transfer" and 0 < len(target.encode()) <= MAX_KEY_BYTES
+    return (target, amount) if is_valid and target != operation.key and amount is not None and amount > 0 else None
+
+
+def _accounts_of(operation: Operation) -> set[str]:
+    transfer = parse_transfer(operation)
+    return {operation.key} if transfer is None else {operation.key, transfer[0]}
+
+
+class CommitModel(ProtocolModel):
+    name = "commit"
+    operations = ("transfer", "balance")
+    served_statuses = {"transfer": ("ok", "mismatch")}
+
+    def __init__(self, cluster: Cluster, circumstances: Circumstances, report: Report) -> None:
+        super().__init__(cluster, circumstances, report)
+        self._options = cluster.options["commit"]
+        self._accounts: dict[str, Tally] = defaultdict(lambda: Tally(self._options["initial"]))
+        self._recent_transfers: deque[tuple[int, Operation]] = deque(maxlen=MAX_RECENT_TRANSFERS)  # with their ends
+        self._first_request_ns: int | None = None
+
+    def begin(self, operation: Operation) -> None:
+        if self._first_request_ns is None:
+            self._first_request_ns = operation.invoked_ns
+        if transfer := parse_transfer(operation):
+            self._accounts[operation.key].begin_change(operation, -transfer[1])
+            self._accounts[transfer[0]].begin_change(operation, transfer[1])
+
+    def end(self, operation: Operation) -> None:
+        transfer = parse_transfer(operation)
+        if self.is_served(operation):
+            self._judge_result(operation, transfer)
+        if transfer is not None:
+            for key in (operation.key, transfer[0]):
+                self._accounts[key].end_change(operation, self.now_ns, self.horizon_ns)
+            self._recent_transfers.append((self.now_ns, operation))
+
+    def _judge_result(self, operation: Operation, transfer: tuple[str, int] | None) -> None:
+        account = self._accounts[operation.key]
+        lowest, highest = account.bounds(operation)
+        holding = f"the transfers leave {describe_range(lowest, highest)} in it"
+        if operation.operation == "balance":
+            balance = parse_integer(operation.result)
+            if balance is None or balance < 0 or not account.can_be(balance, operation):
+                self.wrong(operation, f"{operation.result!r}; {holding}")
+        elif transfer is None:
+            self.wrong(operation, f"{operation.status}, although {operation.value!r} is no transfer")
+        elif highest < transfer[1] if operation.outcome is Outcome.OK else lowest >= transfer[1]:
+            self.wrong(operation, f"{operation.status} for an amount of {transfer[1]}; {holding}")
+
+    def can_refuse(self, operation: Operation) -> bool:
+        is_transfer = operation.operation == "transfer"
+        if operation.status == "refused":
+            return bool(self.journal_lost_ns) or (is_transfer and parse_transfer(operation) is None)
+        if operation.status == "expired":
+            return is_transfer and self.client_count > MAX_SESSIONS
+        if operation.status == "full":  # a shard whose flash has failed is silent, so only its own clients hear this
+            return is_transfer and len(self._accounts) > MAX_ACCOUNTS
+        return operation.status == "busy" and self._may_be_busy(operation)
+
+    def _may_be_busy(self, operation: Operation) -> bool:
+        """Whether another transfer may have held one of its accounts or its coordinator's slots, or votes were late."""
+        if self.journal_lost_ns or self.cluster.has_repeats or self.was_disturbed(operation):
+            return True
+        if self.now_ns - operation.invoked_ns >= self._options["vote_timeout_ms"] * 900_000:
+            return True
+        start_up_ns = START_UP_RESENDS * self.cluster.settings["resend_ms"] * 1_000_000
+        if self._options["non_blocking"] and operation.invoked_ns <= (self._first_request_ns or 0) + start_up_ns:
+            return True
+        # Shards learn the outcome after the client does, at the latest when they ask for it.
+        since_ns = operation.invoked_ns - (self._options["vote_timeout_ms"] + self._options["doubt_timeout_ms"]) * 10**6
+        others = [other for ended_ns, other in self._recent_transfers if ended_ns >= since_ns]
+        others += [other for other in self.pending.values() if other is not operation and parse_transfer(other)]
+        accounts = _accounts_of(operation)
+        if len(others) >= MAX_PREPARED or any(accounts & _accounts_of(other) for other in others):
+            return True
+        coordinated_count = sum(other.board == operation.board for other in others)
+        return operation.operation == "transfer" and coordinated_count >= self._options["slots"]
+
+    def examine(self, examiner: Examiner) -> None:
+        keys = sample(examiner, sorted(self._accounts))
+        has_room = len(self._accounts) + 2 * len(self.cluster.boards) <= MAX_ACCOUNTS
+        boards = sample(examiner, self.cluster.boards)
+        examiner.run(self._read_and_transfer(board, keys, has_room, bool(examiner.wiped_boards)) for board in boards)
+
+    def _read_and_transfer(self, board: str, keys: list[str], has_room: bool, has_lost_accounts: bool) -> Script:
+        """A board that has lost its journal has lost its accounts, and may block others for good."""
+        statuses = ("ok", "mismatch") if has_room else ("ok", "mismatch", "full")
+        accepts = is_answered if has_lost_accounts else has_status(*statuses)
+        source, target, initial = own_key(board), f"{own_key(board)}-to", self._options["initial"]
+        for key in keys:
+            yield Step(board, "balance", key, accepts=accepts, spreads=True)
+        for amount in (min(EXAMINED_AMOUNT, max(1, initial)), min(initial + 1, 10**9 - 1)):
+            yield Step(board, "transfer", source, f"{target}:{amount}", accepts=accepts, spreads=True)
+        for key in (source, target):
+            yield Step(board, "balance", key, accepts=accepts)

@@ -1,0 +1,113 @@
+"""`sampling`: each key gets one value for good, which some client has proposed."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass, field
+
+from ...history.types import Operation, Outcome
+from .model import Circumstances, Cluster, ProtocolModel, Report, answerer
+from .steps import Examiner, Script, Step, has_status, is_answered, own_key, sample
+
+MAX_WAITING = 16  # requests per board
+MAX_PROPOSALS = 64  # per key; beyond that, any value passes as proposed
+
+
+@dataclass
+class Choice:
+    """proposals: value -> how many requests for it have not been refused. told: board -> its first answer."""
+
+    proposals: dict[str, int] = field(default_factory=dict)
+    first: Operation | None = None
+    told: dict[str, Operation] = field(default_factory=dict)
+
+
+class SamplingModel(ProtocolModel):
+    name = "sampling"
+    operations = ("choose", "chosen")
+    served_statuses = {"choose": ("ok", "mismatch")}
+
+    def __init__(self, cluster: Cluster, circumstances: Circumstances, report: Report) -> None:
+        super().__init__(cluster, circumstances, report)
+        self._choices: dict[str, Choice] = defaultdict(Choice)
+        self._max_keys = cluster.options["sampling"]["keys"]
+
+    def _proposed_keys(self) -> list[str]:
+        return sorted(key for key, choice in self._choices.items() if choice.proposals)
+
+    def begin(self, operation: Operation) -> None:
+        proposals = self._choices[operation.key].proposals
+        if operation.operation == "choose" and operation.value is not None and len(proposals) < MAX_PROPOSALS:
+            proposals[operation.value] = proposals.get(operation.value, 0) + 1
+
+    def end(self, operation: Operation) -> None:
+        choice, board, result = self._choices[operation.key], answerer(operation), operation.result
+        if not self.is_served(operation):
+            if operation.outcome is Outcome.FAIL and operation.value in choice.proposals:
+                choice.proposals[operation.value] -= 1
+                choice.proposals = {value: count for value, count in choice.proposals.items() if count}
+        elif operation.operation == "choose" and (
+            result is None or (result == operation.value) != (operation.status == "ok")
+        ):
+            self.wrong(operation, f"{operation.status} {result!r} to the proposal {operation.value!r}")
+        elif result is None:
+            earlier = choice.told.get(board)
+            if earlier is not None and (earlier.finished_ns or 0) <= operation.invoked_ns:
+                self.wrong(operation, f"nothing, although it had accepted {earlier.result!r}", earlier)
+        elif result not in choice.proposals and len(choice.proposals) < MAX_PROPOSALS:
+            self.wrong(operation, f"{result!r}, which no client has proposed")
+        elif choice.first is not None and choice.first.result != result:
+            earlier = choice.first
+            self.wrong(operation, f"{result!r}, although {answerer(earlier)} had accepted {earlier.result!r}", earlier)
+        else:
+            choice.first = choice.first or operation
+            if self.journal_lost_ns.get(board, -1) < operation.invoked_ns:
+                choice.told.setdefault(board, operation)
+
+    def forget_board(self, board: str) -> None:
+        for choice in self._choices.values():
+            choice.told.pop(board, None)
+            if self.journal_lost_ns.keys() >= self.cluster.weights.keys():
+                choice.first = None  # no board may be left that knows it
+
+    def can_refuse(self, operation: Operation) -> bool:
+        if operation.operation != "choose":
+            return False
+        if operation.status == "full":
+            return len(set(self._proposed_keys()) - {operation.key}) >= self._max_keys
+        if operation.status == "busy":
+            return self.may_be_crowded(operation, MAX_WAITING)
+        return operation.status == "refused" and operation.value is None
+
+    def examine(self, examiner: Examiner) -> None:
+        keys, boards = self._proposed_keys(), self.cluster.boards
+        if len(keys) > self._max_keys:  # boards may have filled up with different keys, and then decide none of them
+            examiner.run(self._read_any(board, sample(examiner, keys)) for board in boards)
+            return
+        is_all_lost = examiner.wiped_boards >= set(boards)
+        open_keys = [key for key in keys if self._choices[key].first is None or is_all_lost]
+        examiner.run(self._choose_again(boards[index % len(boards)], key) for index, key in enumerate(open_keys))
+        examiner.run(self._read_decided(board, sample(examiner, keys, 2)) for board in boards)
+        key = own_key("all") if len(keys) < self._max_keys and not examiner.is_brief else next(iter(keys), "")
+        examiner.run(self._choose_twice(board, key) for board in sample(examiner, boards) if key)
+
+    def _choose_again(self, board: str, key: str) -> Script:
+        value = next(iter(self._choices[key].proposals))
+        yield Step(board, "choose", key, value, accepts=has_status("ok", "mismatch"), spreads=True)
+
+    @staticmethod
+    def _read_any(board: str, keys: list[str]) -> Script:
+        for key in keys:
+            yield Step(board, "chosen", key, accepts=is_answered)
+
+    @staticmethod
+    def _read_decided(board: str, keys: list[str]) -> Script:
+        for key in keys:
+            must = f"return the value that was accepted for {key!r}"
+            yield Step(board, "chosen", key, accepts=lambda read: read.result is not None, must=must, spreads=True)
+
+    @staticmethod
+    def _choose_twice(board: str, key: str) -> Script:
+        yield Step(board, "choose", key, "first", accepts=has_status("ok", "mismatch"), spreads=True)
+        yield Step(board, "choose", key, "second", accepts=has_status("ok", "mismatch"))
+        yield Step(board, "chosen", key)

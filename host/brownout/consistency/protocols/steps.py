@@ -1,0 +1,83 @@
+"""The words in which a model describes its closing examination. execution/examination.py carries it out."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Protocol
+
+from ...history.types import CLOSING as CLOSING
+from ...history.types import Operation
+
+Acceptance = Callable[[Operation], bool]
+
+
+def is_ok(operation: Operation) -> bool:
+    return operation.status == "ok"
+
+
+def has_status(*statuses: str) -> Acceptance:
+    return lambda operation: operation.status in statuses
+
+
+def is_answered(operation: Operation) -> bool:
+    return operation.answered is not None
+
+
+@dataclass(frozen=True)
+class Step:
+    """A request to one board, which is made again until `accepts` is true of its answer, or the time is up.
+
+    Whether an accepted answer is right is for the model to say.
+    must: what the board has failed to do if the time is up, if that is more than to serve the operation.
+    spreads: it waits for boards to converge, and gets the time for that. extra_s: further time that it may need.
+    is_generated: the arguments that it leaves empty are made as for the load, and the request is not kept up for long.
+    """
+
+    board: str
+    operation: str
+    key: str
+    value: str | None = None
+    expected: str | None = None
+    accepts: Acceptance = is_ok
+    must: str = ""
+    spreads: bool = False
+    extra_s: float = 0.0
+    is_generated: bool = False
+
+
+Script = Generator[Step, Operation, None]  # one client's steps; it is sent each accepted answer
+
+
+class Examiner(Protocol):
+    """is_brief: a search runs thousands of examinations, so each does only a part, which depends on `seed`.
+    wiped_boards: those that have lost a journal in this run.
+    has_converged: the boards' own reports say that they hold the same.
+    """
+
+    is_brief: bool
+    seed: int
+    wiped_boards: frozenset[str]
+    has_converged: bool
+
+    def run(self, scripts: Iterable[Script]) -> None:
+        """Runs the scripts, several at a time. Does nothing once a step of the examination has failed."""
+
+    def read_everywhere(self, reads: Sequence[tuple[str, str]], must_agree: bool) -> None:
+        """Asks every board for each (operation, key), and again for those on which the boards differ."""
+
+
+def own_key(board: str) -> str:
+    """A key that only the examination of this board uses."""
+    return f"exam-{board}"[:28]
+
+
+def next_board(boards: Sequence[str], board: str) -> str:
+    return boards[(boards.index(board) + 1) % len(boards)]
+
+
+def sample(examiner: Examiner, items: Sequence[str], count: int = 1) -> list[str]:
+    """All of the items, or `count` of them in a brief examination."""
+    if not examiner.is_brief or len(items) <= count:
+        return list(items)
+    return [items[(examiner.seed + offset) % len(items)] for offset in range(count)]

@@ -1,0 +1,43 @@
+"""Unchanged firmware is never blamed in a generated, ordinary campaign, and seldom left without a verdict."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from brownout.history.types import NOTHING_TO_ACT_ON
+from brownout.subjects.protocols.registry import PROTOCOLS, custom_protocols
+from ordinary_campaigns import SIM_KINDS, generate_campaign_text
+from sim_runner import parse_campaign_text, run_on_sim
+
+CAMPAIGN_COUNT = 1000
+BATCH_SIZE = 250
+MAX_UNKNOWN_SHARE = 0.02
+
+
+def find_unknown_seeds(seeds: range) -> list[int]:
+    """Those that are unknown for another reason than a fault with nothing to act on. None may be invalid."""
+    unknown_seeds = []
+    for seed in seeds:
+        run = run_on_sim(parse_campaign_text(generate_campaign_text(seed)), seed, traced=False)
+        assert run.verdict != "invalid", (seed, [check.detail for check in run.found if check.verdict == "invalid"])
+        doubts = [check for check in run.found if check.verdict == "unknown"]
+        if any(len(check.metrics.get(NOTHING_TO_ACT_ON, ())) < len(check.findings) for check in doubts):
+            unknown_seeds.append(seed)
+    return unknown_seeds
+
+
+def test_campaigns_have_every_protocol_and_fault() -> None:
+    text = "".join(map(generate_campaign_text, range(1, CAMPAIGN_COUNT + 1)))
+    assert set(re.findall(r'kind = "(\w+)"', text)) == set(SIM_KINDS)
+    assert all(f"'{name}'" in text for name in PROTOCOLS if not custom_protocols([name]))
+
+
+def test_sample_of_ordinary_campaigns_is_valid() -> None:
+    assert find_unknown_seeds(range(1, 16)) == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("first_seed", range(1, CAMPAIGN_COUNT, BATCH_SIZE))
+def test_ordinary_campaigns_raise_no_false_alarm(first_seed: int) -> None:
+    assert len(find_unknown_seeds(range(first_seed, first_seed + BATCH_SIZE))) <= MAX_UNKNOWN_SHARE * BATCH_SIZE
