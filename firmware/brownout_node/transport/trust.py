@@ -3,7 +3,12 @@
 Loaded only if the broker uses TLS. Must not open a connection.
 """
 
-import ssl
+import tls as native_tls  # every port has it; Debian's MicroPython lacks `ssl`, which only wraps it
+
+
+def _read(name):
+    with open(name, "rb") as file:
+        return file.read()
 
 
 def context(tls):
@@ -14,10 +19,9 @@ def context(tls):
     """
     if "ca" not in tls:
         raise ValueError("mqtt.tls names no ca, so no broker can be trusted")
-    tls_context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    tls_context.verify_mode = ssl.CERT_REQUIRED  # type: ignore[attr-defined]  # not in the stubs
-    with open(tls["ca"], "rb") as file:
-        tls_context.load_verify_locations(cadata=file.read())
+    tls_context = native_tls.SSLContext(native_tls.PROTOCOL_TLS_CLIENT)
+    tls_context.verify_mode = native_tls.CERT_REQUIRED  # type: ignore[attr-defined]  # not in the stubs
+    tls_context.load_verify_locations(_read(tls["ca"]))
     if "cert" in tls:
-        tls_context.load_cert_chain(tls["cert"], tls["key"])
+        tls_context.load_cert_chain(_read(tls["cert"]), _read(tls["key"]))
     return tls_context

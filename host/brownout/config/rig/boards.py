@@ -66,7 +66,7 @@ NO_MODEL = BoardModel(
 
 @dataclass(frozen=True)
 class GatewaySpec:
-    """How a gateway is reached. transport: "local" or "ssh"."""
+    """How a gateway is reached. transport: "local" or "ssh". What is empty of a login comes from ~/.ssh/config."""
 
     name: str
     transport: str
@@ -78,6 +78,7 @@ class GatewaySpec:
     tools: str = ""  # the folder in which `brownout rig setup-gateway` installs its tools
     agent: bool = False  # ssh-agent holds the key
     gone_after_s: float = 0.0  # closes a connection that does not answer for this long; 0 leaves it to the kernel
+    has_port: bool = True  # False: ~/.ssh/config may name another
 
 
 _NO_GATEWAY = GatewaySpec("", "")
@@ -115,12 +116,18 @@ class BoardSpec:
 
 SSH_KEYS = TableKeys(RIG_FILE, "[board.ssh]",
     "The SSH login of a board that is a Raspberry Pi. It belongs to the `[[board]]` table above it.", {
-    "host": Key(TEXT, "the machine's host name or IP address"),
+    "host": Key(TEXT,
+        "the machine's host name, its IP address, or an alias in `~/.ssh/config`. That file supplies the jump hosts,"
+        " and whatever the following keys leave out"),
     "port": Key(INTEGER, "the TCP port of its SSH server", 22),
-    "user": Key(TEXT, "the user to log in as"),
-    "key": Key(PATH, "the file with the private SSH key; no other key is tried"),
-    "known_hosts": Key(PATH, "a known_hosts file with the machine's host key; an unknown or changed key is refused"),
-    "agent": Key(BOOLEAN, "if true, the key is used through ssh-agent; needed for a key with a passphrase", False),
+    "user": Key(TEXT, "the user to log in as; by default the one that `ssh` would use", None),
+    "key": Key(PATH,
+        "the file with the private SSH key; no other key is then tried. By default, those that `ssh` would try, also"
+        " in ssh-agent", None),
+    "known_hosts": Key(PATH,
+        "a known_hosts file with the machine's host key, by default that of `ssh`; an unknown or changed key is"
+        " refused", None),
+    "agent": Key(BOOLEAN, "if true, `key` is used through ssh-agent; needed if it has a passphrase", False),
     "tools": Key(TEXT,
         "the folder on that machine in which Brownout installs its programs; a relative path starts at the user's"
         " home", ".brownout/bin"),
@@ -159,8 +166,9 @@ BOARD_KEYS = TableKeys(RIG_FILE, "[[board]]",
         " port, so if two or more boards lack this key, they get unused ports from 9001 up, in file order. A desk uses"
         " this key only for your own firmware", None),
     "outlet": Key(TEXT,
-        "`NAME/NUMBER`: the outlet of `[power.NAME]` that powers this board alone. A bench requires it. A desk switches"
-        " power only if every board has an outlet", None),
+        "`NAME/NUMBER`: the outlet of `[power.NAME]` that powers this board alone. A bench requires it, except of a"
+        " Raspberry Pi, which needs it only for power faults. A desk switches power only if every board has an"
+        " outlet", None),
     "txpower": Key(NUMBER, "the board's Wi-Fi transmit power; overrides `txpower` in `[wifi]`", None, "dBm"),
     "device": Key(TEXT,
         "the gateway's network interface that leads only to this board, such as `lan3`. Linux's traffic control acts on"
@@ -240,15 +248,18 @@ def read_gateway(name: str, table: TomlTable) -> GatewaySpec:
 
 
 def _read_ssh_gateway(name: str, table: TomlTable) -> GatewaySpec:
-    folder = Path(table.source).parent
+    def read_path(key: str) -> str:
+        return str(Path(table.source).parent / Path(table.get_text(key)).expanduser()) if key in table else ""
+
     return GatewaySpec(
         name,
         "ssh",
         host=table.get_text("host"),
         port=table.get_integer("port", 1, 65535, 22),
-        user=table.get_text("user", max_length=64),
-        key=str(folder / Path(table.get_text("key")).expanduser()),
-        known_hosts=str(folder / Path(table.get_text("known_hosts")).expanduser()),
+        has_port="port" in table,
+        user=table.get_text("user", "", max_length=64),
+        key=read_path("key"),
+        known_hosts=read_path("known_hosts"),
         agent=table.get_boolean("agent", False),
         tools=table.get_text("tools", ".brownout/bin", max_length=1024),
     )

@@ -10,12 +10,12 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import os
 import shlex
 import socket
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -28,10 +28,17 @@ from invoke.runners import Local
 from paramiko.ssh_exception import IncompatiblePeer
 
 from ...config.rig.boards import GatewaySpec
-from ...config.rig.lock import user_name
 from ...contracts import CommandResult, Gateway
 from ...errors import GatewayToolError, RigError, UsageError
-from .ssh_keys import HostKeyMismatchError, KnownHostPolicy, RevokedHostKeyError, UnknownHostError, load_login_key
+from .ssh_config import SshLogin, parse_destination, resolve_login
+from .ssh_keys import (
+    HostKeyMismatchError,
+    KnownHostPolicy,
+    LoginKeys,
+    RevokedHostKeyError,
+    UnknownHostError,
+    is_login_timeout,
+)
 
 CONNECT_TIMEOUT_S = 5.0
 LOGIN_TIMEOUT_S = 30.0  # PAM, a slow disk or a failing DNS lookup can take long; sshd itself waits for 120 s
@@ -41,6 +48,7 @@ KILL_GRACE_S = 1  # between SIGTERM and SIGKILL, for a command that has timed ou
 HOST_TIMEOUT_MARGIN_S = 3.0  # extra time before the host gives up; the gateway should have killed the command by then
 MAX_SESSIONS = 8  # concurrent sessions per connection; sshd allows ten
 SESSION_RETRY_S = 0.02
+MAX_JUMP_HOSTS = 8
 CONNECTION_ADVICE = "is its link up, is sshd running, or did it restart? Run brownout rig doctor to check"
 # The delays between refused logins. OpenSSH 9.8 and later adds a 5 s penalty for each, and blocks a client at 15 s.
 MIN_BACKOFF_S, MAX_BACKOFF_S = 1.0, 8.0
@@ -75,13 +83,19 @@ class _SessionLimitError(Exception):
 
 _REFUSAL_ERRORS = (
     UnknownHostError, HostKeyMismatchError, RevokedHostKeyError, IncompatiblePeer, paramiko.AuthenticationException,
-    socket.gaierror,
 )  # fmt: skip
 
 
-def _is_login_timeout(error: Exception) -> bool:
-    """True if the login timed out, which paramiko reports as an authentication failure."""
-    return isinstance(error, paramiko.AuthenticationException) and "timeout" in str(error).lower()
+def _close_when_silent(transport: paramiko.Transport, timeout_s: float) -> None:
+    """Does what `_set_dead_peer_timeout` does, for a connection through a jump host, which is not the kernel's."""
+    while transport.is_active():
+        timer = threading.Timer(timeout_s, transport.close)
+        timer.daemon = True
+        timer.start()
+        with contextlib.suppress(paramiko.SSHException, EOFError, OSError):
+            transport.global_request("keepalive@openssh.com")
+        timer.cancel()
+        time.sleep(timeout_s / 10)
 
 
 def _set_dead_peer_timeout(connection: socket.socket, timeout_s: float) -> None:
@@ -181,10 +195,12 @@ class _CommandRunner:
         self.name = name
         self.commands: list[CommandResult] = []
         self._lock = threading.Lock()
+        self.guard: Callable[[], None] = lambda: None  # called before each command; raises RigError to forbid it
 
     def run(self, argv: Sequence[str], *, timeout_s: float = 10.0, check: bool = True) -> CommandResult:
         """Runs a command. Raises RigError if the gateway is unreachable, on timeout, or (with `check`) on failure."""
         line = shell_line_with_timeout(argv, timeout_s)
+        self.guard()
         command_text = shlex.join(
             argument if len(argument) <= MAX_ARGUMENT_CHARACTERS else f"{argument[:MAX_ARGUMENT_CHARACTERS]}..."
             for argument in argv
@@ -246,6 +262,10 @@ class CommandStream:
         """Waits for data. Returns empty bytes once the command has ended."""
         return self._channel.recv(most)
 
+    def set_timeout(self, timeout_s: float) -> None:
+        """Makes `receive` and `send` raise TimeoutError after this long."""
+        self._channel.settimeout(timeout_s)
+
     def read_stderr(self) -> str:
         return self._channel.recv_stderr(4096).decode(errors="replace") if self._channel.recv_stderr_ready() else ""
 
@@ -265,10 +285,15 @@ class SshGateway(_CommandRunner):
 
     transport = "ssh"
 
-    def __init__(self, spec: GatewaySpec) -> None:
+    def __init__(self, spec: GatewaySpec, jump_hosts: Sequence[str] | None = None, depth: int = 0) -> None:
+        """jump_hosts: instead of those in ~/.ssh/config. depth: how many hosts are reached through this one."""
         super().__init__(spec.name)
         self.spec = spec
-        self._address = f"{spec.host}:{spec.port}"
+        self.login = resolve_login(spec)
+        if jump_hosts is not None:
+            self.login = replace(self.login, jump_hosts=tuple(jump_hosts), proxy_command="")
+        self._jump_host = _open_jump_host(spec.name, self.login, depth)
+        self._address = f"{self.login.host}:{self.login.port}"
         self._connect_lock = threading.Lock()
         self._session_slots = threading.BoundedSemaphore(MAX_SESSIONS)
         self._connection: _SingleOpenConnection | None = None
@@ -350,85 +375,107 @@ class SshGateway(_CommandRunner):
         return connection
 
     def _open_connection(self) -> _SingleOpenConnection:
-        spec = self.spec
-        for path, description in ((spec.key, "private key"), (spec.known_hosts, "known hosts")):
-            if not Path(path).is_file():
-                raise RigError(f"gateway {self.name}: its {description} file does not exist: {path}")
-        host_policy, key = KnownHostPolicy(spec.known_hosts, spec.host, spec.port), load_login_key(spec)
-        os.environ.setdefault("LOGNAME", user_name())  # Fabric needs it, even though the rig file names the user
+        spec, login = self.spec, self.login
+        keys = LoginKeys(spec, login)
+        if spec.known_hosts and not Path(spec.known_hosts).is_file():
+            raise RigError(f"gateway {self.name}: its known hosts file does not exist: {spec.known_hosts}")
+        host_policy = KnownHostPolicy(
+            [path for path in login.known_hosts if Path(path).is_file()], login.host_key_names
+        )
         connection = _SingleOpenConnection(
-            spec.host,
-            user=spec.user,
-            port=spec.port,
+            login.host,
+            user=login.user,
+            port=login.port,
             connect_timeout=CONNECT_TIMEOUT_S,
             config=fabric.Config(
                 overrides={"load_ssh_configs": False, "runners": {"remote": _FastRemoteRunner}}, lazy=True
             ),
             connect_kwargs={
-                "pkey": key,
+                "auth_strategy": keys,
                 "disabled_algorithms": {"keys": host_policy.disabled_algorithms},
-                "allow_agent": False,
-                "look_for_keys": False,
                 "banner_timeout": CONNECT_TIMEOUT_S,
                 "auth_timeout": LOGIN_TIMEOUT_S,
                 "channel_timeout": CHANNEL_TIMEOUT_S,
             },
         )
         connection.client.set_missing_host_key_policy(host_policy)
+        if self._jump_host is not None:
+            connection.connect_kwargs["sock"] = self._jump_host.open_tcp_channel(login.host, login.port)
         try:
+            if login.proxy_command:
+                connection.connect_kwargs["sock"] = paramiko.ProxyCommand(shlex.join(["sh", "-c", login.proxy_command]))
             connection.open()
         except Exception as error:
             # Fabric closes only connections that logged in. With ten failed ones left open, sshd refuses new ones.
             connection.client.close()
             error_class = LoginRefusedError if isinstance(error, paramiko.AuthenticationException) else RigError
-            is_refusal = isinstance(error, _REFUSAL_ERRORS) and not _is_login_timeout(error)
+            is_refusal = isinstance(error, _REFUSAL_ERRORS) and not is_login_timeout(error)
             raise (error_class if is_refusal else GatewayUnreachableError)(
-                self._explain_connection_error(error)
+                self._explain_connection_error(error, keys)
             ) from error
-        connection.transport.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if spec.gone_after_s:
-            _set_dead_peer_timeout(connection.transport.sock, spec.gone_after_s)
-        connection.transport.set_keepalive(KEEP_ALIVE_S)
-        connection.transport.channel_timeout = CHANNEL_TIMEOUT_S
+        transport = connection.transport
+        if not login.is_indirect:
+            transport.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if spec.gone_after_s and login.is_indirect:
+            threading.Thread(target=_close_when_silent, args=(transport, spec.gone_after_s), daemon=True).start()
+        elif spec.gone_after_s:
+            _set_dead_peer_timeout(transport.sock, spec.gone_after_s)
+        transport.set_keepalive(KEEP_ALIVE_S)
+        transport.channel_timeout = CHANNEL_TIMEOUT_S
         return connection
 
-    def _explain_connection_error(self, error: Exception) -> str:
+    def _explain_connection_error(self, error: Exception, keys: LoginKeys | None = None) -> str:
         """Explains why there is no connection, and what to try."""
-        spec = self.spec
-        prefix = f"gateway {self.name}: {spec.user}@{self._address}"
+        login, known_hosts = self.login, ", ".join(self.login.known_hosts)
+        prefix = f"gateway {self.name}: {login.user}@{self._address}"
+        ssh_command = f"ssh -p {login.port} {login.user}@{self.spec.host}"
         if isinstance(error, UnknownHostError):
-            return (
-                f"{prefix}: unknown host, refused. Its key is {error}. If that is right: "
-                f"ssh-keyscan -p {spec.port} {spec.host} >> {spec.known_hosts}"
-            )
+            remedy = f"ssh-keyscan -p {login.port} {login.host} >> {login.known_hosts[0]}"
+            remedy = f"log in once with {ssh_command}" if login.is_indirect else remedy
+            return f"{prefix}: unknown host, refused. Its key is {error}. If that is right: {remedy}"
         if isinstance(error, RevokedHostKeyError):
-            return f"{prefix}: refused: {spec.known_hosts} revokes its key ({error}) as compromised"
+            return f"{prefix}: refused: {known_hosts} revokes its key ({error}) as compromised"
         if isinstance(error, HostKeyMismatchError | IncompatiblePeer):
-            return (
-                f"{prefix}: the host key is not the one in {spec.known_hosts}; is it another machine, or reinstalled?"
-            )
-        if _is_login_timeout(error):
+            return f"{prefix}: the host key is not the one in {known_hosts}; is it another machine, or reinstalled?"
+        if is_login_timeout(error):
             return (
                 f"{prefix}: no login within {LOGIN_TIMEOUT_S:g} s; is the gateway busy, or is sshd waiting for DNS "
                 "(`UseDNS no` in sshd_config)?"
             )
         if isinstance(error, paramiko.AuthenticationException):
-            return f"{prefix}: the key {spec.key} was refused; is its public key in authorized_keys there?"
+            return f"{prefix}: the key {keys} was refused; is its public key in authorized_keys there?"
         if isinstance(error, paramiko.ssh_exception.NoValidConnectionsError | ConnectionError | TimeoutError):
             return f"{prefix}: no connection ({error}); is the gateway on, and sshd running at that port?"
-        if isinstance(error, socket.gaierror):
-            return f"{prefix}: no such host name ({error.strerror})"
-        return f"{prefix}: no connection: {str(error) or type(error).__name__}; try: ssh -p {spec.port} -i {spec.key}"
+        if isinstance(error, socket.gaierror):  # a name such as pi.local exists only while its machine runs
+            return f"{prefix}: no such host name ({error.strerror}); is it spelled right, and the machine on?"
+        return f"{prefix}: no connection: {str(error) or type(error).__name__}; try: {ssh_command}"
 
     def open_stream(self, argv: Sequence[str]) -> CommandStream:
         """Starts a long-running interactive command, in a separate session on the same connection."""
         line = interactive_shell_line(argv)
+        self.guard()
         try:
             channel = self._ensure_connection().transport.open_session(timeout=CHANNEL_TIMEOUT_S)
             _start_command(channel, line)
         except (paramiko.SSHException, EOFError, OSError) as error:
-            raise RigError(f"gateway {self.name}: {line}: no session ({error}); is its link up?") from error
+            raise RigError(f"gateway {self.name}: {argv[0]}: no session ({error}); is its link up?") from error
         return CommandStream(channel)
+
+    def open_tcp_channel(self, host: str, port: int) -> Any:
+        """Connects from this gateway to a TCP port. The result can be used like a socket."""
+        connection = self._ensure_connection()
+        try:
+            with connection.opening:
+                return connection.transport.open_channel(
+                    "direct-tcpip", (host, port), ("127.0.0.1", 0), timeout=CONNECT_TIMEOUT_S
+                )
+        except (paramiko.SSHException, EOFError, OSError) as error:
+            if not isinstance(error, paramiko.ChannelException):
+                self._discard_connection(connection)
+            raise GatewayUnreachableError(
+                f"gateway {self.name}: {self._address} does not connect to {host}:{port} ({error}); is that machine"
+                " on, and does sshd allow forwarding (AllowTcpForwarding)?"
+            ) from error
 
     def _discard_connection(self, connection: _SingleOpenConnection) -> None:
         """Closes a broken connection, unless another thread has replaced it already."""
@@ -444,6 +491,19 @@ class SshGateway(_CommandRunner):
     def close(self) -> None:
         with self._connect_lock:
             self._close_connection()
+        if self._jump_host is not None:
+            self._jump_host.close()
+
+
+def _open_jump_host(name: str, login: SshLogin, depth: int) -> SshGateway | None:
+    """The last of a login's jump hosts. As with ssh, only the first one's own jump hosts count."""
+    if not login.jump_hosts:
+        return None
+    *earlier_hosts, last_host = login.jump_hosts
+    spec = parse_destination(f"{name} (jump host {last_host})" if not depth else name, last_host)
+    if spec is None or depth == MAX_JUMP_HOSTS:
+        raise RigError(f"gateway {name}: `ProxyJump {last_host}` in ~/.ssh/config is no host, or leads in a circle")
+    return SshGateway(spec, earlier_hosts or None, depth + 1)
 
 
 def open_gateway(spec: GatewaySpec) -> Gateway:

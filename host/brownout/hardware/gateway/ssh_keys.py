@@ -1,4 +1,4 @@
-"""Decides from known_hosts which hosts to trust, and loads the login key.
+"""Decides from known_hosts which hosts to trust, and loads the login keys.
 
 known_hosts is parsed as ssh parses it (sshd(8), "SSH_KNOWN_HOSTS FILE FORMAT"). Unusable lines, such as those for
 certificate authorities or SSH 1, are skipped. Must not connect.
@@ -11,7 +11,9 @@ import binascii
 import hashlib
 import hmac
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +21,7 @@ import paramiko
 
 from ...config.rig.boards import GatewaySpec
 from ...errors import RigError
+from .ssh_config import SshLogin
 
 SSH_PORT = 22
 REVOKED_MARKER, AUTHORITY_MARKER = "@revoked", "@cert-authority"
@@ -47,12 +50,13 @@ class RevokedHostKeyError(paramiko.SSHException):
 class KnownHostPolicy(paramiko.MissingHostKeyPolicy):
     """The keys in known_hosts for one host. paramiko is given no file, so it asks this policy about every key."""
 
-    def __init__(self, path: str, host: str, port: int) -> None:
-        host_name = (host if port == SSH_PORT else f"[{host}]:{port}").lower()
+    def __init__(self, paths: Sequence[str], names: Sequence[tuple[str, int]]) -> None:
+        """names: the (host, port) pairs under which the files may list it."""
+        host_names = [(host if port == SSH_PORT else f"[{host}]:{port}").lower() for host, port in names]
         self.trusted_keys: dict[bytes, str] = {}  # key -> its type
         self.revoked_keys: set[bytes] = set()
-        for marker, host_patterns, key_type, key in _parse_known_hosts(path):
-            if not _matches_host(host_name, host_patterns):
+        for marker, host_patterns, key_type, key in (line for path in paths for line in _parse_known_hosts(path)):
+            if not any(_matches_host(host_name, host_patterns) for host_name in host_names):
                 continue
             if marker == REVOKED_MARKER:
                 self.revoked_keys.add(key)
@@ -112,6 +116,58 @@ def _matches_host(host_name: str, host_patterns: str) -> bool:
                 return False
             matched = True
     return matched
+
+
+class LoginKeys:
+    """paramiko's `auth_strategy`: offers the key of the rig file, or else those that ssh would, in order."""
+
+    def __init__(self, spec: GatewaySpec, login: SshLogin) -> None:
+        self._user = login.user
+        if spec.key and not Path(spec.key).is_file():
+            raise RigError(f"gateway {spec.name}: its private key file does not exist: {spec.key}")
+        self._keys = {spec.key: load_login_key(spec)} if spec.key else _find_default_keys(spec, login)
+
+    def __str__(self) -> str:
+        return ", ".join(self._keys)
+
+    def authenticate(self, transport: Any) -> None:
+        *first_keys, last_key = self._keys.values()
+        for key in first_keys:
+            try:
+                transport.auth_publickey(self._user, key)
+            except paramiko.AuthenticationException as error:
+                if is_login_timeout(error) or not transport.is_active():
+                    raise
+            else:
+                return
+        transport.auth_publickey(self._user, last_key)
+
+
+def is_login_timeout(error: Exception) -> bool:
+    """True if the login timed out, which paramiko reports as an authentication failure."""
+    return isinstance(error, paramiko.AuthenticationException) and "timeout" in str(error).lower()
+
+
+def _find_default_keys(spec: GatewaySpec, login: SshLogin) -> dict[str, Any]:
+    """Description -> key, for each usable key. Raises RigError if there is none."""
+    keys, problems = {}, []
+    for path in (path for path in login.keys if Path(path).is_file()):
+        try:
+            keys[path] = load_login_key(replace(spec, key=path, agent=False))
+        except RigError as error:
+            try:
+                keys[path] = _find_key_in_agent(replace(spec, key=path))
+            except RigError as agent_error:
+                problems.append(agent_error if "passphrase" in str(error) else error)
+    if login.tries_all_agent_keys:
+        with suppress(paramiko.SSHException):
+            known = [key.asbytes() for key in keys.values()]
+            others = [key for key in paramiko.Agent().get_keys() if key.asbytes() not in known]
+            keys |= {f"{key.fingerprint} of ssh-agent": key for key in others}
+    if not keys:
+        advice = "create one with ssh-keygen, and install it with ssh-copy-id"
+        raise problems[0] if problems else RigError(f"gateway {spec.name}: no key at {login.keys[0]}; {advice}")
+    return keys
 
 
 def load_login_key(spec: GatewaySpec) -> Any:

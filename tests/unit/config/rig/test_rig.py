@@ -149,7 +149,6 @@ def test_unknown_rig_or_model_lists_choices() -> None:
         ),
         ('mesh = "serial"', 'mesh = "radio"', "board[1].mesh: unknown mesh 'radio'; allowed: mqtt, serial"),
         ('transport = "ssh"', 'transport = "local"', "gateway.east.host: unknown key"),
-        ('key = "keys/lab"', "", "gateway.east.key: is missing"),
         ('host = "10.0.0.1"', "port = 0", "broker.host: is missing"),
         ('cut = "physical"', 'cut = "yes"', "faults.cut: unknown cut 'yes'; allowed: physical, injected, absent"),
         ('cut = "physical"', 'cuts = "physical"', "faults.cuts: unknown key (did you mean 'cut'?)"),
