@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
 
 import pytest
+from brownout.config.rig.file import read_rig
+from brownout.hardware.gateway.connection import GatewayUnreachableError, SshGateway
 from cli_runner import run_brownout
 from namespace_bench import bench_fixture
+from test_bench_tutorial import BLOCK_PATTERN, follow_tutorial
 
 pytestmark = [pytest.mark.system, pytest.mark.rest]
 PIS = ("b1", "b2", "b3")
@@ -27,3 +34,61 @@ def test_power_on_leaves_running_boards_alone(bench):
     before = first_processes(bench, PIS[:2])
     assert run_brownout("power", "on", "all", *rig, code=0).stdout.split() == ["b1", "on", "b2", "on", "b3", "on"]
     assert first_processes(bench, PIS[:2]) == before
+
+
+def test_pis_need_outlets_only_for_power_faults(bench, tmp_path):
+    rig = bench.folder / "unswitched.toml"
+    rig.write_text(re.sub(r'outlet = "east-(brly|gpio).*\n', "", (bench.folder / "rig.toml").read_text()))
+    campaign = tmp_path / "c.toml"
+    text = '[campaign]\nname = "c"\nvoters = 3\nduration_s = 5\n[[fault]]\nkind = "{}"\nselect = ["b3"]\nat_s = 0.5\n{}'
+    command = ("run", str(campaign), "--rig", str(rig), "--out", str(tmp_path))
+    before = first_processes(bench)
+    for kind, keys in (("reset", ""), ("trap", "for_s = 1"), ("cut", 'for_s = 1\ninstead = "isolate"')):
+        campaign.write_text(text.format(kind, keys))
+        assert "VALID" in run_brownout(*command, code=0).stdout
+    campaign.write_text(text.format("cut", "for_s = 1"))
+    assert "b3, which has no `outlet`" in run_brownout(*command, code=2).stderr
+    assert "nothing switches the power of b3" in run_brownout("power", "off", "b3", "--rig", str(rig), code=2).stderr
+    assert first_processes(bench) == before
+
+
+def test_unknown_name_counts_as_a_pi_that_is_still_booting(bench):
+    spec = replace(bench.rig.gateways["b1"], host="")  # fails to resolve without asking a name server
+    with closing(SshGateway(spec)) as gateway, pytest.raises(GatewayUnreachableError, match="no such host name"):
+        gateway.run(["true"])
+
+
+def test_guide_leads_from_ssh_to_a_valid_run(tmp_path):
+    page = (Path(__file__).resolve().parents[2] / "docs/guides/raspberry-pis.md").read_text(encoding="utf-8")
+    assert sum(len(text.splitlines()) for tag, text in BLOCK_PATTERN.findall(page) if tag == "sh bench") <= 5
+    follow_tutorial(page, tmp_path)
+    assert list(tmp_path.glob("home/runs/*-split-brain-*/report.html"))
+
+
+def test_rig_new_adds_pis_beside_chips(tmp_path):
+    start = (
+        "lab",
+        "up",
+        "--bench",
+        "--bare",
+        "--instant",
+        "--boards",
+        "3",
+        "--pi",
+        "b2,b3",
+        "--directory",
+        str(tmp_path),
+    )
+    run_brownout(*start, code=0)
+    try:
+        script = (
+            ". ./env; ssh $PI apt install -y mosquitto nftables polkitd uhubctl; export BROWNOUT_WIFI_PASSWORD=secret;"
+            " brownout rig new --gateway $PI --pi pi1 --pi pi2 --wifi home --yes; brownout rig setup --install;"
+            " brownout rig qualify; brownout run demo"
+        )
+        completed = subprocess.run(["bash", "-ec", script], cwd=tmp_path, capture_output=True, text=True, check=False)
+    finally:
+        run_brownout("lab", "down", "--directory", str(tmp_path), code=0)
+    assert completed.returncode == 0, completed.stdout + completed.stderr
+    boards = read_rig(tmp_path / "home" / "rig.toml").boards
+    assert [(board.computer, bool(board.outlet)) for board in boards] == [(False, True), (True, False), (True, False)]

@@ -5,14 +5,18 @@ from __future__ import annotations
 import json
 import os
 import random
+import subprocess
 import threading
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 from brownout.cli import main
+from brownout.config.rig.lock import hold_bench_lock
 from brownout.errors import UsageError
+from brownout.hardware.flashing.board_image import build_littlefs_image
 from brownout.hardware.flashing.chip_image import (
+    ImageResult,
     ImageTarget,
     WrittenImages,
     esptool_command,
@@ -21,6 +25,8 @@ from brownout.hardware.flashing.chip_image import (
     write_images,
 )
 from brownout.hardware.flashing.prompt import RAW_BANNER
+from cli_runner import run_brownout
+from esp32_images import stock_micropython_image
 from esp32_mock_bootloader import mock_bootloader
 from thoroughness import quick_or_long
 
@@ -172,3 +178,34 @@ def test_pico_serial_number_is_parsed_from_port(
     assert log.read_text().split()[-2:] == ["--ser", "E66038B7"]
     assert main([*argv, "b1=/dev/ttyACM0"]) == 2
     assert "USB serial number, such as b1=" in " ".join(capsys.readouterr().err.split())
+
+
+def test_silent_board_gets_esptools_reason_and_advice(tmp_path: Path, terminal: tuple[int, str]) -> None:
+    image = tmp_path / "firmware.bin"
+    image.write_bytes(b"\xe9" + bytes(4095))
+    ports = (terminal[1], str(tmp_path / "missing"))
+    silent, missing = write_images([ImageTarget("b1", port, "esp32", image) for port in ports])
+    assert "Failed to connect to ESP32: No serial data received; hold the board's BOOT button" in str(silent.error)
+    assert "is the board plugged in?" in str(missing.error)
+
+
+@pytest.mark.rest
+@pytest.mark.parametrize("has_files", [False, True])
+def test_other_firmware_is_cleared_but_files_stay(tmp_path: Path, has_files: bool) -> None:
+    earlier, image, head = (tmp_path / name for name in ("earlier.bin", "micropython.bin", "head.bin"))
+    earlier.write_bytes(build_littlefs_image({"a": b"b"}, 8) if has_files else random.Random(1).randbytes(8192))
+    image.write_bytes(stock_micropython_image(size=0x1000))
+    with mock_bootloader(chip="esp32") as mock:
+        target = ImageTarget("b1", mock.url(), "esp32", image)
+        assert write_images([ImageTarget("b1", mock.url(), "esp32", earlier, 0x200000)])[0].error is None
+        assert write_images([target]) == [ImageResult("b1", cleared=not has_files)]
+        subprocess.run(esptool_command(target, "read-flash", "0x200000", "8192", str(head)), check=True)
+    assert head.read_bytes() == (earlier.read_bytes()[:8192] if has_files else b"\xff" * 8192)
+
+
+def test_board_of_a_locked_rig_is_not_written(tmp_path: Path) -> None:
+    (tmp_path / "firmware.bin").write_bytes(bytes(16))
+    (tmp_path / "rig.toml").write_text(f'[[board]]\nname = "b1"\nmodel = "esp32"\nport = "{tmp_path}/port"\n')
+    with hold_bench_lock(str(tmp_path / "rig.toml"), "a long run"):
+        command = ("chip", "write", "firmware.bin", f"b1={tmp_path}/port", "--chip", "esp32")
+        assert "a long run" in run_brownout(*command, code=4, folder=tmp_path).stderr

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import click
 
 from ..errors import RigError, UsageError
 from ..util.atomic_write import write_bytes
-from .common import FILE, FOLDER, NEW_FILE, json_option, plain_option
+from .common import FILE, FOLDER, NEW_FILE, current_command_name, find_local_rig_files, json_option, plain_option
 from .printing import print_result, rich_console
 from .progress import LiveProgress
 
@@ -61,6 +63,10 @@ def write(
 
     By default, the command first puts the boards into their boot loaders. If a Pico's firmware does not allow that,
     hold its BOOTSEL button while you power it up.
+
+    If IMAGE is MicroPython for an ESP32, and other firmware has left data where MicroPython keeps its files, the start
+    of that data is erased, since MicroPython would not start. If a rig file in this folder lists one of the ports, the
+    command needs that rig's lock.
     """
     from dataclasses import asdict
 
@@ -80,16 +86,39 @@ def write(
                 )
             port = serial_match[1]
         targets.append(ImageTarget(name, port, family, image, flash_offset, not no_reset))
-    with LiveProgress() as progress:
+    with _lock_rigs_with_ports([target.port for target in targets]), LiveProgress() as progress:
         results = write_images(targets, jobs=jobs, progress=progress, written=WrittenImages(record) if record else None)
     rows = (
         f"{result.board:12} {result.error or ('has it already' if result.skipped else 'written and verified')}"
+        + ("; remains of other firmware erased" if result.cleared else "")
         for result in results
     )
     print_result(as_json, [asdict(result) for result in results], rows)
     errors = [result.error for result in results if result.error]
     if errors:
         raise RigError("; ".join(errors), definite=False)
+
+
+@contextmanager
+def _lock_rigs_with_ports(ports: Sequence[str]) -> Iterator[None]:
+    """Locks each rig of this folder that has one of these ports, or Picos with these serial numbers."""
+    from ..config.rig.file import load_rig
+    from ..labs.kinds import lab_kind_for
+
+    def is_among_ports(port: str) -> bool:
+        return any(
+            Path(port).resolve() == Path(other).resolve() or f"_{other}-".lower() in port.lower() for other in ports
+        )
+
+    with ExitStack() as stack:
+        for rig_file in {Path(name).resolve() for name in find_local_rig_files()}:
+            try:
+                rig = load_rig(str(rig_file))
+            except UsageError:  # no command can be using it
+                continue
+            if any(is_among_ports(board.port) for board in rig.boards):
+                stack.enter_context(lab_kind_for(rig).lock_boards(current_command_name()))
+        yield
 
 
 def _parse_int_option(option: str, text: str, example: str) -> int:

@@ -41,7 +41,8 @@ def console(board: str | None, program: str | None, stay: bool, rig_name: str, w
         raise UsageError(f"only one console can be open at a time; choose one of {', '.join((board, *other_boards))}")
     lab_kind = lab_kind_for(rig)
     baud_rate = next((entry.console_baud_rate for entry in rig.boards if entry.name == board), 115_200)
-    # An interactive console locks only the port, not the rig, so that power can still be switched.
+    if program is None:  # an interactive console locks only the port, so that power can still be switched
+        lab_kind.require_console_access()
     with nullcontext() if program is None else lab_kind.lock_boards(current_command_name()):
         try:
             with lab_kind.open_board_port(board) as port:

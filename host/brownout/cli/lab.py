@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from ..errors import UsageError
+from ..errors import RigError, UsageError
 from .common import PATH, json_option, split_names
 from .printing import echo_line, print_json, print_result, rich_console
 
@@ -74,7 +74,7 @@ def lab() -> None:
     "--bare",
     is_flag=True,
     help="With --bench: start with one gateway that is not set up and no rig file, to practise the bench tutorial. "
-    "The boards have an ESP32's memory.",
+    "The boards have an ESP32's memory, except those of --pi, which get the SSH names pi1, pi2 and so on.",
 )
 @click.option(
     "--instant",
@@ -132,8 +132,8 @@ def up(
 
     if instant and not bench:
         raise UsageError("--instant needs --bench")
-    if bare and (not bench or computers or weak_hub):
-        raise UsageError("--bare needs --bench, and cannot be used with --pi or --weak-hub")
+    if bare and (not bench or weak_hub):
+        raise UsageError("--bare needs --bench, and cannot be used with --weak-hub")
     if bench:
         features: dict[str, Any] = {
             "computers": split_names(computers),
@@ -199,11 +199,23 @@ def _parse_boards_option(count_or_names: str) -> tuple[str, ...]:
 
 @lab.command()
 @directory_option
-def down(directory: Path | None) -> None:
+@click.option("--force", is_flag=True, help="Stop it even if a run or another command is using it.")
+def down(directory: Path | None, force: bool = False) -> None:
     """Stop the lab."""
     from ..labs.virtual.lab import stop_persistent_lab as stop_lab
 
+    if not force and (holder := _find_lab_user(_lab_directory(directory))):
+        raise RigError(f"the lab is in use: {holder}; wait for that to end, or use --force")
     echo_line(stop_lab(_lab_directory(directory)))
+
+
+def _find_lab_user(directory: Path) -> str:
+    """The process that is using this virtual lab or mock bench; empty if there is none."""
+    from ..labs.lock import current_holder
+    from ..on_gateway.lock_agent import read_process_lock
+
+    locks = filter(None, map(read_process_lock, directory.glob("gateways/*/**/links/lock.json")))
+    return current_holder(directory) or ", ".join(f"{lock['purpose']}, process {lock['pid']}" for lock in locks)
 
 
 @lab.command()

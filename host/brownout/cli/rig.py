@@ -134,8 +134,8 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
     """Verify the power switch of each board.
 
     Cuts each board's power to check that the switch really turns it off, and that the hub can power all boards. Exits
-    with code 4 if not. The result is saved in place of the previous one, and a campaign is refused if its faults may
-    use a switch that failed this time, unless you run it with --trust-switches. Boards that are set aside are skipped.
+    with code 4 if not. A campaign is refused if its faults may use a switch that failed its latest test, unless you run
+    it with --trust-switches. Boards that are set aside, and Raspberry Pis without an outlet, are skipped.
     It also measures how long switches and boots take, so that plans can leave room for them.
 
     A switch is reported as `untried` if the board's serial port remains while the switch is off, and the board's output
@@ -144,6 +144,7 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
     from dataclasses import asdict
 
     from ..config.rig.ledger import read_set_aside_boards
+    from ..labs.bench.plan_validation import describe_uncuttable_computer
     from ..labs.bench.power import BenchPower
     from ..labs.bench.qualify import (
         USABLE_VERDICTS,
@@ -156,16 +157,24 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
     from ..labs.speed import benchmark_boards
 
     loaded_rig = load_hardware_rig(rig_name).forced(force)
-    if loaded_rig.safety is None:
+    if loaded_rig.safety is None or not any(board.outlet for board in loaded_rig.boards):
         raise UsageError(f"{loaded_rig.source}: {NO_POWER_SWITCH_MESSAGE}")
     with lab_kind_for(loaded_rig).open_lab("rig qualify") as lab, LiveProgress() as progress:
         power = lab.open_switches().power
         assert isinstance(power, BenchPower)
         set_aside_boards = read_set_aside_boards(loaded_rig.source)
-        names = [board.name for board in loaded_rig.boards if board.name not in set_aside_boards]
+        names = [board.name for board in loaded_rig.boards if board.name not in set_aside_boards and board.outlet]
+        names = [
+            name
+            for name in names
+            if name not in loaded_rig.computers or not describe_uncuttable_computer(loaded_rig, name)
+        ]
+        lab.require_free_ports(names)
         power.self_powered_ports.clear()
-        power.on(names)
-        lab.wait_for_ports(names)
+        power.switch_on(names)
+        if halted_boards := lab.wait_for_ports(names):
+            power.on(halted_boards)
+            lab.wait_for_ports(halted_boards)
         outlets = {board.name: board.outlet for board in loaded_rig.boards if board.name in names}
         boot_timeouts_s = {name: loaded_rig.boots_within_s(name) for name in loaded_rig.computers if name in names}
         try:
@@ -190,7 +199,7 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
             for finding in findings:
                 finding.work_us = work_times_us.get(finding.board, 0.0)
         except BaseException:  # even on Ctrl-C, leave no board under test switched off
-            power.on(names)
+            power.switch_on(names)
             raise
     path = write_qualification(loaded_rig.source, findings)
     lines = []
@@ -249,27 +258,35 @@ def discover(rig_name: str) -> None:
 def lock(rig_name: str, purpose: str, hours: float, wait: bool = False) -> None:
     """Reserve the bench.
 
-    Keeps other users' runs off the boards until `brownout rig unlock`, or until the reservation expires. The
-    reservation is saved beside the rig file, so everybody must use the same file, not a copy or a link to it.
+    Keeps other users' commands off the boards until `brownout rig unlock`, or until the reservation expires. The
+    gateway holds the reservation, so it binds every copy of the rig file. For boards at this machine, it is saved
+    beside the rig file.
     """
-    from ..config.rig.lock import acquire_lock, describe_lock, wait_for_lock
+    from ..config.rig.lock import describe_lock
+    from ..labs.shared_lock import reserve_rig
 
-    source = load_hardware_rig(rig_name).source
-    if wait:
-        reservation = wait_for_lock(source, purpose, hours * 3600, report_status=partial(echo_line, err=True))
-    else:
-        reservation = acquire_lock(source, purpose, hours * 3600)
-    echo_line(describe_lock(reservation))
+    report_wait = partial(echo_line, err=True) if wait else None
+    echo_line(describe_lock(reserve_rig(load_hardware_rig(rig_name), purpose, hours * 3600, report_wait)))
 
 
 @rig.command()
 @rig_argument
 @bench_rig_option()
-def unlock(rig_name: str) -> None:
-    """Release the bench, whoever has it."""
-    from ..config.rig.lock import release_lock
+@click.option("--force", is_flag=True, help="Also take the bench from a run or command that is still using it.")
+def unlock(rig_name: str, force: bool = False) -> None:
+    """End the reservation, whoever made it.
 
-    echo_line("free now" if release_lock(load_hardware_rig(rig_name).source) else "it was not reserved")
+    A run that is using the bench keeps it. Its lock ends by itself when the run ends or its computer is gone.
+    """
+    from ..config.rig.lock import describe_lock
+    from ..labs.shared_lock import read_holders, unlock_rig
+
+    loaded_rig = load_hardware_rig(rig_name)
+    ended_locks = unlock_rig(loaded_rig, force=force)
+    for ended_lock in ended_locks:
+        echo_line(f"ended: {describe_lock(ended_lock)}", err=True)
+    remaining = [f"still in use: {describe_lock(lock)}" for lock in read_holders(loaded_rig)[0] if lock.pid]
+    echo_line("\n".join(remaining) or ("free now" if ended_locks else "it was not reserved"))
 
 
 @rig.command()
@@ -277,11 +294,11 @@ def unlock(rig_name: str) -> None:
 @bench_rig_option()
 def who(rig_name: str) -> None:
     """Show who uses the bench and who is waiting."""
-    from ..config.rig.lock import current_locks, describe_lock, describe_queue
+    from ..config.rig.lock import describe_lock
+    from ..labs.shared_lock import read_holders
 
-    source = load_hardware_rig(rig_name).source
-    holder_lines = [describe_lock(lock) for lock in current_locks(source)]
-    echo_line("\n".join((*(holder_lines or ["nobody"]), *describe_queue(source))))
+    locks, queue_lines = read_holders(load_hardware_rig(rig_name))
+    echo_line("\n".join((*([describe_lock(lock) for lock in locks] or ["nobody"]), *queue_lines)))
 
 
 @rig.command("set-aside")

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from ..errors import RigError, UsageError, require_writable_file
-from .common import NEW_FILE, PATH
+from .common import NEW_FILE, PATH, split_names
 from .printing import echo_line, format_shell_command
 
 if TYPE_CHECKING:
@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 
 WIFI_PASSWORD_VARIABLE = "BROWNOUT_WIFI_PASSWORD"  # environment variable that replaces the password prompt
 BENCH_GATEWAY_NAME = "pi"
-SSH_KEY_NAMES = ("id_ed25519", "id_ecdsa", "id_rsa")
+DEFAULT_KNOWN_HOSTS = Path("~/.ssh/known_hosts")
+TOOLS_FOLDER = ".brownout/bin"
 NO_PORTS_MESSAGE = "no USB serial port found; is a board plugged in, with a cable that carries data?"
 NO_BOARDS_MESSAGE = "no port has a board that can be used"
 UNKNOWN_MODEL_MESSAGE = "MicroPython answered, but not on a board that Brownout knows"
@@ -42,19 +43,29 @@ UNKNOWN_MODEL_MESSAGE = "MicroPython answered, but not on a board that Brownout 
     "--ask", is_flag=True, help="Also interrupt boards that are printing, to detect MicroPython. --wifi implies this."
 )
 @click.option(
-    "--gateway", "where", help="Look for the boards on another computer, reached by SSH as USER@HOST or USER@HOST:PORT."
+    "--gateway",
+    "where",
+    help="Look for the boards on another computer, named as for ssh: [USER@]HOST[:PORT], or an alias in ~/.ssh/config.",
+)
+@click.option(
+    "--pi",
+    "pi_lists",
+    multiple=True,
+    metavar="NAMES",
+    help="Add Raspberry Pis as boards, by their SSH names, separated by commas. May be repeated. Implies --bench. "
+    "Without --gateway, the first Pi also runs the broker, and no serial ports are looked at.",
 )
 @click.option(
     "--key",
     type=PATH,
-    help="The private SSH key for --gateway; by default the first of id_ed25519, id_ecdsa and id_rsa in ~/.ssh.",
+    help="The private SSH key for --gateway and --pi; by default those that ssh would try.",
 )
 @click.option(
     "--known-hosts",
     type=PATH,
-    default=Path("~/.ssh/known_hosts"),
+    default=DEFAULT_KNOWN_HOSTS,
     show_default=True,
-    help="The known_hosts file with the gateway's host key.",
+    help="The known_hosts file with the host keys, unless ~/.ssh/config names another.",
 )
 @click.option(
     "--out", "path", type=NEW_FILE, default=Path("rig.toml"), show_default=True, help="The rig file to write."
@@ -84,6 +95,7 @@ def new(
     ask: bool = False,
     bench: bool = False,
     assume_yes: bool = False,
+    pi_lists: tuple[str, ...] = (),
 ) -> None:
     """Write a rig file for this machine's boards.
 
@@ -94,7 +106,8 @@ def new(
 
     With --bench, it also asks for the Wi-Fi network if a MicroPython board has Wi-Fi and you give no --wifi. It then
     finds out which USB hub port powers each board. For that, it asks your permission, and switches the boards' ports
-    off and on, on external hubs that can switch single ports. docs/tutorials/bench-tutorial.md has all steps.
+    off and on, on external hubs that can switch single ports. docs/tutorials/bench-tutorial.md has all steps, and
+    docs/guides/raspberry-pis.md those for --pi.
     """
     from ..config.campaign.fit import MIN_VOTERS
     from ..config.rig.file import parse_rig
@@ -106,17 +119,24 @@ def new(
     if path.exists() and not force:
         raise UsageError(f"--out: {path} already exists; allowed: another name, or --force")
     require_writable_file(path)
-    gateway = None if where is None else _parse_ssh_gateway(where, key, known_hosts)
+    gateway = None if where is None else _parse_ssh_gateway("--gateway", where, key, known_hosts)
+    pis = [_parse_ssh_gateway("--pi", name, key, known_hosts) for names in pi_lists for name in split_names(names)]
+    has_ports, bench = gateway is not None or not pis, bench or bool(pis)
+    if not has_ports and places:
+        raise UsageError(
+            "--port beside --pi needs --gateway, the machine that has those ports; it may be one of the Pis"
+        )
+    gateway = gateway or next(iter(pis), None)
+    pis = _prepare_pis(pis)
     if bench:
         if gateway is None:
             raise UsageError("--bench needs --gateway USER@HOST, the machine that has the boards")
         gateway, gateway_facts = _prepare_bench_gateway(gateway)
     identify_port = ports.identify_by_prompt if ask or bench or ssid is not None else ports.identify_by_listening
-    identities = (
-        ports.identify_ports(ports.list_ports(places), identify_port)
-        if gateway is None
-        else ports.identify_remote_ports(gateway, places, identify_port)
-    )
+    if gateway is None:
+        identities = ports.identify_ports(ports.list_ports(places), identify_port)
+    else:
+        identities = ports.identify_remote_ports(gateway, places, identify_port) if has_ports else []
     for identity in identities:
         if identity.model:
             echo_line(f"{identity.port}: {identity.model}, MicroPython {identity.version.split('MicroPython ')[-1]}")
@@ -134,7 +154,7 @@ def new(
         [identity for identity in identities if identity.is_foreign],
     )
     boards = supported_boards + foreign_boards
-    if not boards:
+    if not boards and not pis:
         raise RigError(
             UNKNOWN_MODEL_MESSAGE
             if any(identity.version for identity in identities)
@@ -156,12 +176,13 @@ def new(
         echo_line(f"no board here has Wi-Fi, so the file leaves out {ssid}", err=True)
     if bench:
         assert gateway is not None
-        text = _interview_for_bench(gateway, gateway_facts, boards, wifi, assume_yes)
+        text = _interview_for_bench(gateway, gateway_facts, boards, wifi, assume_yes, pis)
     else:
         text = ports.format_rig_file(boards, wifi, gateway)
     parse_rig(TomlTable(parse_toml(text.encode(), str(path)), str(path)))  # refuses a name that is too long
     write_bytes(path, text.encode(), private=True)
-    echo_line(f"written   {path}: {len(boards)} board{'s' if len(boards) > 1 else ''}")
+    board_count = len(boards) + len(pis)
+    echo_line(f"written   {path}: {board_count} board{'s' if board_count > 1 else ''}")
     if bench:
         echo_line(f"next      {format_shell_command('rig', 'setup', '--install', '--rig', path)}")
         return
@@ -200,6 +221,7 @@ def _interview_for_bench(
     identities: Sequence[PortIdentity],
     wifi: Mapping[str, str] | None,
     assume_yes: bool,
+    pis: Sequence[GatewaySpec],
 ) -> str:
     """Returns the text of the rig file."""
     from ..hardware.gateway.connection import open_gateway
@@ -209,23 +231,41 @@ def _interview_for_bench(
     boards = choose_connections(identities, wifi, assume_yes=assume_yes)
     with closing(open_gateway(spec)) as gateway:
         hub_ports = find_hub_ports(gateway, spec, boards, assume_yes=assume_yes)
-    return format_bench_rig_file(spec, facts, boards, hub_ports, wifi)
+    pis = [replace(pi, name=f"b{number}") for number, pi in enumerate(pis, len(boards) + 1)]
+    for pi in pis:
+        echo_line(f"{pi.name:9} {pi.host}, restarted through its service; only power faults need an outlet")
+    return format_bench_rig_file(spec, facts, boards, hub_ports, wifi, pis)
 
 
-def _parse_ssh_gateway(destination: str, key: Path | None, known_hosts: Path) -> GatewaySpec:
-    """Parses USER@HOST:PORT. Without `key`, uses the first key found in ~/.ssh."""
-    from ..config.rig.boards import GatewaySpec
+def _prepare_pis(specs: Sequence[GatewaySpec]) -> list[GatewaySpec]:
+    """Logs in to each. Raises RigError if one cannot be a board, and UsageError if two names lead to one machine."""
+    from ..hardware.gateway.connection import open_gateway
+    from ..hardware.gateway.service import find_python
+    from ..labs.bench.new_rig import read_gateway_facts
 
-    user, _, address = destination.rpartition("@")
-    host, _, port = address.partition(":")
-    if not user or not host or (port and not port.isdigit()):
-        raise UsageError(f"--gateway: {destination!r}; allowed: USER@HOST or USER@HOST:PORT")
-    default_keys = [file for name in SSH_KEY_NAMES if (file := Path("~/.ssh").expanduser() / name).exists()]
-    if key is None and not default_keys:
-        raise UsageError("--key: ~/.ssh has no key; create one with ssh-keygen, and install it with ssh-copy-id")
-    key_path, known_hosts_path = (str(file.expanduser().absolute()) for file in (key or default_keys[0], known_hosts))
-    spec = GatewaySpec("there", "ssh", host, int(port or 22), user, key_path, known_hosts_path, ".brownout/bin")
-    return replace(spec, agent=_has_passphrase(Path(key_path)))
+    pis: dict[str, GatewaySpec] = {}
+    for spec in specs:
+        with closing(open_gateway(replace(spec, name=spec.host))) as pi:
+            find_python(pi)
+            facts = read_gateway_facts(pi)
+        if facts.address in pis:
+            raise UsageError(f"--pi: {pis[facts.address].host} and {spec.host} are one machine, at {facts.address}")
+        pis[facts.address] = replace(spec, tools=f"{facts.home}/{spec.tools}")
+    return list(pis.values())
+
+
+def _parse_ssh_gateway(option: str, destination: str, key: Path | None, known_hosts: Path) -> GatewaySpec:
+    """What the command line does not say is left to ~/.ssh/config, at each login."""
+    from ..hardware.gateway.ssh_config import parse_destination
+
+    spec = parse_destination("there", destination)
+    if spec is None:
+        raise UsageError(f"{option}: {destination!r}; allowed: [USER@]HOST[:PORT], or an alias in ~/.ssh/config")
+    if key is not None:
+        spec = replace(spec, key=str(key.expanduser().absolute()), agent=_has_passphrase(key.expanduser()))
+    if known_hosts != DEFAULT_KNOWN_HOSTS:
+        spec = replace(spec, known_hosts=str(known_hosts.expanduser().absolute()))
+    return replace(spec, tools=TOOLS_FOLDER)
 
 
 def _has_passphrase(key: Path) -> bool:

@@ -20,7 +20,7 @@ Whoever can read their Wi-Fi traffic could then act as one of them. If you say n
 
 
 def open_sudo(gateway: Gateway, spec: GatewaySpec) -> Sudo:
-    question = f"password of {spec.user} on {spec.host}, for sudo"
+    question = f"password {f'of {spec.user} ' if spec.user else ''}on {spec.host}, for sudo"
     return Sudo(gateway, lambda: str(click.prompt(question, hide_input=True, err=True)))
 
 
@@ -48,6 +48,8 @@ def find_hub_ports(
     gateway: Gateway, spec: GatewaySpec, boards: Sequence[BoardSpec], *, assume_yes: bool
 ) -> dict[str, HubPort]:
     """Returns board -> the hub port that switches it, and says why the other boards have none."""
+    if not boards:
+        return {}
     finder = HubFinder(gateway, open_sudo(gateway, spec), {board.name: board.port for board in boards})
     candidates = finder.find_candidates()
     for board, candidate in candidates.items():

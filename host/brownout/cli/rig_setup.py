@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -45,8 +45,11 @@ def setup_gateway(rig_name: str, dry_run: bool, names: tuple[str, ...]) -> None:
     NAMES may include Raspberry Pis that serve as boards. They get a systemd unit that runs the firmware.
     """
     from ..config.rig.file import load_rig
+    from ..labs.shared_lock import hold_rig
 
-    echo_line("\n".join(_install_programs(load_rig(rig_name), names, dry_run=dry_run)) or NOTHING_TO_DO)
+    loaded_rig = load_rig(rig_name)
+    with nullcontext() if dry_run else hold_rig(loaded_rig, "rig setup-gateway"):  # the proxy and Pis may restart
+        echo_line("\n".join(_install_programs(loaded_rig, names, dry_run=dry_run)) or NOTHING_TO_DO)
 
 
 def _install_programs(loaded_rig: Rig, names: tuple[str, ...] = (), *, dry_run: bool = False) -> list[str]:
@@ -95,7 +98,7 @@ def setup(rig_name: str, install: bool = False) -> None:
 
     For a bench with its own MQTT broker, creates a certificate authority, the broker's certificate and a password for
     each board. It also writes a setup script for each gateway (a computer that boards are plugged into), with the steps
-    that need root there.
+    that need root there. The script of a Raspberry Pi that is a board installs MicroPython.
     """
     from ..hardware.gateway import certificates
     from ..labs.bench.owner_script import write_owner_scripts
@@ -123,18 +126,28 @@ def setup(rig_name: str, install: bool = False) -> None:
     if not install:
         echo_line("\n".join(actions + script_changes) or NOTHING_TO_DO)
         return
-    from ..config.rig.lock import hold_bench_lock
-    from ..labs.doctor import check_broker_reachable
+    from ..labs.doctor import check_bench_broker
+    from ..labs.shared_lock import hold_rig
 
     echo_line(f"secrets   {folder}: {'updated' if actions else 'unchanged'}")
-    with hold_bench_lock(loaded_rig.source, "rig setup"):  # the broker and the proxy may restart
+    with hold_rig(loaded_rig, "rig setup"):  # the broker and the proxy may restart
         for name in loaded_rig.gateways:
-            if name not in loaded_rig.computers:
+            if name not in loaded_rig.computers or not _is_computer_prepared(loaded_rig, name):
                 _run_setup_script(loaded_rig, bench, name, folder)
         for action in _install_programs(loaded_rig):
             echo_line(action)
-    echo_line(f"broker    answers at {check_broker_reachable(loaded_rig.broker.host, loaded_rig.broker.port)}")
-    echo_line(f"next      {format_shell_command('rig', 'qualify', '--rig', rig_name)}")
+    echo_line(f"broker    answers at {check_bench_broker(loaded_rig)}")
+    next_command = ("rig", "qualify") if any(board.outlet for board in loaded_rig.boards) else ("run", "split-brain")
+    echo_line(f"next      {format_shell_command(*next_command, '--rig', rig_name)}")
+
+
+def _is_computer_prepared(loaded_rig: Rig, name: str) -> bool:
+    """True if a Raspberry Pi needs nothing from root, so that its user needs no sudo."""
+    from ..hardware.gateway.connection import open_gateway
+
+    script = 'command -v micropython && test -e "/var/lib/systemd/linger/$(id -un)"'
+    with closing(open_gateway(loaded_rig.gateways[name])) as gateway:
+        return not gateway.run(["sh", "-c", script], check=False).exit_code
 
 
 def _run_setup_script(loaded_rig: Rig, bench: BenchSpec, name: str, secrets_folder: Path) -> None:

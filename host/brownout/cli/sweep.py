@@ -169,7 +169,7 @@ def _execute_with_progress(
     started_s, done_s = time.monotonic(), 0.0
     with (
         LiveProgress(max_silence_s=MAX_SILENCE_S) as progress,
-        closing(execute_runs(study, runs, store, jobs, dask)) as results,
+        closing(execute_runs(study, runs, store, jobs, dask, lambda line: echo_line(line, err=True))) as results,
         announce_interrupt(STOPPING_NOTICE),
     ):
         progress("sweep", 0, len(runs), f"0 of {len(runs)} runs")

@@ -18,13 +18,14 @@ from typing import cast
 
 from ..config.rig.boards import RFC2217_PREFIX, BoardSpec, GatewaySpec
 from ..config.rig.file import Rig
+from ..config.rig.ledger import read_set_aside_boards
 from ..config.rig.outlets import OutletsSpec, open_outlets
 from ..config.rig.wired import describe_missing_wifi
 from ..contracts import Adjustable
 from ..errors import RigError, extra_install_command, micropython_install_advice
 from ..hardware.flashing.build import compiler_version
 from ..hardware.gateway.computers import find_remote_micropython
-from ..hardware.gateway.connection import LocalGateway, open_gateway
+from ..hardware.gateway.connection import LocalGateway, SshGateway, open_gateway
 from ..hardware.gateway.setup import LEASE_TOOL, SERIAL_TOOL, missing_netem_warning
 from ..hardware.transport.cable import open_port
 from .bench import AccessPointSpec, BenchSpec
@@ -122,7 +123,10 @@ def check_computer(rig: Rig, board: BoardSpec) -> str:
 
 def check_qualification(rig: Rig) -> str:
     """Checks the result of `brownout rig qualify`."""
-    unproven_reasons = unproven_outlets(rig.source)
+    boards_in_use = {board.name for board in rig.boards} - set(read_set_aside_boards(rig.source))
+    unproven_reasons = {
+        board: reason for board, reason in unproven_outlets(rig.source).items() if board in boards_in_use
+    }
     if unproven_reasons:
         raise RigError("; ".join(f"{board} {reason}" for board, reason in unproven_reasons.items()))
     if not qualification_path(rig.source).exists():
@@ -213,6 +217,17 @@ def check_access_point(rig: Rig, spec: AccessPointSpec) -> str:
     if output.strip() != "{}":
         raise RigError(f"{spec.device} on {spec.gateway} is off; if a run left it off, brownout heal switches it on")
     return f"{spec.device} on {spec.gateway} is on"
+
+
+def check_bench_broker(rig: Rig) -> str:
+    """Checks the broker by the way that runs take to it, which may lead through a jump host."""
+    assert rig.broker is not None
+    if isinstance(rig.place, BenchSpec):
+        with closing(open_gateway(rig.gateways[rig.place.broker.gateway])) as gateway:
+            if isinstance(gateway, SshGateway) and gateway.login.is_indirect:
+                gateway.open_tcp_channel(rig.broker.host, rig.broker.port).close()
+                return f"{rig.broker.host}:{rig.broker.port}"
+    return check_broker_reachable(rig.broker.host, rig.broker.port)
 
 
 def check_broker_reachable(host: str, port: int) -> str:

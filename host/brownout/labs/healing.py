@@ -75,6 +75,7 @@ class RigHealer:
         self._wait_for_ports = wait_for_ports
         self._is_remote = is_remote
         self.repairs: list[str] = []
+        self.dead_boards: list[str] = []  # those that the last attempt could not bring back
         self._had_link_faults = False
         self._steps: dict[str, Callable[[], None]] = {"links": self._heal_links, "broker": self._heal_broker}
         for boards in boards_by_gateway:
@@ -101,11 +102,13 @@ class RigHealer:
     def _run_pending_steps(self) -> dict[str, RigError]:
         """Runs the remaining steps, and returns the error of each one that failed."""
         failures: dict[str, RigError] = {}
+        self.dead_boards = []
         for step_name, step in list(self._steps.items()):
             try:
                 step()
                 del self._steps[step_name]
             except StillPoweredOffError as error:
+                self.dead_boards += error.boards
                 failures[f"power of {', '.join(error.boards)}"] = error
             except RigError as error:
                 failures[step_name] = error

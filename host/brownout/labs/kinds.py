@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ..config.rig.file import Rig
-from ..config.rig.lock import hold_bench_lock
 from ..contracts import Progress, quiet
 from ..errors import UsageError
 from ..util.operating_system import require_linux
@@ -68,9 +67,18 @@ class LabKind:
         """
         raise run_only_rig_error(self.rig)
 
-    def lock_boards(self, holder: str) -> AbstractContextManager[None]:
+    def lock_boards(self, holder: str) -> AbstractContextManager[Any]:
         """Locks the boards against other users."""
-        return hold_bench_lock(self.rig.source, holder)
+        from .shared_lock import hold_rig
+
+        return hold_rig(self.rig, holder)
+
+    def require_console_access(self) -> None:
+        """Raises RigError if real boards are in use or reserved for somebody else. A console takes no lock."""
+        if self.rig.rung == "bench":
+            from .shared_lock import require_unused
+
+            require_unused(self.rig)
 
     def lock_holder(self) -> str:
         """Returns the holder of the lock; empty if there is none, or if it is unknown."""

@@ -83,6 +83,10 @@ class Lab:
         """Where a board, or the host, finds the broker."""
         raise NotImplementedError
 
+    def bridge_address(self, board: str) -> tuple[str, int]:
+        """Where the host finds the broker when it passes on the messages of a board's cable."""
+        return self.broker_address(board)
+
     def open_switches(self) -> Switches:
         raise NotImplementedError
 
@@ -112,6 +116,15 @@ class Lab:
     def wait_for_ports(self, boards: Sequence[str]) -> list[str]:
         """Waits for the serial ports of these boards, and returns the boards whose ports did not appear."""
         return []
+
+    def require_free_ports(self, boards: Sequence[str]) -> None:
+        """Raises RigError if another program holds one of these boards' ports."""
+
+    def stop_computers(self, boards: Sequence[str]) -> None:
+        """Stops the firmware of these boards, which are computers, and waits until their ports are gone."""
+
+    def start_computers(self, boards: Sequence[str]) -> None:
+        """Starts their firmware again."""
 
     def explain_missing_ports(self, boards: Sequence[str]) -> str:
         """Why these ports did not appear, and what to do; empty if the lab does not know."""

@@ -17,9 +17,9 @@ from ..config.faults.kinds import HOST
 from ..config.faults.planned import PlannedFault, link_rules
 from ..config.rig.boards import SMALL_HEAP_FETCH_BYTES, SMALL_HEAP_PLATFORM, BoardModel, load_board_model
 from ..config.rig.file import PlannedBoard, Rig, choose_boards
-from ..config.rig.ledger import read_set_aside_boards
+from ..config.rig.ledger import format_set_aside_advice, read_set_aside_boards
 from ..contracts import Progress, Support, quiet
-from ..errors import RigError, UsageError
+from ..errors import HealError, RigError, UsageError
 from ..hardware.flashing.build import Firmware, build_firmware
 from ..hardware.flashing.flash import flash_boards, raise_if_flash_failed, restore_boards
 from ..hardware.flashing.heap_needs import required_heap_kib
@@ -124,6 +124,7 @@ class OpenRig:
 
     def write_flash_targets(self, targets: Sequence[FlashTarget], **options: Any) -> list[FlashResult]:
         """Calls `flash_boards` within a bench's erase budget. RigError names every board that could not be flashed."""
+        self.lab.require_free_ports([target.board for target in targets])
         self.lab.prepare_for_replicas()
         ledger = self.lab.ledger
         if ledger is not None:
@@ -145,7 +146,9 @@ class OpenRig:
 
     def uninstall_firmware(self, progress: Progress = quiet, boards: Sequence[str] | None = None) -> list[FlashResult]:
         """Removes the firmware from boards, and restores the user's files that `flash` had replaced."""
-        results = restore_boards(self.flash_targets_outside_run(boards), rescue=self._reset_board, progress=progress)
+        targets = self.flash_targets_outside_run(boards)
+        self.lab.require_free_ports([target.board for target in targets])
+        results = restore_boards(targets, rescue=self._reset_board, progress=progress)
         raise_if_flash_failed(results)
         return results
 
@@ -303,7 +306,21 @@ def heal_rig(open_rig: OpenRig, timeout_s: float | None = None, retry_command: s
     healer = RigHealer(
         open_rig.switches, open_rig.boards_by_gateway(), open_rig.wait_for_powered_ports, open_rig.lab.is_remote
     )
-    return healer.run(timeout_s, retry_command or open_rig.heal_command)
+    try:
+        return healer.run(timeout_s, retry_command or open_rig.heal_command)
+    except HealError as error:
+        if not healer.dead_boards or open_rig.rig.rung != "bench":
+            raise
+        details = filter(
+            None,
+            [
+                open_rig.lab.explain_missing_ports([board])
+                for board in healer.dead_boards
+                if board in open_rig.rig.computers
+            ],
+        )
+        advice = format_set_aside_advice(open_rig.rig.source, healer.dead_boards)
+        raise HealError({}, message=". ".join([str(error), *details, advice])) from error
 
 
 def apply_link_fault(open_rig: OpenRig, kind: str, boards: Sequence[str], parameters: Mapping[str, Any]) -> list[str]:

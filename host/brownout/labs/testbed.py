@@ -98,15 +98,20 @@ class Testbed(WatchedRig):
             raise UsageError(f"{self.rig.source}: no board {', '.join(missing)}; it has {', '.join(self.names)}")
         self.names = tuple(board.name for board in self.boards)
         lab.mark_serial_only([board.name for board in self.boards if board.mesh == "serial"])
+        lab.require_free_ports(self.names)
         if lab.was_already_running:  # a killed run may have left faults, and flashing needs power and ports
             self._require_serial_ports(super().heal())
         self._flash_all_boards()
         self._must_restore_power = lab.restores_power_on_failure
-        self.power.off(self.names)
-        still_powered = [name for name, state in self.power.state(self.names).items() if state.on]
+        computers = [name for name in self.names if name in self.rig.computers]  # their SD cards are spared a cut
+        chips = [name for name in self.names if name not in computers]
+        lab.stop_computers(computers)
+        self.power.off(chips)
+        still_powered = [name for name, state in self.power.state(chips).items() if state.on]
         lab.discard_console_output()
         self.start_telemetry()
-        self.power.on(self.names)
+        self.power.on(chips)
+        lab.start_computers(computers)
         # their switches do not cut power, so they are reset instead; power cuts on them will be unproven
         if still_powered:
             self.power.reset(still_powered)

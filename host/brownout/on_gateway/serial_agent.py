@@ -9,9 +9,10 @@ A PORT is a device path, or rfc2217://HOST:PORT for a server that this gateway c
 both are carried in the same way. A reset goes through the process that holds the port.
 
 A frame is `port number, kind, length` (one byte, one byte, two bytes, big-endian), followed by the data. Kinds to the
-host: 0 data, 1 port opened, 2 port gone. From the host: 0 data, 1 DTR and RTS (two bytes), 2 break. Each port is held
-exclusively, reopened when its path reappears, and released when the session ends. Needs only Python 3.9. Must not
-interpret the bytes.
+host: 0 data, 1 port opened, 2 port gone, 3 port there but refused (why, as text). From the host: 0 data, 1 DTR and RTS
+(two bytes), 2 break, 3 sign of life. Each port is held exclusively, reopened when its path reappears, and released when
+the session ends, or when the host's signs of life do. Others who want it are told BROWNOUT_HOLDER of the environment.
+Needs only Python 3.9. Must not interpret the bytes.
 """
 
 import contextlib
@@ -27,8 +28,10 @@ import termios
 import time
 
 FRAME_HEADER = struct.Struct(">BBH")
-FRAME_DATA, PORT_OPENED, PORT_GONE = 0, 1, 2
-FRAME_CONTROL_LINES, FRAME_BREAK = 1, 2
+FRAME_DATA, PORT_OPENED, PORT_GONE, PORT_REFUSED = 0, 1, 2, 3
+FRAME_CONTROL_LINES, FRAME_BREAK, FRAME_ALIVE = 1, 2, 3
+SILENCE_S = 30.0  # sshd would keep the session of a host that has vanished for hours
+HOLDER_VARIABLE = "BROWNOUT_HOLDER"
 POLL_INTERVAL_S = 0.04
 CHUNK_BYTES = 32768
 MAX_PENDING_BYTES = 2 * 1024 * 1024  # bytes buffered for a board that is not reading; the oldest are dropped
@@ -52,27 +55,65 @@ NO_RESET_MESSAGE = "the chip has native USB, so DTR and RTS cannot reset it: wir
 NATIVE_USB_VENDORS = {"2e8a": (), "303a": ("1001", "1002")}
 
 
+def find_lock_holder(path):
+    """The process that has locked this device; 0 if there is none. Opening the device to find out may reset a board."""
+    with contextlib.suppress(OSError, ValueError), open("/proc/locks", encoding="utf-8") as file:
+        about = os.stat(path)
+        inode = "%02x:%02x:%d" % (os.major(about.st_dev), os.minor(about.st_dev), about.st_ino)
+        return next((int(row[4]) for row in map(str.split, file) if row[1] == "FLOCK" and row[5] == inode), 0)
+    return 0
+
+
+def find_opener(path):
+    """A process that has this device open; 0 if none can be seen."""
+    device = os.path.realpath(path)
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        with contextlib.suppress(OSError):
+            if any(os.readlink("/proc/%s/fd/%s" % (pid, name)) == device for name in os.listdir("/proc/%s/fd" % pid)):
+                return int(pid)
+    return 0
+
+
+def describe_busy_port(pid):
+    prefix = HOLDER_VARIABLE + "="
+    with contextlib.suppress(OSError), open("/proc/%d/environ" % pid, encoding="utf-8", errors="replace") as file:
+        for variable in file.read().split("\0"):
+            if variable.startswith(prefix):
+                return "busy, held by " + variable[len(prefix) :]
+    with contextlib.suppress(OSError), open("/proc/%d/comm" % pid, encoding="utf-8", errors="replace") as file:
+        return "busy, held by %s, process %d of the gateway" % (file.read().strip(), pid)
+    return "busy, held by another program"
+
+
 class GatewayPort:
-    """One serial port; `descriptor` is None while it is not there."""
+    """One serial port; `descriptor` is None while it is not open. refusal: why not, if it is there."""
 
     sysfs_tty_folder = "/sys/class/tty"
 
     def __init__(self, path):
         self.path = path
         self.descriptor = None
+        self.refusal = ""
         self.pending_bytes = bytearray()
 
     def poll(self):
-        """Opens the port if it has appeared, or closes it if it is gone. Returns PORT_OPENED, PORT_GONE or None."""
+        """Opens the port if it has appeared, or closes it if it is gone. Returns the kind of change, or None."""
         if self.descriptor is not None:
             if os.path.exists(self.path):
                 return None
             return self.close()
+        if not os.path.exists(self.path):
+            return self.set_refusal("")
+        if holder := find_lock_holder(self.path):
+            return self.set_refusal(describe_busy_port(holder))
         try:
             descriptor = os.open(self.path, os.O_RDWR | os.O_NOCTTY | os.O_NONBLOCK)
-        except OSError:
-            return None
+        except OSError as error:
+            if error.errno == errno.EBUSY:  # a terminal program such as screen has made it exclusive
+                return self.set_refusal(self.refusal or describe_busy_port(find_opener(self.path)))
+            return self.set_refusal("not open to this user: no permission" if error.errno == errno.EACCES else "")
         try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
             # Overrides all earlier settings: eight bits, no parity, one stop bit, no flow control. HUPCL is off,
             # because closing the port must not reset the board.
             control_flags = termios.CS8 | termios.CREAD | termios.CLOCAL
@@ -81,12 +122,15 @@ class GatewayPort:
             termios.tcsetattr(
                 descriptor, termios.TCSANOW, [0, 0, control_flags, 0, TERMIOS_SPEED, TERMIOS_SPEED, characters]
             )
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except (OSError, termios.error):
+        except (OSError, termios.error) as error:
             os.close(descriptor)
-            return None
-        self.descriptor = descriptor
+            return self.set_refusal(describe_busy_port(0) if isinstance(error, BlockingIOError) else "")
+        self.descriptor, self.refusal = descriptor, ""
         return PORT_OPENED
+
+    def set_refusal(self, refusal):
+        has_changed, self.refusal = refusal != self.refusal, refusal
+        return (PORT_REFUSED if refusal else PORT_GONE) if has_changed else None
 
     def has_disappeared(self):
         """True if it is open here, but the device has gone. Its last bytes can still be read."""
@@ -356,11 +400,15 @@ class PortMultiplexer:
         self.reset_listeners = [ResetListener(port) for port in self.ports]
         self.incoming_bytes = b""
         self.has_ended = False
+        self.host_gone_at_s = float("inf")  # hosts of earlier releases send no signs of life
 
     def send_frame(self, port_number, kind, data=b""):
         frame = FRAME_HEADER.pack(port_number, kind, len(data)) + data
         while frame:
-            frame = frame[os.write(1, frame) :]
+            if not select.select([], [1], [], SILENCE_S)[1] and time.monotonic() > self.host_gone_at_s:
+                raise BrokenPipeError
+            with contextlib.suppress(BlockingIOError):
+                frame = frame[os.write(1, frame) :]
 
     def poll_ports(self):
         for port_number, port in enumerate(self.ports):
@@ -369,12 +417,15 @@ class PortMultiplexer:
                     self.send_frame(port_number, FRAME_DATA, data)
             change = port.poll()
             if change is not None:
-                self.send_frame(port_number, change)
+                self.send_frame(port_number, change, port.refusal.encode())
         for reset_listener in self.reset_listeners:
             reset_listener.ensure_listening()
 
     def read_frames(self):
-        data = os.read(0, 65536)
+        try:
+            data = os.read(0, 65536)
+        except BlockingIOError:  # input and output may be one socket
+            return
         if not data:
             self.has_ended = True
             return
@@ -393,6 +444,8 @@ class PortMultiplexer:
         port = self.ports[port_number]
         if kind == FRAME_DATA:
             port.write(data)
+        elif kind == FRAME_ALIVE:
+            self.host_gone_at_s = time.monotonic() + SILENCE_S
         elif port.descriptor is not None and kind == FRAME_CONTROL_LINES:
             with contextlib.suppress(OSError):  # the port has no such lines, or has just gone
                 port.set_lines(bool(data[0]), bool(data[1]))
@@ -400,8 +453,9 @@ class PortMultiplexer:
             port.send_break()
 
     def run(self):
+        os.set_blocking(1, False)
         next_poll_s = 0.0
-        while not self.has_ended:
+        while not self.has_ended and time.monotonic() < self.host_gone_at_s:
             now = time.monotonic()
             if now >= next_poll_s:
                 self.poll_ports()
@@ -458,7 +512,7 @@ def handle_request_directly(request, port):
     deadline_s = time.monotonic() + NEGOTIATION_TIMEOUT_S
     while port.poll() != PORT_OPENED:
         if time.monotonic() > deadline_s:
-            return b"it cannot be opened"
+            return ("it is " + port.refusal if port.refusal else "it cannot be opened").encode()
         drain_port(port, POLL_INTERVAL_S)
     error = reset_board(port) if request == b"reset" else b""
     drain_port(port, RESET_PULSE_S)  # reads a server's answers, since closing too early may lose the last commands

@@ -29,7 +29,10 @@ NAME = "mishap"
 WITHIN_S = 20.0
 DISK_BYTES = 256 * 1024
 LIBFAKETIME = ("usr/lib/*/faketime/libfaketime.so.1", "usr/lib*/faketime/libfaketime.so.1")
-WORDS = "sshd kill|start, reboot off|on, disk full|free, clock SECONDS, rename BOARD NAME, plug out|in BOARD, gang"
+WORDS = (
+    "sshd kill|start, reboot off|on, disk full|free, clock SECONDS, rename BOARD NAME, plug out|in BOARD, die BOARD,"
+    " gang, renumber"
+)
 
 
 def ask(directory: Path, gateway: str, *words: str) -> str:
@@ -84,6 +87,12 @@ class Mishaps:
                 self._rename_port(board, name)
             case ["plug", direction, board] if board in bench.chips:
                 (bench.chips[board].power_off if direction == "out" else bench.chips[board].power_on)()
+            case ["die", board] if board in bench.chips:  # for good: its outlet feeds nothing any more
+                for outlet in bench.supplies[gateway].outlets:
+                    outlet.board = None if outlet.board == board else outlet.board
+                bench.chips[board].power_off()
+            case ["renumber"]:
+                self._renumber_usb_buses(gateway)
             case ["gang"]:  # one switch for all ports from now on, as in most cheap hubs
                 for outlet in bench.supplies[gateway].outlets:
                     outlet.gang = "all"
@@ -102,6 +111,18 @@ class Mishaps:
             case _:
                 raise CommandError(f"allowed: {WORDS}")
         return 0, ""
+
+    def _renumber_usb_buses(self, gateway: str) -> None:
+        """As after a reboot in which another USB controller was found first."""
+
+        def renumber(hub: str) -> str:
+            bus, _, path = hub.partition("-")
+            return f"{int(bus) + 2}-{path}"
+
+        for outlet in self._bench.supplies[gateway].outlets:
+            if outlet.halves:
+                outlet.device = renumber(outlet.device)
+                outlet.halves = {renumber(half): on for half, on in outlet.halves.items()}
 
     def _kill_sshd(self, gateway: str) -> None:
         """Kills sshd, its sessions and their commands, but not the broker, its proxy or processes that hold a pin."""

@@ -32,6 +32,7 @@ SSHD = f"""\
 ListenAddress {{address}}
 Port {{port}}
 MaxStartups 100
+DisableForwarding no
 {CONFIGURATION}"""
 
 MOSQUITTO = """\

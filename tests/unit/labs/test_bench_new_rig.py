@@ -171,3 +171,50 @@ def test_gateway_of_an_earlier_release_serves_what_it_can(tmp_path, works, fault
         f"[under_test]\nworks = {{ {works} }}\n"
     )
     assert needs_device_proxy(plan(load_campaign(str(path)), write_rig(tmp_path), 1), "bed", ()) == is_needed
+
+
+class ListingGateway:
+    """Has one board at `socket`, if that is given, and lists these hubs."""
+
+    name = "pi"
+
+    def __init__(self, socket, hubs, model=""):
+        listing = "".join(f"Current status for hub {hub} [{about}, 4 ports, ppps]\n" for hub, about in hubs.items())
+        self.outputs = {
+            "udevadm": socket and f"DEVPATH=/devices/usb/{socket}:1.0/tty\n",
+            "uhubctl": listing,
+            "cat": model,
+        }
+
+    def run(self, argv, **_options):
+        return CommandResult(tuple(argv), 0, self.outputs.get(argv[0], ""), "", 0.0, self.name)
+
+
+@pytest.mark.parametrize(
+    ("model", "hub", "chip", "is_candidate"),
+    [
+        ("Raspberry Pi 4 Model B", "1-1.2", "0424:2514", True),
+        ("Raspberry Pi 4 Model B", "1-1", "2109:3431", False),
+        ("Raspberry Pi 3 Model B Plus", "1-1.1", "0424:2514", False),
+        ("Raspberry Pi 3 Model B Plus", "1-1.1.2", "0424:2514", True),
+        ("Raspberry Pi 5 Model B", "1-1", "0424:2514", True),
+        ("", "1-1", "0424:9514", False),
+    ],
+)
+def test_external_hub_may_have_the_chip_of_a_built_in_one(model, hub, chip, is_candidate):
+    finder = HubFinder(ListingGateway(f"{hub}.3", {hub: f"{chip}, USB 2.00"}, model), None, {"b1": "/dev/b1"})
+    assert finder.find_candidates() == ({"b1": HubPort(hub, 3)} if is_candidate else {})
+
+
+@pytest.mark.parametrize(
+    ("socket", "hubs", "expected"),
+    [
+        ("3-2.4", ["1-2", "3-2"], "3-2"),  # the old number now belongs to another hub
+        ("", ["3-2", "4-2"], "3-2"),
+        ("", ["3-2", "5-2"], "1-2"),  # no guess between two
+        ("3-1.4", ["1-2", "3-1"], "1-2"),  # the board was moved
+    ],
+)
+def test_hub_is_found_on_a_renumbered_bus(socket, hubs, expected):
+    gateway = ListingGateway(socket, {hub: f"2109:2817, USB {3 if hub == '4-2' else 2}.10" for hub in hubs})
+    assert hub_discovery.find_current_hub(gateway, "1-2", {4: "/dev/b1"}) == expected

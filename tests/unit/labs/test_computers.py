@@ -90,9 +90,9 @@ def test_chip_level_fault_on_pi_is_rejected(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("exit_code", "stdout", "message"),
     [
-        (1, "", "no `micropython` on it: build the unix port"),
+        (1, "", "no `micropython` on it: `brownout rig setup --install` installs"),
         (0, "/usr/bin/micropython\n1 19 MicroPython v1.19.1 on 2022-11-05\n", "v1.19.1 on 2022-11-05; 1.24 or later"),
-        (1, "/usr/bin/micropython\n", "is not usable .exit code 1.: build"),
+        (1, "/usr/bin/micropython\n", "is not usable .exit code 1.: `brownout"),
     ],
 )  # fmt: skip
 def test_unusable_interpreter_is_reported(exit_code: int, stdout: str, message: str) -> None:

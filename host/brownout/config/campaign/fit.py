@@ -23,7 +23,7 @@ from ...subjects.protocols.registry import single_board_config
 from ..faults import kinds
 from ..rig.file import Rig
 from ..rig.ledger import read_set_aside_boards
-from ..rig.wired import PROMPT_KINDS
+from ..rig.wired import PROMPT_KINDS, needs_outlet
 from .file import BOUND_SETTINGS, MAX_DURATION_S, TIMING_SETTINGS, Campaign, FaultSpec
 from .workload import WorkloadPlan
 
@@ -92,7 +92,9 @@ def fault_support(campaign: Campaign, rig: Rig) -> Mapping[str, Support]:
 
 def _substitute_unsupported_faults(campaign: Campaign, rig: Rig, notes: list[str]) -> Campaign:
     faults = []
-    support = fault_support(campaign, rig)
+    support = dict(fault_support(campaign, rig))
+    if any(board.computer and not board.outlet for board in rig.for_campaigns):
+        support |= dict.fromkeys(filter(needs_outlet, support), Support.ABSENT)
     for fault in campaign.faults:
         if fault.instead is None or support[fault.kind] is not Support.ABSENT:
             faults.append(fault)

@@ -80,6 +80,13 @@ class GatewaySpec:
     gone_after_s: float = 0.0  # closes a connection that does not answer for this long; 0 leaves it to the kernel
     has_port: bool = True  # False: ~/.ssh/config may name another
 
+    @property
+    def login_keys(self) -> dict[str, object]:
+        """Its login as keys of a rig file, without what ~/.ssh/config supplies, so that copies work for others."""
+        keys = {"host": self.host, "port": self.has_port and self.port, "user": self.user, "key": self.key}
+        keys |= {"known_hosts": self.known_hosts, "agent": self.agent}
+        return {name: value for name, value in keys.items() if value}
+
 
 _NO_GATEWAY = GatewaySpec("", "")
 
@@ -228,7 +235,7 @@ MODEL_KEYS = TableKeys(MODEL_FILE, "[model]",
     "slower": Key(NUMBER,
         "the factor by which a campaign's times are stretched on slow real boards. The largest value among a rig's"
         " models applies; if that is 1, the boards' measured speed decides. A campaign is not stretched if it sets a"
-        " key in `[timing]` or `[bounds]`, or tests your own firmware (`[under_test]`)", BoardModel.slower),
+        " time in `[timing]`, or tests your own firmware (`[under_test]`)", BoardModel.slower),
 })  # fmt: skip
 
 

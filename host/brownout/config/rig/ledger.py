@@ -7,6 +7,7 @@ reboots. An exhausted budget raises a RigError that says when it is available ag
 from __future__ import annotations
 
 import json
+import shlex
 import time
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -17,7 +18,7 @@ from typing import Any
 
 from ...errors import RigError
 from ...util.atomic_write import write_text
-from .lock import lock_rig_folder, user_name
+from .lock import lock_rig_folder, path_beside, user_name
 
 SET_ASIDE_BOARD_ADVICE = "name another board, or run brownout rig take-back"
 MINUTE_S, HOUR_S, DAY_S = 60.0, 3600.0, 86_400.0
@@ -26,7 +27,7 @@ MAX_CHIP_V, MAX_USB_V = 3.6, 5.25  # the maximum voltage of a 3.3 V chip, and of
 
 
 def ledger_path(rig_file: str) -> Path:
-    return Path(rig_file).with_suffix(".ledger.json")
+    return path_beside(rig_file, ".ledger.json")
 
 
 @dataclass(frozen=True)
@@ -108,11 +109,11 @@ class WearLedger:
 
     # Power.
 
-    def record_power_cuts(self, boards: Sequence[str]) -> None:
-        """Counts one power cut for each board. If a budget is exhausted, raises RigError and counts nothing."""
+    def record_power_cuts(self, boards: Sequence[str], *, may_refuse: bool = True) -> None:
+        """Counts one power cut for each board. If a budget is exhausted, may raise RigError and count nothing."""
         with self._edit_entries() as entries:
             now_s = self._clock()
-            if not self.safety.forced:
+            if may_refuse and not self.safety.forced:
                 for board in boards:
                     self._require_board_cut_budget(board, _power_cut_times_s(entries, board), [0.0], now_s, "power off")
             for board in boards:
@@ -303,6 +304,11 @@ def _format_duration(seconds: float) -> str:
 def read_set_aside_boards(rig_file: str) -> dict[str, str]:
     """Maps each board that is set aside to the reason."""
     return WearLedger(rig_file, SafetySpec()).set_aside_reasons()
+
+
+def format_set_aside_advice(rig_file: str, boards: Sequence[str]) -> str:
+    commands = [f"brownout rig set-aside {board} --why dead --rig {shlex.quote(rig_file)}" for board in boards]
+    return f"To go on without {', '.join(boards)}: {'; '.join(commands)}"
 
 
 class FlashWearCounter:

@@ -1,4 +1,6 @@
-"""Locks a bench for a user or a process, and keeps a queue for it, in files beside its rig file.
+"""Locks boards for a user or a process, and keeps a queue for them, in files beside their rig file.
+
+Boards behind a gateway are also locked there: see labs/shared_lock.py.
 
 A process's lock ends when the process dies. Other machines that share the folder detect this through a short lease,
 which the process renews while it lives. A manual lock lasts until it expires or is unlocked; its owner's processes use
@@ -15,7 +17,7 @@ import socket
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, replace
 from math import inf
@@ -28,6 +30,7 @@ DEFAULT_LOCK_DURATION_S = 4 * 3600.0
 LEASE_S = 300.0  # a process's lease, renewed three times per period; long, because clocks may differ by minutes
 POLL_INTERVAL_S = 1.0  # the polling interval of a waiting process
 STALE_TICKET_S = 60.0  # a waiting process on another machine counts as gone if it has not polled for this long
+RECORD_SUFFIXES = (".ledger.json", ".qualified.json")  # earlier releases kept these beside a link, where they stay
 
 
 class BenchInUseError(RigError):
@@ -59,13 +62,21 @@ class BenchQueueEntry:
     ticket: Path
 
 
+def path_beside(rig_file: str, suffix: str) -> Path:
+    """The file with this suffix beside the rig file itself, so that a link to the rig file leads to the same one."""
+    path = Path(rig_file)
+    if not path.is_symlink() or (suffix in RECORD_SUFFIXES and path.with_suffix(suffix).exists()):
+        return path.with_suffix(suffix)
+    return path.resolve().with_suffix(suffix)
+
+
 def lock_path(rig_file: str) -> Path:
-    return Path(rig_file).with_suffix(".lock.json")
+    return path_beside(rig_file, ".lock.json")
 
 
 def _lock_paths(rig_file: str) -> tuple[Path, Path]:
     """Returns the paths of (the lock of a process that works under its user's manual lock, the bench's lock)."""
-    return Path(rig_file).with_suffix(".work.json"), lock_path(rig_file)
+    return path_beside(rig_file, ".work.json"), lock_path(rig_file)
 
 
 def user_name() -> str:
@@ -76,7 +87,7 @@ def user_name() -> str:
         return f"uid {os.getuid()}"
 
 
-def _process_start_time(pid: int) -> str:
+def process_start_time(pid: int) -> str:
     """The start time of a process, which distinguishes it from a later one with its pid. Empty if it is gone."""
     try:
         return Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()[19]
@@ -103,7 +114,7 @@ def _read_valid_lock(path: Path) -> BenchLock | None:
         raise RigError(f"{path} cannot be read ({error}); remove it if nobody uses the bench") from None
     if lock.pid and lock.host == socket.gethostname():
         # valid while the process lives, however long
-        return lock if _process_start_time(lock.pid) == lock.started else None
+        return lock if process_start_time(lock.pid) == lock.started else None
     return lock if lock.until >= time.time() else None
 
 
@@ -114,6 +125,17 @@ def describe_lock(lock: BenchLock) -> str:
     return f"{lock.owner} on {lock.host}{process_note}: {lock.purpose or 'no purpose given'}, {remaining_text}"
 
 
+def in_use_error(rig_file: str, lock: BenchLock) -> BenchInUseError:
+    advice = (
+        "brownout rig lock --wait joins the queue" if lock.pid else f"brownout rig unlock --rig {rig_file} frees it"
+    )
+    return BenchInUseError(f"{rig_file} is in use: {describe_lock(lock)}; {advice}")
+
+
+def not_next_error(rig_file: str, owner: str, host: str) -> BenchInUseError:
+    return BenchInUseError(f"{rig_file}: {owner} on {host} is next; brownout rig lock --wait joins the queue")
+
+
 def read_queue(rig_file: str) -> list[BenchQueueEntry]:
     """The live entries of the queue, in order."""
     entries = []
@@ -122,7 +144,7 @@ def read_queue(rig_file: str) -> list[BenchQueueEntry]:
             entry = BenchQueueEntry(**json.loads(ticket.read_text(encoding="utf-8")), ticket=ticket)
             is_local = entry.host == socket.gethostname()
             if (
-                _process_start_time(entry.pid) == entry.started
+                process_start_time(entry.pid) == entry.started
                 if is_local
                 else time.time() - ticket.stat().st_mtime < STALE_TICKET_S
             ):
@@ -131,24 +153,32 @@ def read_queue(rig_file: str) -> list[BenchQueueEntry]:
 
 
 def describe_queue(rig_file: str) -> list[str]:
-    """One line per queue entry: how long it wants the bench, and when it gets it at the latest."""
-    held_lock = current_lock(rig_file)
+    waiters = [(entry.owner, entry.host, entry.purpose, entry.for_s) for entry in read_queue(rig_file)]
+    return describe_waiters(current_lock(rig_file), waiters)
+
+
+def describe_waiters(held_lock: BenchLock | None, waiters: Sequence[tuple[str, str, str, float]]) -> list[str]:
+    """One line per (owner, host, purpose, for_s): how long it wants the bench, and when it gets it at the latest."""
     wait_s = 0.0 if held_lock is None else inf if held_lock.pid else max(0.0, held_lock.until - time.time())
     lines = []
-    for number, entry in enumerate(read_queue(rig_file), 1):
+    for number, (owner, host, purpose, for_s) in enumerate(waiters, 1):
         position_text = "next" if number == 1 else f"{number}."
         start_text = "once that has ended" if wait_s == inf else f"in {wait_s / 60:.0f} minutes at the latest"
         lines.append(
-            f"{position_text}: {entry.owner} on {entry.host}: {entry.purpose or 'no purpose given'},"
-            f" for {entry.for_s / 60:.0f} minutes,"
+            f"{position_text}: {owner} on {host}: {purpose or 'no purpose given'}, for {for_s / 60:.0f} minutes,"
             f" {start_text}"
         )
-        wait_s += entry.for_s
+        wait_s += for_s
     return lines
 
 
+def describe_wait(held_lock: BenchLock | None, users_ahead: Sequence[str]) -> str:
+    status = f"in use by {describe_lock(held_lock)}" if held_lock else "free for the next in the queue"
+    return f"{status}; before you: {', '.join(users_ahead) or 'nobody'}"
+
+
 def _queue_path(rig_file: str) -> Path:
-    return Path(rig_file).with_suffix(".queue")
+    return path_beside(rig_file, ".queue")
 
 
 @contextmanager
@@ -156,7 +186,7 @@ def lock_rig_folder(rig_file: str) -> Iterator[None]:
     """Excludes other processes on this machine from locking or unlocking the bench, and from writing its ledger."""
     import portalocker  # late, because every command imports this file, and few lock a bench
 
-    folder_descriptor = os.open(Path(rig_file).parent, os.O_RDONLY)
+    folder_descriptor = os.open(lock_path(rig_file).parent, os.O_RDONLY)
     try:
         with suppress(portalocker.LockException):  # some network file systems cannot lock folders
             portalocker.lock(folder_descriptor, portalocker.LOCK_EX)
@@ -193,7 +223,7 @@ def acquire_lock(
         purpose,
         time.time() + duration_s,
         pid,
-        _process_start_time(pid) if pid else "",
+        process_start_time(pid) if pid else "",
     )
     with lock_rig_folder(rig_file):
         held_lock = current_lock(rig_file)
@@ -201,18 +231,14 @@ def acquire_lock(
             for_process and held_lock is not None and not held_lock.pid and held_lock.owner == lock.owner
         )
         if held_lock is not None and not is_under_manual_lock:
-            raise BenchInUseError(
-                f"{rig_file} is in use: {describe_lock(held_lock)}; brownout rig unlock --rig {rig_file} frees it"
-            )
+            raise in_use_error(rig_file, held_lock)
         next_entry = None if is_under_manual_lock else next(iter(read_queue(rig_file)), None)
         if (
             next_entry is not None
             and next_entry.ticket != ticket
             and (next_entry.owner, next_entry.host) != (lock.owner, lock.host)
         ):
-            raise BenchInUseError(
-                f"{rig_file}: {next_entry.owner} on {next_entry.host} is next; brownout rig lock --wait joins the queue"
-            )
+            raise not_next_error(rig_file, next_entry.owner, next_entry.host)
         path = _lock_paths(rig_file)[0 if is_under_manual_lock else 1]
         path.unlink(missing_ok=True)
         try:
@@ -237,7 +263,7 @@ def wait_for_lock(
     ticket_fields = {"owner": user_name(), "host": socket.gethostname(), "purpose": purpose, "for_s": duration_s}
     with lock_rig_folder(rig_file):
         folder.mkdir(exist_ok=True)
-        _create_file_atomically(ticket, json.dumps({**ticket_fields, "pid": pid, "started": _process_start_time(pid)}))
+        _create_file_atomically(ticket, json.dumps({**ticket_fields, "pid": pid, "started": process_start_time(pid)}))
     last_reported: list[str] = []
     try:
         while True:
@@ -249,8 +275,7 @@ def wait_for_lock(
             users = [f"{entry.owner} on {entry.host}" for entry in (held_lock, *entries_ahead) if entry is not None]
             if users != last_reported:
                 last_reported = users
-                status = f"in use by {describe_lock(held_lock)}" if held_lock else "free for the next in the queue"
-                report_status(f"{status}; before you: {', '.join(users[bool(held_lock) :]) or 'nobody'}")
+                report_status(describe_wait(held_lock, users[bool(held_lock) :]))
             os.utime(ticket)
             sleep(POLL_INTERVAL_S)
     finally:
@@ -270,6 +295,14 @@ def release_lock(rig_file: str, lock: BenchLock | None = None) -> bool:
         for path in lock_files:
             path.unlink()
         return bool(lock_files)
+
+
+def remove_unreadable_locks(rig_file: str) -> None:
+    for path in _lock_paths(rig_file):
+        try:
+            _read_valid_lock(path)
+        except RigError:
+            path.unlink(missing_ok=True)
 
 
 def _is_same_lock(current: BenchLock | None, lock: BenchLock) -> bool:

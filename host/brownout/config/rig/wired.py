@@ -104,6 +104,11 @@ JIG_KEYS = TableKeys(RIG_FILE, "[jig]",
 })  # fmt: skip
 
 
+def needs_outlet(kind: str) -> bool:
+    """Whether this fault switches the power of the boards that it hits."""
+    return kind not in DESK_KINDS and KINDS[kind].group != "serial"
+
+
 def describe_missing_wiring(
     kind: str, boards: Sequence[BoardSpec], jig: Collection[str], outlets: Mapping[str, OutletsSpec]
 ) -> str:
@@ -165,11 +170,13 @@ def limit_support_to_wiring(
     jig: Collection[str],
     outlets: Mapping[str, OutletsSpec],
 ) -> dict[str, Support]:
-    """Returns the support that [faults] declares, but ABSENT for kinds whose [jig] command or supply is missing."""
+    """Returns the support that [faults] declares, but ABSENT for kinds whose wiring is missing."""
     unsupported = {
         kind for kind in CHIP_ONLY_KINDS if any(command not in jig for command in JIG_COMMANDS_BY_FAULT.get(kind, ()))
     }
     unsupported |= {kind for kind in SUPPLY_KINDS if describe_missing_wiring(kind, boards, jig, outlets)}
+    if all(board.computer and not board.outlet for board in boards):
+        unsupported |= set(filter(needs_outlet, KINDS))
     return {kind: Support.ABSENT if kind in unsupported else support for kind, support in declared.items()}
 
 

@@ -4,7 +4,8 @@
 
 Each board gets its own process of the tool, so that a hung port does not hold up the others. WrittenImages records
 which boards have which image, so that an interrupted batch can be resumed. A board is started only after verification,
-because MicroPython creates a file system when it first starts. Must not touch any flash that the image does not cover.
+because MicroPython creates a file system when it first starts. Must not touch flash that the image does not cover,
+except for remains of other firmware where MicroPython looks for its file system.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import json
 import re
 import subprocess
 import sys
+import tempfile
 import threading
 import time
 from collections.abc import Sequence
@@ -27,11 +29,12 @@ from mpremote.transport import TransportError
 from ...contracts import Progress, quiet
 from ...errors import RigError, UsageError
 from ...util.atomic_write import write_text
-from .prompt import BoardPrompt
+from .partitions import ESP32_IMAGE_OFFSETS as ESP32_IMAGE_OFFSETS
+from .partitions import FILE_SYSTEM_HEAD_BYTES, can_micropython_start, find_file_system_offset
+from .prompt import BoardPrompt, UnresponsiveError
+from .tool_errors import explain_tool_failure
 
 TOOL_TIMEOUT_S = 300.0
-# Chip -> the flash address of its image.
-ESP32_IMAGE_OFFSETS = {"esp32": 0x1000, "esp32s2": 0x1000, "esp32s3": 0, "esp32c3": 0, "esp32c6": 0}
 RP2_CHIPS = ("rp2040", "rp2350")
 PORTS_FOLDER = Path("/dev/serial/by-id")  # port names in this folder include the USB serial number
 NO_DEVICE_EXIT_CODE = 249  # picotool's exit code if no board is in its boot loader
@@ -63,6 +66,7 @@ class ImageResult:
     board: str
     error: str | None = None
     skipped: bool = False  # the board already had this image
+    cleared: bool = False  # remains of other firmware were erased
 
 
 class WrittenImages:
@@ -136,13 +140,13 @@ def write_images(
     return [future.result() for future in futures]
 
 
-def esptool_command(target: ImageTarget, subcommand: str, *, start_board: bool = True) -> list[str]:
-    """Returns an esptool command. subcommand: write-flash, verify-flash or read-mac."""
+def esptool_command(target: ImageTarget, subcommand: str, *arguments: str, start_board: bool = True) -> list[str]:
+    """Returns an esptool command. write-flash and verify-flash get the target's image as their arguments."""
     before = "default-reset" if target.reset else "no-reset"
     after = "hard-reset" if target.reset and start_board else "no-reset"
     options = ["--chip", target.chip, "--port", target.port, "--before", before, "--after", after]
-    if subcommand == "read-mac":
-        return [sys.executable, "-m", "esptool", *options, subcommand]
+    if subcommand not in ("write-flash", "verify-flash"):
+        return [sys.executable, "-m", "esptool", *options, subcommand, *arguments]
     offset = ESP32_IMAGE_OFFSETS[target.chip] if target.offset is None else target.offset
     return [sys.executable, "-m", "esptool", *options, subcommand, hex(offset), str(target.image.absolute())]
 
@@ -176,8 +180,11 @@ def enter_boot_loader(target: ImageTarget, ports_folder: Path = PORTS_FOLDER) ->
     matching_ports = [path for path in ports_folder.glob("*") if f"_{target.port}-".lower() in path.name.lower()]
     if not matching_ports:
         return False
-    # The port disappears as the board restarts. picotool will report any other problem.
-    with suppress(OSError, TransportError), BoardPrompt(target.board, str(matching_ports[0])) as prompt:
+    # The port disappears as the board restarts. Other firmware gives no prompt, but picotool may be able to force it.
+    with (
+        suppress(OSError, TransportError, UnresponsiveError),
+        BoardPrompt(target.board, str(matching_ports[0])) as prompt,
+    ):
         prompt.start_program("import machine\nmachine.bootloader()")
     return True
 
@@ -210,29 +217,47 @@ def _read_hardware_id(target: ImageTarget, *, start_board: bool = True) -> str:
 
 
 def _write_image(target: ImageTarget, ports_folder: Path) -> ImageResult:
-    retry_for_s = 0.0
-    if target.chip in RP2_CHIPS:
-        commands = {"load": picotool_command(target)}
-        try:
-            if target.reset and enter_boot_loader(target, ports_folder):
-                retry_for_s = BOOT_LOADER_TIMEOUT_S
-        except RigError as error:
-            return ImageResult(target.board, str(error))
-    else:
+    try:
+        if target.chip in RP2_CHIPS:
+            is_restarting = target.reset and enter_boot_loader(target, ports_folder)
+            _run_step(target, "load", picotool_command(target), BOOT_LOADER_TIMEOUT_S if is_restarting else 0.0)
+            return ImageResult(target.board)
         commands = esptool_write_and_verify_commands(target)
-    for subcommand, argv in commands.items():
-        try:
-            result = run_flash_tool(argv, retry_for_s)
-        except OSError as error:
-            return ImageResult(target.board, f"board {target.board}: cannot run {argv[0]} ({error})")
-        except subprocess.TimeoutExpired:
-            return ImageResult(
-                target.board, f"board {target.board} at {target.port}: {subcommand} took over {TOOL_TIMEOUT_S:.0f} s"
-            )
-        if result.returncode:
-            lines = (result.stderr.strip() or result.stdout.strip() or "the tool gave no output").splitlines()
-            return ImageResult(target.board, f"board {target.board} at {target.port}: {subcommand}: {lines[-1]}")
-    return ImageResult(target.board)
+        _run_step(target, "write-flash", commands["write-flash"])
+        was_cleared = _clear_foreign_data(target)
+        _run_step(target, "verify-flash", commands["verify-flash"])
+    except RigError as error:
+        return ImageResult(target.board, str(error))
+    return ImageResult(target.board, cleared=was_cleared)
+
+
+def _clear_foreign_data(target: ImageTarget) -> bool:
+    """Erases what would keep MicroPython from making a file system, and returns whether there was any. Files stay."""
+    if target.offset not in (None, ESP32_IMAGE_OFFSETS[target.chip]):
+        return False
+    offset = find_file_system_offset(target.image.read_bytes(), target.chip)
+    if offset is None:
+        return False
+    region = (hex(offset), hex(FILE_SYSTEM_HEAD_BYTES))
+    with tempfile.TemporaryDirectory() as folder:
+        head = Path(folder) / "head.bin"
+        _run_step(target, "read-flash", esptool_command(target, "read-flash", *region, str(head), start_board=False))
+        if can_micropython_start(head.read_bytes()):
+            return False
+    _run_step(target, "erase-region", esptool_command(target, "erase-region", *region, start_board=False))
+    return True
+
+
+def _run_step(target: ImageTarget, step: str, argv: list[str], retry_for_s: float = 0.0) -> None:
+    prefix = f"board {target.board} at {target.port}: {step}"
+    try:
+        result = run_flash_tool(argv, retry_for_s)
+    except OSError as error:
+        raise RigError(f"board {target.board}: cannot run {argv[0]} ({error})") from None
+    except subprocess.TimeoutExpired:
+        raise RigError(f"{prefix} took over {TOOL_TIMEOUT_S:.0f} s") from None
+    if result.returncode:
+        raise RigError(f"{prefix}: {explain_tool_failure(result.stdout, result.stderr)}")
 
 
 def run_flash_tool(

@@ -26,13 +26,16 @@ from esp_idf_defs.partitions import (
 
 from ...errors import UsageError
 from .board_image import BLOCK_BYTES, JOURNAL_BLOCKS
-from .chip_image import ESP32_IMAGE_OFFSETS
 
+# Chip -> the flash address of its image.
+ESP32_IMAGE_OFFSETS = {"esp32": 0x1000, "esp32s2": 0x1000, "esp32s3": 0, "esp32c3": 0, "esp32c6": 0}
 JOURNAL_PARTITION = "journal"  # the firmware finds the partition by this name
 JOURNAL_BYTES = JOURNAL_BLOCKS * BLOCK_BYTES
 FILE_SYSTEM_PARTITIONS = ("vfs", "ffat")
 MIN_FILE_SYSTEM_BYTES = 256 * 1024  # the minimum space for files, most of which are the firmware
 SUPERBLOCK_COUNT = 2  # LittleFS superblocks; MicroPython creates a new file system only if they are erased
+FILE_SYSTEM_HEAD_BYTES = SUPERBLOCK_COUNT * BLOCK_BYTES
+STOCK_FILE_SYSTEM_OFFSET = 0x200000
 
 
 @dataclass(frozen=True)
@@ -94,6 +97,27 @@ def add_journal_partition(image: bytes, source: str) -> PartitionedImage:
     erase_end = journal_offset + JOURNAL_BYTES + SUPERBLOCK_COUNT * BLOCK_BYTES - image_offset
     new_image = new_image[: journal_offset - image_offset].ljust(erase_end, b"\xff") + new_image[erase_end:]
     return PartitionedImage(new_image, chip, _list_partitions(table), changed=True)
+
+
+def find_file_system_offset(image: bytes, chip: str) -> int | None:
+    """Where the MicroPython in this image looks for its files. None for other images, or if it covers the place."""
+    table_start = PARTITION_TABLE_OFFSET - ESP32_IMAGE_OFFSETS[chip]
+    try:
+        table = PartitionTable.from_binary(image[table_start : table_start + MAX_PARTITION_LENGTH])
+    except (ValueError, RuntimeError, struct.error):
+        return None
+    file_system = next(partition for partition in _list_partitions(table) if partition.name in FILE_SYSTEM_PARTITIONS)
+    is_micropython = b"MicroPython" in image or (len(table) <= 4 and file_system.offset == STOCK_FILE_SYSTEM_OFFSET)
+    return (
+        file_system.offset if is_micropython and file_system.offset >= ESP32_IMAGE_OFFSETS[chip] + len(image) else None
+    )
+
+
+def can_micropython_start(head: bytes) -> bool:
+    """Whether flash that begins like this is blank, LittleFS or FAT. MicroPython takes anything else for damage."""
+    has_littlefs = any(b"littlefs" in head[start : start + 64] for start in range(0, len(head), BLOCK_BYTES))
+    has_fat = head[510:512] == b"\x55\xaa"
+    return has_littlefs or has_fat or not head.strip(b"\xff")
 
 
 def _verify_checksums(image: bytes, image_offset: int, table: PartitionTable, file_name: str) -> None:

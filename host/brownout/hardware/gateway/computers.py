@@ -4,19 +4,20 @@
     ~/.config/systemd/user/brownout-board.service
 
 The unit opens a serial port, through which firmware, configuration and journal arrive as on any other board.
-Idempotent, like `brownout rig setup-gateway`. Must not flash, and must not install packages.
+Idempotent, like `brownout rig setup-gateway`. Must not flash. Packages are left to the setup script.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 
 from ...config.rig.file import Rig
 from ...contracts import Gateway
-from ...errors import RigError
+from ...errors import RigError, run_all_collecting_errors
 from .connection import GatewayUnreachableError
-from .service import SystemdService, find_python, start_service
+from .service import START_TIMEOUT_S, SystemdService, find_python, start_service
 from .setup import ON_GATEWAY_FOLDER, SERIAL_TOOL, GatewayFile, install_files, serial_agent_path
 
 SERVICE_NAME = "brownout-board"
@@ -26,11 +27,11 @@ MIN_MICROPYTHON_VERSION = (1, 24)
 # A reset kills all of the unit's processes. systemd restarts the unit a second later.
 JIG_COMMANDS = {"reset": ("systemctl", "--user", "kill", "--signal=KILL", f"{SERVICE_NAME}.service")}
 INSTALL_ADVICE = (
-    "build the unix port of MicroPython there (`make -C mpy-cross`, `make -C ports/unix submodules all`) and copy "
-    "ports/unix/build-standard/micropython to /usr/local/bin; see docs/guides/bench.md"
+    "`brownout rig setup --install` installs the package of Debian 13 or later; for older systems, see "
+    "docs/guides/raspberry-pis.md"
 )
 _VERSION_SCRIPT = (
-    "import sys, hashlib, select, socket, ssl, termios; "
+    "import sys, hashlib, select, socket, termios, tls; "
     "print(sys.implementation[1][0], sys.implementation[1][1], sys.version.split('; ')[-1])"
 )
 
@@ -79,15 +80,45 @@ class ComputerBoards:
 
     def set_up_boards(self, boards: Sequence[str]) -> list[str]:
         """Sets up the boards that are computers. Returns those that did not answer within their boot time."""
-        for name in [name for name in boards if name in self._rig.computers and name not in self._ready_boards]:
-            error = wait_for_computer(self._gateways[name], self._rig.boots_within_s(name))
-            if error is not None:
-                self._errors_by_unreachable_board[name] = error
-                continue
-            self._errors_by_unreachable_board.pop(name, None)
-            setup_computer(self._gateways[name], self._rig.gateways[name].tools)
-            self._ready_boards.add(name)
+        self._for_each(
+            [name for name in boards if name in self._rig.computers and name not in self._ready_boards],
+            self._set_up_board,
+        )
         return [name for name in boards if name in self._errors_by_unreachable_board]
+
+    def _set_up_board(self, name: str) -> None:
+        error = wait_for_computer(self._gateways[name], self._rig.boots_within_s(name))
+        if error is not None:
+            self._errors_by_unreachable_board[name] = error
+            return
+        self._errors_by_unreachable_board.pop(name, None)
+        setup_computer(self._gateways[name], self._rig.gateways[name].tools)
+        self._ready_boards.add(name)
+
+    def stop_firmware(self, boards: Sequence[str]) -> None:
+        """Stops these computers' service, which leaves them running. Their ports go."""
+        self._ready_boards -= set(boards)  # so that `set_up_boards` starts it again
+        self._for_each(boards, lambda name: self._control_service(name, "stop"))
+
+    def start_firmware(self, boards: Sequence[str]) -> None:
+        self._for_each(boards, lambda name: self._control_service(name, "restart"))
+        self._ready_boards |= set(boards)
+
+    def revive(self, board: str) -> bool:
+        """Restarts the service of a computer whose port is missing. Returns False if the computer does not answer."""
+        try:
+            self._control_service(board, "restart")
+        except GatewayUnreachableError:
+            return False
+        return True
+
+    def _control_service(self, board: str, verb: str) -> None:
+        self._gateways[board].run(["systemctl", "--user", verb, f"{SERVICE_NAME}.service"], timeout_s=START_TIMEOUT_S)
+
+    @staticmethod
+    def _for_each(boards: Sequence[str], action: Callable[[str], None]) -> None:
+        with ThreadPoolExecutor(max(1, len(boards))) as pool:
+            run_all_collecting_errors([pool.submit(action, name).result for name in boards])
 
     def explain_missing_ports(self, boards: Sequence[str]) -> str:
         """Explains why ports are missing, for those of the boards that are computers."""

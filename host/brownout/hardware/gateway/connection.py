@@ -195,7 +195,7 @@ class _CommandRunner:
         self.name = name
         self.commands: list[CommandResult] = []
         self._lock = threading.Lock()
-        self.guard: Callable[[], None] = lambda: None  # called before each command; raises RigError to forbid it
+        self.guard: Callable[[], None] = lambda: None
 
     def run(self, argv: Sequence[str], *, timeout_s: float = 10.0, check: bool = True) -> CommandResult:
         """Runs a command. Raises RigError if the gateway is unreachable, on timeout, or (with `check`) on failure."""
@@ -506,5 +506,8 @@ def _open_jump_host(name: str, login: SshLogin, depth: int) -> SshGateway | None
     return SshGateway(spec, earlier_hosts or None, depth + 1)
 
 
-def open_gateway(spec: GatewaySpec) -> Gateway:
-    return LocalGateway(spec.name) if spec.transport == "local" else SshGateway(spec)
+def open_gateway(spec: GatewaySpec, guard: Callable[[], None] = lambda: None) -> Gateway:
+    """guard: called before each command; raises RigError to forbid it."""
+    gateway = LocalGateway(spec.name) if spec.transport == "local" else SshGateway(spec)
+    gateway.guard = guard
+    return gateway

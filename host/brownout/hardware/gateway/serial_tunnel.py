@@ -10,6 +10,8 @@ from __future__ import annotations
 import contextlib
 import os
 import selectors
+import socket
+import sys
 import termios
 import threading
 import time
@@ -17,10 +19,22 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from ...config.rig.lock import user_name
 from ...errors import RigError
 from ...on_gateway import board_agent
-from ...on_gateway.serial_agent import FRAME_CONTROL_LINES, FRAME_DATA, FRAME_HEADER, PORT_GONE, PORT_OPENED
+from ...on_gateway.serial_agent import (
+    FRAME_ALIVE,
+    FRAME_CONTROL_LINES,
+    FRAME_DATA,
+    FRAME_HEADER,
+    HOLDER_VARIABLE,
+    PORT_GONE,
+    PORT_OPENED,
+    PORT_REFUSED,
+    SILENCE_S,
+)
 from ...util.serial_path import control_line_states
+from ...util.terminal_escape import escape_for_terminal
 
 if TYPE_CHECKING:
     from .connection import CommandStream, SshGateway
@@ -30,6 +44,14 @@ MAX_BUFFERED_BYTES = 1 << 20  # bytes buffered for a local program that is not r
 RETRY_S = 0.2
 FLUSH_TIMEOUT_S = 1.0  # how long `close` waits to send the last bytes, since a session may hang
 PORT_TIMEOUT_S = 5.0
+REFUSED_PORT_TIMEOUT_S = 1.5  # the session of the previous command may still be ending, or udev be setting permissions
+ALIVE_INTERVAL_S = 2.0
+FIRST_REPORT_TIMEOUT_S, FIRST_REPORT_SPREAD_S = 1.0, 0.1
+
+
+def _describe_this_process() -> str:
+    command = " ".join(["brownout", *sys.argv[1:4]]).encode(errors="replace").decode()[:80]
+    return f"{user_name()} on {socket.gethostname()}, process {os.getpid()} ({command})"
 
 
 class _LocalPort:
@@ -41,11 +63,12 @@ class _LocalPort:
         self.master, self._slave = board_agent.open_raw_pty()
         self.pending_bytes = bytearray()
         self.is_present = False
+        self.refusal = ""  # why the gateway cannot open it, although it is there
         self.is_plugged = True
         symlink_path.unlink(missing_ok=True)
 
-    def set_present(self, is_present: bool) -> None:
-        self.is_present = is_present
+    def set_present(self, is_present: bool, refusal: str = "") -> None:
+        self.is_present, self.refusal = is_present, refusal
         self.symlink_path.unlink(missing_ok=True)
         if is_present and self.is_plugged:
             self.symlink_path.symlink_to(os.ttyname(self._slave))
@@ -86,7 +109,9 @@ class SerialTunnel:
     ) -> None:
         self._gateway = gateway
         self._unreachable_timeout_s = unreachable_timeout_s
-        self._command = [tool, "carry", *ports.values()]
+        self._holder = _describe_this_process()
+        script = f'export {HOLDER_VARIABLE}="$1"; shift; exec "$@"'
+        self._command = ["sh", "-c", script, "sh", self._holder, tool, "carry", *ports.values()]
         directory.mkdir(parents=True, exist_ok=True)
         self._local_ports = [_LocalPort(directory / board) for board in ports]
         self._control_lines = [control_line_states(port) for port in ports.values()]
@@ -95,6 +120,7 @@ class SerialTunnel:
         self._lock = threading.Lock()  # guards the local ports
         self._stop = threading.Event()
         self._port_changed = threading.Event()
+        self._has_reported = threading.Event()
         self._wake_reader, self._wake_writer = os.pipe()
         os.set_blocking(self._wake_reader, False)
         self._threads = [
@@ -115,17 +141,37 @@ class SerialTunnel:
         return stream
 
     def wait_for_ports(self, boards: Sequence[str]) -> list[str]:
-        """Waits for these boards' ports, and returns the boards whose ports are still missing at the timeout."""
-        deadline_s = time.monotonic() + (self._unreachable_timeout_s or PORT_TIMEOUT_S)
+        """Waits for these boards' ports, and returns the boards whose ports are missing or refused at the timeout."""
+        start_s = time.monotonic()
         while True:
             missing = [
                 terminal.symlink_path.name
                 for terminal in self._local_ports
                 if terminal.symlink_path.name in boards and not terminal.symlink_path.is_symlink()
             ]
-            if not missing or time.monotonic() > deadline_s:
+            if all(time.monotonic() - start_s > self._port_timeout_s(board) for board in missing):
                 return missing
             self._port_changed.wait(0.05)
+            self._port_changed.clear()
+
+    def wait_for_first_report(self) -> None:
+        """Waits until the gateway has said which ports are there. It says nothing if none is."""
+        if self._has_reported.wait(FIRST_REPORT_TIMEOUT_S):
+            wait_until_s = time.monotonic() + FIRST_REPORT_SPREAD_S
+            while time.monotonic() < wait_until_s and not all(
+                port.is_present or port.refusal for port in self._local_ports
+            ):
+                time.sleep(0.005)
+
+    def _port_timeout_s(self, board: str) -> float:
+        refusal = self.refusals().get(board, "")
+        if self._holder in refusal:  # a session of this process that broke, which the gateway has yet to notice
+            return SILENCE_S + PORT_TIMEOUT_S
+        return REFUSED_PORT_TIMEOUT_S if refusal else self._unreachable_timeout_s or PORT_TIMEOUT_S
+
+    def refusals(self) -> dict[str, str]:
+        """Board -> why the gateway cannot open its port, although it is there: such as "busy, held by ..."."""
+        return {port.symlink_path.name: port.refusal for port in self._local_ports if port.refusal}
 
     def discard_unread_output(self) -> None:
         """A real port forgets it when its board loses power; the local end outlives that."""
@@ -139,7 +185,7 @@ class SerialTunnel:
             for terminal in self._local_ports:
                 if terminal.symlink_path.name == board:
                     terminal.is_plugged = plugged
-                    terminal.set_present(terminal.is_present)
+                    terminal.set_present(terminal.is_present, terminal.refusal)
 
     # From the gateway.
 
@@ -193,9 +239,11 @@ class SerialTunnel:
                 terminal.write(data)
                 if terminal.pending_bytes:
                     os.write(self._wake_writer, b".")
-            elif kind in (PORT_OPENED, PORT_GONE):
-                terminal.set_present(kind == PORT_OPENED)
+            elif kind in (PORT_OPENED, PORT_GONE, PORT_REFUSED):
+                refusal = data.decode(errors="replace") if kind == PORT_REFUSED else ""
+                terminal.set_present(kind == PORT_OPENED, escape_for_terminal(refusal))
                 self._port_changed.set()
+                self._has_reported.set()
 
     # Towards the gateway.
 
@@ -204,7 +252,11 @@ class SerialTunnel:
             selector.register(self._wake_reader, selectors.EVENT_READ)
             for port_index, terminal in enumerate(self._local_ports):
                 selector.register(terminal.master, selectors.EVENT_READ, port_index)
+            alive_at_s = 0.0
             while not self._stop.is_set():
+                if time.monotonic() >= alive_at_s:
+                    self._send_frame(0, FRAME_ALIVE, b"")
+                    alive_at_s = time.monotonic() + ALIVE_INTERVAL_S
                 for key, events in selector.select(0.2):
                     if key.data is None:
                         with contextlib.suppress(BlockingIOError):

@@ -12,7 +12,7 @@ from ...contracts import Gateway
 from ...errors import RigError
 from .connection import PATH_ASSIGNMENT, SshGateway
 
-TIMEOUT_S = 120.0
+TIMEOUT_S = 600.0  # apt on an SD card is slow
 # `head` ends sudo's input after one line, so that a wrong password fails at once. The last line is the exit code.
 WITH_PASSWORD_SCRIPT = (
     f'{PATH_ASSIGNMENT}; head -n 1 | timeout {TIMEOUT_S:g} sudo -k -S -p "" "$@" 2>&1; printf "\\n$?"'

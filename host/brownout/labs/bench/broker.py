@@ -9,11 +9,17 @@ must not restart by itself (Restart=no), or a kill would be over before it is no
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 from ...contracts import Gateway
 from ...errors import UsageError
 from . import is_unit_name
+
+
+def revival_commands(unit: str) -> list[Sequence[str]]:
+    """The commands that bring a broker back, whether it was killed or suspended."""
+    return [["systemctl", *verb, "--", unit] for verb in (("kill", "-s", "SIGCONT"), ("reset-failed",), ("start",))]
 
 
 class BenchBroker:

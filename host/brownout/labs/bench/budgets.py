@@ -10,38 +10,57 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
 from ...config.campaign.planner import Plan
-from ...config.faults.kinds import POWERS_OFF, kinds_where
+from ...config.faults.kinds import OFF_WHEN_TRIGGERED, POWERS_OFF, UPGRADE, kinds_where
 from ...config.faults.planned import PlannedFault
 from ...config.rig.boards import load_board_model
 from ...config.rig.file import Rig
 from ...config.rig.ledger import BLOCK_BYTES, DAY_S, WearLedger
 from ...hardware.flashing.board_image import JOURNAL_BLOCKS
+from ...hardware.flashing.build import build_firmware
 from ...hardware.flashing.session import FlashResult, FlashTarget
 
 MIN_PAUSE_BETWEEN_RUNS_S = 5.0  # for collecting, flashing and booting
-SINGLE_CUT_KINDS = kinds_where(lambda kind: kind.power_effect == POWERS_OFF)
+SINGLE_CUT_KINDS = kinds_where(lambda kind: kind.power_effect in (POWERS_OFF, OFF_WHEN_TRIGGERED))
+FLASHING_KINDS = kinds_where(lambda kind: kind.handler == UPGRADE)
 
 
 def require_cut_budget(plan: Plan, rig: Rig) -> None:
-    """Raises RigError if the plan, started now, would cut a board's power more often than the budgets allow."""
+    """Raises RigError if the plan, started now, would cut or flash a board more often than the budgets allow."""
     assert rig.safety is not None
-    WearLedger(rig.source, rig.safety).require_cut_budget(_planned_cuts_s(plan), f"campaign {plan.campaign}")
+    ledger, requester = WearLedger(rig.source, rig.safety), f"campaign {plan.campaign}"
+    ledger.require_cut_budget(_planned_cuts_s(plan, rig), requester)
+    if upgrade_erases := _planned_upgrade_erases(plan):
+        rated_erases = {board: lifetime_erase_limit(rig.board(board).model) for board in upgrade_erases}
+        ledger.require_erase_budget(
+            upgrade_erases + Counter(dict.fromkeys(upgrade_erases, JOURNAL_BLOCKS)), rated_erases, requester
+        )
+
+
+def _planned_upgrade_erases(plan: Plan) -> Counter[str]:
+    """The erases of the faults that flash a board in mid-run."""
+    erases: Counter[str] = Counter()
+    for fault in (fault for fault in plan.faults if fault.kind in FLASHING_KINDS):
+        for board in (board for board in plan.boards if board.name in fault.boards or not fault.boards):
+            files = build_firmware(load_board_model(board.model)).files
+            erases[board.name] += JOURNAL_BLOCKS + sum(_blocks_for_file(len(file.data)) for file in files)
+    return erases
 
 
 def require_study_budget(plans: Iterable[Plan], rig: Rig) -> None:
     """Raises RigError if these plans, run back to back from now, would exceed a budget of cuts or of erases.
 
-    Of erases, only those for each run's new journal are known in advance. The ledger counts the rest as they happen.
+    Of erases, only those for each run's new journal and for upgrades are known in advance.
     """
     assert rig.safety is not None
     cuts_s: dict[str, list[float]] = defaultdict(list)
     erases_in_first_day: Counter[str] = Counter()
     start_s = 0.0
     for plan in plans:
-        for board, times_s in _planned_cuts_s(plan).items():
+        for board, times_s in _planned_cuts_s(plan, rig).items():
             cuts_s[board] += [start_s + time_s for time_s in times_s]
             if plan.under_test is None and start_s < DAY_S:
                 erases_in_first_day[board] += JOURNAL_BLOCKS
+        erases_in_first_day += _planned_upgrade_erases(plan) if start_s < DAY_S else Counter()
         start_s += plan.duration_s + MIN_PAUSE_BETWEEN_RUNS_S
     ledger = WearLedger(rig.source, rig.safety)
     ledger.require_cut_budget(cuts_s, "the study")
@@ -49,9 +68,10 @@ def require_study_budget(plans: Iterable[Plan], rig: Rig) -> None:
     ledger.require_erase_budget(erases_in_first_day, rated_erases, "the study")
 
 
-def _planned_cuts_s(plan: Plan) -> dict[str, list[float]]:
+def _planned_cuts_s(plan: Plan, rig: Rig) -> dict[str, list[float]]:
     all_boards = tuple(board.name for board in plan.boards)
-    planned_cuts_s: dict[str, list[float]] = {name: [0.0] for name in all_boards}  # every run begins with one cut
+    # Every run begins with one cut of each microcontroller.
+    planned_cuts_s: dict[str, list[float]] = {name: [] if name in rig.computers else [0.0] for name in all_boards}
     for fault in plan.faults:
         for board in fault.boards or all_boards:  # some faults choose their boards only during the run
             planned_cuts_s[board] += _power_cut_times_s(fault)

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
+from ...config.rig.boards import BoardSpec
+from ...config.rig.outlets import OutletsSpec
 from ...contracts import Gateway
 from ...drivers.uhubctl import Uhubctl
 from ...errors import RigError
@@ -20,7 +22,10 @@ from ..lab import wait_until
 USB_DEVICE_PATTERN = re.compile(r"^DEVPATH=.*/(\d+-[\d.]+)\.(\d+):\d+\.\d+/", re.MULTILINE)  # not at a root hub
 HUB_PATTERN = re.compile(r"^Current status for hub (\S+) \[([0-9a-f]{4}:[0-9a-f]{4})", re.MULTILINE)
 # The hubs inside Raspberry Pis. They switch several sockets at once, among them that of a boot disk or the network.
-BUILT_IN_HUB_IDS = ("0424:9514", "0424:2514", "2109:3431")
+# External hubs have the same chips, so their place counts too: chip -> the ports that lead to it.
+BUILT_IN_HUBS = {"0424:9514": ("1",), "0424:2514": ("1", "1.1"), "2109:3431": ("1",)}
+MODEL_FILES = ("/proc/device-tree/model", "/sys/class/dmi/id/sys_vendor")
+PI_WITH_HUB_PATTERN = re.compile(r"Raspberry Pi (Model B|[234])")
 OFF_TIMEOUT_S, ON_TIMEOUT_S = 4.0, 15.0
 POLL_INTERVAL_S = 0.1
 LIST_EXISTING_SCRIPT = 'for port; do [ ! -e "$port" ] || printf "%s\\0" "$port"; done'
@@ -35,6 +40,52 @@ class HubPort:
         return f"port {self.number} of hub {self.hub}"
 
 
+def locate_port(gateway: Gateway, port: str) -> HubPort | None:
+    """The hub port of a serial port's device; None if it is not there, or not behind a hub."""
+    properties = gateway.run(["udevadm", "info", "--query=property", f"--name={port}"], check=False).stdout
+    match = USB_DEVICE_PATTERN.search(properties)
+    return HubPort(match[1], int(match[2])) if match else None
+
+
+def _path_of(hub: str) -> str:
+    """The ports that lead to a hub, which unlike the number of its bus stay the same at a reboot."""
+    return hub.partition("-")[2]
+
+
+def find_current_hub(gateway: Gateway, hub: str, ports_by_outlet: Mapping[int, str]) -> str:
+    """The location that this hub has now. ports_by_outlet: the serial ports of the boards that it powers.
+
+    A board that is on shows the bus. Otherwise a hub at the same ports of another bus counts, if there is only one.
+    """
+    if not _path_of(hub):
+        return hub
+    for number, port in ports_by_outlet.items():
+        location = locate_port(gateway, port)
+        if location is not None and (_path_of(location.hub), location.number) == (_path_of(hub), number):
+            return location.hub
+    listing = gateway.run(["uhubctl", "-N"], check=False).stdout
+    hubs = {match[1]: match[0] for match in re.finditer(rf"{HUB_PATTERN.pattern}.*", listing, re.MULTILINE)}
+    twins = [other for other, line in hubs.items() if _path_of(other) == _path_of(hub) and "USB 3" not in line]
+    return twins[0] if hub not in hubs and len(twins) == 1 else hub
+
+
+def follow_renumbered_hubs(
+    outlets: Mapping[str, OutletsSpec], boards: Sequence[BoardSpec], gateway_of: Callable[[str], Gateway]
+) -> dict[str, OutletsSpec]:
+    """Returns the rig file's switches with the locations that its hubs have now: a reboot may renumber USB buses."""
+    current_outlets = dict(outlets)
+    for name, spec in outlets.items():
+        feeds = [(board, *board.outlet.rpartition("/")[::2]) for board in boards]
+        ports = {
+            int(number): board.port
+            for board, switch, number in feeds
+            if switch == name and board.gateway == spec.gateway
+        }
+        if spec.driver == "uhubctl":
+            current_outlets[name] = replace(spec, device=find_current_hub(gateway_of(spec.gateway), spec.device, ports))
+    return current_outlets
+
+
 class HubFinder:
     """ports: board -> its serial port on the gateway. problems: board -> why no hub port is known to power it."""
 
@@ -47,11 +98,11 @@ class HubFinder:
         """Returns the hub port that each board is plugged into, if uhubctl can switch it. Switches nothing."""
         if not has_program(self._gateway, "uhubctl"):
             raise RigError(f"gateway {self._gateway.name}: uhubctl is missing; run there: sudo apt install uhubctl")
-        locations = {board: self._locate_port(port) for board, port in self._ports.items()}
+        locations = {board: locate_port(self._gateway, port) for board, port in self._ports.items()}
         hub_ids = self._list_switchable_hubs({location.hub for location in locations.values() if location})
         candidates = {}
         for board, location in locations.items():
-            if location is None or hub_ids.get(location.hub) in BUILT_IN_HUB_IDS:
+            if location is None or self._is_built_in(location.hub, hub_ids.get(location.hub, "")):
                 self.problems[board] = "it is plugged into the gateway itself, not into a hub"
             elif location.hub not in hub_ids:
                 self.problems[board] = f"uhubctl cannot switch single ports of hub {location.hub}"
@@ -59,10 +110,11 @@ class HubFinder:
                 candidates[board] = location
         return candidates
 
-    def _locate_port(self, port: str) -> HubPort | None:
-        properties = self._gateway.run(["udevadm", "info", "--query=property", f"--name={port}"], check=False).stdout
-        match = USB_DEVICE_PATTERN.search(properties)
-        return HubPort(match[1], int(match[2])) if match else None
+    def _is_built_in(self, hub: str, hub_id: str) -> bool:
+        if _path_of(hub) not in BUILT_IN_HUBS.get(hub_id, ()):
+            return False
+        model = self._gateway.run(["cat", *MODEL_FILES], check=False).stdout
+        return not model.strip() or PI_WITH_HUB_PATTERN.search(model) is not None
 
     def _list_switchable_hubs(self, wanted_hubs: set[str]) -> dict[str, str]:
         """Returns location -> vendor:product. Until the gateway is set up, only root may open its hubs."""

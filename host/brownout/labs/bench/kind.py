@@ -24,7 +24,7 @@ from .qualify import saved_benchmark_times
 
 class BenchKind(FlashedLabKind):
     def validate_plan(self, plan: Plan, *, trust_switches: bool) -> None:
-        PowerFeed.for_boards(self.rig.boards)  # every run begins with a power cycle
+        PowerFeed.for_boards(self.rig.boards)  # every run begins with a power cycle of the microcontrollers
         validate_bench_plan(plan, self.rig, trust_switches=trust_switches)
 
     def rig_with_measured_speed(self, boards: Sequence[str]) -> Rig:
@@ -39,7 +39,9 @@ class BenchKind(FlashedLabKind):
     @contextmanager
     def open_lab(self, holder: str, setup: LabSetup | None = None, *, read_only: bool = False) -> Iterator[Lab]:
         """Locks the bench even if `read_only` is set, because its serial ports are opened."""
-        with self.lock_boards(holder), closing(BenchLab(self.rig)) as lab:
+        with self.lock_boards(holder) as guard, closing(BenchLab(self.rig, guard)) as lab:
+            if setup is not None:
+                lab.undo_faults_if_host_dies(setup.board_names)
             if setup is not None and setup.under_test is not None:
                 lab.prepare_for_devices()
             yield lab
@@ -47,7 +49,8 @@ class BenchKind(FlashedLabKind):
     @contextmanager
     def open_board_port(self, board: str) -> Iterator[str]:
         require_gateway(self.rig, board)
-        with closing(BenchLab(self.rig)) as lab:
+        with closing(BenchLab(self.rig, carried_boards=[board])) as lab:
+            lab.require_free_ports([board])
             if lab.wait_for_ports([board]):
                 board_spec = self.rig.board(board)
                 reason = lab.explain_missing_ports([board]) or "try: brownout rig doctor"
@@ -71,7 +74,8 @@ class BenchKind(FlashedLabKind):
         yield "link proxy", partial(doctor.check_link_proxy, self.rig)
         if self.spec.links.isolate.startswith("nftables"):
             yield "nftables", partial(doctor.check_nftables, self.rig)
-        yield "qualified", partial(doctor.check_qualification, self.rig)
+        if any(board.outlet for board in self.rig.boards):
+            yield "qualified", partial(doctor.check_qualification, self.rig)
         for name in gateways_needing_netem(self.rig):
             yield f"netem {name}", partial(doctor.check_netem, self.rig, name)
         for name, access_point in self.spec.access_points.items():

@@ -10,15 +10,16 @@ import hashlib
 import json
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import ExitStack, closing
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
 from ...config.campaign.planner import Plan
 from ...config.rig.file import Rig
 from ...config.rig.ledger import SafetySpec, WearLedger
+from ...config.rig.outlets import OutletsSpec, open_outlets
 from ...contracts import CommandResult, Gateway, Power, Switches
 from ...errors import RigError, UsageError
 from ...hardware.flashing.board_image import JOURNAL_BLOCKS
@@ -28,25 +29,28 @@ from ...hardware.gateway.certificates import SERVER_NAME, has_late_start_date
 from ...hardware.gateway.computers import JIG_COMMANDS, ComputerBoards
 from ...hardware.gateway.connection import SshGateway, open_gateway
 from ...hardware.gateway.leases import GatewayLeases
+from ...hardware.gateway.lock_session import undo_if_host_dies
 from ...hardware.gateway.serial_tunnel import SerialTunnel
 from ...hardware.gateway.setup import LEASE_TOOL, SERIAL_TOOL
+from ...hardware.gateway.tcp_forwarding import ForwardedPort
 from ...hardware.transport import broker_keys
 from ...hardware.transport.broker_keys import BrokerCredentials
 from ...hardware.transport.cables import SerialHub
 from ...history.types import InfrastructureFailure
 from ...on_gateway.links.rule import LinkRule
 from ...on_gateway.links.server import DEVICES, REPLICAS
-from ..lab import Lab
+from ..lab import Lab, wait_until
 from ..virtual.switches import LabControlClient
 from . import BenchSpec, require_gateway
 from .access_points import AccessPointControl, Station
-from .broker import BenchBroker
+from .broker import BenchBroker, revival_commands
 from .devices import DeviceBroker, DeviceEvents, is_device_login_refused, needs_device_proxy
+from .hub_discovery import follow_renumbered_hubs
 from .jig import Jig, JigCable, JigStorage
 from .links import BY_PORT, PROXY_TIMEOUT_S, BenchLink, LeaseHolder, LinkMechanism, NftablesIsolation
 from .links_service import plain_board_names
 from .plan_validation import boards_without_reset_pin
-from .power import PowerFeed
+from .power import POLL_INTERVAL_S, PORT_LOSS_TIMEOUT_S, PowerFeed
 from .qualify import boards_with_self_powered_ports
 from .supply import AdjustablePower
 from .traffic_shaping import TrafficShaper
@@ -92,7 +96,10 @@ class BenchLab(Lab):
     _counts_syns = False
     _hub: SerialHub | None = None
 
-    def __init__(self, rig: Rig) -> None:
+    def __init__(
+        self, rig: Rig, guard: Callable[[], None] = lambda: None, carried_boards: Collection[str] | None = None
+    ) -> None:
+        """guard: raises RigError once the bench is somebody else's. carried_boards: open only these ports."""
         if not isinstance(rig.place, BenchSpec) or rig.broker is None:
             raise RigError(f"{rig.source}: it has no [links], so no campaign can run on it; see docs/guides/bench.md")
         self.rig = rig
@@ -102,6 +109,7 @@ class BenchLab(Lab):
         self._gateways: dict[str, Gateway] = {}
         self._exit_stack.callback(GatewayGroup(self._gateways).close)
         self._tunnels: list[SerialTunnel] = []
+        self._broker_addresses: dict[str, tuple[str, int]] = {}  # MQTT user -> where this machine connects as that user
         self._emulated_cables: dict[str, Callable[[bool], None]] = {}  # plugs or unplugs each computer's "cable"
         self.computers = ComputerBoards(rig, self._gateways)
         # Computers are left out: isolating one would also cut the SSH session with it.
@@ -113,7 +121,7 @@ class BenchLab(Lab):
         self.directory = Path(self._exit_stack.enter_context(tempfile.TemporaryDirectory(prefix="brownout-bench-")))
         try:
             self._read_secrets()
-            self._connect_gateways()
+            self._connect_gateways(guard, self._board_names() if carried_boards is None else carried_boards)
         except BaseException:
             self.close()
             raise
@@ -145,11 +153,12 @@ class BenchLab(Lab):
     def _board_names(self) -> list[str]:
         return [board.name for board in self.rig.boards]
 
-    def _connect_gateways(self) -> None:
+    def _connect_gateways(self, guard: Callable[[], None], carried_boards: Collection[str]) -> None:
         for name, spec in self.rig.gateways.items():
-            self._gateways[name] = open_gateway(spec)
+            self._gateways[name] = open_gateway(spec, guard)
+        boards = [board for board in self.rig.boards if board.name in carried_boards]
         for name, gateway in self._gateways.items():
-            ports = {board.name: board.port for board in self.rig.boards if board.gateway == name}
+            ports = {board.name: board.port for board in boards if board.gateway == name}
             if ports and isinstance(gateway, SshGateway):
                 tool = f"{self.rig.gateways[name].tools}/{SERIAL_TOOL}"
                 boot_timeout_s = self.rig.boots_within_s(name) if name in self.rig.computers else None
@@ -160,12 +169,15 @@ class BenchLab(Lab):
                 if name in self.rig.computers:
                     self._emulated_cables[name] = partial(tunnel.set_plugged, name)
         assert self.rig.broker is not None
-        host = self.rig.broker.host
-        self._register_broker_credentials("host", host, self.rig.broker.port)
+        self._register_broker_user("host", self.rig.broker.host, self.rig.broker.port)
         for board in self.rig.boards:
-            self._register_broker_credentials(board.name, host, board.mqtt_port, has_tls=board.tls)
+            self._register_broker_user(board.name, self.rig.broker.host, board.mqtt_port, has_tls=board.tls)
 
-    def _register_broker_credentials(self, user: str, host: str, port: int, has_tls: bool = True) -> None:
+    def _register_broker_user(self, user: str, host: str, port: int, has_tls: bool = True) -> None:
+        gateway = self._gateways[self.spec.broker.gateway]
+        if isinstance(gateway, SshGateway) and gateway.login.is_indirect:  # behind a jump host
+            host, port = self._exit_stack.enter_context(closing(ForwardedPort(gateway, (host, port)))).address
+        self._broker_addresses[user] = host, port
         ca_path = self.spec.broker.ca if has_tls else ""
         credentials = BrokerCredentials(user, self._passwords[user], ca_path, SERVER_NAME)
         broker_keys.register_credentials(host, port, credentials)
@@ -192,8 +204,10 @@ class BenchLab(Lab):
 
     def broker_address(self, board: str | None = None) -> tuple[str, int]:
         assert self.rig.broker is not None
-        port = self.rig.board(board).mqtt_port if board else self.rig.broker.port
-        return self.rig.broker.host, port
+        return (self.rig.broker.host, self.rig.board(board).mqtt_port) if board else self._broker_addresses["host"]
+
+    def bridge_address(self, board: str) -> tuple[str, int]:
+        return self._broker_addresses[board]
 
     def mqtt_options(self, board: str) -> dict[str, Any]:
         tls = {"tls": {"ca": CA_ON_BOARD, "server_name": SERVER_NAME}} if self.rig.board(board).tls else {}
@@ -258,7 +272,65 @@ class BenchLab(Lab):
         return settings
 
     def is_enumerated(self, board: str) -> bool:
-        return (self.directory / "serial" / board).is_symlink()
+        """Whether the gateway has the board's port, even if another program holds it."""
+        return (self.directory / "serial" / board).is_symlink() or board in self._port_refusals()
+
+    def _port_refusals(self) -> dict[str, str]:
+        return {board: refusal for tunnel in self._tunnels for board, refusal in tunnel.refusals().items()}
+
+    def require_free_ports(self, boards: Sequence[str]) -> None:
+        for tunnel in self._tunnels:
+            tunnel.wait_for_first_report()
+        if refused_boards := [board for board in boards if board in self._port_refusals()]:
+            for tunnel in self._tunnels:
+                tunnel.wait_for_ports(refused_boards)
+        if explanation := self._explain_refusals(boards):
+            raise RigError(explanation)
+
+    def _explain_refusals(self, boards: Sequence[str]) -> str:
+        return "; ".join(
+            f"the port of {board} on gateway {self.rig.board(board).gateway} is {refusal}"
+            + ("; end that, and try again" if refusal.startswith("busy") else f"; {SETUP_ADVICE}")
+            for board, refusal in self._port_refusals().items()
+            if board in boards
+        )
+
+    def _revive(self, board: str) -> bool:
+        """See BenchPower.revive. Raises RigError if the port is there after all, so that nothing is switched."""
+        board_spec = self.rig.board(board)
+        if board_spec.computer:
+            return self.computers.revive(board)
+        if self._gateways[board_spec.gateway].run(["test", "-e", board_spec.port], check=False).exit_code:
+            return False
+        if self.wait_for_ports([board]) and not self.is_enumerated(board):
+            raise RigError(
+                f"the port of {board} is there on gateway {board_spec.gateway}, but busy, or {SERIAL_TOOL} does not"
+                f" run; end the program that holds it, or try: {SETUP_ADVICE}"
+            )
+        return True
+
+    def stop_computers(self, boards: Sequence[str]) -> None:
+        self.computers.stop_firmware(boards)
+        wait_until(lambda: not any(map(self.is_enumerated, boards)), PORT_LOSS_TIMEOUT_S, POLL_INTERVAL_S)
+
+    def start_computers(self, boards: Sequence[str]) -> None:
+        self.computers.start_firmware(boards)
+
+    def undo_faults_if_host_dies(self, boards: Sequence[str]) -> None:
+        """Makes the gateways switch these boards on and start the broker, if this process vanishes before `close`."""
+        commands: dict[str, list[Sequence[str]]] = {self.spec.broker.gateway: revival_commands(self.spec.broker.unit)}
+        feeds = PowerFeed.for_boards(map(self.rig.board, boards)).values()
+        for name, spec in self._outlets.items():
+            if numbers := [feed.outlet for feed in feeds if feed.switch == name]:
+                commands.setdefault(spec.gateway, []).extend(open_outlets(spec).switch(numbers, True))
+        path = f".brownout/guard-{hashlib.sha256(self.spec.links.control.encode()).hexdigest()[:16]}.json"
+        for name, undo_commands in commands.items():
+            if isinstance(gateway := self._gateways[name], SshGateway):
+                self._exit_stack.enter_context(undo_if_host_dies(gateway, path, undo_commands, self.spec.links.lease_s))
+
+    @cached_property
+    def _outlets(self) -> dict[str, OutletsSpec]:
+        return follow_renumbered_hubs(self.spec.outlets, self.rig.boards, self._gateways.__getitem__)
 
     def wait_for_ports(self, boards: Sequence[str]) -> list[str]:
         """Returns the boards whose ports do not appear in time. First sets up any computers that are not yet boards.
@@ -274,7 +346,7 @@ class BenchLab(Lab):
             tunnel.discard_unread_output()
 
     def explain_missing_ports(self, boards: Sequence[str]) -> str:
-        return self.computers.explain_missing_ports(boards)
+        return self._explain_refusals(boards) or self.computers.explain_missing_ports(boards)
 
     def gateways_for_board(self, board: str) -> tuple[str, ...]:
         """The names of the gateways that a board needs: its own, and that of its switch."""
@@ -295,13 +367,14 @@ class BenchLab(Lab):
         jig = Jig(self.spec.jig, board_gateways, ports, dict.fromkeys(computers, JIG_COMMANDS))
         power = AdjustablePower(
             PowerFeed.for_boards(self.rig.boards),
-            self.spec.outlets,
+            self._outlets,
             self._gateways.__getitem__,
             jig,
             self.is_enumerated,
             self.ledger,
             computers,
         )
+        power.revive = self._revive
         jig.pinless_boards = boards_without_reset_pin(self.rig)
         jig.restart_boards = partial(self._restart_at_prompts, power)
         power.self_powered_ports |= boards_with_self_powered_ports(self.rig.source)

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from ...config.faults.kinds import BROKER_FAULTS
-from ...config.rig.boards import FIRST_LINK_PORT, BoardSpec, GatewaySpec, load_board_model
+from ...config.rig.boards import COMPUTER_MODEL, FIRST_LINK_PORT, BoardSpec, GatewaySpec, load_board_model
 from ...config.rig.wired import desk_fault_support
 from ...contracts import Gateway, Support
 from ...errors import RigError
@@ -57,20 +57,21 @@ def format_bench_rig_file(
     boards: Sequence[BoardSpec],
     hub_ports: Mapping[str, HubPort],
     wifi: Mapping[str, str] | None,
+    pis: Sequence[GatewaySpec] = (),
 ) -> str:
-    """hub_ports: board -> the port that is known to switch it."""
+    """hub_ports: board -> the port that is known to switch it. pis: the logins of further boards, with their names."""
     hubs = sorted({port.hub for port in hub_ports.values()})
     hub_names = {hub: f"hub{number}" for number, hub in enumerate(hubs, 1)}
     outlets = {board: f"{hub_names[port.hub]}/{port.number}" for board, port in hub_ports.items()}
-    ssh_keys = ("transport", "host", "port", "user", "key", "known_hosts", "agent", "tools")
+    uses_nftables = facts.has_nftables and bool(boards)  # a firewall would also cut the SSH connection to a Pi
     broker = {"host": facts.address, "port": BROKER_PORT, "gateway": gateway.name}
     links = {"gateway": gateway.name, "control": f"{facts.home}/.brownout/links/bin/linkctl"}
     sections = [
         HEADER,
         *([format_table("[wifi]", wifi)] if wifi else []),
-        format_table(f"[gateway.{gateway.name}]", {key: getattr(gateway, key) for key in ssh_keys}),
+        format_table(f"[gateway.{gateway.name}]", {"transport": "ssh", **gateway.login_keys, "tools": gateway.tools}),
         format_table("[broker]", broker | {"ca": "secrets/ca.pem", "passwords": "secrets/passwords.json"}),
-        format_table("[links]", links | {"isolate": "nftables-port" if facts.has_nftables else "proxy"}),
+        format_table("[links]", links | {"isolate": "nftables-port" if uses_nftables else "proxy"}),
         *(
             format_table(f"[power.{name}]", {"driver": "uhubctl", "gateway": gateway.name, "device": hub})
             for hub, name in hub_names.items()
@@ -87,10 +88,15 @@ def format_bench_rig_file(
         sections.append(
             format_table("[[board]]", keys | {"outlet": outlets.get(board.name), "mqtt_port": mqtt_port} | options)
         )
-    support = desk_fault_support(
-        [BoardSpec(board.name, outlet=outlets.get(board.name, "")) for board in boards], (), {}
-    )
-    support |= dict.fromkeys((*BROKER_FAULTS, *(["isolate"] if facts.has_nftables else [])), Support.PHYSICAL)
-    support["reset"] = Support.PHYSICAL if platforms == {"esp32"} else Support.INJECTED
+    for mqtt_port, pi in enumerate(pis, FIRST_LINK_PORT + len(boards)):
+        sections.append(
+            format_table("[[board]]", {"name": pi.name, "model": COMPUTER_MODEL, "mqtt_port": mqtt_port})
+            + format_table("[board.ssh]", {**pi.login_keys, "tools": pi.tools})
+        )
+    # Power faults are listed for Pis too, so that giving them outlets is enough. They hit only boards that have one.
+    wired_boards = [BoardSpec(board.name, outlet=outlets.get(board.name, "")) for board in boards]
+    support = desk_fault_support(wired_boards or [BoardSpec("pi", outlet="any/1")], (), {})
+    support |= dict.fromkeys((*BROKER_FAULTS, *(["isolate"] if uses_nftables else [])), Support.PHYSICAL)
+    support["reset"] = Support.PHYSICAL if platforms == {"esp32"} and not pis else Support.INJECTED
     faults = {kind: str(level) for kind, level in support.items() if level is not Support.ABSENT}
     return "\n".join([*sections, FAULTS_COMMENT + format_table("[faults]", faults)])

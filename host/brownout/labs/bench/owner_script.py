@@ -4,8 +4,9 @@
 
 The script gives the SSH user access to the switches and serial ports, with the udev rules of the power drivers, and to
 nft, tc and hostapd where the rig uses them. On the broker's gateway it installs mosquitto's listeners, certificate,
-passwords and access list, and lets that user kill and start the broker. Each script contains everything that it
-installs, including secrets. Running it again changes nothing. This module must not connect to a gateway.
+passwords and access list, and lets that user kill and start the broker. A Raspberry Pi that is a board gets
+MicroPython. Each script contains all files that it installs, including secrets. Running it again changes nothing. This
+module must not connect to a gateway.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from ...config.rig.file import Rig
 from ...config.rig.outlets import DRIVERS
 from ...hardware.gateway.certificates import write_private_file
 from ...hardware.gateway.connection import GRANTS_FOLDER
+from ...hardware.gateway.ssh_config import resolve_login
 from . import BenchSpec
 
 SERIAL_GROUP = "dialout"  # Debian's group for serial ports
@@ -83,6 +85,17 @@ if [ -z "$ROOT" ] && [ -n "$user" ]; then
 fi
 """
 ENABLE_LINGER = '[ -n "$ROOT" ] || [ -z "$user" ] || loginctl enable-linger "$user"\n'
+INSTALL_MICROPYTHON = """\
+if command -v micropython >/dev/null; then
+    :
+elif [ -x "$ROOT/usr/bin/apt-get" ]; then
+    "$ROOT/usr/bin/apt-get" -q update >/dev/null
+    DEBIAN_FRONTEND=noninteractive "$ROOT/usr/bin/apt-get" -q install -y micropython >/dev/null
+    echo "installed the package micropython"
+elif [ -z "$ROOT" ]; then
+    echo "install MicroPython 1.24 or later, and run this again" >&2; exit 1
+fi
+"""
 BROKER_TEMPLATE = """\
 [ -n "$ROOT" ] || [ -x /usr/sbin/mosquitto ] || {{ echo "install mosquitto, and run this again" >&2; exit 1; }}
 changed=
@@ -156,7 +169,11 @@ def build_owner_script(rig: Rig, gateway_name: str, secrets_folder: Path) -> str
     """The script for one gateway. secrets_folder: where `brownout rig setup` keeps what mosquitto needs."""
     assert isinstance(rig.place, BenchSpec)
     assert rig.broker is not None
-    text = HEADER_TEMPLATE.format(name=gateway_name, user=shlex.quote(rig.gateways[gateway_name].user))
+    spec = rig.gateways[gateway_name]
+    user = resolve_login(spec).user if spec.transport == "ssh" else ""
+    text = HEADER_TEMPLATE.format(name=gateway_name, user=shlex.quote(user))
+    if gateway_name in rig.computers:
+        return text + INSTALL_MICROPYTHON + ENABLE_LINGER
     used_drivers = sorted({outlets.driver for outlets in rig.place.outlets.values() if outlets.gateway == gateway_name})
     text += PERMISSIONS_TEMPLATE.format(file=RULES_FILE, rules="\n".join(udev_rules(used_drivers)), group=SERIAL_GROUP)
     for tool in network_tools_used(rig, gateway_name):
@@ -187,8 +204,6 @@ def write_owner_scripts(rig: Rig, secrets_folder: Path) -> list[str]:
     """Writes owner-<gateway>.sh beside the secrets. Returns a sentence for each script that is new or changed."""
     changes = []
     for name in rig.gateways:
-        if name in rig.computers:
-            continue
         path = owner_script_path(secrets_folder, name)
         text = build_owner_script(rig, name, secrets_folder).encode()
         if not path.exists() or path.read_bytes() != text:

@@ -10,7 +10,7 @@ from ...config.rig.boards import COMPUTER_MODEL, load_board_model
 from ...config.rig.file import Rig
 from ...config.rig.ledger import SafetySpec
 from ...config.rig.outlets import open_outlets
-from ...config.rig.wired import PROMPT_KINDS, find_board_voltage_supply
+from ...config.rig.wired import PROMPT_KINDS, find_board_voltage_supply, needs_outlet
 from ...contracts import Adjustable
 from ...errors import UsageError
 from ...hardware.gateway.setup import SERIAL_TOOL
@@ -28,7 +28,7 @@ def validate_bench_plan(plan: Plan, rig: Rig, *, trust_switches: bool) -> None:
 
 
 def require_wiring(plan: Plan, rig: Rig) -> None:
-    """Raises UsageError if the plan needs wires to the flash of a board that is a computer."""
+    """Raises UsageError if the plan needs what a board that is a computer lacks: an outlet, or wires to its flash."""
     for fault in plan.faults:
         candidates = set(fault.boards or [board.name for board in plan.boards])  # some are chosen during the run
         if (
@@ -41,6 +41,23 @@ def require_wiring(plan: Plan, rig: Rig) -> None:
                 " nothing is wired to its flash. Let the campaign select other boards, or set it aside: brownout rig"
                 " set-aside"
             )
+        for board in sorted(candidates & set(rig.computers)) if needs_outlet(fault.kind) else ():
+            if obstacle := describe_uncuttable_computer(rig, board):
+                raise UsageError(
+                    f"fault {fault.id} ({fault.kind}) may cut the power of {board}, {obstacle}. To run without it, let"
+                    f' the campaign select other boards, or pass --where "not {COMPUTER_MODEL}"'
+                )
+
+
+def describe_uncuttable_computer(rig: Rig, board: str) -> str:
+    """Why this computer's power must not or cannot be cut; empty if it can."""
+    if not rig.board(board).outlet:
+        return "which has no `outlet` in the rig file"
+    login = rig.gateways[board]
+    for name, gateway in rig.gateways.items():
+        if name not in rig.computers and (gateway.host, gateway.port) == (login.host, login.port):
+            return f"which is also the gateway {name}"
+    return ""
 
 
 def require_safe_voltages(plan: Plan, rig: Rig) -> None:

@@ -43,12 +43,14 @@ class PowerFeed:
 
     @classmethod
     def for_boards(cls, boards: Iterable[BoardSpec]) -> dict[str, PowerFeed]:
-        """The feed of each board, by name. Raises UsageError if one has no outlet."""
-        split_outlets = {board.name: board.outlet.rpartition("/") for board in boards}
+        """The feed of each board, by name. Raises UsageError if one has no outlet, which only a computer may lack."""
+        split_outlets = {
+            board.name: board.outlet.rpartition("/") for board in boards if board.outlet or not board.computer
+        }
         if unswitched := [name for name, (switch, _, _) in split_outlets.items() if not switch]:
             raise UsageError(
-                f"nothing switches the power of {', '.join(unswitched)}: on a bench, each board needs an `outlet` of a"
-                " [power.NAME] (docs/guides/troubleshooting.md)"
+                f"nothing switches the power of {', '.join(unswitched)}: on a bench, each microcontroller needs an"
+                " `outlet` of a [power.NAME] (docs/guides/troubleshooting.md)"
             )
         return {name: cls(name, switch, int(number)) for name, (switch, _, number) in split_outlets.items()}
 
@@ -105,7 +107,10 @@ class PowerSwitch:
 
 
 class BenchPower:
-    """Implements contracts.Power. is_enumerated(board): whether its port exists. computers: reached by SSH."""
+    """Implements contracts.Power. is_enumerated(board): whether its port exists. computers: reached by SSH.
+
+    A board without a feed always has power.
+    """
 
     def __init__(
         self,
@@ -125,6 +130,8 @@ class BenchPower:
         self._stagger_s = ledger.safety.stagger_s
         self._last_set_states: dict[str, bool | None] = {}  # the last state set, for switches that cannot be read back
         self.self_powered_ports: set[str] = set()  # boards whose serial adapters have power of their own
+        # Restarts a board whose port is missing without cutting its power, and returns False if it cannot.
+        self.revive: Callable[[str], bool] = lambda _board: False
         self.power_on_counts: dict[str, int] = {}
         self.switch_windows: dict[str, SwitchWindow] = {}  # board -> when it was last switched
 
@@ -136,6 +143,11 @@ class BenchPower:
     # Switching.
 
     def off(self, boards: Sequence[str]) -> None:
+        if unswitched := [board for board in boards if board not in self._feeds]:
+            raise UsageError(
+                f"nothing switches the power of {', '.join(unswitched)}: that needs an `outlet` in the rig file."
+                " `brownout power reset` restarts the firmware"
+            )
         self._ledger.record_power_cuts(boards)
         self._switch_and_verify(boards, False)
         computers = set(boards) & set(self._computers)
@@ -151,18 +163,20 @@ class BenchPower:
         self_stopped_boards = [
             board
             for board, on in self._read_switch_states(boards).items()
-            if on is not False and not self.is_enumerated(board)
+            if on is not False and not self.is_enumerated(board) and not self.revive(board) and board in self._feeds
         ]
         if self_stopped_boards:
+            self._ledger.record_power_cuts(self_stopped_boards, may_refuse=False)
             self._switch_and_verify(self_stopped_boards, False)
         self.switch_on(boards)
 
     def switch_on(self, boards: Sequence[str]) -> None:
         """Sets these boards' switches to on, and never to off: a board without a port may well be running."""
+        switched_boards = [board for board in boards if board in self._feeds]
         if not self._stagger_s:
-            self._switch_and_verify(boards, True)
+            self._switch_and_verify(switched_boards, True)
         else:
-            for index, board in enumerate(boards):
+            for index, board in enumerate(switched_boards):
                 if index:
                     time.sleep(self._stagger_s)
                 self._switch_and_verify([board], True)
@@ -237,9 +251,9 @@ class BenchPower:
             states = self._switches[name].read_outlets([feed.outlet for feed in feeds])
             return {feed.board: states[feed.outlet] for feed in feeds}
 
-        reported_states = {
-            board: on for states in self._run_per_switch(boards, read_switch) for board, on in states.items()
-        }
+        reported_states: dict[str, bool | None] = dict.fromkeys(boards, True)
+        for states in self._run_per_switch([board for board in boards if board in self._feeds], read_switch):
+            reported_states |= states
         return {board: self._last_set_states.get(board) if on is None else on for board, on in reported_states.items()}
 
     def state(self, boards: Sequence[str]) -> dict[str, PowerState]:
@@ -248,6 +262,7 @@ class BenchPower:
         for board in boards:
             enumerated = self.is_enumerated(board)
             evidence = {"switch": STATE_NAMES[switch_states[board]], "enumerated": enumerated}
+            evidence |= {} if board in self._feeds else {"switched_by": "nobody"}
             is_on = enumerated and not (board in self.self_powered_ports and switch_states[board] is False)
             states[board] = PowerState(board, is_on, {**evidence, "starts": self.power_on_counts.get(board, 0)})
         return states
@@ -259,3 +274,5 @@ class BenchPower:
 
     def cut_mid_write(self, board: str, *, operation: int, byte: int) -> None:
         self._jig.run("arm", [board], {"operation": str(operation), "byte": str(byte)})
+        if operation:  # 0 disarms the circuit
+            self._ledger.record_power_cuts([board], may_refuse=False)

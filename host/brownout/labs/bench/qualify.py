@@ -28,6 +28,7 @@ from ...config.campaign.planner import Plan
 from ...config.campaign.slow_boots import SwitchTime
 from ...config.faults.kinds import KINDS, POWERS_OFF
 from ...config.rig.file import Rig
+from ...config.rig.lock import path_beside
 from ...contracts import Progress
 from ...errors import RigError, join_with_cleanup_error
 from ...util.atomic_write import write_text
@@ -305,15 +306,20 @@ class _BrownOutMonitor:
 
 
 def qualification_path(rig_file: str) -> Path:
-    return Path(rig_file).with_suffix(".qualified.json")
+    return path_beside(rig_file, ".qualified.json")
 
 
 def write_qualification(rig_file: str, findings: Sequence[OutletFinding]) -> Path:
+    """Saves the findings. Boards that were not tried this time keep their earlier ones."""
     path = qualification_path(rig_file)
+    try:
+        earlier_findings = _read_saved_findings(rig_file)
+    except RigError:
+        earlier_findings = {}
     document = {
         "rig": Path(rig_file).name,
         "qualified_utc": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
-        "boards": {finding.board: asdict(finding) for finding in findings},
+        "boards": earlier_findings | {finding.board: asdict(finding) for finding in findings},
     }
     write_text(path, json.dumps(document, indent=2) + "\n")
     return path

@@ -51,7 +51,7 @@ class AdjustablePower(BenchPower):
 
     def adjustable_boards(self, boards: Sequence[str]) -> list[str]:
         """Those of these boards whose voltage can be set."""
-        return [board for board in boards if self._feeds[board].switch in self._max_volts]
+        return [board for board in boards if board in self._feeds and self._feeds[board].switch in self._max_volts]
 
     def switch_on(self, boards: Sequence[str]) -> None:
         super().switch_on(boards)

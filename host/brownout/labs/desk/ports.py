@@ -10,9 +10,11 @@ import json
 import math
 import re
 import threading
+import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -78,6 +80,7 @@ description = "boards at this machine"
 """
 EXTERNAL_RAM_BYTES = 1 << 20  # an original ESP32 with less has no PSRAM, and so no room for TLS
 LISTEN_S = 1.5  # how long to listen to a port before sending anything
+SEARCH_LISTEN_S, POLL_S = 9.0, 0.2  # Brownout's firmware repeats an event that nobody has acknowledged every 8 s
 # MicroPython's machine name -> model; the first match wins. An S2 is treated as a single-core ESP32. Other chips of the
 # family (C2, C5, H2, P4) need other images, and are recognised by the letter and number after "ESP32".
 MODELS_BY_MACHINE = (
@@ -143,6 +146,18 @@ def identify_by_listening(port: str) -> PortIdentity:
     if lines and not is_blank and not is_micropython(port, output):
         return PortIdentity(port, console_line=lines[-1].strip(), is_foreign=True)
     return identify_by_prompt(port, try_boot_loader=is_blank)
+
+
+def identify_if_micropython(port: str) -> PortIdentity:
+    """Queries a port only if it shows MicroPython by itself. It may be a printer or a modem, which must get nothing."""
+    output = b""
+    if not is_micropython(port, output):
+        with suppress(RigError, OSError), open_port(port, 115_200, keep_input=True) as cable:
+            cable.timeout = POLL_S
+            deadline_s = time.monotonic() + SEARCH_LISTEN_S
+            while time.monotonic() < deadline_s and not is_micropython(port, output):
+                output = output[-READ_BYTES:] + cable.read(READ_BYTES)
+    return identify_by_prompt(port, try_boot_loader=False) if is_micropython(port, output) else PortIdentity(port)
 
 
 def identify_by_prompt(port: str, *, try_boot_loader: bool = True) -> PortIdentity:
@@ -227,12 +242,17 @@ def locate_boards(
 ) -> dict[str, str]:
     """Maps each board to its port. A board with an `id` is found by that, even if its cable was moved.
 
-    Raises RigError if a board is not found and another one answers at its port.
+    Ports that the rig file does not give to such a board are interrupted only if they show MicroPython. Raises RigError
+    if a board is not found and another one answers at its port.
     """
-    identify, list_other_ports = (
-        identify or partial(identify_ports, identify=partial(identify_by_prompt, try_boot_loader=False)),
-        list_other_ports or list_ports,
-    )
+    own_ports = {Path(board.port).resolve() for board in boards if board.unique_id}
+
+    def identify_port(port: str) -> PortIdentity:
+        is_own = Path(port).resolve() in own_ports
+        return identify_by_prompt(port, try_boot_loader=False) if is_own else identify_if_micropython(port)
+
+    identify = identify or partial(identify_ports, identify=identify_port)
+    list_other_ports = list_other_ports or list_ports
     board_ports = {board.name: board.port for board in boards}
     boards_by_id = {board.unique_id: board for board in boards if board.unique_id}
     identities = identify([board.port for board in boards_by_id.values() if Path(board.port).exists()])
@@ -299,9 +319,7 @@ def format_rig_file(
     if wifi is not None:
         sections.append(format_table("[wifi]", wifi))
     if gateway is not None:
-        keys = ("transport", "host", "port", "user", "key", "known_hosts")
-        settings = {key: getattr(gateway, key) for key in keys} | {"agent": gateway.agent or None}
-        sections.append(format_table(f"[gateway.{gateway.name}]", settings))
+        sections.append(format_table(f"[gateway.{gateway.name}]", {"transport": "ssh"} | gateway.login_keys))
     for number, identity in enumerate(identities, 1):
         board_keys = {
             "name": f"b{number}",

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import shutil
 import threading
-from collections.abc import Generator, Iterable, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from contextlib import closing
 from functools import cache, partial
 from pathlib import Path
@@ -97,10 +97,15 @@ def _estimate_steps_per_s(plan: Plan) -> float:
 
 
 def execute_runs(
-    study: Study, runs: Sequence[StudyRun], store: ResultStore, jobs: int | None = None, dask_address: str | None = None
+    study: Study,
+    runs: Sequence[StudyRun],
+    store: ResultStore,
+    jobs: int | None = None,
+    dask_address: str | None = None,
+    report_wait: Callable[[str], object] = lambda _line: None,
 ) -> Generator[tuple[str, RunRow]]:
-    """Yields (its cell's fingerprint, the result) for each run, once it is stored."""
-    results = _iter_results(study, runs, store.folder, jobs, dask_address)
+    """Yields (its cell's fingerprint, the result) for each run, once it is stored. report_wait: told of outages."""
+    results = _iter_results(study, runs, store.folder, jobs, dask_address, report_wait)
     with closing(results):
         for fingerprint, row in results:
             store.add_row(fingerprint, row)
@@ -108,7 +113,12 @@ def execute_runs(
 
 
 def _iter_results(
-    study: Study, runs: Sequence[StudyRun], folder: Path, jobs: int | None, dask_address: str | None
+    study: Study,
+    runs: Sequence[StudyRun],
+    folder: Path,
+    jobs: int | None,
+    dask_address: str | None,
+    report_wait: Callable[[str], object],
 ) -> Generator[tuple[str, RunRow]]:
     cells = {run.cell.fingerprint: run.cell for run in runs}
     for firmware, first_cell in {cell.firmware: cell for cell in cells.values() if cell.is_simulated}.items():
@@ -125,8 +135,13 @@ def _iter_results(
                     cells[fingerprint].require_unchanged_files()
                 yield fingerprint, row
     failure_count = 0
-    for run in (run for run in runs if not run.cell.is_simulated):
-        row = record_run(run, folder, force=study.force, trust_switches=study.trust_switches)
+    for index, run in enumerate(run for run in runs if not run.cell.is_simulated):
+        from ...labs.gateway_outage import retry_after_outage  # late, because simulated studies need no SSH
+
+        attempt = partial(_run_into_folder, run, folder, force=study.force, trust_switches=study.trust_switches)
+        row = _row_or_failure(
+            run, partial(retry_after_outage, run.cell.rig, attempt, report_wait, waits_for_lock=index > 0)
+        )
         run.cell.require_unchanged_files()
         yield run.cell.fingerprint, row
         failure_count = failure_count + 1 if row.verdict == FAILED else 0
@@ -182,21 +197,29 @@ def simulate_run(folder: Path | None, firmware: Path | None, firmware_hash: str,
     return run.cell.fingerprint, row if row.is_expected or folder is None else record_run(run, folder)
 
 
-def record_run(run: StudyRun, folder: Path, *, force: bool = True, trust_switches: bool = False) -> RunRow:
+def record_run(run: StudyRun, folder: Path) -> RunRow:
+    return _row_or_failure(run, partial(_run_into_folder, run, folder, force=True, trust_switches=False))
+
+
+def _row_or_failure(run: StudyRun, attempt: Callable[[], RunRow]) -> RunRow:
+    try:
+        return attempt()
+    except HealError:
+        raise
+    except RigError as error:
+        return RunRow(run.seed, FAILED, found=str(error))
+
+
+def _run_into_folder(run: StudyRun, folder: Path, *, force: bool, trust_switches: bool) -> RunRow:
     """Runs into a folder of the study. An attempt that was killed is healed first, and replaced."""
     cell, run_folder = run.cell, folder / RUNS / run.folder_name
     if (run_folder / MANIFEST).exists() and not cell.is_simulated:
         runner.heal_killed_runs(run_folder)
     shutil.rmtree(run_folder, ignore_errors=True)
-    try:
-        result = runner.run(
-            cell.campaign, cell.rig, run.seed, run_folder.parent, name=run.folder_name, firmware=cell.firmware,
-            force=force, trust_switches=trust_switches,
-        )  # fmt: skip
-    except HealError:
-        raise
-    except RigError as error:
-        return RunRow(run.seed, FAILED, found=str(error))
+    result = runner.run(
+        cell.campaign, cell.rig, run.seed, run_folder.parent, name=run.folder_name, firmware=cell.firmware,
+        force=force, trust_switches=trust_switches,
+    )  # fmt: skip
     metrics = {} if cell.campaign.under_test else summarise_run_folder(result.folder)
     return _make_row(run, result.verdict, result.document["checks"], metrics, f"{RUNS}/{result.folder.name}")
 

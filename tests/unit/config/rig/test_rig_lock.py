@@ -204,3 +204,22 @@ def test_nameless_user_is_identified_by_uid(rig_file: str) -> None:
         assert result.returncode == 0, result.stderr
         assert args[1] == "set-aside" or f"uid 12345 on {socket.gethostname()}: " in result.stdout
     assert "set aside by uid 12345" in read_set_aside_boards(rig_file)["b7"]
+
+
+def test_linked_rig_file_shares_lock_and_ledger(rig_file: str, tmp_path: Path) -> None:
+    (tmp_path / "mine").mkdir()
+    link = tmp_path / "mine" / "link.toml"
+    link.symlink_to(rig_file)
+    assert main(["rig", "set-aside", "b7", "--why", "loose", "--rig", str(link)]) == 0
+    assert "b7" in read_set_aside_boards(rig_file)
+    with lock.hold_bench_lock(rig_file, "a run"), pytest.raises(lock.BenchInUseError):
+        lock.acquire_lock(str(link), "mine")
+
+
+def test_unlock_leaves_a_running_process_its_lock(rig_file: str) -> None:
+    lock.acquire_lock(rig_file, "overnight")
+    with lock.hold_bench_lock(rig_file, "a run"):
+        assert [main(["rig", "unlock", rig_file]) for _ in range(2)] == [0, 4]
+        assert [held.purpose for held in lock.current_locks(rig_file)] == ["a run"]
+        assert main(["rig", "unlock", rig_file, "--force"]) == 0
+        assert lock.current_locks(rig_file) == []
