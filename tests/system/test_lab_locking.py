@@ -119,7 +119,7 @@ def test_busy_port_causes_no_reset(shell: CliSession) -> None:
         [*BROWNOUT_ARGV, "console", "b1"], env=shell.environment, stdin=subprocess.PIPE, stderr=subprocess.PIPE
     ) as console:
         assert console.stderr is not None
-        console.stderr.readline()
+        assert any(b"b1" in line for line in console.stderr)
         assert "is in use by another program" in shell.run("flash", "b1", code=4).stderr
         assert boot_counts(shell) == boots_before
         console.communicate(b"\x1d")

@@ -100,14 +100,14 @@ def write_rig(folder, *, switched=5, tls=False, wifi=WIFI):
 def test_faults_follow_from_the_wiring(tmp_path, switched, cut):
     rig = write_rig(tmp_path, switched=switched)
     assert (rig.support["cut"], rig.support["blackout"]) == (cut, cut)
-    assert (rig.support["one_way"], rig.support["wipe"]) == (Support.INJECTED, Support.ABSENT)
+    assert (rig.support["one_way"], rig.support["cut_mid_write"]) == (Support.INJECTED, Support.ABSENT)
     assert network_tools_used(rig, "pi") == ["nft"]
 
 
 def test_a_power_switch_adds_only_faults_that_need_nothing_else(tmp_path):
     unswitched, switched = (write_rig(tmp_path, switched=count).support for count in (0, 5))
     added_kinds = {kind for kind in switched if switched[kind] != unswitched[kind]}
-    assert added_kinds == {"cut", "cycle", "power_flap", "blackout", "upgrade"}
+    assert added_kinds == {"cut", "cycle", "power_flap", "blackout", "upgrade", "wipe", "restore", "bitrot"}
 
 
 def list_campaigns(folder):
