@@ -1,12 +1,15 @@
-"""The pytest option --second-try: tests that run boards in real time are run once more, alone, if they failed.
+"""The pytest option --second-try: a test whose run blamed a slow host is run once more, alone.
 
-Such tests are marked `system`. They share the machine with the other workers, whose load can make them miss a deadline.
-Any other test that fails stays failed, since a race must not turn green by repetition. Each retry is listed at the end.
+Tests marked `system` run boards in real time and share the machine with the other workers. A run that got too little
+processor time says so, and is then no evidence about the firmware. Any other failure stays a failure, since a wrong
+verdict or a race must not turn green by repetition. Each retry is listed at the end.
 """
 
 from __future__ import annotations
 
+import json
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Generator
@@ -15,6 +18,7 @@ from pathlib import Path
 import pytest
 
 XDIST_GROUP = "@tests/"  # xdist appends a test's group to its id; mixed_order.py names groups after files
+SLOW_HOST = re.compile(r"the (host|machine) was too slow")
 
 
 class FailureLog:
@@ -25,7 +29,10 @@ class FailureLog:
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if report.failed:
-            self.may_retry_by_test[report.nodeid.partition(XDIST_GROUP)[0]] = getattr(report, "is_system_test", False)
+            test = report.nodeid.partition(XDIST_GROUP)[0]
+            self.may_retry_by_test[test] = self.may_retry_by_test.get(test, True) and getattr(
+                report, "may_retry", False
+            )
 
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         if report.failed:
@@ -33,15 +40,36 @@ class FailureLog:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    help_text = "Run each failed `system` test once more, and list these retries at the end and in FILE."
+    help_text = "Repeat each failed `system` test whose run blamed a slow host, and list these at the end and in FILE."
     parser.addoption("--second-try", type=Path, metavar="FILE", help=help_text)
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+def pytest_runtest_makereport(
+    item: pytest.Item, call: pytest.CallInfo
+) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     report = yield
-    report.is_system_test = item.get_closest_marker("system") is not None  # xdist passes it on to the main process
+    if report.failed and call.excinfo and item.get_closest_marker("system"):
+        folder = getattr(item, "funcargs", {}).get("tmp_path")
+        report.may_retry = blames_slow_host(folder, str(call.excinfo.value))  # xdist passes it to the main process
     return report
+
+
+def blames_slow_host(folder: Path | None, error: str) -> bool:
+    """Whether the last run in the test's folder blames a slow host and found no violation.
+
+    A run of a shared fixture is not in that folder, so it is known only by what the error quotes of it.
+    """
+    verdict_files = list(folder.rglob("verdict.json")) if folder else []
+    if not verdict_files:
+        return bool(SLOW_HOST.search(error)) and not re.search(r"\binvalid\b", error, re.IGNORECASE)
+    try:
+        checks = json.loads(max(verdict_files, key=lambda path: path.stat().st_mtime_ns).read_bytes())["checks"]
+    except (ValueError, KeyError):  # the test has damaged it
+        return False
+    if any(check["verdict"] == "invalid" for check in checks):
+        return False
+    return any(SLOW_HOST.search(check["detail"]) for check in checks)
 
 
 @pytest.hookimpl(wrapper=True)

@@ -1,4 +1,4 @@
-"""Only tests marked `system` get a second try, and each retry is listed."""
+"""Only a `system` test whose run blamed a slow host gets a second try, and each retry is listed."""
 
 from __future__ import annotations
 
@@ -10,26 +10,46 @@ from pathlib import Path
 import pytest
 
 SAMPLE_TESTS = """
+import json
 from pathlib import Path
 import pytest
 
 pytestmark = pytest.mark.xdist_group("tests/system/test_sample.py")
 
-def fail_once(name):
+SLOW = ("unknown", "the host was too slow: from 1 s to 2 s")
+
+def fail_once(name, folder=None, checks=(), error=""):
     was_tried = Path(name).exists()
     Path(name).touch()
-    assert was_tried
+    if checks:
+        document = {"checks": [{"verdict": verdict, "detail": detail} for verdict, detail in checks]}
+        (folder / "verdict.json").write_text(json.dumps(document))
+    assert was_tried, error
 
-def test_pure():
-    fail_once("pure")
+def test_pure(tmp_path):
+    fail_once("pure", tmp_path, [SLOW])
 
 @pytest.mark.system
-def test_flaky():
-    fail_once("flaky")
+def test_flaky(tmp_path):
+    fail_once("flaky", tmp_path, [SLOW])
 
 @pytest.mark.system
 def test_broken():
-    assert False
+    assert False, SLOW[1]
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("checks", "error"),
+    [
+        ([], ""),
+        ([("invalid", "two values were chosen")], ""),
+        ([SLOW, ("invalid", "two values were chosen")], ""),
+        ([("unknown", "fault f01 could not be proven")], SLOW[1]),
+        ([], "INVALID; " + SLOW[1]),
+    ],
+)
+def test_wrong(checks, error, tmp_path, request):
+    fail_once(str(request.node.callspec.indices["checks"]), tmp_path, checks, error)
 """
 FLAKY_RETRY_LINE = "retried: tests/system/test_sample.py::test_flaky failed, then passed alone"
 BROKEN_RETRY_LINE = "retried: tests/system/test_sample.py::test_broken failed, then failed again alone"
@@ -38,14 +58,14 @@ BROKEN_RETRY_LINE = "retried: tests/system/test_sample.py::test_broken failed, t
 @pytest.mark.parametrize(
     ("options", "exit_code", "retries"),
     [
-        (["-k", "pure"], 1, []),
+        (["-k", "pure or wrong"], 1, []),
         (["-k", "flaky", "-n", "1", "--dist", "loadgroup"], 0, [FLAKY_RETRY_LINE]),
         pytest.param(["-k", "pure or flaky"], 1, [FLAKY_RETRY_LINE], marks=pytest.mark.rest),
         pytest.param(["-k", "flaky or broken"], 1, [FLAKY_RETRY_LINE, BROKEN_RETRY_LINE], marks=pytest.mark.rest),
         pytest.param(["-k", "flaky or broken", "-x"], 1, [FLAKY_RETRY_LINE], marks=pytest.mark.rest),
     ],
 )
-def test_only_system_tests_are_retried(
+def test_only_system_tests_on_a_slow_host_are_retried(
     options: list[str], exit_code: int, retries: list[str], root: Path, tmp_path: Path
 ) -> None:
     (tmp_path / "tests" / "system").mkdir(parents=True)  # the folder's name must not count as the marker
