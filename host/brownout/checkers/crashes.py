@@ -21,10 +21,12 @@ from .outage.logged_tracebacks import describe_caveats, find_logged_tracebacks
 WRONG = (
     "a board's firmware crashed, even before the campaign began, or it reported a flash failure or a lack of memory "
     "that no fault explains. "
-    "Running out of memory under the fault `pressure` is excused, and too little memory for Wi-Fi is `unknown`"
+    "Running out of memory under the fault `pressure` is excused, and too little memory for Wi-Fi is `unknown`, as is "
+    "the use of hardware that an emulated chip lacks, other than PIO"
 )
 RESUME_GRACE_NS = 2_000_000_000  # a suspended process may fail this long after it resumes: its waits were interrupted
 LASTING_DAMAGE_KINDS = kinds_where(lambda kind: kind.damages_flash)
+PIO = "PIO"
 OUT_OF_MEMORY_MARKERS = ("MemoryError", "no memory")
 WIFI_MEMORY_ERROR = re.compile(r"no memory for (Wi-Fi: \d+ bytes left)")  # firmware/brownout_node/shell.py
 FREE_MEMORY_HINT = (
@@ -69,11 +71,14 @@ def check(run: Run) -> Check:
         repeat_evidence = [{**entry, "trace": ""}] if run.history.plan.get("under_test") else []
         findings.wrong(detail, *([entry] if is_new else repeat_evidence))
     _report_unexplained_failures(run, degrading_faults, findings)
+    missing_peripherals = _find_missing_peripherals(run)
+    caveat = f"it used hardware that is not emulated: {', '.join(missing_peripherals)}" if missing_peripherals else ""
+    if set(missing_peripherals) - {PIO}:  # PIO mostly drives lights; a program that waits for it fails other checks
+        findings.open(f"the firmware may behave differently on a real chip; {caveat}")
     has_console = not run.history.plan.get("under_test") or any(run.of("line"))
     result = findings.check("no board crashed") if has_console else findings.not_tested("no board printed anything")
-    return replace(
-        result, detail=result.detail + _describe_missing_peripherals(run) + describe_caveats(run, len(logged))
-    )
+    detail = result.detail if caveat in result.detail else f"{result.detail}; {caveat}"
+    return replace(result, detail=detail + describe_caveats(run, len(logged)))
 
 
 def _find_degrading_faults(run: Run) -> list[Outage]:
@@ -100,8 +105,7 @@ def _report_unexplained_failures(run: Run, degrading_faults: list[Outage], findi
         findings.wrong(f"{event.board} {what} at {run.moment(at_ns)}, and no fault explains that: {reason}", event)
 
 
-def _describe_missing_peripherals(run: Run) -> str:
-    """Names peripherals that a program used and the emulator lacks. On a real chip it may behave differently."""
+def _find_missing_peripherals(run: Run) -> list[str]:
+    """The peripherals that a program used and the emulator lacks."""
     chips = run.history.manifest.get("chips", {})
-    missing_peripherals = sorted({peripheral for chip in chips.values() for peripheral in chip["lacks"]})
-    return f"; it used hardware that is not emulated: {', '.join(missing_peripherals)}" if missing_peripherals else ""
+    return sorted({peripheral for chip in chips.values() for peripheral in chip["lacks"]})

@@ -47,6 +47,14 @@ def read_processor_wait_ns(pid: int) -> int | None:
         return None
 
 
+def is_process_suspended(pid: int) -> bool:
+    """Whether a signal has stopped this process."""
+    try:
+        return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[0] == b"T"
+    except OSError:
+        return False
+
+
 class StarvationMonitor:
     """Polls the boards' processes to find intervals in which they were starved of processor time.
 

@@ -30,7 +30,7 @@ from ..labs.simulated import require_sim_spec
 from ..labs.simulated.network import NetworkNoise
 from ..labs.simulated.runs import Simulated, simulate
 from ..subjects.programs.lines import HANG_MESSAGE
-from ..subjects.protocols.registry import user_code_location
+from ..subjects.protocols.registry import single_board_config, user_code_location
 from .coverage import coverage_states
 from .limits import watch_limits
 from .novelty import CoverageGrowth
@@ -116,6 +116,8 @@ class ExplorationResult:
 def draw_run_for_rig(rig: Rig, campaign: Campaign, seed: int) -> SwarmRun:
     """Draws this seed's run, slowed down to the pace of the rig's boards."""
     run = draw_swarm_run(campaign, seed)
+    if any(model.platform == "rp2" for model in rig.board_models):
+        run = replace(run, campaign=_limit_to_pace_of(campaign, run.campaign))
     _reason, slowdown = rig.pace
     if slowdown == 1:
         return run
@@ -123,6 +125,25 @@ def draw_run_for_rig(rig: Rig, campaign: Campaign, seed: int) -> SwarmRun:
     interval_ms = run.noise.spell_ms * slowdown
     noise = replace(run.noise, until_s=None if until_s is None else until_s * slowdown, spell_ms=interval_ms)
     return replace(run, campaign=slow_down_campaign(run.campaign, slowdown), noise=noise)
+
+
+def _limit_to_pace_of(campaign: Campaign, drawn: Campaign) -> Campaign:
+    """Undoes all that was drawn to be quicker or heavier than the campaign. A Pico has no processor time to spare."""
+    usual_config, usual_load = single_board_config(campaign.timing), campaign.workload
+    timing = {
+        name: max(value, getattr(usual_config, name)) if name.endswith("_ms") else value
+        for name, value in drawn.timing.items()
+    }
+    options = {
+        protocol: {name: value for name, value in values.items() if not name.endswith("_ms")}
+        | {name: value for name, value in campaign.options.get(protocol, {}).items() if name.endswith("_ms")}
+        for protocol, values in drawn.options.items()
+    }
+    load = {
+        name: min(getattr(drawn.workload, name), getattr(usual_load, name))
+        for name in ("clients", "operations_per_s", "rumours_per_s")
+    }
+    return replace(drawn, timing=timing, options=options, workload=replace(drawn.workload, **load))
 
 
 def plan_seed(campaign: Campaign, rig: Rig, seed: int) -> tuple[Plan, NetworkNoise]:

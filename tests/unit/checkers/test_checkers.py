@@ -793,8 +793,9 @@ def test_telemetry_gaps_make_run_unknown() -> None:
 
 def test_crashes_lists_unsupported_chip_features_used() -> None:
     chips = {"b1": {"lacks": ["DMA"]}, "b2": {"lacks": ["PIO", "DMA"]}, "b3": {"lacks": []}}
-    detail = assert_check_passes(crashes.check, build_healthy_run(), chips=chips).detail
-    assert detail == "no board crashed; it used hardware that is not emulated: DMA, PIO"
+    assert_check_unknown(crashes.check, build_healthy_run(), "hardware that is not emulated: DMA, PIO", chips=chips)
+    detail = assert_check_passes(crashes.check, build_healthy_run(), chips={"b1": {"lacks": ["PIO"]}}).detail
+    assert detail == "no board crashed; it used hardware that is not emulated: PIO"
     assert "lack" not in assert_check_passes(crashes.check, build_healthy_run(), chips={"b1": {"lacks": []}}).detail
 
 

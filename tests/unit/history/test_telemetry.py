@@ -422,3 +422,13 @@ def test_metrics_of_earlier_releases_are_padded(field_count: int) -> None:
     assert list(fields.values()) == [7] * field_count + [0] * (17 - field_count)
     with pytest.raises(EventError, match="with 13 fields"):
         decode_events(cbor2.dumps([1, 2, 0, 0, schema.METRICS, *[7] * 13]))
+
+
+def test_death_of_one_of_several_brokers_is_recorded():
+    now_ns, are_all_connected = [0], [True]
+    lag = HostLagMonitor(lambda _data: True, lambda: now_ns[0], bound_s=10.0)
+    lag.are_all_brokers_connected = lambda: are_all_connected[0]
+    for at_s, are_all_connected[0] in ((1, True), (2, False), (3, False), (4, True)):
+        now_ns[0] = at_s * SECOND_NS
+        lag.send_probe()
+    assert lag.infrastructure_failures() == [InfrastructureFailure("broker", "gone", 2 * SECOND_NS, 4 * SECOND_NS)]

@@ -21,6 +21,7 @@ from brownout.hardware.flashing.uf2 import encode_uf2
 from brownout.labs import emulated
 from brownout.labs.emulated.image import build_file_system, load_program_flash
 from brownout.search.explore import draw_run_for_rig, explore_seeds
+from brownout.subjects.protocols.registry import single_board_config
 from esp32_images import random_program_image, stock_micropython_image
 
 BOARD_CONFIG = {"cluster": 7, "board": 2, "name": "b2", "bed": "bed", "seed": 1, "roster": [[1, "b1", 1], [2, "b2", 1]]}
@@ -122,5 +123,9 @@ def test_chip_swarm_matches_simulator_and_requires_image() -> None:
         assert on_chip.campaign.duration_s == on_sim.campaign.duration_s
         assert on_chip.noise.until_s == on_sim.noise.until_s
         assert [fault.kind for fault in on_chip.campaign.faults] == [fault.kind for fault in on_sim.campaign.faults]
+        usual_config = single_board_config(campaign.timing)
+        times_ms = {name: value for name, value in on_chip.campaign.timing.items() if name.endswith("_ms")}
+        assert all(value >= getattr(usual_config, name) for name, value in times_ms.items())
+        assert on_chip.campaign.workload.operations_per_s <= campaign.workload.operations_per_s
     with pytest.raises(UsageError, match="--image FILE"):
         explore_seeds(campaign, range(2), chip_rig)

@@ -67,3 +67,13 @@ def test_exiting_program_is_reported_with_stderr(tmp_path: Path) -> None:
     crashes = next(check for check in report["checks"] if check["name"] == "crashes")
     assert report["verdict"] == crashes["verdict"] == "invalid"
     assert "ended with exit code 3; its last output: no more, thank you" in crashes["detail"]
+
+
+def test_suspended_program_is_reported_and_not_blamed(tmp_path: Path) -> None:
+    marker = tmp_path / "was-suspended"
+    suspend_later = "(sleep 0.1; kill -STOP $$; sleep 2; kill -CONT $$) &"
+    # Its first boot ends in the blackout. The second one, in the same folder, suspends itself.
+    script = f"case $PWD in */b2) [ -e {marker} ] && {{ {suspend_later} }}; touch {marker};; esac"
+    report = run_shell_program(tmp_path, f"{script}; exec python3 {sample_node_programs()['registers.py']}")
+    assert report["verdict"] == "unknown", report["checks"]
+    assert "b2 was at a standstill from" in json.dumps(report["checks"])

@@ -31,6 +31,7 @@ class HostLagMonitor:
     clock: as in Telemetry.
     is_broker_responsive(): whether the broker accepts a new connection, which distinguishes a stalled broker from a
     slow host.
+    are_all_brokers_connected(): a probe needs only one of several brokers, so it does not show that another is gone.
     """
 
     def __init__(
@@ -38,6 +39,7 @@ class HostLagMonitor:
     ) -> None:
         self.bound_ns = int(bound_s * 1e9)
         self.is_broker_responsive: Callable[[], bool] = lambda: True
+        self.are_all_brokers_connected: Callable[[], bool] = lambda: True
         self._publish_probe = publish
         self._clock = clock
         self._lock = threading.Lock()
@@ -150,6 +152,7 @@ class HostLagMonitor:
         is_connected = self._publish_probe(data)
         if not is_connected:
             self.discard_probes()
+        is_connected = is_connected and self.are_all_brokers_connected()
         with self._lock:
             if not is_connected:
                 self._disconnected_ns = sent_ns if self._disconnected_ns is None else self._disconnected_ns

@@ -110,6 +110,9 @@ class MultiBrokerConnection:
     def is_ready(self) -> bool:
         return any(connection.is_ready for connection in self._connections)
 
+    def are_all_ready(self) -> bool:
+        return all(connection.is_ready for connection in self._connections)
+
     def publish(self, topic: str, payload: bytes, qos: int = 1) -> bool:
         """Publishes the message to every connected broker. Returns False if there is none."""
         accepted = [connection.publish(topic, payload, qos) for connection in self._connections]

@@ -92,6 +92,8 @@ class Telemetry:
             client, [(host, port), *others], topics, self._on_message, batch_delay_ms=BATCH_DELAY_MS
         )
         self.lag = HostLagMonitor(lambda data: connection.publish(probe_topic, data), self._clock, self._lag_bound_s)
+        if isinstance(connection, MultiBrokerConnection):
+            self.lag.are_all_brokers_connected = connection.are_all_ready
         self.lag.start()
 
     @property

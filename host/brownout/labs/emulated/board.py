@@ -88,6 +88,7 @@ class ChipBoard(PoweredBoard):
         self._pending_output: list[tuple[int, bytes]] = []
         self._reset_count = 0
         self._is_locked_up = False
+        self._missing_features: set[str] = set()  # those that earlier boots used; the chip forgets them at power-on
         self._pending_input = bytearray()
         self._console_text = ""
         self._names_by_number = {number: name for name, number in world.roster.items()}
@@ -118,6 +119,7 @@ class ChipBoard(PoweredBoard):
         now_ns = max(self.engine.now_ns, self.chip.now_ns)
         # Vary the moment at which the supply comes up, so that the chips' ticks fall at different times.
         jitter_ns = (self._seed * 7919 + self.number * 104_729 + self.power_on_count * 1_299_709) % 20_000_000
+        self._missing_features.update(self.chip.lacks)
         self.chip.power_on(now_ns + jitter_ns, self._seed << 24 | self.number << 12 | self.power_on_count & 0xFFF)
         if self.next_uptime_us:
             self.chip.set_uptime(self.next_uptime_us)
@@ -260,7 +262,8 @@ class ChipBoard(PoweredBoard):
     @property
     def diagnostics(self) -> dict[str, Any]:
         """The unemulated features that the chip's program used, how long the chip slept, and its last console text."""
-        return {"lacks": list(self.chip.lacks), "slept_s": self.chip.slept_ns / 1e9, "console": self.console_tail}
+        missing_features = sorted(self._missing_features.union(self.chip.lacks))
+        return {"lacks": missing_features, "slept_s": self.chip.slept_ns / 1e9, "console": self.console_tail}
 
     @property
     def console_tail(self) -> str:

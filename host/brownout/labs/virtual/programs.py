@@ -15,7 +15,12 @@ from ...config.campaign.planner import Plan
 from ...config.rig.file import Rig
 from ...execution.cluster_state import READY_TIMEOUT_S
 from ...execution.recording.transcript import TranscriptWriter
-from ..processor_time import POLL_INTERVAL_S, StarvationMonitor, starvation_and_failure_manifest_entries
+from ..processor_time import (
+    POLL_INTERVAL_S,
+    StarvationMonitor,
+    is_process_suspended,
+    starvation_and_failure_manifest_entries,
+)
 from ..simulated import SimSpec
 from ..simulated.engine import SimEngine
 from ..simulated.testbed import SimTestbed
@@ -56,9 +61,11 @@ class ProgramTestbed(SimTestbed):
         return missing
 
     def _poll_starvation(self) -> None:
-        """Polls whether programs are starved of processor time, in which case they are not to blame for being late."""
-        pids = [pid for board in self.world.boards.values() if (pid := board.pid) is not None]
-        self.starvation_monitor.poll(self.engine.now_ns, pids)
+        """Polls whether programs are starved or suspended, in which case they are not to blame for being late."""
+        boards = self.world.boards
+        pids = {name: pid for name, board in boards.items() if (pid := board.pid) is not None}
+        suspended = [name for name, pid in pids.items() if is_process_suspended(pid) and not boards[name].is_paused]
+        self.starvation_monitor.poll(self.engine.now_ns, pids.values(), suspended)
         self.engine.call_at(self.engine.now_ns + int(POLL_INTERVAL_S * 1e9), self._poll_starvation)
 
     def _release_resources(self) -> None:
