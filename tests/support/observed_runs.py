@@ -100,7 +100,8 @@ class ObservedBoard(SimBoard):
 
     def _drop_volatile_state(self):
         self._note(None)
-        self.observation.stops.append((self.engine.now_ns, self.name))
+        if not self.halted:
+            self.observation.stops.append((self.engine.now_ns, self.name))
         super()._drop_volatile_state()
         self.note_links()
 

@@ -133,3 +133,9 @@ def test_sound_device_passes_the_default_campaign(tmp_path, monkeypatch):
     verdict = run_brownout_json(tmp_path, "run", "outage.toml", "--rig", "rig.toml", "--seed", "1")
     assert verdict["verdict"] == "valid", [check for check in verdict["checks"] if check["verdict"] != "valid"]
     assert [check["name"] for check in verdict["checks"] if not check["tested"]] == ["reset reasons"]
+
+
+def test_refusal_outlasts_a_kill_of_the_broker_inside_it(tmp_path):
+    faults = ['kind = "broker_refuse"\nfor_s = 5', 'kind = "broker_kill"\nfor_s = 1\njitter_s = 3']
+    _verdict, checks = run_campaign(tmp_path, f"{PAHO_COMMAND} none", faults)
+    assert checks["faults"]["verdict"] == "valid", checks["faults"]["detail"]

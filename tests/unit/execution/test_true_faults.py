@@ -152,8 +152,9 @@ def iter_unkept_claims(claim, truth):
             continue
         for from_ns, until_ns in [(start + SAMPLE_NS, end - 1) for start, end in spans] or [claim.span(name)]:
             lapse_ns = is_right and find_lapse_ns(truth, what, name, is_right, from_ns, until_ns)
-            if what == "off" and lapse_ns and lapse_ns > claim.from_ns + claim.for_ns:  # its boot may take long
-                lapse_ns = find_lapse_ns(truth, "no node", name, bool, lapse_ns, until_ns)
+            if what == "off" and lapse_ns and lapse_ns > claim.from_ns + claim.for_ns:  # a board's boot may take long
+                backs_ns = [find_lapse_ns(truth, "no node", board, bool, lapse_ns, until_ns) for board in claim.boards]
+                lapse_ns = all(backs_ns) and max(backs_ns)
             if lapse_ns:
                 yield f"{what} {name} did not hold at {lapse_ns / 1e9:.3f} s"
     last_evidence = claim.records[-1].evidence

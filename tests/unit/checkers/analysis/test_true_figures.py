@@ -39,6 +39,7 @@ BATCH_SIZE = 25
 TOLERANCE_MS = 15
 EXACT_MS = 0.01  # figures are rounded
 MAX_BIAS_MS = 1.25
+MAX_TAIL_BIAS_MS = 2.5  # the greatest of many times tends to be one whose error is upwards
 MIN_BIAS_RUNS = 5  # the median error of a figure is taken if so many runs of a batch have it
 SHIFT_TRIES = 60
 UNTIMED_EVENTS = ("connected", "rerouted", "waited")  # these are emitted outside a step, with the time of the last one
@@ -156,7 +157,11 @@ def find_biases_ms(errors_by_run):
         for name, error_ms in errors.items():
             errors_ms[name].append(error_ms)
     biases_ms = {name: median(errors) for name, errors in errors_ms.items() if len(errors) >= MIN_BIAS_RUNS}
-    return {name: bias_ms for name, bias_ms in biases_ms.items() if abs(bias_ms) > MAX_BIAS_MS}
+    return {
+        name: bias_ms
+        for name, bias_ms in biases_ms.items()
+        if abs(bias_ms) > (MAX_TAIL_BIAS_MS if name.endswith((".p90", ".p99", ".max")) else MAX_BIAS_MS)
+    }
 
 
 def find_misdated_events(observation, run):
