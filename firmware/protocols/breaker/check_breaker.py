@@ -10,7 +10,7 @@ from brownout.checkers.analysis.connectivity import CUT
 from brownout.checkers.analysis.run import Run
 from brownout.checkers.evidence import Findings
 from brownout.checkers.membership import detection_bound_ns
-from brownout.config.faults.kinds import kinds_where
+from brownout.config.faults.kinds import POWERS_OFF, kinds_where
 from brownout.history.types import BoardEvent, Check
 from brownout.subjects.protocols.registry import filter_protocols
 
@@ -23,6 +23,7 @@ LATCHING_CAUSES = (2, 4, 5)  # causes that last until a reset
 BOOT_EVENT_COUNT = 2  # a boot begins with `boot`, then `breaker` if the breaker is still open
 MAX_REPORT_DELAY_NS = 2_000_000_000  # an event can arrive this long after the reply to a later request
 SEPARATING_FAULT_KINDS = frozenset(kinds_where(lambda kind: kind.separation))
+POWER_CUT_KINDS = frozenset(kinds_where(lambda kind: kind.power_effect == POWERS_OFF))
 
 
 def check(run: Run) -> Check:
@@ -109,11 +110,19 @@ def _check_opens_when_cut_off(run: Run, findings: Findings) -> int:
     timeout_ns = detection_bound_ns(run) + run.option("breaker", "quorum_ms") * 1_000_000
     checked_count = 0
     for outage in run.outages:
-        if outage.kind not in SEPARATING_FAULT_KINDS or outage.until_ns is None or outage.fault not in run.effective:
+        is_power_cut = outage.kind in POWER_CUT_KINDS and run.has_examination
+        if outage.until_ns is None or outage.fault not in run.effective:
             continue
-        if run.seen_ns(outage.from_ns, outage.until_ns) < timeout_ns:
+        if is_power_cut:  # it is healed only once the boards are back
+            returns_ns = (run.back_ns(board, outage.from_ns, outage.until_ns) for board in outage.boards)
+            until_ns = min(returns_ns, default=outage.from_ns)
+        else:
+            until_ns = outage.until_ns if outage.kind in SEPARATING_FAULT_KINDS else outage.from_ns
+        if run.seen_ns(outage.from_ns, until_ns) < timeout_ns + is_power_cut * MAX_REPORT_DELAY_NS:
             continue
-        for board in sorted(outage.boards):
+        for board in sorted(set(run.boards) - outage.boards if is_power_cut else outage.boards):
+            if is_power_cut and run.disturbed(board, outage.from_ns, until_ns):
+                continue
             if not _is_cut_off_from_majority(run, outage, board) or not _was_up_throughout(run, board, outage):
                 continue
             checked_count += 1
@@ -132,8 +141,10 @@ def _is_cut_off_from_majority(run: Run, outage: Outage, board: str) -> bool:
     cuts = (cut.links for cut in run.connectivity.link_faults if cut.fault == outage.fault and cut.effect == CUT)
     cut_links = outage.cut_pairs.union(*cuts)
 
+    dark_boards = outage.boards if outage.kind in POWER_CUT_KINDS else frozenset()
+
     def is_linked(one: str, other: str) -> bool:
-        return (one, other) not in cut_links and (other, one) not in cut_links
+        return other not in dark_boards and (one, other) not in cut_links and (other, one) not in cut_links
 
     # Membership pings through a neighbour, and the vote decides through one, so the edge of a star can still serve.
     neighbours = [other for other in run.boards if is_linked(board, other)]

@@ -28,6 +28,8 @@ MAX_EVIDENCE = 24  # votes of one height
 def check_steps(run: Run, honest_boards: list[str], findings: Findings) -> None:
     for board in honest_boards:
         _check_local_voting_rules(run, board, findings)
+        if run.has_examination:
+            _check_decisions_survive_reboots(run, board, findings)
     rules = TetraBftRules(run, honest_boards, findings)
     rules.check_decision_weights()
     for step_key, value in sorted(rules.vote_index.first_steps, key=lambda step: step[0][0]):
@@ -49,6 +51,25 @@ def next_height_after_event(event: BoardEvent) -> int:
     if event.kind == "byzantine_standing":
         return int(event.fields["next_height"])
     return int(event.fields["next"]) if event.kind == "byzantine_caught_up" else 0
+
+
+def _check_decisions_survive_reboots(run: Run, board: str, findings: Findings) -> None:
+    highest: BoardEvent | None = None
+    for boot in run.boots.get(board, ()):
+        highest = None if boot.lost_journal else highest
+        for event in boot.of(HEIGHT_KINDS):
+            if highest is None or next_height_after_event(event) >= next_height_after_event(highest):
+                highest = event
+            elif event.kind == "byzantine_standing" and event.boot != highest.boot:
+                heights_text = f"{next_height_after_event(highest) - 1}, but restarted at {event.fields['next_height']}"
+                findings.wrong(f"{board} forgot a decision: it had decided height {heights_text}", highest, event)
+                return
+
+
+def leader_of(run: Run, height: int, view: int) -> str:
+    """Voters lead the first view in proportion to their weight, and each further view goes to the next voter."""
+    turns = [index for index, board in enumerate(run.voters) for _share in range(run.weights[board])]
+    return run.voters[(turns[height % len(turns)] + view) % len(run.voters)]
 
 
 def _check_local_voting_rules(run: Run, board: str, findings: Findings) -> None:
@@ -108,6 +129,8 @@ class TetraBftRules:
 
     def check_proposal(self, event: BoardEvent, step_key: VoteSlot, value: Any) -> None:
         """Propose: the value must be safe according to the last votes of phase 3 and the claims of phase 2."""
+        if self.run.has_examination and event.board != (leader := leader_of(self.run, *step_key[1:])):
+            self._report_violation(event, f"made {_describe_event_step(event)}, which was the turn of {leader}")
         if not self._shows_safe_at(step_key, value, 3, 2):
             self._report_violation(event, f"proposed {value} in {_describe_event_step(event)}, where it was not safe")
 

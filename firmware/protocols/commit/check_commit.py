@@ -15,7 +15,7 @@ from brownout.checkers.analysis.interval_index import RunningMaximum
 from brownout.checkers.analysis.run import Run
 from brownout.checkers.evidence import Findings, operation, step
 from brownout.consistency.protocols.commit import parse_transfer
-from brownout.history.types import EXAMINATION_KEY, BoardEvent, Check, Operation, Outcome
+from brownout.history.types import BoardEvent, Check, Operation, Outcome
 from brownout_node.core import schema
 
 PLACE = 140
@@ -69,7 +69,7 @@ def check(run: Run) -> Check:
     money_text = "the money is all there"
     if wiped_boards:
         money_text = f"{', '.join(wiped_boards)} lost the journal, and with it the accounts"
-        if EXAMINATION_KEY not in run.history.manifest:  # otherwise the check `answers` judges the other accounts
+        if not run.has_examination:  # otherwise the check `answers` judges the other accounts
             findings.open(money_text)
     else:
         for key, account in sorted(accounts.items()):
@@ -116,7 +116,7 @@ def _collect_transactions(run: Run) -> dict[TransactionId, TransactionEvents]:
         tokens = (event.fields["value"] or "").split()
         key_parts = event.fields["key"].split("/")
         is_internal = schema.FIRST_OWN <= event.fields["client"] <= schema.LAST_OWN
-        if is_internal and tokens and event.fields["status"] == schema.OK:
+        if is_internal and tokens and tokens[0] != "0" and event.fields["status"] == schema.OK:
             transaction = transactions[int(key_parts[1]), int(tokens[0])]
             (transaction.aborts if tokens[1] == "abort" else transaction.commits).append(event)
     return transactions

@@ -166,7 +166,8 @@ class Commit:
         for candidate in range(self._slots - 1, -1, -1):
             entry = self.active.get(candidate)
             if entry is None:
-                slot = candidate
+                if self.log is None or self.log.has_register(candidate):
+                    slot = candidate
             elif entry[_TRANSACTION] is not None and entry[_TRANSACTION][3:5] == (client, request):
                 if entry[_STATE] == _COMMITTED:
                     self.node.reply(client, request, schema.OK, None, 0)

@@ -5,6 +5,9 @@ from the register's previous value to "<number> commit <shards>" or "<number> ab
 and a coordinator reuses a slot only after all shards have applied its last commit. So a late compare-and-set changes
 nothing, and a shard that finds a number higher than its own knows that its transaction was not committed.
 
+A board creates its registers when it starts, and begins no transaction in a slot without one. So clients that fill the
+store cannot keep an outcome from being recorded.
+
 A board has one session in the log, FIRST_OWN + board, with one request at a time, so a request from an earlier boot can
 never be decided after a newer one. Its first request is a read, after which its registers are up to date.
 
@@ -13,6 +16,8 @@ This module must not decide anything itself, or report an outcome that is not in
 
 from . import schema
 from .errors import ConfigError
+
+_UNUSED = "0 abort"  # the first value of a register; no transaction has that number
 
 
 class Decisions:
@@ -33,6 +38,7 @@ class Decisions:
         self._last_request = node.boot << 24
         self._pending_command = None  # the command that is waiting for the log's decision
         self._jobs = [None]  # (coordinator, slot, number, value), in order; None: read
+        self._jobs += [(node.board, slot, 0, _UNUSED) for slot in range(slots)]
         self.vote.watch = self._on_log_grown
 
     def _read_slot_register(self, coordinator, slot):
@@ -46,6 +52,14 @@ class Decisions:
             return 0, None
         tokens = value.split()
         return int(tokens[0]), None if tokens[1] == "abort" else [int(token) for token in tokens[2:]]
+
+    def has_register(self, slot):
+        """Whether one of this board's slots can record an outcome. If not, tries again to create its register."""
+        if self._read_slot_register(self.node.board, slot) is not None:
+            return True
+        if (self.node.board, slot, 0, _UNUSED) not in self._jobs:
+            self._jobs.append((self.node.board, slot, 0, _UNUSED))
+        return False
 
     def propose(self, coordinator, slot, number, shards):
         """Proposes an outcome to the log: commit on these shards, or abort if `shards` is None."""
@@ -71,7 +85,7 @@ class Decisions:
                 command = (schema.GET, "txn/%d/0" % self.node.board, None, None)
             else:
                 coordinator, slot, number, value = job
-                if self.look(coordinator, slot)[0] >= number:
+                if self._read_slot_register(coordinator, slot) and self.look(coordinator, slot)[0] >= number:
                     self._jobs.pop(0)
                     continue
                 command = (
@@ -93,6 +107,8 @@ class Decisions:
             if self._jobs[0] is None:
                 self._jobs.pop(0)
                 self.ready = True
+            elif not self._jobs[0][2]:
+                self._jobs.pop(0)  # one try: the store may be full
         self._on_change()
         if (
             self._pending_command is None

@@ -88,6 +88,14 @@ class BankCluster(Cluster):
 IN_BOTH_MODES = pytest.mark.parametrize("non_blocking", [False, True], ids=["two-phase", "non-blocking"])
 
 
+def test_full_log_store_starves_no_slot() -> None:
+    bank = BankCluster(3, non_blocking=True, store_keys=16)
+    statuses = [bank.wait_for_status(bank.submit(1, schema.PUT, f"k{number}", "v")) for number in range(17)]
+    assert statuses[-1] == schema.FULL
+    assert bank.wait_for_status(bank.request_transfer(1, bank.account_on(2), bank.account_on(3), 5)) == schema.OK
+    bank.require_eventually(bank.is_settled, 3000)
+
+
 def test_two_phase_transfer_has_documented_cost() -> None:
     """Coordinator 1, shards 2 and 3: 8 messages; answered after 2 delays, done after 3, forgotten after 4; 5 writes."""
     bank = BankCluster()

@@ -186,8 +186,9 @@ def _absent_until_ns(run: Run, event: BoardEvent) -> int:
 
 
 def _may_have_lost_promises(run: Run, from_ns: int, until_ns: int) -> bool:
-    """Whether a voter may have rebooted in this period and so forgotten its promises, or times are unreliable."""
-    boot_times = (boot_ns for board in run.voters for boot_ns in run.begun(board, from_ns))
+    """Whether times are unreliable or, in a run of an earlier release, a voter may have forgotten its promises."""
+    voters = [] if run.has_examination else run.voters
+    boot_times = (boot_ns for board in voters for boot_ns in run.begun(board, from_ns))
     return run.is_time_unsure or any(boot_ns <= until_ns for boot_ns in boot_times)
 
 
@@ -197,8 +198,15 @@ def _check_promises_and_successor(
     """Checks that a quorum promised, and that the successor had decided everything below the first height given up."""
     fields = event.fields
     if fields["height"] < fields["from_height"]:
-        successor = f"a board that had decided only the heights below {fields['height']}"
-        findings.wrong(f"{event.board} handed over from height {fields['from_height']} on to {successor}", event)
+        laggard = f"a board that had decided only the heights below {fields['height']}"
+        findings.wrong(f"{event.board} handed over from height {fields['from_height']} on to {laggard}", event)
+    successor = run.names.get(fields["successor"], "")
+    boots = run.boots.get(successor, []) if run.has_examination else []
+    if any(_is_boot_recorded_between(run, boot, passing, event) for boot in boots):
+        reached_height = run.reached(successor, event.received_ns + MAX_REPORT_DELAY_NS)
+        if reached_height < fields["from_height"] and not run.disturbed(successor, passing.received_ns, run.ended_ns):
+            detail = f"{event.board} handed over to {successor}, which says that it had reached only {reached_height}"
+            findings.wrong(detail, event)
     weights = run.weights_at(fields["from_height"])
     if weights is None:
         return

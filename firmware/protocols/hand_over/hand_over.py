@@ -2,9 +2,9 @@
 
 This is Raft's leadership transfer (Ongaro 2014, section 3.10), adapted to rotating proposers. It is loaded last: after
 vote or stake, and after any other protocol that serves the log's operations. On `hand_over`, a board stops proposing
-from some height on and notifies the voters, who promise to skip its rounds. It reports completion once a quorum has
-promised, its successor (the proposer of the next round) has decided everything below that height, and none of its
-clients is waiting. Meanwhile it refuses new operations on the log, but keeps voting.
+from some height on and notifies the voters, who promise to skip its rounds. It reports completion once a quorum of
+others has promised, its successor (the proposer of the next round) has decided everything below that height, and none
+of its clients is waiting. Meanwhile it refuses new operations on the log, but keeps voting.
 
 Skipping a round is always safe, just as after a time-out, so this cannot violate vote.py's safety guarantees and
 needs no durable state: a board that forgets its promise waits for the time-out or follows the others' votes. A
@@ -36,6 +36,7 @@ _PASS = const(192)
 _PROMISE = const(193)
 _HAND_OVER = const(192)
 _IS_LOCAL = const(6)  # index into a pool entry: whether a client of this board waits for it
+_MAX_BOOT_STEP = const(64)  # a delayed message is from at most this many boots ago
 _REMINDER_FACTOR = const(8)  # the interval between reminders, in multiples of resend_ms
 
 
@@ -93,18 +94,9 @@ class HandOver:
         return self.vote.quorum(weight)
 
     def _has_enough_promises(self, weight):
-        # Whether enough weight has promised to rule out concurrent hand-overs that together leave no quorum. Such a
-        # group has at most `max_group_size` members, if none is superfluous. No voter promises to all of them, so the
-        # weight withheld from them sums to at least total_weight. If each lacks less than total_weight /
-        # max_group_size, they cannot all complete.
-        vote = self.vote
-        remaining_weight = vote.total_weight
-        max_group_size = 0
-        for board_weight in sorted([board_weight for _board, board_weight in vote.voters if board_weight]):
-            if vote.quorum(remaining_weight):
-                remaining_weight -= board_weight
-                max_group_size += 1
-        return vote.quorum(weight) and max_group_size * (vote.total_weight - weight) < vote.total_weight
+        # `weight` includes this board's own, and the others must be a quorum without it. They are running, and none
+        # was leaving when it promised. So the last of several hand-overs always leaves a quorum, even after reboots.
+        return self.vote.quorum(weight - dict(self.vote.voters)[self.node.board])
 
     def _next_proposer(self, board):
         # Returns the next proposer after `board`, or 0 if there is none or `board` has no turns.
@@ -225,13 +217,21 @@ class HandOver:
             return  # it is back but too far behind to propose; it will announce itself again
         if from_height and not self._has_remaining_quorum(board):
             return  # too many boards have already given up their turns
-        if previous is None or (boot, number) > previous[:2]:
+        # A board that has lost its journal counts its boots from a random number, which may be lower than before.
+        is_counting_anew = previous is not None and source == board and 1 << 28 <= boot < previous[0] - _MAX_BOOT_STEP
+        if previous is None or (boot, number) > previous[:2] or is_counting_anew:
             self.away[board] = (boot, number, from_height)
             if from_height:
                 self.node.emit(193, (board, boot, number, from_height, self.vote.register.next_height))
         if source == board and self.away[board] == (boot, number, from_height) and from_height:
-            self.node.send(board, _PROMISE, (boot, number, self.vote.register.next_height))
+            self._send_promise(board)
+        if board == self.successor and from_height and self.from_height and not self.done:
+            self.successor = self._next_proposer(self.node.board)  # it is leaving too
         self.vote.run()
+
+    def _send_promise(self, board):
+        if not self.from_height:  # a board that is leaving cannot stand in for another
+            self.node.send(board, _PROMISE, self.away[board][:2] + (self.vote.register.next_height,))
 
     def _on_log_grown(self):
         # Called when the log grows. Promises again with the new height, which a hand-over may be waiting for.
@@ -239,9 +239,8 @@ class HandOver:
             self._previous_watch()
         height = self.vote.register.next_height
         for board in sorted(self.away):
-            boot, number, from_height = self.away[board]
-            if from_height == height and board != self.node.board:
-                self.node.send(board, _PROMISE, (boot, number, height))
+            if self.away[board][2] == height and board != self.node.board:
+                self._send_promise(board)
         if self.from_height:
             self._complete_if_safe()
 

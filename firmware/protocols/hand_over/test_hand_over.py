@@ -292,6 +292,34 @@ def test_remaining_proposers_must_form_quorum() -> None:
         assert cluster.wait_for_reply(cluster.send_request(1)).status == schema.OK
 
 
+@pytest.mark.parametrize(("voter_count", "off_count", "status"), [(3, 1, schema.REFUSED), (7, 2, schema.OK)])
+def test_hand_over_leaves_a_running_majority(voter_count: int, off_count: int, status: int) -> None:
+    cluster = HandOverCluster(voter_count)
+    for board in range(voter_count, voter_count - off_count, -1):
+        cluster.power_off(board)
+    assert cluster.hand_over(1).status == status
+
+
+def test_reboots_do_not_let_a_majority_hand_over() -> None:
+    cluster = HandOverCluster()
+    assert [cluster.hand_over(board).status for board in (1, 2)] == [schema.OK, schema.OK]
+    cluster.cut_link(1, 2)
+    cluster.drop = lambda sent, to: sent.kind == PASS and sent.fields[0] != 3  # nobody is reminded of them
+    for board in (3, 4, 5):
+        cluster.reboot(board)
+    for board in (1, 2):  # each had missed the other's announcement
+        del cluster.node(board).protocol("hand_over").away[3 - board]
+    assert cluster.hand_over(3).status == schema.REFUSED
+
+
+def test_board_with_a_lower_count_of_boots_regains_its_turns() -> None:
+    cluster = HandOverCluster()
+    cluster.inject(2, 1, PASS, (2, (1 << 28) + 5000, 1, 1, 1))
+    assert cluster.node(1).protocol("hand_over").away[2][2]
+    cluster.inject(2, 1, PASS, (2, (1 << 28) + 16, 0, 0, 1))
+    assert not cluster.node(1).protocol("hand_over").away[2][2]
+
+
 def test_three_concurrent_hand_overs_cannot_all_succeed() -> None:
     cluster = HandOverCluster(hand_over={"patience_ms": 1200, "hold_ms": 4000})
     requests = [cluster.send_request(board, HAND_OVER, OPERATOR) for board in (2, 3, 4)]

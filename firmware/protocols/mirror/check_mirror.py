@@ -71,6 +71,7 @@ def _collect_updates(run: Run, findings: Findings) -> RecordedUpdates:
         if event.kind == "removed":
             updates.removal_events[dot] = event
         elif event.kind == "mirrored":
+            _check_own_update_was_kept(run, updates, dot, event, findings)
             updates.mirrored_dots.add(dot)
             updates.last_merges[event.board] = event
             updates.rows[dot] = (*dot, fields["type"], fields["key"], fields["value"], fields["a"], fields["b"])
@@ -80,6 +81,19 @@ def _collect_updates(run: Run, findings: Findings) -> RecordedUpdates:
         if event.kind != "mirrored":
             _check_increment_applied_once(updates, event, findings)
     return updates
+
+
+def _check_own_update_was_kept(
+    run: Run, updates: RecordedUpdates, dot: Dot, merge: BoardEvent, findings: Findings
+) -> None:
+    """Checks that a board does not get an update back from another that it had made itself, with the same journal."""
+    origin = updates.origin_events.get(dot)
+    if origin is not None and origin.board == merge.board and run.has_examination:
+        boots = run.boots[merge.board][run.life_of(origin).order + 1 : run.life_of(merge).order + 1]
+        if not any(boot.lost_journal for boot in boots):
+            findings.wrong(
+                f"{merge.board} lost its own update of {origin.fields['key']!r}, and got it back", origin, merge
+            )
 
 
 def _check_increment_applied_once(updates: RecordedUpdates, event: BoardEvent, findings: Findings) -> None:

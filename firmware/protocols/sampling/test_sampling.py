@@ -15,7 +15,7 @@ from nor_journal import NorJournal
 from thoroughness import quick_or_long
 
 # What the check says of each promise on the page, in their order, when it is broken.
-SAID = "polls with an outcome; which nobody asked for; a client was told; has not accepted"
+SAID = "polls with an outcome; which nobody asked for; to the proposal; return the value that was accepted"
 
 
 def make_cluster(board_count: int = 7, seed: int = 1, **options: Any) -> GossipCluster:

@@ -244,11 +244,20 @@ def _check_proposer_turns(run: Run, findings: Findings) -> dict[int, str]:
     return turns
 
 
+def _inherited_turns(run: Run, epoch_start: int, total_stake: int) -> dict[str, float]:
+    """Board -> how many turns it was owed, or ahead, under the earlier stakes. Rescaling keeps that within 2."""
+    return {
+        run.names.get(event.fields["board"], ""): min(2.0, abs(event.fields["priority"]) / total_stake)
+        for event in run.at_height(epoch_start, "staked")
+    }
+
+
 def _check_turns_are_proportional(run: Run, turns: dict[int, str], findings: Findings) -> float:
     """Checks turns against shares at the end of each epoch, while stakes are unchanged. Returns the worst deviation."""
     worst_deviation = 0.0
     turn_counts: Counter[str] = Counter()
     previous_stakes: dict[str, int] | None = None
+    inherited_turns: dict[str, float] = {}
     height_count = 0
     for epoch_start in range(1, max(turns, default=0) - run.epoch + 2, run.epoch):
         epoch_turns = [turns[height] for height in range(epoch_start, epoch_start + run.epoch) if height in turns]
@@ -258,12 +267,13 @@ def _check_turns_are_proportional(run: Run, turns: dict[int, str], findings: Fin
             continue
         if stakes != previous_stakes:
             turn_counts, height_count, previous_stakes = Counter(), 0, dict(stakes)
+            inherited_turns = _inherited_turns(run, epoch_start, sum(stakes.values()))
         turn_counts.update(epoch_turns)
         height_count += run.epoch
         for board, stake in stakes.items():
             deviation = turn_counts[board] - height_count * stake / sum(stakes.values())
             worst_deviation = max(worst_deviation, abs(deviation))
-            if abs(deviation) > MAX_TURN_DEVIATION:
+            if abs(deviation) > MAX_TURN_DEVIATION + inherited_turns.get(board, 0.0):
                 turns_text = f"{turn_counts[board]} of {height_count} turns up to height {epoch_start + run.epoch - 1}"
                 stake_text = f"a stake of {stake} of {sum(stakes.values())}"
                 findings.wrong(f"{board} had {turns_text}, with {stake_text}", *_staked_evidence(run, epoch_start))

@@ -16,11 +16,12 @@ from brownout_node.core import schema
 
 from ..config.faults.kinds import kinds_where
 from ..execution.cluster_state import probe_periods
-from ..history.types import EXAMINATION_KEY, BoardEvent, Check
+from ..history.types import BoardEvent, Check, FaultStage
 from .analysis.boots import Outage
 from .analysis.run import Run
 from .analysis.run_index import BROKER_KINDS, POWER_OFF_KINDS
 from .evidence import Findings
+from .quorums import find_noise_end_ns
 
 WRONG = (
     "a running board is still considered dead at the end, a board failed to notice another's long absence, or a board "
@@ -40,6 +41,7 @@ def check(run: Run) -> Check:
         return findings.not_tested("no board was ever suspected or declared dead")
     views = _membership_views(run)
     _check_no_live_board_marked_dead(run, views, findings)
+    _check_deaths_are_revoked(run, views, findings)
     _check_outages_detected(run, views, findings)
     _check_time_to_refute_suspicion(run, views, findings)
     checked_count = findings.metrics["outages_checked"]
@@ -117,15 +119,62 @@ def _check_time_to_refute_suspicion(
             if (before.fields["state"], after.fields["state"]) != (schema.SUSPECT, schema.DEAD):
                 continue
             waited_ms = after.now_ms - before.now_ms
+            if _is_suspicion_overlong(run, before, after):
+                findings.wrong(
+                    f"{observer} declared {observed} dead only after {waited_ms} ms of suspicion", before, after
+                )
+                return
             if before.boot == after.boot and waited_ms < min_suspicion_ms:
                 detail = f"{observer} declared {observed} dead after {waited_ms} ms of suspicion;"
                 findings.wrong(f"{detail} it must get {min_suspicion_ms} ms to refute it", before, after)
                 return
 
 
+def _is_suspicion_overlong(run: Run, suspicion: BoardEvent, death: BoardEvent) -> bool:
+    """A suspicion of a higher incarnation begins anew without an event, so only one of the same incarnation counts."""
+    max_ms = run.setting("suspicion_ms") * _lifeguard_multipliers(run)[1] + run.setting("tick_ms")
+    is_one_suspicion = (suspicion.boot, suspicion.fields["incarnation"]) == (death.boot, death.fields["incarnation"])
+    if not is_one_suspicion or (death.now_ms - suspicion.now_ms - max_ms) * 1_000_000 <= 2 * PROBE_SLACK_NS:
+        return False
+    return _is_judged_strictly(run, death) and not run.disturbed(death.board, suspicion.received_ns, death.received_ns)
+
+
+def _is_judged_strictly(run: Run, event: BoardEvent) -> bool:
+    """Whether all earlier changes of that boot are known, and on time."""
+    boot = run.life_of(event)
+    is_recorded = boot.whole_until >= event.sequence and "member" not in boot.left_out.values()
+    return is_recorded and not run.is_time_unsure and run.has_examination
+
+
+def _check_deaths_are_revoked(run: Run, views: dict[tuple[str, str], list[BoardEvent]], findings: Findings) -> None:
+    """Checks that no board stayed marked as dead through a long time without any fault."""
+    bound_ns = max(run.converge_ns, max_probe_interval_ns(run))
+    for (observer, observed), changes in sorted(views.items()):
+        for death, revival in pairwise(changes):
+            if death.fields["state"] != schema.DEAD or death.boot != revival.boot:
+                continue
+            boot = run.life_of(death)
+            from_ns, until_ns = boot.done_ns(death), boot.done_ns(revival)
+            if until_ns - from_ns < bound_ns or not _is_judged_strictly(run, revival):
+                continue
+            calm_from_ns = max(
+                (
+                    from_ns,
+                    find_noise_end_ns(run),
+                    *(outage.until_ns or run.ended_ns for outage in run.outages_in(from_ns, until_ns)),
+                    *(start_ns for start_ns in run.begun(observed, from_ns) if start_ns <= until_ns),
+                    *(until_ns for event in run.of("degraded") if event.board == observed),
+                )
+            )
+            if run.seen_ns(calm_from_ns, until_ns) >= bound_ns + PROBE_SLACK_NS:
+                duration_text = f"{(until_ns - calm_from_ns) / 1e9:.1f} s in which no fault was in force"
+                findings.wrong(f"{observer} considered {observed} dead for {duration_text}", death, revival)
+                return
+
+
 def _find_death_without_suspicion(run: Run, changes: list[BoardEvent]) -> list[BoardEvent] | None:
     """Returns the changes that show one. At a boot, all boards count as alive."""
-    if EXAMINATION_KEY not in run.history.manifest:  # runs of earlier releases keep their verdicts
+    if not run.has_examination:
         return None
     for before, after in pairwise([None, *changes]):
         if after is None or after.fields["state"] != schema.DEAD:
@@ -238,6 +287,13 @@ def _is_observer_undisturbed(run: Run, outage: Outage, observer: str, absent_boa
     return current_boot is run.boots[observer][-1] or current_boot.done_ns(current_boot.events[-1]) >= until_ns
 
 
+def _is_detection_late(run: Run, outage: Outage, death: BoardEvent) -> bool:
+    """Counts from the fault's proof. News of the board's last incarnation may start the suspicion once more."""
+    proofs_ns = (record.at_ns for record in run.fault_records[outage.fault] if record.stage is FaultStage.PROVEN)
+    due_ns = max([outage.from_ns, find_noise_end_ns(run), *proofs_ns]) + 2 * detection_bound_ns(run)
+    return run.life_of(death).done_ns(death) > due_ns and _is_judged_strictly(run, death)
+
+
 def _check_outages_detected(run: Run, views: dict[tuple[str, str], list[BoardEvent]], findings: Findings) -> None:
     detections = _find_required_detections(run, run.seen_ns)
     host_was_late = run.was_late(0, run.ended_ns)
@@ -257,6 +313,11 @@ def _check_outages_detected(run: Run, views: dict[tuple[str, str], list[BoardEve
         death_event = next((event for event in changes_in_outage if event.fields["state"] == schema.DEAD), None)
         if death_event is not None:
             delays_s.append((run.life_of(death_event).done_ns(death_event) - outage.from_ns) / 1e9)
+            if _is_detection_late(run, outage, death_event):
+                detail = f"{observer} declared {absent_board} dead only after {delays_s[-1]:.1f} s"
+                findings.wrong(
+                    f"{detail}; the limit is {2 * detection_bound_ns(run) / 1e9:.1f} s", outage.applied, death_event
+                )
         elif not changes or changes_in_outage or changes[-1].fields["state"] != schema.DEAD:
             detail = (
                 f"{observer} never declared {absent_board} dead,"

@@ -40,7 +40,7 @@ class QuorumTimeline:
             for board in outage.applied.boards
         ]
         absences += [(board, *lapse) for board in run.voters for lapse in _find_voting_lapses(run, board)]
-        if noise_end_ns := _find_noise_end_ns(run):
+        if noise_end_ns := find_noise_end_ns(run):
             absences += [(board, 0, noise_end_ns) for board in run.voters]
         self._absences = IntervalIndex(absences, lambda absence: absence[1:])
         period_starts_ns = (period.from_ns for period in run.connectivity.periods)
@@ -141,7 +141,7 @@ def find_quorum_members(neighbours: Neighbours, weights: Mapping[str, int], need
     return members
 
 
-def _find_noise_end_ns(run: Run) -> int:
+def find_noise_end_ns(run: Run) -> int:
     """When the simulated network's random losses and delays were over; 0 if it had none."""
     noise = run.history.manifest.get("weather") or {}
     if not any(noise.get(key) for key in NOISE_KEYS):

@@ -100,6 +100,8 @@ def _has_interfering_fault(run: Run, sites: Sites, board: str, outage: Outage, t
     if any(board in other.boards or other.kind in BROKER_KINDS | WITHHOLDING_KINDS for other in other_outages):
         return True
     site = str(outage.applied.evidence["site"])
+    if CABLE in sites.route_names(board) and not all(sites.boards.values()):
+        return True  # the host may relay its cable to a site without boards, where it hears nothing
     reachable_boards = [
         name
         for name in run.boards

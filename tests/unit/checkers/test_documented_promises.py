@@ -23,6 +23,7 @@ from history_builder import HistoryBuilder
 
 ROOT = Path(__file__).resolve().parents[3]
 DOCS = ROOT / "docs"
+MODELS_FOLDER = ROOT / "host/brownout/consistency/protocols"
 PROTOCOLS_PAGE = DOCS / "concepts/protocols.md"  # one section for each of DEFAULT_PROTOCOLS
 GENERAL_RUN_CHECKS = {"crashes", "faults", "telemetry"}  # checks of the run, whatever protocols promise
 PROTOCOLS_WITHOUT_PROMISES = {"adversary"}  # it breaks the promises of others
@@ -111,6 +112,8 @@ def checker_sources(protocols: tuple[str, ...]) -> dict[str, str]:
         file = Path(sys.modules[check.__module__].__file__ or "")
         source_files = [file, *file.parent.glob(f"{file.stem}_*.py")]
         sources[check(run).name] = "".join(source_with_joined_strings(path) for path in source_files)
+    models = "".join(map(source_with_joined_strings, sorted(MODELS_FOLDER.glob("*.py"))))
+    sources |= dict.fromkeys(("answers", "examination"), models)  # these speak in the words of the protocols' models
     return {name: source for name, source in sources.items() if name not in GENERAL_RUN_CHECKS}
 
 

@@ -17,7 +17,7 @@ from brownout_node.core import schema
 
 from ...config.faults.kinds import kinds_where
 from ...history.examination import whole_history
-from ...history.types import DIGEST_CHANGES_KEY, BoardEvent, History, Operation, Outcome
+from ...history.types import DIGEST_CHANGES_KEY, EXAMINATION_KEY, BoardEvent, History, Operation, Outcome
 from ...subjects.protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS, filter_protocols
 from . import unplanned
 from .boots import Boot, Outage
@@ -63,6 +63,8 @@ class Run(RunIndex):
         self.boards: list[str] = [name for _, name, _ in sorted(roster)]
         self.voters: list[str] = [name for name in self.boards if self.weights[name] > 0]
         self.total_weight = sum(self.weights.values())
+        # Runs of earlier releases have none. They keep their verdicts, so the rules that came with it spare them too.
+        self.has_examination = EXAMINATION_KEY in manifest
         self.never_began = not (self.finished or "began_ns" in manifest or history.events or history.operations)
         self.gapped = frozenset((gap.board, gap.boot) for gap in history.gaps)  # boots with missing events
         self.gapped_boards = frozenset(gap.board for gap in history.gaps)

@@ -15,7 +15,7 @@ MAX_SESSIONS = 32
 MAX_KEY_BYTES = 32
 MAX_RECENT_TRANSFERS = 64
 EXAMINED_AMOUNT = 17
-START_UP_RESENDS = 16  # in non-blocking mode a board first reads the log, which may take this many times `resend_ms`
+START_UP_RESENDS = 16  # in non-blocking mode a board first prepares the log, which may take this many times `resend_ms`
 
 
 def parse_transfer(operation: Operation) -> tuple[str, int] | None:

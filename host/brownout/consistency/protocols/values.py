@@ -59,7 +59,7 @@ class StrongRegister(WriteList):
 
     def can_hold(self, value: str | None, since_ns: int) -> bool:
         return self.has_overflowed or any(
-            write.value == value and write.replaced_ns >= since_ns for write in self.writes
+            write.value == value and write.replaced_ns > since_ns for write in self.writes
         )
 
     def can_be_set(self, since_ns: int) -> bool:
