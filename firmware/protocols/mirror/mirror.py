@@ -56,6 +56,7 @@ EVENTS = (
     (154, "removed", "client:u request:u key:k value:v line:u number:u replaced:o"),
     (155, "assigned", "client:u request:u key:k value:v stamp:u line:u number:u"),
     (156, "mirrored", "type:u key:k value:v line:u number:u a:u b:u"),  # another board's update was merged
+    (157, "mirror_seen", "line:u number:u"),  # the vector: at a boot, and where it moves further than the others say
 )
 OPERATIONS = (
     # value: a decimal integer, which may be negative. The answer is the local total.
@@ -123,7 +124,10 @@ class Mirror:
         self._hash_xor = 0  # exclusive or of the rows' hashes
         self._recent_replies = []  # (client, request, status, value, height), latest last
         self._reported_hash = None
+        self._last_merged = None  # the dot of the last `mirrored` event
         self._load_journal(stored)
+        for line in sorted(self.vector) or (self._local_line,):
+            node.emit(157, (line, self.seen(line)))
         # The peers that may still be reading the store that this board has lost.
         self._stale_readers = [] if self._local_line == node.board else list(self._peers)
         # The state of the current pull. Only one runs at a time.
@@ -513,6 +517,7 @@ class Mirror:
             if old_rows and (old_rows[0][5], old_rows[0][0]) > (a, line):
                 return True
         self._replace([other[:2] for other in old_rows], row)
+        self._last_merged = row[:2]
         self.node.emit(156, (kind, key, value, line, number, a, b))
         return True
 
@@ -546,6 +551,8 @@ class Mirror:
         if number > entry[0]:
             entry[0] = number
             self.node.persist(_LINES_KEY + entry[1], codec.pack("uu", (line, number)))
+            if line != self._local_line and (line, number) != self._last_merged:
+                self.node.emit(157, (line, number))
         return True
 
     def _free_slot(self, used_slots):
@@ -574,6 +581,8 @@ PROTOCOL = Mirror
 # event removed: The board has removed an element from a set or, if `replaced`, has added the same element anew.
 # event assigned: The board has set a register.
 # event mirrored: The board has merged an update of a counter, set or register that another board sent.
+# event mirror_seen: The board has seen all updates of the writer `line` up to `number`, including those that were
+#   replaced or removed before they got here.
 # operation increment: Adds an amount, which may be negative, to a counter.
 # operation add: Adds an element to a set.
 # operation remove: Removes an element from a set.

@@ -26,6 +26,7 @@ from .digest_holdings import build_digest_holdings
 from .gossip_spread import SpreadMeter
 from .holdings import Holdings, build_log_holdings
 from .interval_index import IntervalIndex, RunningMaximum, duration_excluding_ns
+from .mirror_holdings import build_mirror_holdings
 from .run_index import BROKER_KINDS, RunIndex
 from .store_holdings import build_store_holdings
 from .views import Views
@@ -90,11 +91,13 @@ class Run(RunIndex):
 
     @cached_property
     def store(self) -> SpreadMeter | None:
-        """What each board held of the gossip store, or else of a user's own state; None if there is no such record."""
+        """What each board held of the gossip store, or else of `mirror` or a user's own state; None if unknown."""
         holdings = None
         if "gossip" in self.protocols and self._is_cluster:
             holdings = build_store_holdings(self, self.connectivity)
         if holdings is None or not holdings.updates:
+            holdings = build_mirror_holdings(self, self.connectivity)
+        if holdings is None:
             own_states = (self.own_state(name) for name in self.history.manifest.get(DIGEST_CHANGES_KEY, ()))
             return next((meter for meter in own_states if meter is not None), None)
         return self._make_meter(holdings)
