@@ -71,9 +71,9 @@ def test_journal_faults_resets_and_serial_only_boards_need_neither_jig_nor_tls(t
         rig = set_up_as_in_tutorial(tmp_path)
         assert not rig.place.jig
         assert not rig.board("b3").tls
-        faults = [("reset", 1), ("bitrot", 8), ("wipe", 11), ("restore", 14)]
+        faults = [("reset", 1), ("bitrot", 8), ("wipe", 11), ("restore", 14), ("trap", 17)]
         (tmp_path / "c.toml").write_text(
-            '[campaign]\nname = "c"\nvoters = 3\nduration_s = 17\nprotocols = ["membership", "vote", "recovery"]\n'
+            '[campaign]\nname = "c"\nvoters = 3\nduration_s = 19\nprotocols = ["membership", "vote", "recovery"]\n'
             "serial_only = 1\n[workload]\noperations_per_s = 30\n"
             + "".join(f'[[fault]]\nkind = "{kind}"\nat_s = {at_s}\nselect = ["b2"]\n' for kind, at_s in faults)
         )

@@ -50,8 +50,10 @@ def find_what_rig_lacks(campaign: Campaign, rig: Rig) -> tuple[list[str], tuple[
 def _find_lack_of_heap(run_plan: Plan, campaign: Campaign, rig: Rig) -> list[str]:
     """Takes the model `esp32` for a stock board. The flasher measures each board, and has the last word."""
     for board in run_plan.boards:
-        if board.model == SMALL_HEAP_PLATFORM and board.mesh == "mqtt" and rig.boards:
-            mqtt = {"tls": isinstance(rig.place, BenchSpec) and rig.board(board.name).tls}
+        is_on_bench = isinstance(rig.place, BenchSpec)
+        mqtt = {"tls": is_on_bench and rig.board(board.name).tls}
+        imitates_esp32 = is_on_bench and board.model == "virtual" and not mqtt["tls"]  # on the mock bench
+        if (board.model == SMALL_HEAP_PLATFORM or imitates_esp32) and board.mesh == "mqtt" and rig.boards:
             try:
                 require_enough_heap(
                     board.name, STOCK_ESP32_HEAP, required_heap_kib, campaign.protocols, campaign.boards, ("", ""), mqtt

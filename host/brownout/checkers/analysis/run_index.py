@@ -260,6 +260,9 @@ def _build_outages(history: History) -> list[Outage]:
             from_ns = min([from_ns, *(change.earliest_ns for change in observed_changes([applied]))])
         if proof is not None and applied.kind in TRIGGERED_POWER_OFF_KINDS:  # when it had struck on all its boards
             from_ns = max((times_ns[0] for times_ns in proof.evidence.get("off_ns", {}).values()), default=proof.at_ns)
+            cuts = [change for change in observed_changes([proof]) if change.is_taken and change.stops_or_starts_board]
+            if cuts and not history.plan.get("under_test"):
+                from_ns = max(cut.earliest_ns for cut in cuts)
         boards = frozenset(board for record in record_by_stage.values() for board in record.boards)
         cut_links = _links_proven_cut(proof)
         affected_boards = boards | {board for pair in cut_links for board in pair if board != "host"}

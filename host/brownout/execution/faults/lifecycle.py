@@ -167,11 +167,13 @@ class ActiveFault:
         if stage is FaultStage.APPLIED:
             self.in_effect_ns = max((change.latest_ns for change in changes), default=self.testbed.now_ns())
 
-    def note_change(self, resource: Resource, names: Sequence[str], started_ns: int, *, is_taken: bool) -> None:
-        """Notes, for the next stage's record, that a command from `started_ns` until now has switched these."""
+    def note_change(
+        self, resource: Resource, names: Sequence[str], started_ns: int, *, is_taken: bool, until_ns: int | None = None
+    ) -> None:
+        """Notes, for the next stage's record, that these changed between `started_ns` and `until_ns`, or now."""
         boards = [name for name in names if name in self.testbed.names] or self.boards or [""]
         for board in boards:
-            command = ObservedChange(resource.name, board, is_taken, started_ns, self.testbed.now_ns())
+            command = ObservedChange(resource.name, board, is_taken, started_ns, until_ns or self.testbed.now_ns())
             if (change := self.testbed.narrow_change(command)) is not None:
                 self._unrecorded_changes.append(change)
 

@@ -27,12 +27,14 @@ HALT_SILENCE_S = 1.0  # a halted board's console is silent for at least this lon
 def _wait_for_own_power_loss(
     active: ActiveFault,
     board: str,
+    armed_ns: int,
     deadline_ns: int,
     is_own: Callable[[PowerState], bool],
     between_polls: Callable[[], None],
 ) -> int | None:
     """Waits until this fault has cut the board's power, and keeps it off. Returns the time; None if it ran out."""
     testbed = active.testbed
+    running_ns, boot = armed_ns, testbed.cluster_state.boot_numbers([board])
     while True:
         if testbed.wait_for_power(board, on=False, within_s=POWER_POLL_S):
             off_ns = testbed.now_ns()
@@ -40,10 +42,13 @@ def _wait_for_own_power_loss(
                 state = testbed.power.state([board])[board]
                 if not state.on and is_own(state):
                     active.keep_off(board)
+                    active.note_change(POWER, [board], running_ns, is_taken=True, until_ns=off_ns)
                     return off_ns
             active.shared.stop.wait(RIVAL_POLL_S)
         if testbed.now_ns() >= deadline_ns or active.shared.no_new_faults.is_set():
             return None
+        if (current_boot := testbed.cluster_state.boot_numbers([board])) != boot:  # another fault has restarted it
+            running_ns, boot = testbed.now_ns(), current_boot
         between_polls()
 
 
@@ -134,7 +139,7 @@ def _wait_for_trap_to_cut_power(
             return True  # the board's last event may have gone with its power
         return active.testbed.cluster_state.wait_for_trap(board, armed_ns, RIVAL_POLL_S) is not None
 
-    return _wait_for_own_power_loss(active, board, deadline_ns, is_own, keep_armed)
+    return _wait_for_own_power_loss(active, board, armed_ns, deadline_ns, is_own, keep_armed)
 
 
 def _wait_for_halt(
@@ -213,7 +218,8 @@ def run_cut_mid_write(active: ActiveFault) -> None:
             )
 
         def wait(for_s: float) -> int | None:
-            return _wait_for_own_power_loss(active, board, testbed.now_ns() + int(for_s * 1e9), is_own, lambda: None)
+            deadline_ns = testbed.now_ns() + int(for_s * 1e9)
+            return _wait_for_own_power_loss(active, board, armed_ns, deadline_ns, is_own, lambda: None)
 
         if (off_ns := wait(timeout_s)) is None and next_write_timeout_s:
             slow_writers.add(board)
@@ -223,6 +229,7 @@ def run_cut_mid_write(active: ActiveFault) -> None:
             boot_numbers.update(testbed.cluster_state.boot_numbers([board]))
         return off_ns
 
+    armed_ns = testbed.now_ns()
     active.take(ARMED_CUT, active.boards, switch_cut, active.fault.id)
     boot_numbers = testbed.cluster_state.boot_numbers(active.boards)
     active.record_stage(FaultStage.APPLIED, {"operation": operation, "byte": byte, "last_boots": dict(boot_numbers)})
