@@ -22,6 +22,11 @@ BROWNOUT_WIFI_PASSWORD=password brownout rig new --bench --gateway $PI --wifi ho
 """
 
 
+@pytest.fixture(autouse=True)
+def use_home_of_mock(tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))  # it has the user's SSH key
+
+
 def set_up_as_in_tutorial(folder):
     """Returns the rig of a bare mock bench, which has not been qualified."""
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
