@@ -30,6 +30,22 @@ def test_split_lasts_as_long_as_the_command_says(bench):
     assert run_brownout_json(bench.folder, "link", "counts", *rig) == []
 
 
+def test_fault_by_hand_neither_prolongs_nor_replaces_another(bench):
+    short = ("--rig", str(bench.write_modified_rig("short", "lease_s = 10.0", "lease_s = 8.0")))
+    long = ("--rig", str(bench.write_modified_rig("long", "lease_s = 10.0", "lease_s = 600.0")))
+    first, second, third = (
+        run_brownout_json(bench.folder, "link", "split", "b1", "b2", *rig) for rig in (long, short, long)
+    )
+
+    def list_rules():
+        return {count["rule"] for count in run_brownout_json(bench.folder, "link", "counts", *long)}
+
+    wait_until(lambda: not list_rules() & set(second), "the short one ends", TIMEOUT_S)
+    assert list_rules() == {*first, *third}
+    assert first != third
+    run_brownout("link", "clear", *long, code=0)
+
+
 def test_board_keeps_tls_until_the_gateway_is_set_up_again(bench):
     rig = bench.write_modified_rig("plain", 'name = "b1"', 'name = "b1"\ntls = false')
     assert "another `mqtt_port` or `tls` for b1" in run_brownout("flash", "--rig", str(rig), code=4).stderr

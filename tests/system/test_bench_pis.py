@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import re
 import subprocess
-from contextlib import closing
-from dataclasses import replace
+import sys
 from pathlib import Path
 
 import pytest
 from brownout.config.rig.file import read_rig
-from brownout.hardware.gateway.connection import GatewayUnreachableError, SshGateway
 from cli_runner import run_brownout
 from namespace_bench import bench_fixture
 from test_bench_tutorial import BLOCK_PATTERN, follow_tutorial
@@ -52,10 +50,22 @@ def test_pis_need_outlets_only_for_power_faults(bench, tmp_path):
     assert first_processes(bench) == before
 
 
+UNKNOWN_NAME_SCRIPT = """
+import sys
+from dataclasses import replace
+from brownout.config.rig.file import load_rig
+from brownout.hardware.gateway.connection import SshGateway
+SshGateway(replace(load_rig(sys.argv[1]).gateways["b1"], host="b1.invalid")).run(["true"])
+"""
+
+
+@pytest.mark.needs("unshare")
 def test_unknown_name_counts_as_a_pi_that_is_still_booting(bench):
-    spec = replace(bench.rig.gateways["b1"], host="")  # fails to resolve without asking a name server
-    with closing(SshGateway(spec)) as gateway, pytest.raises(GatewayUnreachableError, match="no such host name"):
-        gateway.run(["true"])
+    """It runs without a network, so that no name server is asked."""
+    command = ["unshare", "--net", sys.executable, "-c", UNKNOWN_NAME_SCRIPT, bench.rig.source]
+    last_line = subprocess.run(command, capture_output=True, text=True, check=False).stderr.splitlines()[-1]
+    assert "GatewayUnreachableError" in last_line
+    assert "no such host name" in last_line
 
 
 def test_guide_leads_from_ssh_to_a_valid_run(tmp_path):

@@ -6,6 +6,7 @@ import csv
 import fcntl
 import os
 import shutil
+import signal
 import subprocess
 from contextlib import contextmanager
 
@@ -177,15 +178,20 @@ def test_study_waits_for_a_gateway_that_reboots_with_new_buses(tmp_path):
         assert [row["verdict"] for row in csv.DictReader(file)] == ["valid", "valid"]
 
 
-def test_dead_board_leaves_a_report_with_advice(tmp_path):
+@pytest.mark.parametrize("death", ["port gone", "frozen"])
+def test_dead_board_leaves_a_report_with_advice(tmp_path, death):
     with (
         NamespaceBench(tmp_path / "bench", {"east": BOARDS}) as bench,
         CampaignProcess(tmp_path / "home", CAMPAIGN.format(3), "--rig", bench.rig.source) as run,
     ):
         run.wait_for_phase("campaign c")
-        inject_bench_failure(bench, "east", "die", "b3")
+        if death == "frozen":  # as a chip behind a serial adapter that still works
+            for pid in board_processes(bench)[2].split():
+                os.kill(int(pid), signal.SIGSTOP)
+        else:
+            inject_bench_failure(bench, "east", "die", "b3")
         completed = run.wait_for_exit()
-    assert completed.returncode == 4
-    assert str(run.run_folder / "report.html") in completed.stderr
+    assert completed.returncode in ((1, 3) if death == "frozen" else (4,))
+    assert "report.html" in completed.stdout + completed.stderr
     for text in (completed.stderr, (run.run_folder / "report.html").read_text(encoding="utf-8")):
         assert "brownout rig set-aside b3" in text

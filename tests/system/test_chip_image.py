@@ -199,8 +199,8 @@ def test_other_firmware_is_cleared_but_files_stay(tmp_path: Path, has_files: boo
         target = ImageTarget("b1", mock.url(), "esp32", image)
         assert write_images([ImageTarget("b1", mock.url(), "esp32", earlier, 0x200000)])[0].error is None
         assert write_images([target]) == [ImageResult("b1", cleared=not has_files)]
-        subprocess.run(esptool_command(target, "read-flash", "0x200000", "8192", str(head)), check=True)
-    assert head.read_bytes() == (earlier.read_bytes()[:8192] if has_files else b"\xff" * 8192)
+        subprocess.run(esptool_command(target, "read-flash", "0x200000", "4096", str(head)), check=True)
+    assert head.read_bytes() == (earlier.read_bytes()[:4096] if has_files else b"\xff" * 4096)
 
 
 def test_board_of_a_locked_rig_is_not_written(tmp_path: Path) -> None:

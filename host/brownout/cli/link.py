@@ -37,8 +37,8 @@ def link() -> None:
 
     With --for, a command holds its fault for that long and then undoes it. Without --for, it returns at once and leaves
     the fault in place. In a virtual lab, it does not expire: undo it with `brownout link clear`. On a bench, real or
-    imitated, it expires at most `lease_s` seconds (a setting in the rig file) after your last link command, so that no
-    fault is left behind if this computer crashes. A new fault can replace an earlier one that involves the same boards.
+    imitated, each fault expires after `lease_s` seconds (a setting in the rig file), so that none is left behind if
+    this computer crashes.
 
     On real boards, these commands need a `[links]` table in the rig file. Without one, only a campaign can inject link
     faults.
@@ -48,7 +48,7 @@ def link() -> None:
 def _apply_link_fault(
     rig_name: str, as_json: bool, for_s: float | None, kind: str, boards: Sequence[str], parameters: dict[str, Any]
 ) -> None:
-    """Sets the rules for one kind of fault, as a campaign would, replacing those of that kind on the same boards."""
+    """Sets the rules for one kind of fault, as a campaign would."""
     from ..labs.bench import BenchSpec
     from ..labs.open_rig import apply_link_fault
 

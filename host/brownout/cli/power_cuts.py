@@ -294,6 +294,13 @@ def _open_target(
 
         if start_with is not None and not start_with.is_dir():
             raise UsageError(f"--start-with: {start_with} is not a folder")
+        if fixed_path is not None and not fixed_path.exists():
+            parent = next(parent for parent in fixed_path.resolve().parents if parent.is_dir())
+            echo_line(
+                f"note      {fixed_path} does not exist, so files that the program creates directly in {parent} are"
+                " discarded; create that folder to keep them",
+                err=True,
+            )
         return FolderTarget(command, model=model or "ext4", start_with=start_with, fixed_path=fixed_path)
     from ..power_cuts.flash_file import FlashFileTarget
 

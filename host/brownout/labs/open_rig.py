@@ -324,15 +324,21 @@ def heal_rig(open_rig: OpenRig, timeout_s: float | None = None, retry_command: s
 
 
 def apply_link_fault(open_rig: OpenRig, kind: str, boards: Sequence[str], parameters: Mapping[str, Any]) -> list[str]:
-    """Applies a link fault as a campaign would, and returns the ids of its rules.
-
-    It replaces an earlier fault of the same kind on the same boards.
-    """
+    """Applies a link fault as a campaign would, and returns the ids of its rules. Earlier faults stay as they are."""
     endpoints = (*boards, *parameters.get("from", ()), *parameters.get("to", ()))
     for board in endpoints:
         if board != HOST:
             open_rig.rig.board(board)
-    fault = PlannedFault(f"hand.{kind}.{'-'.join(endpoints)}", kind, 0.0, 0.0, tuple(boards), parameters=parameters)
+    name, used_ids = (
+        f"hand.{kind}.{'-'.join(endpoints)}",
+        {count.rule.rpartition(".")[0] for count in open_rig.link.counts()},
+    )
+    fault_id = next(
+        candidate
+        for candidate in (name, *(f"{name}+{number}" for number in range(1, len(used_ids) + 1)))
+        if candidate not in used_ids
+    )
+    fault = PlannedFault(fault_id, kind, 0.0, 0.0, tuple(boards), parameters=parameters)
     rules = link_rules(fault, boards, open_rig.names)
     if not rules:
         raise UsageError(f"link {kind}: nothing to do; name at least one board")

@@ -15,9 +15,27 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from typing import Any
 
-from ..config.rig import lock as file_lock
 from ..config.rig.file import Rig
-from ..config.rig.lock import BenchInUseError, BenchLock, describe_lock, describe_waiters
+from ..config.rig.lock import (
+    POLL_INTERVAL_S,
+    BenchInUseError,
+    BenchLock,
+    acquire_lock,
+    current_lock,
+    current_locks,
+    describe_lock,
+    describe_queue,
+    describe_wait,
+    describe_waiters,
+    hold_bench_lock,
+    in_use_error,
+    not_next_error,
+    process_start_time,
+    release_lock,
+    remove_unreadable_locks,
+    user_name,
+    wait_for_lock,
+)
 from ..hardware.gateway.connection import GatewayUnreachableError, SshGateway
 from ..hardware.gateway.lock_session import LockSession, repeat_in_background
 from ..on_gateway.lock_agent import SILENCE_S
@@ -58,9 +76,9 @@ def _open_session(rig: Rig) -> Iterator[LockSession | None]:
 
 def _describe_self(purpose: str, *, for_process: bool) -> dict[str, Any]:
     pid = os.getpid() if for_process else 0
-    started = file_lock.process_start_time(pid) if pid else ""
+    started = process_start_time(pid) if pid else ""
     return {
-        "owner": file_lock.user_name(),
+        "owner": user_name(),
         "host": socket.gethostname(),
         "purpose": purpose,
         "pid": pid,
@@ -82,8 +100,8 @@ def _read_locks(state: dict[str, Any]) -> list[BenchLock]:
 
 def _refusal_error(rig: Rig, state: dict[str, Any]) -> BenchInUseError:
     if locks := _read_locks(state):
-        return file_lock.in_use_error(rig.source, locks[0])
-    return file_lock.not_next_error(rig.source, state["queue"][0]["owner"], state["queue"][0]["host"])
+        return in_use_error(rig.source, locks[0])
+    return not_next_error(rig.source, state["queue"][0]["owner"], state["queue"][0]["host"])
 
 
 class _HeldLock:
@@ -119,7 +137,7 @@ class _HeldLock:
 def hold_rig(rig: Rig, purpose: str) -> Iterator[LockGuard]:
     """Holds the boards while this process uses them. Raises BenchInUseError, which names whoever has them."""
     with ExitStack() as stack:
-        stack.enter_context(file_lock.hold_bench_lock(rig.source, purpose))
+        stack.enter_context(hold_bench_lock(rig.source, purpose))
         session = stack.enter_context(_open_session(rig))
         if session is None:
             yield lambda: None
@@ -131,7 +149,7 @@ def hold_rig(rig: Rig, purpose: str) -> Iterator[LockGuard]:
 
 def read_holders(rig: Rig) -> tuple[list[BenchLock], list[str]]:
     """The locks, a process's first, and a line for each user in the queue."""
-    locks, queue_lines = file_lock.current_locks(rig.source), file_lock.describe_queue(rig.source)
+    locks, queue_lines = current_locks(rig.source), describe_queue(rig.source)
     with _open_session(rig) as session:
         if session is None:
             return locks, queue_lines
@@ -147,8 +165,8 @@ def read_holders(rig: Rig) -> tuple[list[BenchLock], list[str]]:
 def require_unused(rig: Rig) -> None:
     """Raises BenchInUseError if a process is using the boards, or if another user has reserved them."""
     for lock in read_holders(rig)[0]:
-        if lock.pid or (lock.owner, lock.host) != (file_lock.user_name(), socket.gethostname()):
-            raise file_lock.in_use_error(rig.source, lock)
+        if lock.pid or (lock.owner, lock.host) != (user_name(), socket.gethostname()):
+            raise in_use_error(rig.source, lock)
 
 
 def reserve_rig(rig: Rig, purpose: str, for_s: float, report_wait: Callable[[str], object] | None = None) -> BenchLock:
@@ -156,10 +174,10 @@ def reserve_rig(rig: Rig, purpose: str, for_s: float, report_wait: Callable[[str
     with _open_session(rig) as session:
         if session is None:
             if report_wait is None:
-                return file_lock.acquire_lock(rig.source, purpose, for_s)
-            return file_lock.wait_for_lock(rig.source, purpose, for_s, report_status=report_wait)
-        if report_wait is None and (earlier_lock := file_lock.current_lock(rig.source)):
-            raise file_lock.in_use_error(rig.source, earlier_lock)
+                return acquire_lock(rig.source, purpose, for_s)
+            return wait_for_lock(rig.source, purpose, for_s, report_status=report_wait)
+        if report_wait is None and (earlier_lock := current_lock(rig.source)):
+            raise in_use_error(rig.source, earlier_lock)
         who, last_users = _describe_self(purpose, for_process=False), None
         while not (state := session.request("reserve", who=who, for_s=for_s, wait=bool(report_wait)))["granted"]:
             if report_wait is None:
@@ -168,21 +186,21 @@ def reserve_rig(rig: Rig, purpose: str, for_s: float, report_wait: Callable[[str
             ahead = [f"{entry['owner']} on {entry['host']}" for entry in state["queue"][: state["place"]]]
             if (users := (holder and (holder.owner, holder.host), ahead)) != last_users:
                 last_users = users
-                report_wait(file_lock.describe_wait(holder, ahead))
-            time.sleep(file_lock.POLL_INTERVAL_S)
+                report_wait(describe_wait(holder, ahead))
+            time.sleep(POLL_INTERVAL_S)
         return _read_locks(state)[-1]
 
 
 def unlock_rig(rig: Rig, *, force: bool) -> list[BenchLock]:
     """Ends the reservation, whoever made it. Returns what has ended. force: also take the boards from a process."""
-    file_lock.remove_unreadable_locks(rig.source)
+    remove_unreadable_locks(rig.source)
     locks = read_holders(rig)[0]
     ended_locks = [lock for lock in locks if force or not lock.pid]
     if locks and not ended_locks:
-        raise file_lock.in_use_error(rig.source, locks[0])
-    for lock in file_lock.current_locks(rig.source):
+        raise in_use_error(rig.source, locks[0])
+    for lock in current_locks(rig.source):
         if force or not lock.pid:
-            file_lock.release_lock(rig.source, lock)
+            release_lock(rig.source, lock)
     with _open_session(rig) as session:
         if session is not None:
             session.request("unlock", force=force)

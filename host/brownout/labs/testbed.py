@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Self
 
 from ..config.rig.file import PlannedBoard, Rig
+from ..config.rig.ledger import format_set_aside_advice
 from ..config.rig.sites import routes_config
 from ..errors import HealError, RigError, UsageError, join_with_cleanup_error
 from ..hardware.flashing import next_release
@@ -20,6 +21,7 @@ from .bench.qualify import saved_hardware_times
 from .lab import LabSetup
 from .watched_rig import POWER_POLL_INTERVAL_S, WatchedRig
 
+DEAD_AFTER_S = 10.0  # the firmware reports its metrics much more often
 PORT_TIMEOUT_S = 10.0  # for a serial port to appear after power-on
 PORT_ADVICE = (
     "is the board plugged in, and is `port` right? /dev/ttyUSB0 may come back under another name: "
@@ -170,6 +172,19 @@ class Testbed(WatchedRig):
             qualified_boot_s, switch_times = saved_hardware_times(self.rig, self.names)
             metadata["boot_s"] = round(max(qualified_boot_s, (max(ready_times_ns) - self._powered_ns) / 1e9), 1)
             metadata["switch_times"] = switch_times
+        return metadata
+
+    def last_facts(self) -> dict[str, Any]:
+        """Also names real boards that have fallen silent for good, although their serial adapters are still there."""
+        metadata, now_ns = super().last_facts(), self.now_ns()
+        silent_since_ns = now_ns - int(DEAD_AFTER_S * self.rig.pace[1] * 1e9)
+        silent_boards = [
+            name for name in self.names if (self._signs_of_life.last_ns(name, now_ns) or now_ns) < silent_since_ns
+        ]
+        if self.rig.place.is_wired and silent_boards and len(silent_boards) < len(self.names):
+            advice = format_set_aside_advice(self.rig.source, silent_boards)
+            metadata["dead_boards"] = f"{', '.join(silent_boards)} fell silent for good, and may be broken. {advice}"
+            self.progress(metadata["dead_boards"], 1, 1)
         return metadata
 
     def prepare_upgrade(self, boards: Sequence[str]) -> Callable[[], None]:

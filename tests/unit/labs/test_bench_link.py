@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import threading
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
+from brownout.config.faults.planned import PlannedFault, link_rules
 from brownout.contracts import CommandResult
 from brownout.errors import RigError
 from brownout.hardware.gateway.leases import GatewayLeases
@@ -177,4 +179,17 @@ def test_invalid_proxy_reply_names_gateway() -> None:
     bench.proxy.stdout = "no"
     with pytest.raises(RigError, match="gateway proxy: linkctl link answered 'no'"):
         bench.link.counts()
+    bench.link.close()
+
+
+@pytest.mark.parametrize("boards", [("b1",), ("b1", "b2")])
+def test_tc_and_proxy_never_meet_the_same_message(boards: tuple[str, ...]) -> None:
+    bench, all_boards = TwoGatewayBench("tc"), ("b1", "b2", "b3")
+    fault = PlannedFault("f1", "loss", 0.0, 1.0, boards, parameters={"percent": 10})
+    bench.proxy.stdout = json.dumps([{"rule": "f1.1", "source": "b1", "target": "b3", "matched": 0, "passed": 0}])
+    bench.link.apply(link_rules(fault, boards, all_boards))
+    (command,) = bench.proxy.commands
+    (proxy_rule,) = json.loads(command.argv[3])
+    assert bench.east.count_commands("loss=10") + bench.west.count_commands("loss=10") == len(boards)
+    assert (proxy_rule["sources"], proxy_rule["targets"]) == (list(boards), sorted(set(all_boards) - set(boards)))
     bench.link.close()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import select
 from pathlib import Path
 
 import pytest
@@ -91,3 +93,12 @@ def test_generated_rig_file_reflects_probe_results(tmp_path: Path) -> None:
 )
 def test_model_is_derived_from_chip_name(machine: str, model: str) -> None:
     assert model_for_machine(machine) == model
+
+
+@pytest.mark.rest
+def test_search_sends_nothing_to_other_devices(tmp_path: Path, terminal: tuple[int, str]) -> None:
+    printer, port = terminal
+    os.write(printer, b"start\r\necho: Marlin\r\n")
+    specs = board_specs(tmp_path, gone="aa")
+    assert locate_boards(specs, list_other_ports=lambda: [port]) == {"b1": specs[0].port}
+    assert not select.select([printer], [], [], 0)[0] or b"\x03" not in os.read(printer, 4096)

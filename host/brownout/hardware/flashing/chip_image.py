@@ -29,6 +29,7 @@ from mpremote.transport import TransportError
 from ...contracts import Progress, quiet
 from ...errors import RigError, UsageError
 from ...util.atomic_write import write_text
+from .board_image import BLOCK_BYTES
 from .partitions import ESP32_IMAGE_OFFSETS as ESP32_IMAGE_OFFSETS
 from .partitions import FILE_SYSTEM_HEAD_BYTES, can_micropython_start, find_file_system_offset
 from .prompt import BoardPrompt, UnresponsiveError
@@ -145,6 +146,7 @@ def esptool_command(target: ImageTarget, subcommand: str, *arguments: str, start
     before = "default-reset" if target.reset else "no-reset"
     after = "hard-reset" if target.reset and start_board else "no-reset"
     options = ["--chip", target.chip, "--port", target.port, "--before", before, "--after", after]
+    options += ["--no-stub"] if (subcommand, target.chip) == ("read-flash", "esp32") else []  # only its ROM can read
     if subcommand not in ("write-flash", "verify-flash"):
         return [sys.executable, "-m", "esptool", *options, subcommand, *arguments]
     offset = ESP32_IMAGE_OFFSETS[target.chip] if target.offset is None else target.offset
@@ -238,14 +240,19 @@ def _clear_foreign_data(target: ImageTarget) -> bool:
     offset = find_file_system_offset(target.image.read_bytes(), target.chip)
     if offset is None:
         return False
+    if can_micropython_start(lambda block: _read_flash(target, offset + block * BLOCK_BYTES, BLOCK_BYTES)):
+        return False
     region = (hex(offset), hex(FILE_SYSTEM_HEAD_BYTES))
-    with tempfile.TemporaryDirectory() as folder:
-        head = Path(folder) / "head.bin"
-        _run_step(target, "read-flash", esptool_command(target, "read-flash", *region, str(head), start_board=False))
-        if can_micropython_start(head.read_bytes()):
-            return False
     _run_step(target, "erase-region", esptool_command(target, "erase-region", *region, start_board=False))
     return True
+
+
+def _read_flash(target: ImageTarget, offset: int, size: int) -> bytes:
+    with tempfile.TemporaryDirectory() as folder:
+        path = Path(folder) / "read.bin"
+        argv = esptool_command(target, "read-flash", hex(offset), hex(size), str(path), start_board=False)
+        _run_step(target, "read-flash", argv)
+        return path.read_bytes()
 
 
 def _run_step(target: ImageTarget, step: str, argv: list[str], retry_for_s: float = 0.0) -> None:

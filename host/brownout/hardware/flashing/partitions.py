@@ -9,7 +9,7 @@ Must not write to a board, or change anything except the table and the flash aft
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
@@ -113,11 +113,11 @@ def find_file_system_offset(image: bytes, chip: str) -> int | None:
     )
 
 
-def can_micropython_start(head: bytes) -> bool:
-    """Whether flash that begins like this is blank, LittleFS or FAT. MicroPython takes anything else for damage."""
-    has_littlefs = any(b"littlefs" in head[start : start + 64] for start in range(0, len(head), BLOCK_BYTES))
-    has_fat = head[510:512] == b"\x55\xaa"
-    return has_littlefs or has_fat or not head.strip(b"\xff")
+def can_micropython_start(read_block: Callable[[int], bytes]) -> bool:
+    """Whether the flash of these blocks is blank, FAT or LittleFS. MicroPython takes anything else for damage."""
+    first_block = read_block(0)
+    is_blank, is_fat = not first_block.strip(b"\xff"), first_block[510:512] == b"\x55\xaa"
+    return is_blank or is_fat or b"littlefs" in first_block[:64] or b"littlefs" in read_block(1)[:64]
 
 
 def _verify_checksums(image: bytes, image_offset: int, table: PartitionTable, file_name: str) -> None:

@@ -1,6 +1,6 @@
 """Link faults on a bench. The proxy beside the broker filters messages; a board's gateway takes rules it does better.
 
-    linkctl link apply JSON LEASE_S, link clear ID..., link counts, link renew LEASE_S
+    linkctl link apply JSON LEASE_S, link clear ID..., link counts, link renew LEASE_S ID...
     nft add element inet brownout up { ADDRESS timeout 10s }
 
 Every rule has a lease, which the host renews while it lives. If the host vanishes, the gateways therefore undo
@@ -13,7 +13,7 @@ import ipaddress
 import json
 import threading
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Protocol
 
@@ -123,6 +123,7 @@ class LinkMechanism:
     """
 
     silences = False
+    takes_all_inbound = False  # it acts on all that a rule's targets receive, whatever the rule's sources
 
     def __init__(self) -> None:
         self._rules: dict[str, LinkRule] = {}
@@ -354,7 +355,12 @@ class BenchLink:
         for rule, mechanism in assignments:
             if mechanism is not None:
                 mechanism.apply(rule)
-        if proxy_rules := [rule for rule, mechanism in assignments if mechanism is None]:
+        shaped_rules = [
+            rule for rule, mechanism in assignments if mechanism is not None and mechanism.takes_all_inbound
+        ]
+        if proxy_rules := [
+            _without_shaped_targets(rule, shaped_rules) for rule, mechanism in assignments if mechanism is None
+        ]:
             self._proxy.apply(proxy_rules)
             with self._lock:
                 self._proxy_rule_ids |= {rule.id for rule in proxy_rules}
@@ -434,8 +440,8 @@ class BenchLink:
         return bool(mechanisms) and all(mechanism is not None and mechanism.silences for mechanism in mechanisms)
 
     def _renew_proxy_lease(self) -> None:
-        if self._proxy_rule_ids:
-            self._control.request("link", "renew", self._lease_argument)
+        if rule_ids := self._proxy_rule_ids:
+            self._control.request("link", "renew", self._lease_argument, *sorted(rule_ids))
 
     @property
     def renewal_failure(self) -> str | None:
@@ -444,6 +450,17 @@ class BenchLink:
 
     def close(self) -> None:
         self._renewer.close()
+
+
+def _without_shaped_targets(rule: LinkRule, shaped_rules: Sequence[LinkRule]) -> LinkRule:
+    """Leaves to tc the messages that it meets anyway for the same fault, so that none is delayed or lost twice."""
+    shaped = {
+        board
+        for other in shaped_rules
+        if (other.action, other.amount) == (rule.action, rule.amount)
+        for board in other.targets
+    }
+    return replace(rule, targets=tuple(board for board in rule.targets if board not in shaped) or rule.targets)
 
 
 def _lease_expired_message() -> str:

@@ -160,6 +160,7 @@ class BenchPower:
 
     def on(self, boards: Sequence[str]) -> None:
         """Switches boards on. If a board has powered itself down, its switch is still on and is switched off first."""
+        started_ns = time.monotonic_ns()
         self_stopped_boards = [
             board
             for board, on in self._read_switch_states(boards).items()
@@ -169,6 +170,8 @@ class BenchPower:
             self._ledger.record_power_cuts(self_stopped_boards, may_refuse=False)
             self._switch_and_verify(self_stopped_boards, False)
         self.switch_on(boards)
+        for board in set(boards) - set(self._feeds):
+            self.switch_windows[board] = SwitchWindow(started_ns, time.monotonic_ns(), None)
 
     def switch_on(self, boards: Sequence[str]) -> None:
         """Sets these boards' switches to on, and never to off: a board without a port may well be running."""

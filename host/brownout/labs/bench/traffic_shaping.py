@@ -31,6 +31,8 @@ ACTION_ARGUMENTS = {"bandwidth": "rate={:.0f}", "delay": "delay={:g}", "loss": "
 class TrafficShaper(LinkMechanism):
     """devices and gateway_names are by board. actions: the keys of `ACTION_ARGUMENTS` that tc handles."""
 
+    takes_all_inbound = True
+
     def __init__(
         self,
         devices: Mapping[str, str],

@@ -6,7 +6,7 @@ Boards connect with TLS unless listed as plain, and the broker is reached over l
 holds the addresses, and the messages that rules may name. Rules last only while the host renews them, so a vanished
 host leaves no partition behind. `linkctl` sends commands through DIRECTORY/control.sock:
 
-    link apply JSON [LEASE_S], link clear [ID...], link counts, link renew LEASE_S, link state
+    link apply JSON [LEASE_S], link clear [ID...], link counts, link renew LEASE_S [ID...], link state
     serve replicas|devices        which proxy has the boards' ports: this folder's, or the one for users' own firmware
     devices events|probe|drop     devices mode MODE       for the latter; see on_gateway/devices/proxy.py
 
@@ -62,11 +62,11 @@ def _parse_lease_seconds(text: str) -> float:
 
 
 class LinkController:
-    """Executes `link` commands and keeps the lease. Everything runs in the event loop's thread."""
+    """Executes `link` commands and keeps a lease for each rule. Everything runs in the event loop's thread."""
 
     def __init__(self, proxy: LinkProxy) -> None:
         self.proxy = proxy
-        self._expiry_timer: asyncio.TimerHandle | None = None
+        self._expiry_timers: dict[str, asyncio.TimerHandle] = {}  # by rule
         self.expired_count = 0
         self._started_s = time.monotonic()
         self._stalls: deque[tuple[float, float]] = deque(maxlen=MAX_RECORDED_STALLS)  # in seconds since the start
@@ -87,16 +87,18 @@ class LinkController:
                 raise CommandError("link apply takes a JSON list of rules, and a lease in seconds")
             lease_s = _parse_lease_seconds(args[1]) if len(args) == 2 else DEFAULT_LEASE_S
             try:
-                self.proxy.apply(json.loads(args[0]))
+                rules = json.loads(args[0])
+                self.proxy.apply(rules)
             except (ValueError, TypeError) as error:
                 raise CommandError(f"link apply: {error}") from error
-            self._renew_lease(lease_s)
+            self._renew_leases(lease_s, [rule["id"] for rule in rules])
         elif action == "clear":
             self.proxy.clear(args or None)
             if not args and isinstance(self.proxy, DeviceProxy):
                 self.proxy.set_broker_mode(ACCEPTS)
         elif action == "renew":
-            self._renew_lease(_parse_lease_seconds(args[0] if args else str(DEFAULT_LEASE_S)))
+            lease_s = _parse_lease_seconds(args[0] if args else str(DEFAULT_LEASE_S))
+            self._renew_leases(lease_s, args[1:] or list(self.proxy.rules.rule_ids()))
         elif action == "state":
             return {
                 "connected": self.proxy.connection_states(),
@@ -107,16 +109,18 @@ class LinkController:
             }
         return self.proxy.counts()
 
-    def _renew_lease(self, lease_s: float) -> None:
-        if self._expiry_timer is not None:
-            self._expiry_timer.cancel()
-        self._expiry_timer = asyncio.get_running_loop().call_later(lease_s, self._expire_lease)
+    def _renew_leases(self, lease_s: float, rule_ids: list[str]) -> None:
+        for rule_id in rule_ids:
+            if rule_id in self._expiry_timers:
+                self._expiry_timers[rule_id].cancel()
+            self._expiry_timers[rule_id] = asyncio.get_running_loop().call_later(lease_s, self._expire_lease, rule_id)
 
-    def _expire_lease(self) -> None:
-        if self.proxy.rules.rule_ids():
+    def _expire_lease(self, rule_id: str) -> None:
+        del self._expiry_timers[rule_id]
+        if rule_id in self.proxy.rules.rule_ids():
             self.expired_count += 1
-            print("the host did not renew its rules: all are lifted", file=sys.stderr, flush=True)
-        self.proxy.clear()
+            print(f"the host did not renew rule {rule_id}: it is lifted", file=sys.stderr, flush=True)
+            self.proxy.clear([rule_id])
 
 
 async def serve_command(

@@ -27,6 +27,8 @@ def describe_run(run: Run, faults: Sequence[Mapping[str, Any]], decided_height_c
     parts = [f"{opening} in {format_duration(round(run.since_s(run.ended_ns)))}"]
     if pace := run.history.manifest.get("pace"):
         parts.append(f"the campaign was {pace}")
+    if dead_boards := run.history.manifest.get("dead_boards"):
+        parts.append(dead_boards)
     results = []
     if operations:
         results.append(f"clients got an answer to {answered_count} of {len(operations)} operations")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -21,8 +21,10 @@ from brownout.config.rig.ledger import (
     ledger_path,
     read_set_aside_boards,
 )
+from brownout.contracts import Support
 from brownout.errors import RigError, UsageError
 from brownout.labs.bench import BenchSpec, budgets
+from brownout.labs.bench.qualify import OutletFinding, unproven_outlets, write_qualification
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -226,3 +228,21 @@ def test_corrupt_ledger_blocks_power_cuts(tmp_path: Path, text: str) -> None:
     with pytest.raises(RigError, match=r"rig\.ledger\.json cannot be read"):
         ledger.record_power_cuts(["b1"])
     assert ledger.path.read_text() == text
+
+
+def test_cuts_in_a_write_and_upgrades_are_budgeted(rig: Rig, tmp_path: Path) -> None:
+    rig = replace(rig, support=dict.fromkeys(rig.support, Support.PHYSICAL))
+    ledger = WearLedger(rig.source, SafetySpec())
+    for _ in range(5):
+        ledger.record_power_cuts(["b2"])
+    with pytest.raises(RigError, match="b2 has had 5 power cycles"):
+        budgets.require_cut_budget(plan(make_campaign(tmp_path, "cut_mid_write", '["b2"]'), rig, 1), rig)
+    frugal_rig = rig.with_place(safety=SafetySpec(erases_per_day=60))
+    with pytest.raises(RigError, match="campaign c: b3 would have .* erases of flash"):
+        budgets.require_cut_budget(plan(make_campaign(tmp_path, "upgrade", '["b3"]'), rig, 1), frugal_rig)
+
+
+def test_qualify_keeps_the_failure_of_a_skipped_board(rig: Rig) -> None:
+    write_qualification(rig.source, [OutletFinding("b1", "hub/1", "lies"), OutletFinding("b2", "hub/2", "lies")])
+    write_qualification(rig.source, [OutletFinding("b2", "hub/2")])
+    assert list(unproven_outlets(rig.source)) == ["b1"]
