@@ -325,7 +325,9 @@ class BenchLab(Lab):
                 commands.setdefault(spec.gateway, []).extend(open_outlets(spec).switch(numbers, True))
         path = f".brownout/guard-{hashlib.sha256(self.spec.links.control.encode()).hexdigest()[:16]}.json"
         for name, undo_commands in commands.items():
-            if isinstance(gateway := self._gateways[name], SshGateway):
+            if isinstance(self._gateways[name], SshGateway):
+                # Its own connection: the others close with the switches, which would look like the host's death.
+                gateway = self._exit_stack.enter_context(closing(SshGateway(self.rig.gateways[name])))
                 self._exit_stack.enter_context(undo_if_host_dies(gateway, path, undo_commands, self.spec.links.lease_s))
 
     @cached_property
