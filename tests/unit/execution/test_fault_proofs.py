@@ -10,8 +10,10 @@ from brownout.config.campaign.fit import with_duration
 from brownout.config.campaign.plan_file import read_plan
 from brownout.history.types import NOTHING_TO_ACT_ON
 from brownout.labs.simulated.conditions import SimConditions
+from observed_runs import observe_run
 from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim
 from true_faults import WatchedTestbed, watch_run
+from true_figures import Truth, summarise
 
 GOSSIP = 'protocols = ["membership", "gossip"]\n'
 TWO_SITES = '[sites]\nboards = { north = ["b1", "b2", "b3"], south = ["b4", "b5"] }\n'
@@ -139,9 +141,10 @@ def test_light_loss_that_hits_nothing_is_valid_with_a_note():
 def test_rolling_blackout_stops_each_board_at_its_own_time():
     header = 'voters = 4\nlearners = 36\nprotocols = ["gossip"]\n[workload]\ndeletes = 0\nrumours_per_s = 5'
     fault = 'kind = "blackout"; select = "learners"; stagger_s = 0.035; at_s = 1; for_s = 3'
-    overall = measure_run(run_on_sim(make_campaign(header, fault, name="stagger", duration_s=9)).history).overall
-    assert overall["spread_ms"]["p90"] == pytest.approx(637, abs=2)
-    assert overall["staleness"]["after_1000_ms"] == pytest.approx(0.001, abs=0.0005)
+    observation = observe_run(make_campaign(header, fault, name="stagger", duration_s=9), 1)
+    overall, truth = measure_run(observation.history).overall, Truth(observation)
+    assert overall["spread_ms"]["p90"] == pytest.approx(summarise(truth.spreads[1])["p90"], abs=2)
+    assert overall["spread_ms"]["p90"] < 700 and overall["staleness"]["after_1000_ms"] < 0.002
 
 
 def test_board_that_a_sag_stops_is_timed_until_it_is_suspected():

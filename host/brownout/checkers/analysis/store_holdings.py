@@ -236,6 +236,7 @@ class _BoardReader:
         # key -> (when events were lost, item) for the updates that the board may have got then, oldest first
         self._suspects: dict[str, list[tuple[int, Item]]] = {}
         self._unconfirmed_since_ns: int | None = None  # events were lost then, and no digest has matched since
+        self._last_loss_ns = 0
         self._has_mismatched = False
 
     def read(
@@ -289,8 +290,15 @@ class _BoardReader:
         self._newest_versions[item.key] = max(item.version, self._newest_versions.get(item.key, item.version))
         self.changes.append((at_ns, self.board, HOLD, item))
 
+    def _hold_lost_update(self, first_loss_ns: int, item: Item) -> None:
+        """If events were lost again since it became a suspect, the board may have got it only then."""
+        if first_loss_ns < self._last_loss_ns:
+            self.possible_changes.append((first_loss_ns, self.board, HOLD, item))
+        self._hold(self._last_loss_ns, item)
+
     def _suspect_lost_updates(self, at_ns: int) -> None:
         """Events were lost before this time. Any update that existed then, and that the board lacks, may be in them."""
+        self._last_loss_ns = at_ns
         if self._unconfirmed_since_ns is None:
             self._unconfirmed_since_ns = at_ns
         written_count = bisect_right(self._written, at_ns + CLOCK_SLACK_NS, key=lambda entry: entry[0])
@@ -313,7 +321,7 @@ class _BoardReader:
         suspects = self._suspects.pop(reported.key)
         for lost_ns, item in suspects:
             if is_forgotten and item.version == reported.version:
-                self._hold(lost_ns, item)
+                self._hold_lost_update(lost_ns, item)
             elif item.version < reported.version:
                 self.possible_changes.append((lost_ns, self.board, HOLD, item))
 
@@ -325,7 +333,7 @@ class _BoardReader:
     def _compare_digest(self, at_ns: int, digest: int) -> None:
         if self._unconfirmed_since_ns is not None:
             for lost_ns, item in self._find_explanation(digest ^ self._store.digest):
-                self._hold(lost_ns, item)
+                self._hold_lost_update(lost_ns, item)
         if digest != self._store.digest:
             self._has_mismatched |= self._unconfirmed_since_ns is not None
             return

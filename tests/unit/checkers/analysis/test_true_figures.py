@@ -246,6 +246,7 @@ def test_error_of_2_ms_in_a_figure_of_5_ms_is_noticed():
 TESTED_ELSEWHERE = {
     r"analysis\.(clocks|events)": "test_analysis_clocks.py",
     r"analysis\.(traffic|metrics\.(redundancy|bytes_per_decision))": "test_traffic.py",
+    r"(analysis|metrics)\.faults\.dated_within_ms": "test_observed_changes.py",
     r"analysis\.energy": "test_energy.py",
     r"analysis\.(detection\.expected_|rumours\.curve\.expected)": "test_theory.py",
     r"analysis\.divergence": "test_true_figures.py",
