@@ -13,7 +13,7 @@ from dataclasses import asdict, replace
 from itertools import pairwise
 
 from ..history.consoles.notices import UNPLUGGED
-from ..history.types import BoardEvent, Check, Outcome
+from ..history.types import IN_PROGRESS_KEY, BoardEvent, Check, Outcome
 from ..subjects.protocols.registry import PROTOCOLS
 from .analysis.boots import Boot
 from .analysis.run import Run
@@ -32,7 +32,9 @@ def check(run: Run) -> Check:
     if run.never_began:
         findings.open("the run never began" + (f": {reason}" if reason else ""), *evidence)
         return findings.check("")
-    if not run.finished:
+    if run.history.manifest.get(IN_PROGRESS_KEY):
+        findings.open(f"the run is still going; these checks cover it until {run.moment(run.ended_ns)}")
+    elif not run.finished:
         findings.open("the run was interrupted before its end" + (f": {reason}" if reason else ""), *evidence)
     for line in run.history.manifest.get("damage", ()):
         findings.open(f"the run's folder is damaged: {line}")

@@ -296,16 +296,18 @@ def _print_convergence(metrics: dict[str, Any]) -> None:
     console = rich_console()
     if summary := convergence.describe_convergence(metrics["overall"]):
         console.print(f"spread     {console.wrap_with_hanging_indent(summary, 11, 11)}")
-    table = convergence.fault_table(metrics["faults"][:MAX_FAULTS_SHOWN], convergence.TERMINAL_COLUMNS)
-    if table.rows:
-        for line in align_columns([table.header, *table.rows]):
+    kinds = convergence.fault_kind_table(metrics["faults"], ("log outage", "store catch-up"))
+    faults = convergence.fault_table(metrics["faults"], convergence.TERMINAL_COLUMNS)
+    for header, rows in (kinds, (faults.header, faults.rows[:MAX_FAULTS_SHOWN])):
+        for line in align_columns([header, *rows]) if rows else ():
             echo_line(line)
-    if table.rows and len(metrics["faults"]) > MAX_FAULTS_SHOWN:
-        echo_line(f"and {len(metrics['faults']) - MAX_FAULTS_SHOWN} more faults, in the report")
+    if (omitted_count := len(faults.rows) - MAX_FAULTS_SHOWN) > 0:
+        echo_line(f"these are the worst faults; {omitted_count} more are in faults.csv, beside the report")
 
 
 def print_verdict(document: dict[str, Any]) -> None:
     """Prints each check's result, the evidence of checks that are not valid, and the overall verdict."""
+    from ..checkers.evidence import MAX_EVIDENCE_ENTRIES
     from ..history.types import NOT_TESTED, check_status
     from ..output.report.evidence import format_evidence_line
 
@@ -319,7 +321,9 @@ def print_verdict(document: dict[str, Any]) -> None:
             for entry in check["evidence"][:MAX_EVIDENCE_LINES]:
                 console.print(f"           {console.wrap_with_hanging_indent(format_evidence_line(entry), 11, 13)}")
             omitted_count = len(check["evidence"]) - MAX_EVIDENCE_LINES
-            if omitted_count > 0:
+            if len(check["evidence"]) >= MAX_EVIDENCE_ENTRIES:  # the verdict itself holds only the first ones
+                console.print("           and more, in the report")
+            elif omitted_count > 0:
                 console.print(f"           and {omitted_count} more, in the report")
     for check in untested_checks:
         console.print(

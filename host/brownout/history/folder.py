@@ -27,6 +27,7 @@ from ..util.atomic_write import replace_atomically, write_text
 from . import integrity, table_files
 from .examination import split_off_examination
 from .gc_tuning import disable_gc
+from .in_progress import end_at_last_event, is_run_in_progress
 from .integrity import EVENTS, FAULTS, GAPS, MANIFEST, OPERATIONS, PLAN, VERDICT, read_json_lines, read_json_object
 from .outliers import remove_outliers
 from .table_files import Connection
@@ -254,6 +255,10 @@ def load_history(
     integrity.verify_checksums(folder, manifest)
     damage: list[str] = list(manifest.get("damage", ()))
     plan = read_json_object(folder, PLAN) if (folder / PLAN).exists() else {"faults": []}
+    # Events come first: in a run that is still going, the cause of each is then in the files that are read later.
+    event_damage: list[str] = []
+    with integrity.translate_read_errors(folder / (EVENTS if (folder / EVENTS).exists() else EVENTS_LIVE)):
+        all_events = _read_events(folder, event_damage, kinds, connection, include_recordings)
     with integrity.translate_read_errors(folder / OPERATIONS):
         operations = _parse_operations(read_json_lines(folder / OPERATIONS, damage), damage)
     if manifest.get("finished"):
@@ -261,8 +266,8 @@ def load_history(
     faults = read_faults(folder, damage)
     with integrity.translate_read_errors(folder / GAPS):
         gaps = [Gap(**line) for line in read_json_lines(folder / GAPS, damage)]
-    with integrity.translate_read_errors(folder / (EVENTS if (folder / EVENTS).exists() else EVENTS_LIVE)):
-        all_events = _read_events(folder, damage, kinds, connection, include_recordings)
+    is_in_progress = is_run_in_progress(manifest)
+    damage = [] if is_in_progress else damage + event_damage  # a last line may be half written
     events = sort_events(event for event in all_events if 0 <= event.now_ms <= MAX_UPTIME_MS)
     if len(events) < len(all_events):
         damage.append(f"events left out, as the clock of their board is impossible: {len(all_events) - len(events)}")
@@ -273,7 +278,8 @@ def load_history(
         manifest = {**manifest, "damage": damage}
     if plan.get("under_test") and "crashes" not in manifest:  # the run is in progress, or its host was killed
         manifest = {**manifest, "crashes": [_crash_to_json(event) for event in events if event.kind == "crash"]}
-    return split_off_examination(History(operations, events, faults, gaps, manifest, plan))
+    history = History(operations, events, faults, gaps, manifest, plan)
+    return split_off_examination(end_at_last_event(history) if is_in_progress and kinds is None else history)
 
 
 def _crash_to_json(event: BoardEvent) -> dict[str, Any]:

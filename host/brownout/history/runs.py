@@ -5,15 +5,14 @@ Reads only manifests and verdicts, not events, so that hundreds of runs are list
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
 from ..errors import UsageError
-from ..util.operating_system import IS_WINDOWS
 from .folder import MANIFEST, PLAN, REPORT, VERDICT, read_json_object
+from .in_progress import is_run_in_progress
 
 DEFAULT_RUNS_FOLDER = Path("runs")
 LATEST = "latest"
@@ -43,32 +42,6 @@ def newest_run_folder(runs_folder: Path = DEFAULT_RUNS_FOLDER) -> Path:
             f"{runs_folder}: no runs found; name the folder of a run, or make one: brownout run demo --rig sim"
         )
     return run_folders[0]
-
-
-def is_run_in_progress(manifest: Mapping[str, Any]) -> bool:
-    """Whether the run is still in progress: it is not closed, and its host process is alive."""
-    return not is_run_closed(manifest) and is_process_alive(manifest.get("host_pid"))
-
-
-def is_run_closed(manifest: Mapping[str, Any]) -> bool:
-    """Whether the host has ended the run, either normally or with a recorded reason."""
-    return bool(manifest.get("finished")) or "reason" in manifest
-
-
-def is_process_alive(pid: Any) -> bool:
-    if type(pid) is not int or pid < 1:
-        return False
-    if IS_WINDOWS:  # where signal 0 is Ctrl-C
-        import psutil
-
-        return bool(psutil.pid_exists(pid))
-    try:
-        os.kill(pid, 0)
-    except ProcessLookupError:
-        return False
-    except PermissionError:
-        return True  # it exists, but belongs to another user
-    return True
 
 
 def firmware_name(manifest: Mapping[str, Any]) -> str:

@@ -6,7 +6,9 @@ that cannot be proven is only recorded here; the check `faults` then makes the r
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from functools import partial
 
 from ...config.campaign.slow_boots import planned_end_s, restarts_boards
@@ -21,6 +23,7 @@ from .lifecycle import ActiveFault, SharedFaultState
 from .testbed import FaultTestbed
 
 POLL_INTERVAL_S = 0.1  # how often a fault that is due looks whether it may begin
+MAX_WAITING_FAULTS = 16  # only the next few faults have a task; a night has thousands
 
 
 class FaultInjector(SharedFaultState):
@@ -37,6 +40,7 @@ class FaultInjector(SharedFaultState):
         self.faults = list(faults)
         self.errors: list[Exception] = []
         self._tasks: list[Task] = []
+        self._unscheduled = deque(sorted(self.faults, key=lambda fault: fault.at_s))
         self.campaign_clock = CampaignClock(testbed.now_ns, start_ns)
         self._unfinished: dict[str, PlannedFault] = {}  # the faults that have begun, and not ended
         self._restarted_ns: dict[str, int] = {}  # board -> when the last fault that restarted it ended
@@ -46,8 +50,12 @@ class FaultInjector(SharedFaultState):
         if self.testbed.rig.place.is_wired:
             names = self.testbed.names
             self._networked_boards = {*names} - {*self.testbed.cluster_state.wait_for_connections(names, 0.0)}
-        for fault in self.faults:
-            self.schedule_fault(fault)
+        for _ in range(MAX_WAITING_FAULTS):
+            self._schedule_next_fault()
+
+    def _schedule_next_fault(self) -> None:
+        with suppress(IndexError):  # none is left
+            self.schedule_fault(self._unscheduled.popleft())
 
     def schedule_fault(self, fault: PlannedFault) -> None:
         """Starts the task of a fault; this may be called while others run."""
@@ -101,6 +109,7 @@ class FaultInjector(SharedFaultState):
 
     def _run_fault(self, fault: PlannedFault) -> None:
         self.wait_for_start_time(fault)
+        self._schedule_next_fault()
         if not self._can_start_fault(fault):
             return
         active = ActiveFault(self, fault)

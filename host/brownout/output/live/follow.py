@@ -29,7 +29,7 @@ from ...history.folder import (
     VERDICT,
     load_history,
 )
-from ...history.runs import is_process_alive, is_run_closed, is_run_in_progress
+from ...history.in_progress import is_process_alive, is_run_closed, is_run_in_progress
 from .firmware import check_partial_run
 from .state import LiveState
 from .viewer_queue import ViewerQueue

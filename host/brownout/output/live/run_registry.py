@@ -13,7 +13,8 @@ from typing import Any
 
 from ...errors import UsageError
 from ...history.folder import MANIFEST, VERDICT
-from ...history.runs import is_run_in_progress, summarize_run
+from ...history.in_progress import is_run_in_progress
+from ...history.runs import summarize_run
 from .follow import RunFollower, WatchedJsonFile
 
 SCAN_INTERVAL_S = 0.25

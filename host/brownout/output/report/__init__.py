@@ -19,6 +19,7 @@ from ...history.gc_tuning import disable_gc
 from ...subjects.protocols.registry import filter_protocols
 from ...util.atomic_write import write_text
 from . import convergence, curves, diagram, page, timelines, transcript
+from .fault_csv import write_fault_csv
 
 __all__ = ["write_report"]
 
@@ -44,6 +45,7 @@ def _render_run_report(database: RunDatabase, verdict: dict[str, Any], folder: P
     checks = page.check_table_rows(verdict)
     evidence = page.failed_check_evidence(checks)
     metric_samples, analysis = compute_samples_and_analysis(database)
+    write_fault_csv(folder, run, analysis["faults"])
     latencies, delays = curves.latency_samples(figures), curves.message_delay_samples(metric_samples)
     violation_times = page.first_violation_times(checks)
     charts = {
@@ -99,6 +101,7 @@ def _render_run_report(database: RunDatabase, verdict: dict[str, Any], folder: P
         reroutes=metrics.get("reroutes", {}),
         measured=analysis,
         convergence=convergence.describe_convergence(figures.overall),
+        kind_table=convergence.fault_kind_table(analysis["faults"]),
         fault_table=convergence.fault_table(analysis["faults"]),
         period_table=convergence.period_table(figures.overall, analysis["faults"]),
         marks_note=convergence.MARKS_NOTE,

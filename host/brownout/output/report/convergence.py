@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 from markupsafe import Markup
 
+from ...checkers.analysis.fault_summary import MAIN_FIGURES, rank_worst_first, summarise_by_kind
 from ...checkers.analysis.figures import ALL_PHASES
 from ...checkers.analysis.holdings import Holdings
 from ...checkers.analysis.run import Run
@@ -23,6 +24,7 @@ MARKS_NOTE = (
     "“>” marks a case that had not finished, and “?” one that lost events or the date of a fault make uncertain."
 )
 MIN_COUNTS = {"min": 1, "p50": 1, "p90": 10, "p99": 100, "max": 1}  # the 99th percentile of ten values is their maximum
+MAX_FAULTS_IN_ORDER = 10  # more are listed worst first, after a summary of each kind
 Figures = Mapping[str, Any]
 
 
@@ -126,9 +128,23 @@ PERIOD_COLUMNS: Columns = {
 
 
 def fault_table(faults: Sequence[Figures], columns: Sequence[str] = tuple(FAULT_COLUMNS)) -> Table:
-    """One row for each fault."""
+    """One row for each fault: in the order of time if there are few, otherwise the worst first."""
+    faults = faults if len(faults) <= MAX_FAULTS_IN_ORDER else rank_worst_first(faults)
     labelled = [(f"{row['fault']} {row['kind']}", row) for row in faults]
     return _build_table("fault", labelled, {name: FAULT_COLUMNS[name] for name in columns})
+
+
+def fault_kind_table(faults: Sequence[Figures], figure_names: Sequence[str] = tuple(MAIN_FIGURES)) -> Table:
+    """One row for each kind of fault and each figure that it has. No rows if there are few faults."""
+    summaries = summarise_by_kind(faults) if len(faults) > MAX_FAULTS_IN_ORDER else {}
+    rows = [
+        [f"{kind}: {name}", f"{summary[name]['count']} of {summary['count']}"]
+        + [format_statistic(summary[name], statistic) for statistic in ("p50", "p99", "max")]
+        for kind, summary in summaries.items()
+        for name in figure_names
+        if summary[name]["count"]
+    ]
+    return Table(["kind", "faults", "median", "p99", "worst"], rows)
 
 
 def period_table(overall: Figures, faults: Sequence[Figures]) -> Table:

@@ -164,6 +164,7 @@ def _verdict_tables(verdict: dict[str, Any], analysis: dict[str, Any]) -> list[T
     return [
         ("Checks", ("Check", "Verdict", "Detail"), checks),
         ("Metrics", ("Metric", "Median", "Count"), metrics),
+        ("Convergence after each kind of fault", *convergence.fault_kind_table(faults)),
         ("Convergence after each fault", *convergence.fault_table(faults)),
         ("Figures of each period", *convergence.period_table(verdict["metrics"]["overall"], faults)),
     ]

@@ -1,0 +1,36 @@
+"""Writes `faults.csv`: one line for each fault of a run, with its main figures. Must not compute any."""
+
+from __future__ import annotations
+
+import csv
+import io
+from collections.abc import Sequence
+from pathlib import Path
+
+from ...checkers.analysis.fault_summary import MAIN_FIGURES, FaultRow
+from ...checkers.analysis.run import Run
+from ...util.atomic_write import write_text
+from .timelines import fault_rows
+
+FAULTS_CSV = "faults.csv"
+FIGURE_COLUMNS = {f"{name.replace(' ', '_').replace('-', '_')}_ms": read for name, read in MAIN_FIGURES.items()}
+COLUMNS = ("fault", "kind", "boards", "applied_s", "is_proven", "lasted_ms", *FIGURE_COLUMNS, "more_than", "uncertain")
+
+
+def write_fault_csv(folder: Path, run: Run, figure_rows: Sequence[FaultRow]) -> None:
+    """`more_than` and `uncertain` name the columns whose values have that mark. An unknown value stays empty."""
+    figures_by_fault = {row["fault"]: row for row in figure_rows}
+    text = io.StringIO()
+    writer = csv.DictWriter(text, COLUMNS, lineterminator="\n")
+    writer.writeheader()
+    for fault in fault_rows(run):
+        line = {"fault": fault["id"], "kind": fault["kind"], "boards": " ".join(fault["boards"])}
+        line["is_proven"] = "true" if fault["proven_ns"] is not None and not fault["unproven"] else "false"
+        if (figures := figures_by_fault.get(fault["id"])) is not None:
+            values = {column: value for column, read in FIGURE_COLUMNS.items() if (value := read(figures))}
+            line |= {"applied_s": round(run.since_s(fault["applied_ns"]), 3), "lasted_ms": figures["lasted_ms"]}
+            line |= {column: value["ms"] for column, value in values.items()}
+            for mark in ("more_than", "uncertain"):
+                line[mark] = " ".join(column for column, value in values.items() if value[mark])
+        writer.writerow(line)
+    write_text(folder / FAULTS_CSV, text.getvalue())
