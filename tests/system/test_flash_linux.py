@@ -15,8 +15,10 @@ import pytest
 from brownout.config.rig.boards import load_board_model
 from brownout.hardware.flashing.build import build_firmware
 from brownout.hardware.flashing.flash import flash_boards
+from brownout.hardware.flashing.prompt import BoardPrompt
 from brownout.hardware.flashing.session import FlashResult, FlashTarget
 from brownout.hardware.gateway.setup import ON_GATEWAY_FOLDER
+from mpremote.transport import TransportExecError
 from mqtt_helpers import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("strace")]
@@ -98,3 +100,16 @@ def test_flash_waits_for_slow_hashing_and_journal(tmp_path: Path) -> None:
         result = flash_board(tmp_path)
     assert result.genesis and result.written == ["config.json"]
     assert result.duration_s > 60
+
+
+def test_prompt_of_a_pi_takes_lines_blocks_and_interrupts(tmp_path: Path) -> None:
+    """The board's program brings this prompt, so that it is the same with every MicroPython."""
+    with traced_board(tmp_path), BoardPrompt("b1", str(tmp_path / "board/run/console")) as prompt:
+        with pytest.raises(TransportExecError, match="ZeroDivisionError"):
+            prompt.exec("1 / 0")
+        prompt.exit_raw_repl()
+        prompt.serial.write(b"6 * 77\x7f\rfor n in (1, 2):\r  print(n * 111)\r\rwhile not print('on' * 2): pass\r")
+        output = prompt.read_until(1, b"onon\r\n", 20.0)
+        assert re.search(rb"\n42\r\n.*\n111\r\n222\r\n>>> .*onon", output, re.DOTALL), output
+        prompt.enter_raw_repl()
+        assert prompt.exec("print(n)") == b"2\n"

@@ -24,6 +24,7 @@ import termios
 import time
 import tty
 
+# Runs in MicroPython. It brings its own prompt, since the unix port of Debian 13 has no raw prompt for the flasher.
 BOOT_SCRIPT = """\
 import os, sys, time
 from builtins import execfile
@@ -44,13 +45,89 @@ class Rom:
         Rom.tell("off\\n")
 sys.modules["brownout_rom"] = Rom
 del sys.argv[1:]
-Rom.pipe.write("ready\\n")
-try:
+
+class Prompt:
+    import sys, termios
+    settings = termios.tcgetattr(0)
+    is_raw = is_friendly = False  # neither while the board boots
+    def set_terminal(self, is_running):  # at the prompt, Ctrl-C is a byte; while a program runs, it is a signal
+        settings = list(self.settings)
+        if not is_running:
+            settings[3] = 0
+        settings[1] = 5 if self.is_friendly else 0  # OPOST and ONLCR
+        self.termios.tcsetattr(0, self.termios.TCSANOW, settings)
+    def write(self, text):
+        self.sys.stdout.write(text)
+    def run(self, action):
+        failure = None
+        try:
+            self.set_terminal(True)
+            action()
+        except SystemExit:
+            Rom.reset()
+        except BaseException as error:
+            failure = error
+        while True:
+            try:
+                self.set_terminal(False)
+                break
+            except KeyboardInterrupt:
+                pass
+        self.write("\\x04" * self.is_raw)
+        if failure is not None:
+            self.sys.print_exception(failure)
+        self.write("\\x04>" if self.is_raw else "")
+    def greet(self, is_raw):
+        self.is_raw, self.is_friendly = is_raw, not is_raw
+        self.set_terminal(False)
+        banner = '\\n%s\\nType "help()" for more information.\\n>>> ' % self.sys.version.split("; ")[-1]
+        self.write("\\r\\nraw REPL; CTRL-B to exit\\r\\n>" if is_raw else banner)
+    def serve(self):
+        read, text = self.sys.stdin.buffer.read, bytearray()
+        self.greet(False)
+        while True:
+            key = read(1)
+            if key == b"\\x01" and self.is_raw and text == b"\\x05A":
+                self.write("R\\x00")  # no raw-paste mode
+            elif key in (b"\\x01", b"\\x02"):
+                self.greet(key == b"\\x01")
+            elif key == b"\\x03":
+                self.write("" if self.is_raw else "\\n>>> ")
+            elif not key or (key == b"\\x04" and not text):
+                return
+            elif key == b"\\x04" and self.is_raw:
+                self.write("OK")
+                self.run(lambda: exec(bytes(text).decode(), globals()))
+            elif self.is_raw or b" " <= key != b"\\x7f":
+                text.extend(key)
+                self.sys.stdout.buffer.write(b"" if self.is_raw else key)
+                continue
+            elif key in (b"\\x08", b"\\x7f") and text and text[-1] != 10:
+                text = text[:-1]
+                self.write("\\x08 \\x08")
+                continue
+            elif key != b"\\r" and key != b"\\n":
+                continue
+            elif text and text[-1] != 10 and (text[-1] == 58 or b"\\n" in bytes(text)):  # an empty line ends a block
+                text.append(10)
+                self.write("\\n... ")
+                continue
+            else:
+                self.write("\\n")
+                if text:
+                    self.run(lambda: exec(compile(bytes(text).decode(), "<stdin>", "single"), globals()))
+                self.write(">>> ")
+            text = bytearray()
+
+def boot():
+    Rom.pipe.write("ready\\n")
     for name in ("boot.py", "main.py"):
         if name in os.listdir():
             execfile(name, globals())
-except SystemExit:
-    Rom.reset()
+def run_board(prompt):
+    prompt.run(boot)
+    prompt.serve()
+run_board(Prompt())
 """
 CHUNK_BYTES = 65536
 MAX_BYTES_TO_HOST = 65536  # beyond that the oldest bytes are dropped
@@ -144,7 +221,7 @@ class BoardAgent:
             libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL)  # two interpreters must never share a journal
 
         self.process = subprocess.Popen(
-            [self.micropython, "-i", "-c", BOOT_SCRIPT, str(pipe_writer), self.reset_cause],
+            [self.micropython, "-c", BOOT_SCRIPT, str(pipe_writer), self.reset_cause],
             stdin=console_slave,
             stdout=console_slave,
             stderr=console_slave,
