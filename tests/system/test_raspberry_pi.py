@@ -131,7 +131,7 @@ def test_outdated_micropython_on_pi_is_reported(bench: NamespaceBench, lab: Benc
     program.write_text("#!/bin/sh\necho 1 19 MicroPython v1.19.1\n")
     program.chmod(0o700)
     try:
-        with pytest.raises(RigError, match=f"board {PI_BOARD}: .*v1.19.1; 1.24 or later is needed: build the unix"):
+        with pytest.raises(RigError, match=f"board {PI_BOARD}: .*v1.19.1; 1.24 or later is needed: `brownout"):
             lab.wait_for_ports([PI_BOARD])
     finally:
         program.unlink()

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+from functools import partial
 
 from ...config.rig.boards import BoardSpec
-from ...config.rig.outlets import OutletsSpec
-from ...contracts import Gateway
+from ...config.rig.outlets import OutletsSpec, open_outlets
+from ...contracts import Gateway, Outlets
 from ...drivers.uhubctl import Uhubctl
 from ...errors import RigError
 from ...hardware.gateway.setup import has_program
@@ -69,21 +70,31 @@ def find_current_hub(gateway: Gateway, hub: str, ports_by_outlet: Mapping[int, s
     return twins[0] if hub not in hubs and len(twins) == 1 else hub
 
 
-def follow_renumbered_hubs(
-    outlets: Mapping[str, OutletsSpec], boards: Sequence[BoardSpec], gateway_of: Callable[[str], Gateway]
-) -> dict[str, OutletsSpec]:
-    """Returns the rig file's switches with the locations that its hubs have now: a reboot may renumber USB buses."""
-    current_outlets = dict(outlets)
-    for name, spec in outlets.items():
-        feeds = [(board, *board.outlet.rpartition("/")[::2]) for board in boards]
-        ports = {
-            int(number): board.port
-            for board, switch, number in feeds
-            if switch == name and board.gateway == spec.gateway
-        }
-        if spec.driver == "uhubctl":
-            current_outlets[name] = replace(spec, device=find_current_hub(gateway_of(spec.gateway), spec.device, ports))
-    return current_outlets
+class RenumberedHub(Uhubctl):
+    """A hub whose location is looked up at its first use, and again after it has failed to report its ports."""
+
+    def __init__(self, find_location: Callable[[], str]) -> None:
+        self.device, self._find_location = "", find_location
+
+    def _build_uhubctl_commands(self, ports: Sequence[int], *action_args: str) -> list[list[str]]:
+        self.device = self.device or self._find_location()
+        return super()._build_uhubctl_commands(ports, *action_args)
+
+    def read(self, texts: Sequence[str], numbers: Sequence[int]) -> dict[int, bool]:
+        try:
+            return super().read(texts, numbers)
+        except RigError:
+            self.device = ""
+            raise
+
+
+def open_wired_outlets(spec: OutletsSpec, gateway: Gateway, boards: Sequence[BoardSpec]) -> Outlets:
+    """Opens a switch's driver. That of a USB hub follows it to another bus number, which a reboot may bring."""
+    if spec.driver != "uhubctl":
+        return open_outlets(spec)
+    feeds = [(board, *board.outlet.rpartition("/")[::2]) for board in boards if board.gateway == spec.gateway]
+    ports = {int(number): board.port for board, switch, number in feeds if switch == spec.name}
+    return RenumberedHub(partial(find_current_hub, gateway, spec.device, ports))
 
 
 class HubFinder:

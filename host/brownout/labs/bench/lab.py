@@ -12,14 +12,13 @@ import tempfile
 import time
 from collections.abc import Callable, Collection, Sequence
 from contextlib import ExitStack, closing
-from functools import cached_property, partial
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from ...config.campaign.planner import Plan
 from ...config.rig.file import Rig
 from ...config.rig.ledger import SafetySpec, WearLedger
-from ...config.rig.outlets import OutletsSpec, open_outlets
 from ...contracts import CommandResult, Gateway, Power, Switches
 from ...errors import RigError, UsageError
 from ...hardware.flashing.board_image import JOURNAL_BLOCKS
@@ -45,7 +44,7 @@ from . import BenchSpec, require_gateway
 from .access_points import AccessPointControl, Station
 from .broker import BenchBroker, revival_commands
 from .devices import DeviceBroker, DeviceEvents, is_device_login_refused, needs_device_proxy
-from .hub_discovery import follow_renumbered_hubs
+from .hub_discovery import open_wired_outlets
 from .jig import Jig, JigCable, JigStorage
 from .links import BY_PORT, PROXY_TIMEOUT_S, BenchLink, LeaseHolder, LinkMechanism, NftablesIsolation
 from .links_service import plain_board_names
@@ -320,19 +319,16 @@ class BenchLab(Lab):
         """Makes the gateways switch these boards on and start the broker, if this process vanishes before `close`."""
         commands: dict[str, list[Sequence[str]]] = {self.spec.broker.gateway: revival_commands(self.spec.broker.unit)}
         feeds = PowerFeed.for_boards(map(self.rig.board, boards)).values()
-        for name, spec in self._outlets.items():
+        for name, spec in self.spec.outlets.items():
             if numbers := [feed.outlet for feed in feeds if feed.switch == name]:
-                commands.setdefault(spec.gateway, []).extend(open_outlets(spec).switch(numbers, True))
+                outlets = open_wired_outlets(spec, self._gateways[spec.gateway], self.rig.boards)
+                commands.setdefault(spec.gateway, []).extend(outlets.switch(numbers, True))
         path = f".brownout/guard-{hashlib.sha256(self.spec.links.control.encode()).hexdigest()[:16]}.json"
         for name, undo_commands in commands.items():
             if isinstance(self._gateways[name], SshGateway):
                 # Its own connection: the others close with the switches, which would look like the host's death.
                 gateway = self._exit_stack.enter_context(closing(SshGateway(self.rig.gateways[name])))
                 self._exit_stack.enter_context(undo_if_host_dies(gateway, path, undo_commands, self.spec.links.lease_s))
-
-    @cached_property
-    def _outlets(self) -> dict[str, OutletsSpec]:
-        return follow_renumbered_hubs(self.spec.outlets, self.rig.boards, self._gateways.__getitem__)
 
     def wait_for_ports(self, boards: Sequence[str]) -> list[str]:
         """Returns the boards whose ports do not appear in time. First sets up any computers that are not yet boards.
@@ -369,12 +365,13 @@ class BenchLab(Lab):
         jig = Jig(self.spec.jig, board_gateways, ports, dict.fromkeys(computers, JIG_COMMANDS))
         power = AdjustablePower(
             PowerFeed.for_boards(self.rig.boards),
-            self._outlets,
+            self.spec.outlets,
             self._gateways.__getitem__,
             jig,
             self.is_enumerated,
             self.ledger,
             computers,
+            boards=self.rig.boards,
         )
         power.revive = self._revive
         jig.pinless_boards = boards_without_reset_pin(self.rig)

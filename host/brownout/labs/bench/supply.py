@@ -11,10 +11,12 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, cast
 
+from ...config.rig.boards import BoardSpec
 from ...config.rig.ledger import SafetySpec
 from ...config.rig.outlets import OutletsSpec, open_outlets
 from ...contracts import Adjustable, Gateway, Reading
 from ...errors import RigError, join_with_cleanup_error
+from .hub_discovery import open_wired_outlets
 from .power import BenchPower, PowerFeed, PowerSwitch
 
 TOLERANCE_V = 0.1  # the tolerance of a reading: the specified accuracy of 30 V supplies, plus the drop along a cable
@@ -25,7 +27,7 @@ SETTLE_TIMEOUT_S = 3.0  # without a load a supply's own capacitors keep its volt
 class AdjustablePower(BenchPower):
     """Implements contracts.Power, and also contracts.Supply and contracts.Meter for outlets that set a voltage.
 
-    outlets: the rig file's [power] tables.
+    outlets: the rig file's [power] tables. boards: their ports show where their hubs are.
     """
 
     def __init__(
@@ -34,10 +36,11 @@ class AdjustablePower(BenchPower):
         outlets: Mapping[str, OutletsSpec],
         gateway_of: Callable[[str], Gateway],
         *arguments: Any,
+        boards: Sequence[BoardSpec] = (),
         **more: Any,
     ) -> None:
         switches = {
-            name: PowerSwitch(gateway_of(spec.gateway), open_outlets(spec))
+            name: PowerSwitch(gateway_of(spec.gateway), open_wired_outlets(spec, gateway_of(spec.gateway), boards))
             if spec.volts is None
             # Tools that set a voltage take seconds, and use a serial port that only one can have open at a time.
             else PowerSwitch(gateway_of(spec.gateway), open_outlets(spec), threading.Lock(), COMMAND_TIMEOUT_S)

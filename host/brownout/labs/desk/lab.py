@@ -256,6 +256,7 @@ class DeskLab(Lab):
                 jig,
                 self.is_enumerated,
                 self.ledger,
+                boards=self.rig.boards,
             )
             switched_power.self_powered_ports |= boards_with_self_powered_ports(self.rig.source)
             adjustable_supply = switched_power if switched_power.adjustable_boards(list(self._ports)) else None
