@@ -36,8 +36,8 @@ def _parse_percent(_context: click.Context, _parameter: click.Parameter, text: s
     "--fail-above",
     metavar="PERCENT",
     callback=_parse_percent,
-    help="Exit with 1 if a metric shows a statistically significant rise of more than this, such as 20%. Exit with 3 "
-    "if there is too little data to tell.",
+    help="Exit with 1 if a metric shows a statistically significant rise of more than this, such as 20%, or if more "
+    "runs are invalid than in the first group. Exit with 3 if there is too little data to tell.",
 )
 @click.option("--out", "page", type=PATH, help="Write an HTML page with charts to this file.")
 @json_option
@@ -74,13 +74,23 @@ def compare(runs: tuple[Path, ...], by: str, page: Path | None, as_json: bool, f
         document["regressions"] = [name_row(document, row) for row in find_regressions(document, fail_above)]
         if document["regressions"]:
             exit_code, result = 1, f"REGRESSION above {fail_above:g} %: {', '.join(document['regressions'])}"
+        elif failing_groups := _find_groups_with_more(document, "invalid"):
+            exit_code, result = 1, f"REGRESSION: a larger share of the runs is invalid in {', '.join(failing_groups)}"
         elif reason := explain_inconclusive(document):
             exit_code, result = 3, f"UNKNOWN: {reason}"
+        elif unjudged_groups := _find_groups_with_more(document, "unknown"):
+            exit_code, result = 3, f"UNKNOWN: a larger share of the runs is unknown in {', '.join(unjudged_groups)}"
         else:
             result = f"no significant regression above {fail_above:g} %"
         last_lines.append(result)
     print_result(as_json, document, lambda: _print_comparison(document, last_lines))
     return exit_code
+
+
+def _find_groups_with_more(document: Mapping[str, Any], verdict: str) -> list[str]:
+    """The groups in which a larger share of the runs has this verdict than in the first group."""
+    shares = {name: counts.get(verdict, 0) / sum(counts.values()) for name, counts in document["verdicts"].items()}
+    return [name for name, share in shares.items() if share > next(iter(shares.values()))]
 
 
 def _print_comparison(document: Mapping[str, Any], last_lines: Iterable[str]) -> None:

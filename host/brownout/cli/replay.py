@@ -84,8 +84,8 @@ def replay(
     Each board gets the same inputs again, and its state, output and events are compared with the recording.
 
     The exit code is 0 if every recorded step matches (faithful), 1 if a board differs, and 3 if only part of the
-    recording could be replayed. With --board, the exit code instead says whether the replay reached the point that
-    --until or --break asks for: 0 if it did, and 3 if not. With --interactive, it is 0 either way.
+    recording could be replayed. With --board, it is 1 if that board differed on the way, and 3 if the replay did not
+    reach the point that --until or --break asks for. With --interactive, it is always 0.
     """
     from ..execution.recording import recording
 
@@ -127,6 +127,7 @@ def _replay_one_board(
     stepper = ReplayStepper(recorded_run, board)
     has_reached_stop = _run_to_stop_point(stepper, until_s, expression)
     is_past_end = stepper.board.node is None
+    difference = next((result.difference for result in stepper.board.results if result.difference), None)
     stepper.go_to_step(stepper.step)  # past the end, this brings back the last state
     if debug:
         stepper.debug_step(max(1, stepper.step))
@@ -140,6 +141,7 @@ def _replay_one_board(
             {
                 "board": board,
                 "reached": has_reached_stop,
+                "differs_at_step": difference and difference.step,
                 **position_to_json(stepper),
                 "state": to_json_value(stepper.board_state()),
             }
@@ -151,6 +153,10 @@ def _replay_one_board(
             rich_console().print(
                 "the recording ended before that" if is_past_end else "the breakpoint came after --until"
             )
+        if difference is not None:
+            print_difference(difference)
+    if difference is not None:
+        return EXIT_DIFFERS
     return EXIT_FAITHFUL if has_reached_stop else EXIT_UNKNOWN
 
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from ..errors import UsageError
+from ..errors import RigError, UsageError
 from .common import (
     NEW_FILE,
     PATH,
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 
 REPORT_FORMATS = ("html", "md", "json", "junit", "github")
 EXIT_CODES = {"valid": 0, "invalid": 1, "unknown": 3}
-EXIT_INTERRUPTED = 130
+EXIT_USAGE, EXIT_RIG_FAILURE, EXIT_INTERRUPTED = 2, 4, 130
 MAX_EVIDENCE_LINES = 5  # counterexample lines shown on the terminal; the report has all of them
 MAX_FAULTS_SHOWN = 10
 MAX_ANOMALIES_SHOWN = 5
@@ -114,9 +114,8 @@ def demo(
 @click.option(
     "--notify",
     metavar="COMMAND",
-    help="Run this shell command once at the end, if a run's verdict is not valid. The environment variable "
-    "BROWNOUT_FOUND holds the reason. A single run that ends with an error instead of a verdict does not trigger"
-    " it.",
+    help="Run this shell command once at the end, if a run is not valid or ends with an error. The environment "
+    "variable BROWNOUT_FOUND holds the reason.",
 )
 @click.option(
     "--for",
@@ -231,6 +230,12 @@ def run(
                 result = run_once(campaign[0], seed_number)
             except runner.RunInterrupted as interrupt:
                 print_result(as_json, interrupt.result.document, partial(print_run_result, interrupt.result))
+                raise
+            except (UsageError, RigError) as error:
+                if notify is not None:
+                    failed_row = series.failed_run_row(campaign[0], seed_number, error)
+                    exit_code = EXIT_RIG_FAILURE if isinstance(error, RigError) else EXIT_USAGE
+                    series.run_notify_command(notify, exit_code, [failed_row], folder, as_json=as_json)
                 raise
             exit_code, rows = EXIT_CODES[result.verdict], []
     if not rows:

@@ -56,19 +56,16 @@ def run_summary_row(result: RunResult) -> dict[str, Any]:
     return summarize_run(result.folder, read_json_object(result.folder, MANIFEST), result.document)
 
 
+def failed_run_row(campaign: str, seed: int, error: Exception) -> dict[str, Any]:
+    row = {"campaign": campaign, "seed": seed, "verdict": FAILED_VERDICT, "found": str(error), "name": None}
+    return row | dict.fromkeys(("firmware", "rig", "started"), "")
+
+
 def _run_and_summarise(campaign: str, seed: int, run_once: Callable[[str, int], RunResult]) -> dict[str, Any]:
     try:
         result = run_once(campaign, seed)
     except (UsageError, RigError) as error:
-        empty_fields = dict.fromkeys(("firmware", "rig", "started"), "")
-        return {
-            "campaign": campaign,
-            "seed": seed,
-            "verdict": FAILED_VERDICT,
-            "found": str(error),
-            "name": None,
-            **empty_fields,
-        }
+        return failed_run_row(campaign, seed, error)
     return run_summary_row(result)
 
 

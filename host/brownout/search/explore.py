@@ -18,7 +18,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from ..config.campaign.file import Campaign
-from ..config.campaign.fit import slow_down_campaign
+from ..config.campaign.fit import slow_down_campaign, substitute_unsupported_faults
 from ..config.campaign.planner import Plan, load_custom_code, plan, require_fault_support
 from ..config.faults.kinds import BYZANTINE_KINDS
 from ..config.rig.file import Rig
@@ -115,7 +115,7 @@ class ExplorationResult:
 
 def draw_run_for_rig(rig: Rig, campaign: Campaign, seed: int) -> SwarmRun:
     """Draws this seed's run, slowed down to the pace of the rig's boards."""
-    run = draw_swarm_run(campaign, seed)
+    run = draw_swarm_run(substitute_unsupported_faults(campaign, rig, []), seed)
     if any(model.platform == "rp2" for model in rig.board_models):
         run = replace(run, campaign=_limit_to_pace_of(campaign, run.campaign))
     _reason, slowdown = rig.pace
@@ -245,7 +245,7 @@ def explore_seeds(
 
         read_image(spec.image)  # refuses a bad image before anything starts
         jobs = jobs or 1  # the chips of a single run already use all cores
-    require_fault_support(campaign, rig)
+    require_fault_support(substitute_unsupported_faults(campaign, rig, []), rig)
     exploration = ExplorationResult(campaign.name)
     completed_seeds: list[int] = []  # the first seeds that ran to their end
     started_s = time.monotonic()

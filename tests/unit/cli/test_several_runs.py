@@ -71,6 +71,16 @@ def test_notify_runs_only_for_non_valid_runs(campaign_dir, capfd):
     assert Path(report).is_file()
 
 
+def test_notify_runs_after_a_rig_failure(campaign_dir, monkeypatch):
+    def fail(*_arguments, **_options):
+        raise RigError("the hub is gone")
+
+    monkeypatch.setattr("brownout.runner.run", fail)
+    command = 'echo "$BROWNOUT_VERDICT $BROWNOUT_EXIT_CODE $BROWNOUT_FOUND" > heard'
+    assert main(["run", "short.toml", "--rig", "sim", "--notify", command]) == 4
+    assert Path("heard").read_text() == "failed 4 the hub is gone\n"
+
+
 @pytest.mark.parametrize("seed_option", ["--seed", "--seeds"])
 def test_output_of_users_code_stays_out_of_the_json(campaign_dir, capfd, seed_option):
     name = f"chatty_{seed_option[2:]}"

@@ -276,8 +276,8 @@ def test_cli_prints_search_summary(capsys: pytest.CaptureFixture[str]) -> None:
     assert "was seen; there are no more states at any depth" in output
 
 
-def test_time_limit_succeeds_and_reports_depth(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["exhaustive", "--depth", "90", "--commands", "3", "--time-limit", "0.2s"]) == 0
+def test_search_that_falls_short_of_its_depth_is_unknown(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["exhaustive", "--depth", "90", "--commands", "3", "--time-limit", "0.2s"]) == 3
     output = capsys.readouterr().out
     assert "every state down to depth " in output and "ended by --time-limit" in output
     assert "down to depth 90" not in output

@@ -172,7 +172,7 @@ def test_cli_prints_loss_coverage(capsys: pytest.CaptureFixture[str]) -> None:
 def test_time_limit_reports_completed_loss_count(capsys: pytest.CaptureFixture[str]) -> None:
     code = main(["exhaustive", "--losses", "20", "--time-limit", "0.5s"])
     output = " ".join(capsys.readouterr().out.split())
-    assert code == (3 if "not even the executions without a lost message were all searched" in output else 0)
+    assert code == 3
     assert "ended by --time-limit" in output and "up to 20 lost messages was seen" not in output
 
 

@@ -339,3 +339,14 @@ def test_past_false_alarms_stay_valid(name: str, seed: int, noise: NetworkNoise)
     """Runs that once were false alarms, as a search drew them then."""
     campaign = load_campaign(str(Path(__file__).with_name("accused") / f"{name}.toml"))
     assert run_on_sim(campaign, seed, weather=noise).verdict == "valid"
+
+
+def test_substitutes_are_explored(tmp_path: Path) -> None:
+    (tmp_path / "c.toml").write_text(
+        '[campaign]\nname = "c"\nvoters = 3\nduration_s = 3\n'
+        '[[fault]]\nkind = "broker_refuse"\nat_s = 1\nfor_s = 1\ninstead = "reset"\n'
+    )
+    campaign, rig = load_campaign(str(tmp_path / "c.toml")), load_rig("sim")
+    kinds = {fault.kind for seed in range(20) for fault in plan_seed(campaign, rig, seed)[0].faults}
+    assert "reset" in kinds and "broker_refuse" not in kinds
+    assert not explore_seeds(campaign, range(2), rig, jobs=1).errors

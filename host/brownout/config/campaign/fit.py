@@ -36,7 +36,7 @@ MAX_REPEATED_FAULTS = 10_000  # each one waits in its own thread
 def fit_campaign_to_rig(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[str, ...]]:
     notes: list[str] = []
     rig = rig if campaign.under_test else rig.to_flash()
-    campaign = _substitute_unsupported_faults(campaign, rig, notes)
+    campaign = substitute_unsupported_faults(campaign, rig, notes)
     if rig.place.fits_campaigns:
         campaign = _reduce_to_available_boards(campaign, rig, notes)
     campaign = _fit_load_to_boards(campaign, rig, notes)
@@ -90,7 +90,8 @@ def fault_support(campaign: Campaign, rig: Rig) -> Mapping[str, Support]:
     return {kind: support if kind in wired_kinds else Support.ABSENT for kind, support in rig.support.items()}
 
 
-def _substitute_unsupported_faults(campaign: Campaign, rig: Rig, notes: list[str]) -> Campaign:
+def substitute_unsupported_faults(campaign: Campaign, rig: Rig, notes: list[str]) -> Campaign:
+    """Uses `instead` for each fault that the rig cannot do, and says so in `notes`."""
     faults = []
     support = dict(fault_support(campaign, rig))
     if any(board.computer and not board.outlet for board in rig.for_campaigns):

@@ -63,7 +63,13 @@ class LinearizabilityResult:
 
     @property
     def verdict(self) -> str:
-        return VERDICT_BY_ANSWER[self.answer]
+        return VERDICT_BY_ANSWER[self.answer] if self.has_answered_call else "unknown"
+
+    @property
+    def has_answered_call(self) -> bool:
+        """A history without one proves nothing: any order explains it."""
+        calls = [call for key_calls in self.calls_by_key.values() for call in key_calls]
+        return any(call.end is not None for call in calls) if calls else self.operation_count > 0
 
     @property
     def step_count(self) -> int:
@@ -149,8 +155,8 @@ def result_to_json(result: LinearizabilityResult) -> dict[str, Any]:
         )
     elif undecided_keys:
         detail = f"the search was given up for {len(undecided_keys)} keys, {format_value(undecided_keys[0])} first"
-    elif not result.operation_count:
-        detail = "no operation took effect, so there is nothing to check"
+    elif not result.has_answered_call:
+        detail = "no operation took effect for certain, so there is nothing to check"
     else:
         detail = (
             f"{result.operation_count} operations on {len(result.key_results)} keys have an order that explains them"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 G0, G1C, G_SINGLE, G_NONADJACENT, G2 = "G0", "G1c", "G-single-item", "G-nonadjacent-item", "G2-item"
+FRACTURED_READ = "fractured-read"  # a kind of G_SINGLE, and reported as that where a level forbids both
 CYCLE_KINDS = (G0, G1C, G_SINGLE, G_NONADJACENT, G2)
 ORDER_SUFFIXES = ("", "-process", "-realtime")  # the extra edges a cycle needs: none, process order, or real-time order
 
@@ -19,6 +20,7 @@ ANOMALY_DESCRIPTIONS = {
     G0: "a cycle of transactions that overwrote each other",
     G1C: "a cycle of transactions that saw or overwrote each other",
     "lost-update": "transactions read the same version of a key, and all updated it",
+    FRACTURED_READ: "a transaction saw only some of another one's writes",
     G_SINGLE: "a cycle in which one transaction missed what another wrote",
     G_NONADJACENT: "a cycle in which transactions, no two in a row, missed what the next one wrote",
     G2: "a cycle in which transactions missed what the next one wrote",
@@ -30,7 +32,7 @@ G_SINGLE_PREDICATE, G_CURSOR = "G-single", "G-cursor"  # never found in lists; t
 _LEVEL_DEFINITIONS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "read-uncommitted": ((), (G0, "duplicate-elements", "garbage-read")),
     "read-committed": (("read-uncommitted",), (G1C, "G1a", "G1b", "dirty-update", "future-read", "incompatible-order")),
-    "read-atomic": (("read-committed",), ("internal",)),
+    "read-atomic": (("read-committed",), ("internal", FRACTURED_READ)),
     "update-atomic": (("read-atomic",), ("lost-update",)),
     "cursor-stability": (("read-committed",), ("lost-update", G_CURSOR)),
     "consistent-view": (("cursor-stability",), (G_SINGLE, G_SINGLE_PREDICATE)),

@@ -16,9 +16,10 @@ from ..linearizability.formats import RecordedEvent
 from ..linearizability.histories import check_history_file, format_columns, single_check_verdict_json
 from ..linearizability.recorded import parse_client_events
 from . import registers
-from .anomalies import LEVELS, STRICTEST_LEVEL, anomaly_sort_key, violated_levels
+from .anomalies import FRACTURED_READ, G_SINGLE, LEVELS, STRICTEST_LEVEL, anomaly_sort_key, violated_levels
 from .cycles import find_cycles
 from .findings import MAX_SHOWN_ELEMENTS, AnomalyFinding, find_list_anomalies, format_list
+from .fractured_reads import find_fractured_reads
 from .graph import DependencyGraph, build_graph, explain_cycle, explain_edge
 from .recorded import LIST_APPEND, READ, Transaction, parse_transactions
 from .version_order import find_register_cycles
@@ -91,6 +92,8 @@ def check_transactions(
     key_count, graph, all_findings = (_check_lists if model == LIST_APPEND else _check_registers)(
         transactions, forbidden
     )
+    if FRACTURED_READ in forbidden and G_SINGLE not in forbidden:
+        all_findings = chain(all_findings, find_fractured_reads(transactions, model))
     findings: dict[str, list[AnomalyFinding]] = {}
     anomaly_counts: Counter[str] = Counter()
     for finding in all_findings:

@@ -103,3 +103,11 @@ def test_comparing_studies_gives_an_exit_code(studies, arguments, code, text):
 
 def test_single_study_is_divided_by_its_key(studies):
     assert run_brownout_json(studies, "compare", "same")["groups"] == {"3": 8, "4": 8, "5": 8}
+
+
+@pytest.mark.parametrize(("setting", "code"), [("converge_within_s=0.1", 1), ("operations_at_least=9999", 3)])
+def test_runs_that_are_not_valid_fail_the_comparison(studies, setting, code):
+    grid = f"--set campaign.voters=3,4 --set timing.sync_period_ms=300 --set checks.{setting} --seeds 1-8 --jobs 1"
+    run_brownout("sweep", "g.toml", "--out", f"worse-{code}", *grid.split(), folder=studies, code=code)
+    output = run_brownout("compare", "before", f"worse-{code}", "--fail-above", "500", folder=studies, code=code)
+    assert "a larger share of the runs is" in output.stdout

@@ -266,11 +266,12 @@ def test_invalid_initial_value_is_reported(tmp_path: Path, capsys: pytest.Captur
     assert "--initial [1: '[' is not closed" in capsys.readouterr().err
 
 
-def test_history_of_only_failures_is_valid(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_history_of_only_failures_is_unknown(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     failed = json_lines(WRITE_INVOKE, WRITE_INVOKE | {"type": "fail"})
-    assert run_check_command(tmp_path / "a.jsonl", failed) == 0
+    assert run_check_command(tmp_path / "a.jsonl", failed) == 3
     assert "no operation took effect" in capsys.readouterr().out
-    assert run_check_command(tmp_path / "a.edn", (EDN_MAP_TEMPLATE + "}") % (":nemesis", "info", "start", "nil")) == 0
+    assert run_check_command(tmp_path / "a.edn", (EDN_MAP_TEMPLATE + "}") % (":nemesis", "info", "start", "nil")) == 3
+    assert run_check_command(tmp_path / "a.jsonl", json_lines(WRITE_INVOKE, WRITE_INVOKE | {"type": "info"})) == 3
     assert run_check_command(tmp_path / "a.edn", "[]") == 2
     assert "it contains no operations" in capsys.readouterr().err
 

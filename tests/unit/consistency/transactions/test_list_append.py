@@ -29,7 +29,7 @@ ANOMALIES = {
     "G1a": "x+1 ! | x=1",
     "G1b G-single-item": "x+1 x+2 | x=1",
     "G1c": "x+1 y=7 | y+7 x+2 | x=12 y=7",
-    "G-single-item": "x+1 y+1 | x=1 y=",
+    "G-single-item": "x+1 | x=1 y+1 | x= y=1",
     "G-nonadjacent-item": "w+1 x+1 | x=1 y= | y+1 z+1 | z=1 w=",
     "G2-item": "x= y+1 | y= x+1",
     "G2-item lost-update": "x+1 | x=1 x+2 | x=1 x+3",
@@ -93,9 +93,8 @@ def test_serializable_histories_are_valid(text: str) -> None:
 
 
 def test_every_anomaly_has_example() -> None:
-    assert set(ANOMALY_DESCRIPTIONS) == {anomaly for names in ANOMALIES for anomaly in names.split()} & set(
-        ANOMALY_DESCRIPTIONS
-    )
+    examples = {anomaly for names in ANOMALIES for anomaly in names.split()}
+    assert set(ANOMALY_DESCRIPTIONS) - examples == {"fractured-read"}  # which test_fractured_reads.py has
 
 
 @pytest.mark.parametrize(("anomaly_names", "text"), ANOMALIES.items())
@@ -336,7 +335,8 @@ def test_findings_are_ranked_and_explained() -> None:
     ]
     result = check_transactions(history)
     assert list(result.findings) == sorted(result.findings, key=anomaly_sort_key)
-    assert {name for name in result.findings if not name.endswith(ORDER_SUFFIXES[1:])} == set(ANOMALY_DESCRIPTIONS)
+    found = {name for name in result.findings if not name.endswith(ORDER_SUFFIXES[1:])}
+    assert found == set(ANOMALY_DESCRIPTIONS) - {"fractured-read"}
     for findings in result.findings.values():
         lines = list(format_finding(result, findings[0]))
         assert len(lines) == len(findings[0].transaction_ids) + len(findings[0].sentences)

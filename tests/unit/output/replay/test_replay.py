@@ -204,6 +204,7 @@ def test_ram_bit_flip_is_located(protocol: str, field: str, tmp_path: Path) -> N
     assert {difference.board for difference in differences} == {"b3"}
     first = min(differences, key=lambda difference: difference.step)
     assert first.boot == 2
+    assert [main(["replay", str(folder), "--own-firmware", "--board", board]) for board in ("b2", "b3")] == [0, 1]
     first_boot_steps = next(result.steps for result in results if (result.board, result.boot) == ("b3", 1))
     record = loaded.boards["b3"].boots[1]
     flip_step = (
