@@ -5,7 +5,11 @@ No progress is required while faults last, since a majority may be unreachable.
 
 from __future__ import annotations
 
-from ..history.types import Check, Operation, Outcome
+from collections.abc import Iterable
+from functools import cache
+
+from ..consistency.workloads import operation_definition
+from ..history.types import EXAMINATION_KEY, Check, Operation, Outcome
 from ..subjects.protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS
 from .analysis.run import Run, implied_next_height
 from .evidence import Findings, step
@@ -46,6 +50,8 @@ def _check_progress(run: Run, findings: Findings, since_ns: int) -> None:
         operation for operation in run.history.operations if operation.operation not in ignored_operations
     ]
     operations_after_heal = [operation for operation in cluster_operations if operation.invoked_ns >= since_ns]
+    if not run.history.manifest.get(EXAMINATION_KEY, {}).get("is_due", True):  # otherwise it asks for each write
+        operations_after_heal = select_writes(run, operations_after_heal) or operations_after_heal
     findings.metrics["operations_after_heal"] = len(operations_after_heal)
     if not cluster_operations:
         return
@@ -79,6 +85,18 @@ def _check_progress(run: Run, findings: Findings, since_ns: int) -> None:
         findings.overdue(
             run, first_tried_ns, run.progress_ns, detail, first_decided, until_ns=first_decided.finished_ns
         )
+
+
+def select_writes(run: Run, operations: Iterable[Operation]) -> list[Operation]:
+    """Without those that found a store full, which is no stall."""
+    is_write = cache(
+        lambda name: operation_definition(run.history.plan.get("workload", {}).get("model"), name).is_write
+    )
+    return [
+        operation
+        for operation in operations
+        if operation.value is not None and operation.status != "full" and is_write(operation.operation)
+    ]
 
 
 def _was_decided(operation: Operation) -> bool:

@@ -3,8 +3,8 @@
 Who is enough depends on what the protocol promises: a hub that reaches a majority, a majority that is connected pair by
 pair, or all voters. The same voters must stay so for the whole bound, and have work to do. A board counts only if it
 may vote and no fault affects it; a link only if no fault affects it in either direction. Progress is a decision of the
-log or, without a log, a client's operation that succeeds. Voters must also catch up with each other (lagging.py).
-liveness.py checks the time after the campaign.
+log or, without a log, a client's operation that succeeds, and a write if writes are waiting. Voters must also catch up
+with each other (lagging.py). liveness.py checks the time after the campaign.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from itertools import pairwise
 
 from brownout_node.core import codec, schema
 
-from ..history.types import Check, Operation, Outcome
+from ..history.types import Check, Operation, Outcome, Verdict
 from ..subjects.protocols.operations import LOG_OPERATIONS
 from ..subjects.protocols.registry import HUB, MAJORITY
 from .analysis.run import Run
 from .analysis.waiting import REFUSALS
 from .evidence import Findings
 from .lagging import report_lagging_voters
-from .liveness import SINGLE_BOARD_OPERATIONS
+from .liveness import SINGLE_BOARD_OPERATIONS, select_writes
 from .quorums import QuorumTimeline
 
 WRONG = (
@@ -35,6 +35,7 @@ WRONG = (
 EMPTY_BATCH_ID = sha256(codec.pack(schema.BATCH, ([],))).digest()[:8].hex()
 MIN_REPORTED_STALL_NS = 1_000_000_000
 MAX_EVIDENCE_OPERATIONS = 4
+MIN_STALLED_WRITES = 20  # fewer may all have gone to boards that leave writes to a leader
 
 
 @dataclass(frozen=True)
@@ -51,18 +52,24 @@ class Request:
 
 
 def check(run: Run) -> Check:
-    return ProgressChecker(run).check()
+    result = ProgressChecker(run).check()
+    if result.verdict is Verdict.INVALID or run.has_log or not run.has_examination:
+        return result
+    writes_result = ProgressChecker(run, counts_only_writes=True).check()  # reads may have hidden a stall
+    return writes_result if writes_result.verdict is Verdict.INVALID else result
 
 
 class ProgressChecker:
-    def __init__(self, run: Run) -> None:
-        self._run = run
+    def __init__(self, run: Run, counts_only_writes: bool = False) -> None:
+        self._run, self._counts_only_writes = run, counts_only_writes
         self._needs = run.history.manifest.get("checks", {}).get("progress_needs") or MAJORITY  # in earlier releases
         self._uses_log = run.has_log and any(entry.operation in LOG_OPERATIONS for entry in run.history.operations)
         self._quorums = QuorumTimeline(run, self._needs)
         self._requests = sorted(self._find_requests(), key=lambda request: request.at_ns)
         self._request_times_ns = [request.at_ns for request in self._requests]
         self._stall_words = "nothing was decided for" if self._uses_log else "no operation succeeded for"
+        if counts_only_writes:
+            self._stall_words = "no write succeeded for"
 
     def check(self) -> Check:
         run, findings = self._run, Findings("majority")
@@ -111,7 +118,8 @@ class ProgressChecker:
         if self._uses_log:
             return [operation for operation in operations if operation.operation in LOG_OPERATIONS]
         ignored = () if self._run.history.plan.get("workload", {}).get("model") else SINGLE_BOARD_OPERATIONS
-        return [operation for operation in operations if operation.operation not in ignored]
+        operations = [operation for operation in operations if operation.operation not in ignored]
+        return select_writes(self._run, operations) if self._counts_only_writes else operations
 
     def _find_requests(self) -> Iterator[Request]:
         """A log's boards say when they have taken an operation. Of others only the client's side is known."""
@@ -224,6 +232,8 @@ class ProgressChecker:
             if request.at_ns >= start_ns and self._quorums.can_serve_clients(request.board, start_ns, end_ns)
         ]
         if not requests or requests[0].at_ns > start_ns or requests[-1].at_ns < (start_ns + end_ns) // 2:
+            return []
+        if self._counts_only_writes and len(requests) < MIN_STALLED_WRITES:
             return []
         is_unanswered = any(not request.is_answered_by(until_ns) for request in requests)
         return requests if is_unanswered or {request.board for request in requests} == members else []

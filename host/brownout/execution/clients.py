@@ -105,6 +105,7 @@ class PendingOperation:
     on_done: Callable[[], None] | None = None
     fanout: int = 1  # how many boards each try asks
     sent_s: float = 0.0
+    retry_number: int = 0  # of the one retry that is to come
     was_stuck: bool = False  # a spare client stepped in while it was pending
 
 
@@ -620,7 +621,16 @@ class Workload:
                     pending.operation.repeated.append((self._now_ns(), board))
                 else:
                     pending.operation.tried.append(board)
-        self._schedule_at(self._now_s() + self._attempt_timeout_s, lambda: self._on_attempt_timeout(pending), pending)
+        self._schedule_retry(pending, self._attempt_timeout_s, self._on_attempt_timeout)
+
+    def _schedule_retry(
+        self, pending: PendingOperation, delay_s: float, retry: Callable[[PendingOperation], None]
+    ) -> None:
+        """Replaces the retry that was scheduled before. Otherwise each refusal would start one more series of them."""
+        number = pending.retry_number = pending.retry_number + 1
+        self._schedule_at(
+            self._now_s() + delay_s, lambda: retry(pending) if pending.retry_number == number else None, pending
+        )
 
     def _on_attempt_timeout(self, pending: PendingOperation) -> None:
         """Records that the board did not answer in time, and retries."""
@@ -690,8 +700,7 @@ class Workload:
             self._update_last_value(pending, reply)
             self._finish_operation(pending, Outcome.OK if status == "ok" else Outcome.FAIL, reply)
         elif status in ("busy", "refused", "stale") and pending.slot.insists:
-            retry_at_s = self._now_s() + FINAL_READ_RETRY_S  # a final read retries until it gets a result
-            self._schedule_at(retry_at_s, lambda: self._send_request(pending), pending)
+            self._schedule_retry(pending, FINAL_READ_RETRY_S, self._send_request)  # until it gets a result
         elif (
             status == "stale"  # only reads get this, and they change nothing
             or (status == "full" and reply.height)  # decided in the log, so it is the request's only outcome

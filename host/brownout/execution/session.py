@@ -37,7 +37,7 @@ from ..history.types import (
 )
 from ..subjects.programs.command import MAELSTROM
 from ..subjects.protocols.operations import GOSSIP_OPERATIONS
-from ..subjects.protocols.registry import filter_protocols, protocols_reporting_digests
+from ..subjects.protocols.registry import filter_protocols, operation_definition, protocols_reporting_digests
 from .clients import Workload
 from .cluster_state import DIGEST_PERIOD_MS, PROBE_PERIOD_MS, probe_periods
 from .examination import BoardRoles, ClosingExamination, describe_cluster, is_examination_due
@@ -145,10 +145,13 @@ class RunSession:
         self.manifest: dict[str, Any] = self._initial_manifest()
         self._cluster = describe_cluster(plan)
         self._roles = BoardRoles(self._cluster)
+        self._awaited_writes: set[str] = set()  # without an examination, one of these has to show progress
         self._has_converged = False  # by the boards' own digests
         if plan.under_test is None:
             is_due = is_examination_due(plan, self._cluster)
             self.manifest[EXAMINATION_KEY] = {"cluster": asdict(self._cluster), "is_due": is_due}
+            if not is_due and not plan.workload.get("operations"):
+                self._awaited_writes = {name for name in plan.workload["mix"] if operation_definition(name).is_write}
         self.gaps: list[Gap] = []
         self._ok_count = 0  # operations that were answered with ok
         self._last_gossip_writes: dict[str, Operation] = {}  # board -> its last successful gossip operation
@@ -310,7 +313,10 @@ class RunSession:
         )
 
     def _on_operation_complete(self, operation: Operation) -> None:
-        self._ok_count += operation.outcome is Outcome.OK and not operation.purpose
+        is_progress = not operation.purpose and (
+            not self._awaited_writes or operation.operation in self._awaited_writes
+        )
+        self._ok_count += operation.outcome is Outcome.OK and is_progress
         if operation.outcome is Outcome.OK and operation.operation in GOSSIP_OPERATIONS:
             self._last_gossip_writes[operation.board] = operation
         self.record.append_operation_complete(operation)

@@ -8,6 +8,7 @@ import pytest
 from brownout import load_campaign, runner
 from brownout.checkers import check_history
 from brownout.checkers.analysis.run import Run
+from brownout.execution.clients import FINAL_READ_RETRY_S
 from brownout.history.examination import whole_history
 from brownout.history.folder import load_history
 from brownout.history.types import CLOSING, WITNESS
@@ -154,3 +155,39 @@ def test_own_protocol_is_examined(serving: tuple[int, ...], verdict: str, words:
     (tmp_path / "c.toml").write_text(campaign_text("shout.py", 2, "[workload]; model = 'echo'"))
     run = run_on_sim(load_campaign(str(tmp_path / "c.toml")))
     assert run.verdict == verdict and words in find_check(run, "examination")["detail"]
+
+
+READ_ONLY_PROTOCOL = """
+from . import schema
+OPERATIONS = ((220, "store", {{}}), (221, "fetch", {{"value": None}}))
+class Shelf:
+    kinds, operations = (), (220, 221)
+    def __init__(self, node, stored):
+        self.node = node
+    def on_tick(self):
+        pass
+    def digest(self):
+        return bytes(8)
+    def on_command(self, client, request, operation, key, value, expected):
+        is_refused = operation == 220 and {from_ms} < self.node.now_ms < {until_ms}
+        self.node.reply(client, request, schema.REFUSED if is_refused else schema.OK, None, 0)
+PROTOCOL = Shelf
+"""
+
+
+@pytest.mark.parametrize(
+    ("from_ms", "until_ms", "failed"), [(0, 0, []), (1000, 6000, ["majority"]), (6500, 99_000, ["liveness"])]
+)
+def test_reads_do_not_hide_that_no_write_succeeds(
+    from_ms: int, until_ms: int, failed: list[str], tmp_path: Path
+) -> None:
+    (tmp_path / "shelf.py").write_text(READ_ONLY_PROTOCOL.format(from_ms=from_ms, until_ms=until_ms))
+    (tmp_path / "c.toml").write_text(campaign_text("shelf.py", 7, "[checks]; progress_within_s = 3"))
+    assert [check.name for check in run_on_sim(tmp_path / "c.toml").found if check.verdict == "invalid"] == failed
+
+
+def test_refused_final_reads_do_not_multiply() -> None:
+    rest = "[bounds]; pool = 8; [checks]; progress_within_s = 4; "
+    rest += "[[fault]]; kind = 'wipe'; select = ['b2', 'b3']; at_s = 1"
+    final_read = run_on_sim(parse_campaign_text(campaign_text("vote", 2, rest)), checked=False).history.operations[-1]
+    assert final_read.operation == "get" and 20 < len(final_read.tried) <= 4 / FINAL_READ_RETRY_S + 1

@@ -95,6 +95,10 @@ class ClientOperation:
     after: str = ""
     begins: Callable[[Any], Sequence[str | None]] = lambda _operations: (None,)
 
+    @property
+    def is_write(self) -> bool:
+        return self.value is not None and not self.closing
+
 
 def numbered_keys(key_count: int) -> list[str]:
     return [f"k{number}" for number in range(key_count)]
