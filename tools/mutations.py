@@ -29,8 +29,8 @@ CAMPAIGN_BY_CORE_FILE = {
     **dict.fromkeys(("gossip", "repair", "vote", "register", "catchup"), "demo"),
     "membership": "minority-down",
 }
-CAMPAIGN_BY_FOLDER = {"recovery": "disaster", "hand_over": "hand-over"}  # the others have their folder's name
-CAMPAIGN_BY_FILE = {"commit_log": "commit-non-blocking"}
+# The others have their folder's name. `commit` ships one for each of its modes.
+CAMPAIGN_BY_FOLDER = {"recovery": "disaster", "hand_over": "hand-over", "commit": "commit commit-non-blocking"}
 TURNED = {"Lt": ">=", "LtE": ">", "Gt": "<=", "GtE": "<", "Eq": "!=", "NotEq": "=="}
 TURNED |= {"In": "not in", "NotIn": "in", "Is": "is not", "IsNot": "is"}
 DROPPED_STATEMENTS = (ast.Expr, ast.Assign, ast.AugAssign, ast.Delete, ast.Return, ast.Break, ast.Continue)
@@ -63,8 +63,7 @@ def protocol_files() -> Iterator[tuple[Path, str]]:
     for path in sorted(FIRMWARE_FOLDER.glob("protocols/*/*.py")):
         folder = path.parent.name
         if folder != "adversary" and not path.name.startswith(("check_", "test_")):
-            campaign = CAMPAIGN_BY_FILE.get(path.stem) or CAMPAIGN_BY_FOLDER.get(folder, folder)
-            yield path.relative_to(FIRMWARE_FOLDER), campaign
+            yield path.relative_to(FIRMWARE_FOLDER), CAMPAIGN_BY_FOLDER.get(folder, folder)
 
 
 def find_mutations(file: Path, campaign: str) -> Iterator[Mutation]:
@@ -159,6 +158,9 @@ def main() -> int:
 if __name__ == "__main__":
     if sys.argv[1:2] == ["--hunt"]:
         resource.setrlimit(resource.RLIMIT_CPU, (MAX_PROCESSOR_S, MAX_PROCESSOR_S))
-        print(hunt(sys.argv[2], int(sys.argv[3])))
+        for name in sys.argv[2].split():
+            if not (found_by := hunt(name, int(sys.argv[3]))).startswith("survived"):
+                break
+        print(found_by)
     else:
         sys.exit(main())

@@ -51,7 +51,7 @@ def generate_campaign_text(seed: int) -> str:
     weak_board = random.choice(names[:voter_count])
     for _ in range(random.choice((0, 1, 1, 2, 2, 3))):
         kind, at_s = random.choice(kinds), round(random.uniform(0.3, duration_s - 2.5), 2)
-        for_s = min(random.choice((0.5, 1.0, 2.0, 5.0)), round(duration_s - at_s - 0.1, 2))
+        for_s = min(random.choice((0.5, 1.0, 2.0, 5.0)), round(duration_s - at_s - 0.3, 2))
         text += f'[[fault]]\nkind = "{kind}"\nat_s = {at_s}\n'
         text += f"for_s = {min(for_s, 2.0) if 'work' in protocols else for_s}\n" if KINDS[kind].has_duration else ""
         text += _draw_parameters(random, kind, names, weak_board, protocols)

@@ -13,6 +13,7 @@ from sim_runner import parse_campaign_text, run_on_sim
 CAMPAIGN_COUNT = 1000
 BATCH_SIZE = 250
 MAX_UNKNOWN_SHARE = 0.02
+HARD_SEEDS = (131,)  # clients that fill the sessions of one protocol after they began with another
 
 
 def find_unknown_seeds(seeds: range) -> list[int]:
@@ -41,3 +42,8 @@ def test_sample_of_ordinary_campaigns_is_valid() -> None:
 @pytest.mark.parametrize("first_seed", range(1, CAMPAIGN_COUNT, BATCH_SIZE))
 def test_ordinary_campaigns_raise_no_false_alarm(first_seed: int) -> None:
     assert len(find_unknown_seeds(range(first_seed, first_seed + BATCH_SIZE))) <= MAX_UNKNOWN_SHARE * BATCH_SIZE
+
+
+@pytest.mark.parametrize("seed", HARD_SEEDS)
+def test_campaign_that_once_raised_a_false_alarm(seed: int) -> None:
+    assert find_unknown_seeds(range(seed, seed + 1)) == []

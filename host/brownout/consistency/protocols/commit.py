@@ -6,7 +6,7 @@ from collections import defaultdict, deque
 
 from ...history.types import Operation, Outcome
 from .model import Circumstances, Cluster, ProtocolModel, Report
-from .steps import Examiner, Script, Step, has_status, is_answered, own_key, sample
+from .steps import Examiner, Script, Step, has_status, is_answered, own_key, sample, send_malformed
 from .values import Tally, describe_range, parse_amount, parse_integer
 
 MAX_ACCOUNTS = 64  # per board
@@ -106,6 +106,7 @@ class CommitModel(ProtocolModel):
         has_room = len(self._accounts) + 2 * len(self.cluster.boards) <= MAX_ACCOUNTS
         boards = sample(examiner, self.cluster.boards)
         examiner.run(self._read_and_transfer(board, keys, has_room, bool(examiner.wiped_boards)) for board in boards)
+        send_malformed(examiner, boards[0], "transfer", "account:1x")
 
     def _read_and_transfer(self, board: str, keys: list[str], has_room: bool, has_lost_accounts: bool) -> Script:
         """A board that has lost its journal has lost its accounts, and may block others for good."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ...history.types import Operation, Outcome
 from .model import Circumstances, Cluster, ProtocolModel, Report, answerer
-from .steps import Examiner, Script, Step, has_status, next_board, own_key, sample
+from .steps import Examiner, Script, Step, has_status, next_board, own_key, sample, send_malformed
 from .values import EventualRegister
 
 
@@ -30,6 +30,8 @@ class GossipModel(ProtocolModel):
 
     def end(self, operation: Operation) -> None:
         register, is_kept = self._register(operation.key), self.is_kept(operation)
+        if operation.operation == "write" and operation.value is None and operation.outcome is Outcome.OK:
+            self.wrong(operation, "ok, although it has no value")
         if operation.operation != "read":
             # A board forgets requests when it restarts, so one that is repeated can be a new write.
             register.end_write(operation, self.now_ns, is_kept and not operation.repeated)
@@ -67,6 +69,7 @@ class GossipModel(ProtocolModel):
         has_room = not self._may_be_full(len(keys) + len(self.cluster.boards))
         boards = sorted({*sample(examiner, self.cluster.boards), *examiner.wiped_boards})
         examiner.run(self._write_and_delete(board, has_room, examiner.is_brief) for board in boards)
+        send_malformed(examiner, boards[0], "write", None)
 
     def _write_and_delete(self, board: str, has_room: bool, is_brief: bool) -> Script:
         key, accepts = own_key(board), has_status("ok") if has_room else has_status("ok", "full")

@@ -13,7 +13,7 @@ from ...history.types import Operation, Outcome
 from .gates import Breakers, HandOvers
 from .model import Circumstances, Cluster, ProtocolModel, Report
 from .stakes import STAKE_PREFIX, Stakes
-from .steps import Examiner, Script, Step, own_key, sample
+from .steps import Examiner, Script, Step, own_key, sample, send_malformed
 from .values import StrongRegister
 
 COMMIT_PREFIX = "txn/"  # the keys in which `commit` records its outcomes
@@ -114,6 +114,8 @@ class LogModel(StoreModel):
             examiner.run(self._read_and_write(board, keys, extra_s) for board in boards)
         if self._stakes is not None:
             examiner.run([self._stakes.move_stake(sample(examiner, boards))])
+            send_malformed(examiner, boards[0], "bond", "1x", "1")
+            send_malformed(examiner, boards[0], "put", "0 0", self._stakes.keys[-1])
         if breakers is not None:
             examiner.run(breakers.trip_and_reset(board, self._values[0]) for board in sample(examiner, boards))
         if hand_overs is not None:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from ...history.types import Operation, Outcome
 from .model import NEVER_NS, Circumstances, Cluster, ProtocolModel, Report, answerer
-from .steps import Examiner, Script, Step, has_status, next_board, own_key, sample
+from .steps import Examiner, Script, Step, has_status, next_board, own_key, sample, send_malformed
 from .values import EventualRegister, Sums, Tally, describe_range, parse_amount, parse_integer
 
 READ_BY_WRITE = {"increment": "count", "add": "members", "remove": "members", "assign": "recall"}
@@ -206,6 +206,7 @@ class MirrorModel(ProtocolModel):
         has_room = not self._may_have_rows(self._max_rows - EXAMINED_ROWS * len(self.cluster.boards))
         boards = sorted({*sample(examiner, self.cluster.boards), *examiner.wiped_boards})
         examiner.run(self._use_each_type(board, has_room, examiner.is_brief) for board in boards)
+        send_malformed(examiner, boards[0], "increment", "1x")
 
     def _keys(self) -> list[str]:
         return sorted({key for _name, key in self._reads})

@@ -14,6 +14,7 @@ from .steps import CLOSING, Examiner
 Report = Callable[[WorkloadProblem], None]
 RequestId = tuple[int, int]  # client, request
 NEVER_NS = 1 << 62
+MAX_COUNTED_CLIENTS = 256  # more than any board keeps sessions for
 
 
 @dataclass(frozen=True)
@@ -92,7 +93,7 @@ class ProtocolModel:
         self.cluster, self.circumstances, self._report = cluster, circumstances, report
         self.pending: dict[RequestId, Operation] = {}  # oldest first
         self.abandoned_count = 0  # requests that a board may still hold although no client waits for them there
-        self.client_count = 0
+        self._clients: set[int] = set()
         self.journal_lost_ns: dict[str, int] = {}  # board -> the latest time at which it may have lost its journal
         self.answer_counts: Counter[str] = Counter()  # by status
         self.now_ns = 0
@@ -100,7 +101,8 @@ class ProtocolModel:
 
     def on_request(self, operation: Operation) -> None:
         self._advance_to(operation.invoked_ns)
-        self.client_count += operation.request == 1 or operation.purpose == CLOSING
+        if len(self._clients) < MAX_COUNTED_CLIENTS:
+            self._clients.add(operation.client)
         self.pending[request_id(operation)] = operation
         self.begin(operation)
 
@@ -131,6 +133,10 @@ class ProtocolModel:
             or (may_have_stopped and circumstances.was_short_of_room(board, operation.invoked_ns, self.now_ns))
             or circumstances.was_malicious(board, self.now_ns)
         )
+
+    @property
+    def client_count(self) -> int:
+        return len(self._clients)
 
     @property
     def horizon_ns(self) -> int:

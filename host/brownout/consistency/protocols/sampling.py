@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from ...history.types import Operation, Outcome
 from .model import Circumstances, Cluster, ProtocolModel, Report, answerer
-from .steps import Examiner, Script, Step, has_status, is_answered, own_key, sample
+from .steps import Examiner, Script, Step, has_status, is_answered, own_key, sample, send_malformed
 
 MAX_WAITING = 16  # requests per board
 MAX_PROPOSALS = 64  # per key; beyond that, any value passes as proposed
@@ -90,6 +90,7 @@ class SamplingModel(ProtocolModel):
         examiner.run(self._read_decided(board, sample(examiner, keys, 2)) for board in boards)
         key = own_key("all") if len(keys) < self._max_keys and not examiner.is_brief else next(iter(keys), "")
         examiner.run(self._choose_twice(board, key) for board in sample(examiner, boards) if key)
+        send_malformed(examiner, boards[0], "choose", None)
 
     def _choose_again(self, board: str, key: str) -> Script:
         value = next(iter(self._choices[key].proposals))

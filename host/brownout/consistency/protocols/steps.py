@@ -72,6 +72,15 @@ def own_key(board: str) -> str:
     return f"exam-{board}"[:28]
 
 
+def send_malformed(examiner: Examiner, board: str, operation: str, value: str | None, key: str = "") -> None:
+    """One request that a board has to turn down, and survive."""
+
+    def script() -> Script:
+        yield Step(board, operation, key or own_key(board), value, accepts=is_answered)
+
+    examiner.run([] if examiner.is_brief else [script()])
+
+
 def next_board(boards: Sequence[str], board: str) -> str:
     return boards[(boards.index(board) + 1) % len(boards)]
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from ...history.types import Operation, Outcome
 from .model import Circumstances, Cluster, ProtocolModel, Report
-from .steps import Examiner, Script, Step, own_key
+from .steps import Examiner, Script, Step, own_key, send_malformed
 
 MAX_PENDING_POSTS = 16  # per board, including those of other boards' clients
 MAX_REMEMBERED_ANSWERS = 64
@@ -52,6 +52,7 @@ class WorkModel(ProtocolModel):
     def examine(self, examiner: Examiner) -> None:
         if not examiner.is_brief:  # one post would take as long as the rest of the run
             examiner.run(map(self._post, self.cluster.boards))
+        send_malformed(examiner, self.cluster.boards[0], "post", None)
 
     def _post(self, board: str) -> Script:
         yield Step(board, "post", own_key(board), f"posted at {board}"[:64], extra_s=slowest_answer_s(self._options))
