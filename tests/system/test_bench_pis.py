@@ -64,7 +64,7 @@ def test_unknown_name_counts_as_a_pi_that_is_still_booting(bench):
     """It runs without a network, so that no name server is asked."""
     command = ["unshare", "--net", sys.executable, "-c", UNKNOWN_NAME_SCRIPT, bench.rig.source]
     last_line = subprocess.run(command, capture_output=True, text=True, check=False).stderr.splitlines()[-1]
-    assert "GatewayUnreachableError" in last_line
+    assert "UnknownNameError" in last_line
     assert "no such host name" in last_line
 
 

@@ -16,13 +16,14 @@ from concurrent.futures import ThreadPoolExecutor
 from ...config.rig.file import Rig
 from ...contracts import Gateway
 from ...errors import RigError, run_all_collecting_errors
-from .connection import GatewayUnreachableError
+from .connection import GatewayUnreachableError, UnknownNameError
 from .service import START_TIMEOUT_S, SystemdService, find_python, start_service
 from .setup import ON_GATEWAY_FOLDER, SERIAL_TOOL, GatewayFile, install_files, serial_agent_path
 
 SERVICE_NAME = "brownout-board"
 REFUSED_LOGIN_TIMEOUT_S = 16.0  # long enough for five logins, with the growing delay between them
 RETRY_INTERVAL_S = 0.2
+NAME_GRACE_SHARE = 0.5  # of the boot time: how much later its name may appear
 MIN_MICROPYTHON_VERSION = (1, 24)
 # A reset kills all of the unit's processes. systemd restarts the unit a second later.
 JIG_COMMANDS = {"reset": ("systemctl", "--user", "kill", "--signal=KILL", f"{SERVICE_NAME}.service")}
@@ -44,7 +45,8 @@ def wait_for_computer(gateway: Gateway, timeout_s: float) -> RigError | None:
             gateway.run(["true"])
             return None
         except RigError as error:
-            if time.monotonic() - start_s > (
+            grace_s = timeout_s * NAME_GRACE_SHARE if isinstance(error, UnknownNameError) else 0.0
+            if time.monotonic() - start_s - grace_s > (
                 timeout_s if isinstance(error, GatewayUnreachableError) else min(timeout_s, REFUSED_LOGIN_TIMEOUT_S)
             ):
                 return error

@@ -69,6 +69,10 @@ class GatewayUnreachableError(RigError):
     """The gateway is not answering. If it was just powered on, it may answer later."""
 
 
+class UnknownNameError(GatewayUnreachableError):
+    """Its host name does not resolve. A name such as pi.local appears only some time after its machine has booted."""
+
+
 class LoginRefusedError(RigError):
     """The gateway answered but refused the login."""
 
@@ -410,9 +414,8 @@ class SshGateway(_CommandRunner):
             connection.client.close()
             error_class = LoginRefusedError if isinstance(error, paramiko.AuthenticationException) else RigError
             is_refusal = isinstance(error, _REFUSAL_ERRORS) and not is_login_timeout(error)
-            raise (error_class if is_refusal else GatewayUnreachableError)(
-                self._explain_connection_error(error, keys)
-            ) from error
+            absence_class = UnknownNameError if isinstance(error, socket.gaierror) else GatewayUnreachableError
+            raise (error_class if is_refusal else absence_class)(self._explain_connection_error(error, keys)) from error
         transport = connection.transport
         if not login.is_indirect:
             transport.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -446,7 +449,7 @@ class SshGateway(_CommandRunner):
             return f"{prefix}: the key {keys} was refused; is its public key in authorized_keys there?"
         if isinstance(error, paramiko.ssh_exception.NoValidConnectionsError | ConnectionError | TimeoutError):
             return f"{prefix}: no connection ({error}); is the gateway on, and sshd running at that port?"
-        if isinstance(error, socket.gaierror):  # a name such as pi.local exists only while its machine runs
+        if isinstance(error, socket.gaierror):
             return f"{prefix}: no such host name ({error.strerror}); is it spelled right, and the machine on?"
         return f"{prefix}: no connection: {str(error) or type(error).__name__}; try: {ssh_command}"
 
