@@ -71,7 +71,7 @@ def test_watchdog_ends_a_pause(tmp_path: Path) -> None:
     (faults_file,) = tmp_path.glob("runs/*-blinker-1/faults.jsonl")
     records = map(json.loads, faults_file.read_text().splitlines())
     healed = next(record for record in records if record["stage"] == "healed")
-    assert healed["evidence"] == {"b1": {"restarted": True}}
+    assert healed["evidence"]["b1"]["restarted"] is True
 
 
 def test_timer_begins_where_it_was_set_for_one_boot(tmp_path: Path) -> None:

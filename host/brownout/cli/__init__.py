@@ -120,7 +120,7 @@ class LazyCommandGroup(click.Group):
                 exit_code = super().invoke(context)
             except RigError as error:
                 if RIG_ADVICE_META_KEY in context.meta:
-                    raise RigError(f"{error}\n{context.meta[RIG_ADVICE_META_KEY]}") from error
+                    raise RigError(f"{error} ({context.meta[RIG_ADVICE_META_KEY]})") from error
                 raise
             except FirmwareRestartError as request:
                 from ..execution.recording.firmware import run_with_firmware

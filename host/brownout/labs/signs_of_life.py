@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from ..history.types import BoardEvent
 
-DELIVERY_SLACK_NS = 5_000_000  # what even the quickest delivery may have taken
+DELIVERY_SLACK_NS = 20_000_000  # what even the quickest delivery may have taken: a USB adapter may hold bytes for 16 ms
 
 
 class Life(NamedTuple):

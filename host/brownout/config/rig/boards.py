@@ -126,7 +126,7 @@ SSH_KEYS = TableKeys(RIG_FILE, "[board.ssh]",
     "host": Key(TEXT,
         "the machine's host name, its IP address, or an alias in `~/.ssh/config`. That file supplies the jump hosts,"
         " and whatever the following keys leave out"),
-    "port": Key(INTEGER, "the TCP port of its SSH server", 22),
+    "port": Key(INTEGER, "the TCP port of its SSH server; by default the one in ~/.ssh/config, or 22", None),
     "user": Key(TEXT, "the user to log in as; by default the one that `ssh` would use", None),
     "key": Key(PATH,
         "the file with the private SSH key; no other key is then tried. By default, those that `ssh` would try, also"

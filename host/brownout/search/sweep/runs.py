@@ -230,6 +230,9 @@ def _make_row(
     if verdict == "valid":
         return RunRow(run.seed, verdict, True, "", metrics, folder)
     findings = [check for check in checks if check["verdict"] == verdict]
-    surprises = [check for check in findings if verdict != "invalid" or check["name"] not in run.cell.campaign.expects]
+    expected_names = set(run.cell.campaign.expects) if verdict == "invalid" else set()
+    if any(check["name"] in expected_names for check in findings):
+        expected_names |= {"answers", "examination"}  # clients see the consequences of the expected violation
+    surprises = [check for check in findings if check["name"] not in expected_names]
     first = (surprises or findings)[0]
     return RunRow(run.seed, verdict, not surprises, f"{first['name']}: {first['detail']}", metrics, folder)

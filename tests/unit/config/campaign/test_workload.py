@@ -139,7 +139,7 @@ def test_healthy_boards_answer_all_operations(lab):
     assert any(operation.outcome is Outcome.OK for operation in cas_operations)
     reads = workload.run_final_reads()
     assert {operation.key: operation.result for operation in reads} == {
-        key: lab.boards.registers.get(key) for _name, key in workload._final_read_keys()
+        key: lab.boards.registers.get(key) for _name, key in workload.final_read_keys()
     }
 
 
@@ -238,8 +238,9 @@ def test_rumour_writes_and_deletes_are_sent_once(lab):
         deletes=0.3,
         on_invoke=lambda operation: invoked.append(operation),
     )
-    assert {operation.operation for operation in operations} == {"write", "delete"}
     assert invoked == operations
+    operations = [operation for operation in operations if not operation.purpose]  # without the reads that witness them
+    assert {operation.operation for operation in operations} == {"write", "delete"}
     assert all((operation.value is None) == (operation.operation == "delete") for operation in operations)
     assert max(Counter((client, request) for _board, client, request in lab.boards.received_requests).values()) == 1
     assert {operation.board for operation in operations} == set(BOARDS)

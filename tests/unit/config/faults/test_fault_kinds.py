@@ -52,7 +52,7 @@ KIND_SETS = (
     (failover.FAILOVER_KINDS, "cut cycle"),
     (reroutes.REROUTE_FAULT_KINDS, "broker bridge uplink"),
     (tuple(filter(links.blocks_all_messages, KINDS)), "isolate split one_way"),
-    (budgets.SINGLE_CUT_KINDS, "cut cycle blackout upgrade wipe restore"),
+    (frozenset(budgets.SINGLE_CUT_KINDS), "cut cycle blackout upgrade wipe restore cut_mid_write trap"),
     (left.POWER, "cut cycle power_flap blackout reset cut_mid_write"),
     (kinds.FLICKER_KINDS, "power_flap"),
     (promises.ROTTING_KINDS, "bitrot"),

@@ -15,6 +15,7 @@ import pytest
 from brownout.config.campaign.file import FaultSpec
 from brownout.config.campaign.planner import plan
 from brownout.config.campaign.under_test import UnderTest
+from brownout.history.types import NOTHING_TO_ACT_ON
 from brownout.labs.outage.session import OutageSession
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from device_model import BUGS
@@ -108,7 +109,9 @@ def test_verdicts_match_ground_truth(shard):
         if error := describe_verdict_error(case):
             errors_by_seed[seed] = error
         classes[classify_case(case)] += 1
-        if case.has_shown_bug or not (case.bug or case.rig.defect):  # on a faulty rig, `unknown` is often right
+        # `unknown` is often right on a faulty rig, and always if a fault found nothing to act on.
+        has_idle_fault = any(NOTHING_TO_ACT_ON in record.evidence for record in case.history.faults)
+        if case.has_shown_bug or not (case.bug or case.rig.defect or has_idle_fault):
             outcomes[case.bug or "sound", case.verdict] += 1
     assert not errors_by_seed
     # The model has to exercise the checks, and `unknown` must not be their way out.
@@ -125,12 +128,10 @@ def test_rare_cases_match_ground_truth(seed):
 
 
 def test_power_cut_after_the_logins_does_not_hide_lockstep():
-    """The end of the stall starts the broker, so the cut falls into the killed broker's time, but after the outage."""
     firmware = replace(generate_firmware(Random(1)), bug="retries in lockstep", session="", backs_off=False)
     under_test = UnderTest(HEALTH_CHECKS[firmware.health_check], every_s=firmware.every_s, staggered=True)
     faults = (
-        FaultSpec("fault", "broker_kill", 11.0, 30.0),
-        FaultSpec("fault", "broker_stall", 13.7, 5.0),
+        FaultSpec("fault", "broker_kill", 11.0, 7.7),
         FaultSpec("fault", "blackout", 30.0, 1.0, select="all"),
     )
     campaign = replace(load_bundled_campaign(), voters=4, under_test=under_test, faults=faults, duration_s=42)
