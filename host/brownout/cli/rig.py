@@ -202,11 +202,13 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
             power.switch_on(names)
             raise
     path = write_qualification(loaded_rig.source, findings)
-    lines = []
+    lines, outlet_width = [], max((len(finding.outlet) for finding in findings), default=0)
     for finding in findings:
         times_text = f"off {finding.off_ms} ms, on {finding.on_ms} ms" if finding.off_ms else ""
         times_text += f", boot {finding.boot_ms / 1000:.1f} s" if finding.off_ms and finding.boot_ms else ""
-        lines.append(f"{finding.board:12} {finding.outlet:20} {finding.verdict:8} {times_text} {finding.detail}")
+        lines.append(
+            f"{finding.board:12} {finding.outlet:{outlet_width}} {finding.verdict:8} {times_text} {finding.detail}"
+        )
     print_result(as_json, [asdict(finding) for finding in findings], [*lines, f"written to {path}"])
     unusable_boards = [finding.board for finding in findings if finding.verdict not in USABLE_VERDICTS]
     if unusable_boards:
