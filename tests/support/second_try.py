@@ -1,8 +1,9 @@
-"""The pytest option --second-try: a test whose run blamed a slow host is run once more, alone.
+"""The pytest option --second-try: a test that a slow host may have spoiled is run once more, alone.
 
-Tests marked `system` run boards in real time and share the machine with the other workers. A run that got too little
-processor time says so, and is then no evidence about the firmware. Any other failure stays a failure, since a wrong
-verdict or a race must not turn green by repetition. Each retry is listed at the end.
+Tests marked `system` run boards in real time and share the machine with the other workers. One is repeated if its run
+says that the host was too slow, and found no violation. One that made no run is repeated if the kernel says that it had
+to wait for a processor. Any other failure stays a failure, since a wrong verdict or a race must not turn green by
+repetition. Each retry is listed at the end.
 """
 
 from __future__ import annotations
@@ -19,6 +20,8 @@ import pytest
 
 XDIST_GROUP = "@tests/"  # xdist appends a test's group to its id; mixed_order.py names groups after files
 SLOW_HOST = re.compile(r"the (host|machine) was too slow")
+MIN_WAIT_NS = 100_000_000  # for a processor, before the host counts as slow
+WAIT_AT_START_KEY = pytest.StashKey[int]()
 
 
 class FailureLog:
@@ -44,6 +47,17 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--second-try", type=Path, metavar="FILE", help=help_text)
 
 
+def read_own_wait_ns() -> int:
+    """For how long this process has waited for a processor; 0 if the kernel does not count that."""
+    schedstat = Path("/proc/self/schedstat")
+    return int(schedstat.read_text().split()[1]) if schedstat.exists() else 0
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    item.stash[WAIT_AT_START_KEY] = read_own_wait_ns()
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo
@@ -51,25 +65,24 @@ def pytest_runtest_makereport(
     report = yield
     if report.failed and call.excinfo and item.get_closest_marker("system"):
         folder = getattr(item, "funcargs", {}).get("tmp_path")
-        report.may_retry = blames_slow_host(folder, str(call.excinfo.value))  # xdist passes it to the main process
+        has_waited = read_own_wait_ns() - item.stash.get(WAIT_AT_START_KEY, 0) >= MIN_WAIT_NS
+        # xdist passes this on to the main process
+        report.may_retry = blames_slow_host(folder, str(call.excinfo.value), has_waited)
     return report
 
 
-def blames_slow_host(folder: Path | None, error: str) -> bool:
-    """Whether the last run in the test's folder blames a slow host and found no violation.
-
-    A run of a shared fixture is not in that folder, so it is known only by what the error quotes of it.
-    """
+def blames_slow_host(folder: Path | None, error: str, has_waited: bool) -> bool:
+    """Goes by the last run in the test's folder. One of a shared fixture is known only by what the error quotes."""
     verdict_files = list(folder.rglob("verdict.json")) if folder else []
     if not verdict_files:
-        return bool(SLOW_HOST.search(error)) and not re.search(r"\binvalid\b", error, re.IGNORECASE)
+        return (has_waited or bool(SLOW_HOST.search(error))) and not re.search(r"\binvalid\b", error, re.IGNORECASE)
     try:
         checks = json.loads(max(verdict_files, key=lambda path: path.stat().st_mtime_ns).read_bytes())["checks"]
     except (ValueError, KeyError):  # the test has damaged it
         return False
     if any(check["verdict"] == "invalid" for check in checks):
         return False
-    return any(SLOW_HOST.search(check["detail"]) for check in checks)
+    return any(SLOW_HOST.search(check["detail"]) or check.get("metrics", {}).get("starved_s") for check in checks)
 
 
 @pytest.hookimpl(wrapper=True)

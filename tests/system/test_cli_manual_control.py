@@ -72,7 +72,9 @@ def test_links_are_cut_counted_and_cleared(shell: CliSession) -> None:
 
 
 def test_link_cut_leaves_the_host_connected(shell: CliSession) -> None:
-    assert shell.run_json("link", "cut", "b1", "b2") == shell.run_json("link", "partition", "b1", "b2")
+    cut_rules = shell.run_json("link", "cut", "b1", "b2")
+    shell.run("link", "clear")
+    assert shell.run_json("link", "partition", "b1", "b2") == cut_rules
     pairs = {(count["source"], count["target"]) for count in shell.run_json("link", "counts")}
     assert pairs == {("b1", "b2"), ("b2", "b1")}
     shell.run("link", "clear")
@@ -123,6 +125,7 @@ def test_console_exits_on_escape_key(shell: CliSession) -> None:
         [*BROWNOUT_ARGV, "console", "b1"], env=shell.environment, stdin=slave, stdout=slave, stderr=subprocess.PIPE
     )
     assert process.stderr is not None
+    assert process.stderr.readline().startswith(b"rig ")
     assert b"Ctrl-] leaves it" in process.stderr.readline()
     os.write(master, b"\x1d")
     assert process.wait(60) == 0

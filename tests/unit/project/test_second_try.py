@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from second_try import blames_slow_host
 
 SAMPLE_TESTS = """
 import json
@@ -41,7 +42,6 @@ def test_broken():
 @pytest.mark.parametrize(
     ("checks", "error"),
     [
-        ([], ""),
         ([("invalid", "two values were chosen")], ""),
         ([SLOW, ("invalid", "two values were chosen")], ""),
         ([("unknown", "fault f01 could not be proven")], SLOW[1]),
@@ -77,3 +77,9 @@ def test_only_system_tests_on_a_slow_host_are_retried(
     assert result.returncode == exit_code, result.stdout + result.stderr
     assert (tmp_path / "retried.txt").read_text().splitlines() == retries
     assert result.stdout.endswith("".join(f"{line}\n" for line in retries))
+
+
+def test_failure_without_a_run_is_retried_only_after_a_wait_for_a_processor(tmp_path: Path) -> None:
+    assert blames_slow_host(tmp_path, "timed out", has_waited=True)
+    assert not blames_slow_host(tmp_path, "timed out", has_waited=False)
+    assert not blames_slow_host(tmp_path, "INVALID", has_waited=True)

@@ -41,9 +41,11 @@ def describe_starved_boots(run: Run, board: str, timeline: WorkTimeline) -> Iter
             yield f"{TOO_SLOW} {board} booted before its network, at {run.moment(powered_ns)}"
     for fault in timeline.faults:
         is_flicker = fault.kind in FLICKER_KINDS and fault.applied.evidence.get("period_s", 0) >= MIN_FLICKER_PERIOD_S
-        if is_flicker and _is_mostly_starved(run, fault.from_ns, fault.until_ns or run.ended_ns):
+        if is_flicker and _is_mostly_starved(run, fault.from_ns, fault.until_ns or run.ended_ns, powered_share=0.5):
             yield f"{TOO_SLOW} {board} booted between the power cycles from {run.moment(fault.from_ns)}"
 
 
-def _is_mostly_starved(run: Run, from_ns: int, until_ns: int) -> bool:
-    return 2 * duration_excluding_ns(from_ns, until_ns, run.starved_ns) < until_ns - from_ns
+def _is_mostly_starved(run: Run, from_ns: int, until_ns: int, powered_share: float = 1.0) -> bool:
+    """powered_share: the part of that time in which the board had power. Without power it needs no processor."""
+    starved_ns = until_ns - from_ns - duration_excluding_ns(from_ns, until_ns, run.starved_ns)
+    return 2 * starved_ns > powered_share * (until_ns - from_ns)
