@@ -102,9 +102,10 @@ def _protocol_name_or_file(campaign: Campaign, name: str) -> str:
 
 
 def _workload_toml_values(workload: WorkloadPlan) -> dict[str, Any]:
-    if workload.operations:
-        return {key: getattr(workload, key) for key in ("operation_timeout_s", "model", "consistency", "availability")}
-    return {key: value for key, value in vars(workload).items() if key not in ("operations", "is_brief")}
+    keys = ("operation_timeout_s", "model", "consistency", "availability") if workload.operations else vars(workload)
+    return {key: getattr(workload, key) for key in keys if key != "operations"} | {
+        "is_brief": workload.is_brief or None
+    }
 
 
 def _operation_toml_values(operation: PlannedOperation) -> dict[str, Any]:

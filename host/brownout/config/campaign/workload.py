@@ -151,6 +151,8 @@ WORKLOAD_KEYS = TableKeys(CAMPAIGN_FILE, "[workload]",
                        " `strict-serializable`)", None),
     "availability": Key(NUMBER, "the share of all operations, 0 to 1, that must succeed at the first board asked, even"
                         " during faults", 0),
+    "is_brief": Key(BOOLEAN, "whether the closing examination asks only a sample, and nothing is read beside the load."
+                    " `explore` sets it, to keep its runs short", False),
 })  # fmt: skip
 
 
@@ -162,7 +164,7 @@ def read_workload(
     model = _read_workload_model(table, protocols)
     operations = _read_operations(document, duration_s, model, protocols)
     if operations:  # clients do these and nothing else
-        table.reject_unknown_keys("operation_timeout_s", "model", "consistency", "availability")
+        table.reject_unknown_keys("operation_timeout_s", "model", "consistency", "availability", "is_brief")
     table.reject_unknown_keys(*WORKLOAD_KEYS)
     defaults = WorkloadPlan()
     return WorkloadPlan(
@@ -188,6 +190,7 @@ def read_workload(
         quiet_s=table.get_seconds("quiet_s", 0, 86400, defaults.quiet_s),
         ebb=table.get_number("ebb", 0, 1, defaults.ebb, description="a share"),
         operations=operations,
+        is_brief=table.get_boolean("is_brief", False),
     )
 
 
