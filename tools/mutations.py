@@ -124,7 +124,7 @@ def try_mutation(mutation: Mutation, folder: Path, seed_count: int) -> str:
             [sys.executable, __file__, "--hunt", mutation.campaign, str(seed_count)],
             env={**os.environ, "PYTHONPATH": f"{folder}{os.pathsep}{ROOT / 'host'}"},
             capture_output=True,
-            text=True,
+            encoding="utf-8",
             check=False,
         )
     finally:

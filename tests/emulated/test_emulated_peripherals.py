@@ -148,8 +148,8 @@ def test_cut_inside_flash_operation_tears_cells(program_image: bytes) -> None:
 
 @pytest.mark.needs(COMPILER)
 def test_timed_power_off_leaves_partial_erase(program_image: bytes) -> None:
-    """One takes 45 ms. Its cells rise together, half way through, and the last ones later."""
-    for after_ms, min_zeros, max_zeros in ((20, 8 * 4096, 8 * 4096), (40, 1, 4096)):
+    """One takes 45 ms. Its cells rise together, half way through; a few are early, and a few late."""
+    for after_ms, min_zeros, max_zeros in ((20, 7 * 4096, 8 * 4096 - 1), (40, 1, 4096)):
         chip = start_chip(program_image)
         chip.write_flash(0x100000, bytes(4096))
         while not chip.operations():
