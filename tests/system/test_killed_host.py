@@ -141,7 +141,7 @@ def test_lab_shutdown_mid_run_is_not_violation(tmp_path: Path, monkeypatch: pyte
             run.wait_for_phase("waiting for progress")
             run.process.send_signal(signal.SIGSTOP)  # it might be done before the lab is down
         finally:
-            run_brownout("lab", "down", code=0)
+            run_brownout("lab", "down", "--force", code=0)
             run.process.send_signal(signal.SIGCONT)
         result = run.wait_for_exit()
     assert result.returncode == 4, result.stderr

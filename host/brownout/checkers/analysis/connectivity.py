@@ -213,12 +213,19 @@ def _iter_fault_stop_times(
 def _find_uptimes(run: RunIndex, board: str, stop_times_ns: Sequence[int]) -> list[Uptime]:
     boots, happened_ns = run.boots.get(board, []), run.times.happened_ns
     starts_ns = [happened_ns(boot.start) if boot.start else boot.began_ns for boot in boots]
+    observed_stops = sorted(
+        (stop.earliest_ns, stop.latest_ns) for outage in run.outages for stop in outage.stops.get(board, ())
+    )
     uptimes = []
     for boot, from_ns, next_ns in zip(boots, starts_ns, [*starts_ns[1:], NEVER_NS], strict=False):
         last_event_ns = happened_ns(boot.events[-1])
-        index = bisect_left(stop_times_ns, max(from_ns, last_event_ns - CLOCK_SLACK_NS))
+        alive_ns = max(from_ns, last_event_ns - CLOCK_SLACK_NS)
+        index = bisect_left(stop_times_ns, alive_ns)
+        stop_index = bisect_left(observed_stops, (alive_ns,)) - 1
         if degraded_events := boot.of(DEGRADED_KINDS):
             uptimes.append(Uptime(boot, from_ns, happened_ns(degraded_events[0]), True))
+        elif stop_index >= 0 and from_ns <= observed_stops[stop_index][0] and alive_ns <= observed_stops[stop_index][1]:
+            uptimes.append(Uptime(boot, from_ns, alive_ns, True))  # its last events arrived after the stop was dated
         elif index < len(stop_times_ns) and stop_times_ns[index] <= next_ns:
             uptimes.append(Uptime(boot, from_ns, stop_times_ns[index], True))
         elif next_ns == NEVER_NS:

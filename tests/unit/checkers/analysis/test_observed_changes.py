@@ -15,12 +15,13 @@ def history():
     return simulate(plan(campaign, rig, 1), rig).history
 
 
-def measure_with_slow_switch(history, width_ms):
+def measure_with_slow_switch(history, width_ms, early_ms=0):
     """As if the switch had answered a second after the cut, which is known to within `width_ms`."""
     faults = []
     for record in history.faults:
         if record.stage is FaultStage.APPLIED:
-            change = ObservedChange("power", record.boards[0], True, record.at_ns, record.at_ns + width_ms * 10**6)
+            from_ns, until_ns = record.at_ns - early_ms * 10**6, record.at_ns + width_ms * 10**6
+            change = ObservedChange("power", record.boards[0], True, from_ns, until_ns)
             evidence = {**record.evidence, CHANGES: [asdict(change)]}
             record = replace(record, at_ns=record.at_ns + 10**9, evidence=evidence)
         faults.append(record)
@@ -38,3 +39,11 @@ def test_late_switch_does_not_move_figures(history, width_ms, is_marked):
     assert failover.commit_ms == exact_failover.commit_ms
     assert failover.commit_error_ms >= failover.takeover_error_ms == width_ms
     assert figures.fault_rows(())[0]["dated_within_ms"] == {"fault": width_ms, "heal": 0}
+
+
+def test_events_that_arrive_after_a_cut_was_dated_do_not_hide_the_cut(history):
+    exact, figures = measure_run(history), measure_with_slow_switch(history, 10, early_ms=300)
+    (exact_suspicion,), (suspicion,) = exact.first_suspicions(), figures.first_suspicions()
+    assert 0 <= suspicion.ms - exact_suspicion.ms <= 300
+    assert figures.overall["false_suspicions"]["count"] == 0
+    assert not figures.run.connectivity.unsure_periods_ns
