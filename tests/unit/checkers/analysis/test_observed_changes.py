@@ -24,6 +24,8 @@ def measure_with_slow_switch(history, width_ms, early_ms=0):
             change = ObservedChange("power", record.boards[0], True, from_ns, until_ns)
             evidence = {**record.evidence, CHANGES: [asdict(change)]}
             record = replace(record, at_ns=record.at_ns + 10**9, evidence=evidence)
+        elif record.stage is FaultStage.PLANNED:
+            record = replace(record, at_ns=record.at_ns - early_ms * 10**6)
         faults.append(record)
     return measure_run(replace(history, faults=faults))
 
