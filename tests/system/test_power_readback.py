@@ -122,7 +122,7 @@ def test_heal_requires_power_to_be_back(desk: FaultySwitchDesk) -> None:
     output = desk.run_brownout("heal", code=4)
     assert "not healed: power of b2 (b2 has no power: its switch says off" in output
     assert not json.loads((run_dir / "manifest.json").read_text()).get("reason"), "it is still to be healed"
-    (command,) = re.findall(r"Fix that, then run: brownout (.*)$", output)
+    (command,) = re.findall(r"Fix that, then run: brownout (.*?)(?:\s+To go on without b2.*)?$", output)
     desk.mode_file.write_text("")
     output = desk.run_brownout(*shlex.split(command))
     assert "power switched on: b2" in output and "now healed: f01" in output

@@ -320,7 +320,7 @@ def heal_rig(open_rig: OpenRig, timeout_s: float | None = None, retry_command: s
             ],
         )
         advice = format_set_aside_advice(open_rig.rig.source, healer.dead_boards)
-        raise HealError({}, message=". ".join([str(error), *details, advice])) from error
+        raise HealError({}, message="\n".join([str(error), *details, advice])) from error
 
 
 def apply_link_fault(open_rig: OpenRig, kind: str, boards: Sequence[str], parameters: Mapping[str, Any]) -> list[str]:

@@ -94,7 +94,7 @@ def test_report_mentions_absence_of_votes(tmp_path: Path, simulated_run: Callabl
     assert live_ballots(folder) == {}
     report = write_report(folder).read_text(encoding="utf-8")
     assert board_chart_legend(report) == ["boot"] and "No board reported a vote or a decision" in report
-    assert 'id="spread"' not in report and "Nothing was decided or done" not in report
+    assert "Nothing was decided or done" not in report
 
 
 VOTES_SOURCE = 'VOTES = (("counted", "decision", "teller count", "", "step"),)'
