@@ -140,7 +140,8 @@ def test_busy_port_exits_with_4(shell: CliSession) -> None:
         [*BROWNOUT_ARGV, "console", "b1"], env=shell.environment, stdin=slave, stdout=slave, stderr=subprocess.PIPE
     ) as holder:
         assert holder.stderr is not None
-        holder.stderr.readline()
+        assert holder.stderr.readline().startswith(b"rig ")
+        holder.stderr.readline()  # it has the port
         assert "is in use by another program" in shell.run("flash", "b1", code=4).stderr
         assert "is in use by another program" in shell.run("rig", "doctor", "--rig", "lab", code=4).stdout
         os.write(master, b"\x1d")

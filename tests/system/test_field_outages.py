@@ -112,7 +112,7 @@ def test_new_outage_plans_every_outage_and_offers_topics(tmp_path, monkeypatch):
     assert {"isolate", "broker_kill", "broker_off", "broker_refuse", "retained_command", "power_flap"} <= {
         *campaign.kinds
     }
-    assert campaign.duration_s < 240 + 60 * (campaign.under_test.every_s > 2)  # it waits longer for a slow device
+    assert campaign.duration_s < 240
     assert campaign.under_test.staggered
     assert campaign.under_test.ask.topic == "dev/{board}/set"
     (command,) = (fault for fault in campaign.faults if fault.kind == "retained_command")
