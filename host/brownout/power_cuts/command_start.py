@@ -17,7 +17,7 @@ from .target import Boot, CutState, Damage, Operation, Recording, Storage, Targe
 SETTLE_S = 0.1  # how long after its first line a program without promises is watched for failures
 SILENT_WATCH_S = 0.5  # the same for a program that prints nothing; also the wait before the first input
 ANSWERED_IDLE_S, IDLE_S, MAX_INPUT_WAIT_S = 0.02, 0.2, 0.6  # the pause before input: after a report, otherwise, at most
-INPUT_REPEAT_COUNT = 4
+INPUT_REPEAT_COUNT = 4  # how often a start is given the lines of --ask, unless it has to fill a flash
 MAX_PROMPT_SLEEP_S = 0.02
 MAX_STARVED_SHARE = 0.98  # so that every wait ends
 COUNTS_PER_BOOT = 100  # so that {count} differs from that of earlier starts

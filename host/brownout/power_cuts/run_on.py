@@ -24,7 +24,8 @@ MAX_CLEANING_SORTS = 8  # with more, the names are random, and only the kinds co
 class Cleanings:
     """The erases and compactions that the starts without a cut have made after their first promise.
 
-    max_promises: a program that has not repeated them by then is stopped. never_rests: it saves until it ends.
+    max_promises: a program that has not repeated them by then is stopped. If it saves until it ends (never_rests), that
+    is twice the saves of the recorded starts together.
     """
 
     sorts: frozenset[Hashable]

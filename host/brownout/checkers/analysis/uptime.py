@@ -16,6 +16,7 @@ from .run import Run
 
 POWER, NETWORK = "power", "network"
 RECORDING_SLACK_NS = 1_000_000_000  # the time allowed for a sign of work to be recorded
+# A board may hang after one sign of work. It has recovered once they have come for `every_s`, kept within these bounds.
 MIN_STEADY_S, MAX_STEADY_S = 2.0, 10.0
 
 

@@ -275,8 +275,7 @@ _ALL_KINDS = (
     FaultKind("delay", "link", "the messages that the boards exchange are delayed",
               LINKS, "all", allowed_in_nemesis=True, link_effect=SLOWED, hides_work=True, parameters=(
                   FaultParameter("ms", "number", 1, 60_000, required=True, unit="milliseconds", random_values=(20.0,
-                                 50.0, 100.0), meaning="the delay that is added to each message. With Linux's traffic"
-                                 " control (`tc`), a message between two selected boards may be delayed twice"),
+                                 50.0, 100.0), meaning="the delay that is added to each message"),
               )),
     FaultKind("bandwidth", "link", "the messages that the boards exchange are rate-limited",
               LINKS, "all", allowed_in_nemesis=True, link_effect=SLOWED, hides_work=True, parameters=(

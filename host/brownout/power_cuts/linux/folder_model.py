@@ -17,6 +17,7 @@ from .folder_causes import CauseFinder
 from .folder_tree import Entry, FolderTree, Node, list_tree, rank_by_age
 from .ordered_cache import OrderedCache
 
+# If a cut can leave at most this many states, by ordered_cache.py and by disk_cache.py, all are tried; else a sample.
 MAX_ORDERED_STATES, MAX_EXHAUSTIVE_STATES = 32, 64
 
 Cache = DiskCache | OrderedCache
