@@ -307,6 +307,7 @@ A campaign file describes a test: its boards, the requests that clients send the
 
 On boards that are slower than a Pico, the times marked *stretched* are multiplied by a factor that the run prints, and
 the rates marked *lowered* are divided by its square. A campaign that sets a time in `[timing]` runs as written.
+A campaign may also have the [`[sim]` table](rig-file.md#sim) of a rig file.
 """
 BOARD_HEADERS = ("[timing]", "[bounds]")
 FIRST_HEADERS = ("[rig]", "[[board]]", "[board.ssh]", "[campaign]", "[workload]", "[[fault]]")  # the rest by name
@@ -349,14 +350,23 @@ def _format_keys(table: Any) -> str:
     return markdown_table(FAULT_KEY_HEADERS[1:], rows)
 
 
+SHORT_LIMITS = {str(10**8): "10⁸", str(10**9): "10⁹", str(2**31): "2³¹", str(2**63 - 1): "2⁶³ - 1"}
+UNIT_SPELLINGS = {"1/s": "per second", "seconds": "s", "milliseconds": "ms", "volts": "V", "kibibytes": "KiB"}
+
+
 def _key_row(name: str, key: Any, unit: str) -> tuple[str, ...]:
-    from brownout.util.toml_keys import LOAD, TIME
+    from brownout.util.toml_keys import LOAD, SHARE, TIME
 
     allowed = ", ".join(map(inline_code, key.type.choices)) or key.type.name
-    if key.type.limits:
-        allowed += f", {' to '.join(map(_format_number, key.type.limits))} {unit}".rstrip()
+    if (key.type.name, key.type.limits) == ("integer", (0, 1)):
+        allowed = "`0`, `1`"
+    elif key.type is SHARE:
+        allowed = 'number, 0 to 1, or a text such as `"10%"`'
+    elif key.type.limits:
+        low, high = map(_format_number, key.type.limits)
+        allowed += f", {low} to {SHORT_LIMITS.get(high, high)} {UNIT_SPELLINGS.get(unit, unit)}".rstrip()
     allowed += {TIME: "; stretched", LOAD: "; lowered"}.get(key.stretch, "")
-    meaning = key.meaning + (f". It needs {key.needs.description}" if key.needs else "")
+    meaning = key.meaning + (f". To take effect, the key needs {key.needs.description}" if key.needs else "")
     return inline_code(name), allowed, _format_key_default(key.default), meaning
 
 
@@ -381,7 +391,7 @@ def rig_file_page() -> str:
         for model in map(load_board_model, resources.toml_names_in(resources.board_models_directory()))
     ]
     return (
-        f"# Rig files\n\n{GENERATED_NOTE}\nSource: each `TableKeys` in `host/brownout/`.\n\n"
+        f"# Rig files\n\n{GENERATED_NOTE}\n<!-- Source: each `TableKeys` in host/brownout/. -->\n\n"
         f"{RIG_INTRODUCTION}{FILE_INTRODUCTION}"
         "The rule for relative paths does not cover serial ports, `tools`, or the commands of jigs and switches.\n"
         f"{_format_key_tables(RIG_FILE)}\n## Board models\n\n"
@@ -412,7 +422,7 @@ def campaign_file_page() -> str:
     from brownout.util.toml_keys import CAMPAIGN_FILE
 
     return (
-        f"# Campaign files\n\n{GENERATED_NOTE}\nSource: each `TableKeys` in `host/brownout/`. "
+        f"# Campaign files\n\n{GENERATED_NOTE}\n<!-- Source: each `TableKeys` in host/brownout/. -->\n\n"
         "[Campaigns](../guides/campaigns.md) has an example.\n"
         f"{CAMPAIGN_INTRODUCTION}{FILE_INTRODUCTION}{_format_key_tables(CAMPAIGN_FILE)}"
     )

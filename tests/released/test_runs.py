@@ -89,6 +89,13 @@ def test_cuts_of_stored_search_keep_their_names(
     assert main([*shlex.split(result["command"])[1:], "--cut", cut]) == exit_code
 
 
+def test_stored_search_is_listed(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    search = unpack(DATA_FOLDER / "9b73c6d" / "power-cuts" / "search.tar.gz", tmp_path)
+    assert main(["runs", str(search.parent)]) == 0
+    listing = capsys.readouterr().out
+    assert "invalid  power-cuts" in listing and "cuts did damage" in listing
+
+
 def unpack_firmware(release: str, folder: Path) -> Path:
     """That release's `firmware/`, as a user would have copied it."""
     subprocess.run(["tar", "-xzf", DATA_FOLDER / f"firmware-{release}.tar.gz"], cwd=folder, check=True)

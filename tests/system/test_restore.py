@@ -124,4 +124,5 @@ def test_second_restore_keeps_what_a_campaign_wrote(shell: CliSession) -> None:
     campaign.write_text('[campaign]\nname = "writes"\nvoters = 3\nserial_only = 1\nduration_s = 2\n')
     shell.run("run", str(campaign), "--rig", "lab", "--seed", "7")
     assert "brownout backup --cluster 8" in shell.run("restore", "saved", code=2).stderr
+    assert shell.run_json("backup", "--out", "later")["cluster"] == 8
     assert shell.run_json("restore", "saved", "--discard-later")["verified"]

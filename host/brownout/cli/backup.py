@@ -25,7 +25,7 @@ boards_option = click.option("--boards", default="", help="Only these boards, se
 @click.option(
     "--cluster",
     type=click.IntRange(0),
-    help="The boards' cluster number, if a campaign has changed it. For a run with seed 7, give 8.",
+    help="The boards' cluster number; by default the lab's own, or else that of its last campaign.",
 )
 @json_option
 def backup(rig_name: str, boards: str, folder: Path, cluster: int | None, as_json: bool) -> None:
@@ -34,10 +34,6 @@ def backup(rig_name: str, boards: str, folder: Path, cluster: int | None, as_jso
     Works only in the virtual lab that `brownout lab up` starts without --bench. While the boards keep running, the
     command saves the keys and values that they have voted on, and each board's position in the log. Boards that do not
     answer are skipped and listed.
-
-    Flashing gives the boards a cluster number, which marks their messages as belonging together. The command needs this
-    number to talk to them, and normally knows it. A campaign, however, flashes the boards with its seed (modulo
-    2147483647) plus 1. If they have not been flashed again since a campaign, give that number with --cluster.
     """
     import tempfile
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from .common import complete_campaigns, json_option, rig_option
+from .common import complete_campaigns, json_option, rig_option, warn_of_ineffective_settings
 from .printing import print_json, print_result, rich_console
 
 if TYPE_CHECKING:
@@ -72,6 +72,7 @@ def show(name: str, as_json: bool) -> None:
     from ..config.campaign.file import load_campaign
 
     loaded_campaign = load_campaign(name)
+    warn_of_ineffective_settings(loaded_campaign)
     if as_json:
         print_json(
             _campaign_summary(loaded_campaign)

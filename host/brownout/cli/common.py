@@ -19,6 +19,7 @@ from .printing import echo_line
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
+    from ..config.campaign.file import Campaign
     from ..config.rig.file import Rig
     from ..labs.open_rig import OpenRig
 
@@ -173,7 +174,7 @@ _rig_option = partial(click.option, "--rig", "rig_name", shell_complete=complete
 def rig_option(default: str, *, is_chosen_later: bool = False) -> Callable[[CommandFunction], CommandFunction]:
     """The --rig option. default: the rig if the current folder has no rig file with real boards.
 
-    is_chosen_later: the command calls `choose_local_rig` itself.
+    is_chosen_later: the command calls `choose_default_rig` itself.
     """
     help_text = "The boards to use: a rig file, or a name from `brownout rig list`."
     if default == "sim":  # the command is about simulated boards
@@ -183,7 +184,7 @@ def rig_option(default: str, *, is_chosen_later: bool = False) -> Callable[[Comm
     def resolve_rig(context: click.Context, parameter: click.Parameter, option_value: str) -> str | None:
         is_default = context.get_parameter_source(str(parameter.name)) is click.core.ParameterSource.DEFAULT
         if is_default and context.meta.get(RIG_META_KEY) is None and not context.resilient_parsing:
-            return default if is_chosen_later else choose_local_rig(default)
+            return default if is_chosen_later else choose_default_rig(default)
         return _resolve_rig_name(context, parameter, option_value)
 
     default_text = "this folder's only rig file with real boards"
@@ -205,7 +206,7 @@ def fixed_rig_option(default: str, help_text: str) -> Callable[[CommandFunction]
         is_default = context.get_parameter_source(str(parameter.name)) is click.core.ParameterSource.DEFAULT
         # A command that has restarted with other firmware has named its rig before.
         return (
-            announce_rig(default)
+            choose_default_rig(default, fixed_reason="the default")
             if is_default and is_using_installed() and not context.resilient_parsing
             else option_value
         )
@@ -213,27 +214,45 @@ def fixed_rig_option(default: str, help_text: str) -> Callable[[CommandFunction]
     return _rig_option(default=default, show_default=True, callback=resolve_rig, help=help_text)
 
 
-def announce_rig(name: str, reason: str = ", the default") -> str:
-    """Says which rig the command has chosen by itself, and returns its name."""
-    echo_line(f"rig       {name}{reason}", err=True)
+def warn_of_ineffective_settings(campaign: Campaign, rig: Rig | None = None, firmware: Path | None = None) -> None:
+    """firmware: the folder that the boards run, if this process has not imported it."""
+    from ..config.campaign.ineffective import list_ineffective_settings
+    from ..execution.recording.firmware import PACKAGE
+
+    for warning in list_ineffective_settings(campaign, firmware / PACKAGE if firmware else None, rig):
+        echo_line(f"{campaign.name}: warning: {warning}", err=True)
+
+
+def choose_default_rig(default: str | None, *, fixed_reason: str = "") -> str:
+    """Chooses the rig of every command that has no --rig, and says which: the folder's only rig file, or `default`.
+
+    default: None if the command needs a rig file. fixed_reason: why it takes `default`, whatever the folder has.
+    """
+    from ..errors import UsageError
+
+    rig_files = [] if fixed_reason else find_local_rig_files()
+    name, reason = default or "", f", {fixed_reason or 'the default'}"
+    if len(rig_files) == 1 and not (default == "lab" and _is_lab_running()):
+        name, reason = rig_files[0], ", in this folder"
+        if default is not None:
+            alternative = "--rig lab, after `brownout lab up`" if default == "lab" else "--rig virtual"
+            advice = f"{name} was used because it is in this folder; for virtual boards, add {alternative}"
+            click.get_current_context().meta[RIG_ADVICE_META_KEY] = advice
+    elif default is None and rig_files:
+        raise UsageError(f"--rig: this folder has {', '.join(rig_files)}; choose one")
+    elif default is None:
+        raise UsageError("--rig: this folder has no rig file; create one with `brownout rig new`, or name another")
+    elif rig_files:
+        reason = f"; for real boards, add --rig {' or '.join(rig_files)}"
+    if name or rig_files:
+        echo_line(f"rig       {name or 'none'}{reason}", err=True)
     return name
 
 
-def choose_local_rig(default: str) -> str:
-    """Returns the folder's only rig file, or else `default`, and says which. A lab that is running comes first."""
-    rig_files = find_local_rig_files()
-    if not rig_files:
-        return default and announce_rig(default)
+def _is_lab_running() -> bool:
     from ..labs.kept import default_lab_directory
 
-    if len(rig_files) > 1 or (default == "lab" and (default_lab_directory() / "lab.json").exists()):
-        announce_rig(default or "none", f"; for real boards, add --rig {' or '.join(rig_files)}")
-        return default
-    alternative = "--rig lab, after `brownout lab up`" if default == "lab" else "--rig virtual"
-    click.get_current_context().meta[RIG_ADVICE_META_KEY] = (
-        f"{rig_files[0]} was used because it is in this folder; for virtual boards, add {alternative}"
-    )
-    return announce_rig(rig_files[0], ", in this folder")
+    return (default_lab_directory() / "lab.json").exists()
 
 
 where_option = click.option(
@@ -297,7 +316,7 @@ def bench_rig_option(*, optional: bool = False) -> Callable[[CommandFunction], C
 
     def resolve_rig_file(context: click.Context, parameter: click.Parameter, option_value: str | None) -> str | None:
         name = _resolve_rig_name(context, parameter, option_value)
-        return require_single_rig_file() if name is None and (not optional or find_local_rig_files()) else name
+        return choose_default_rig(None) if name is None and (not optional or find_local_rig_files()) else name
 
     return _rig_option(
         callback=resolve_rig_file,
@@ -318,18 +337,6 @@ def find_local_rig_files() -> list[str]:
             if isinstance(read_toml(path).get("board"), list):
                 rig_files.append(str(path))
     return rig_files
-
-
-def require_single_rig_file() -> str:
-    """Returns the only rig file in the current folder. Raises UsageError if there is none, or more than one."""
-    from ..errors import UsageError
-
-    rig_files = find_local_rig_files()
-    if len(rig_files) == 1:
-        return announce_rig(rig_files[0], ", in this folder")
-    if rig_files:
-        raise UsageError(f"--rig: this folder has {', '.join(rig_files)}; choose one")
-    raise UsageError("--rig: this folder has no rig file; create one with `brownout rig new`, or name another")
 
 
 def load_hardware_rig(rig_name: str) -> Rig:

@@ -20,6 +20,7 @@ from .common import (
     parse_positive_duration,
     parse_seed_range,
     plain_option,
+    warn_of_ineffective_settings,
 )
 from .firmware import firmware_option, import_firmware
 from .printing import print_json, print_result, rich_console, styled_text
@@ -84,6 +85,7 @@ def explore(
     loaded_campaign, rig = load_campaign(campaign), load_rig(rig_name)
     if image is not None:
         rig = rig.with_image(image)
+    warn_of_ineffective_settings(loaded_campaign, rig)
     if seed is not None:
         return rerun_seed(loaded_campaign, rig, seed, folder, as_json)
     first_seed, last_seed = parse_seed_range(seeds)

@@ -16,6 +16,7 @@ from .progress import LiveProgress
 # Format -> the module of brownout.output.export that writes it.
 FILE_FORMATS = ("jepsen-edn", "elle-edn", "jsonl", "csv", "parquet", "shiviz", "perfetto")
 EXPORTER_MODULES = {file_format: file_format.replace("-", "_") for file_format in FILE_FORMATS}
+TABLE_FORMATS = ("jsonl", "csv", "parquet")
 FORMATS = ("test", *EXPORTER_MODULES)
 
 
@@ -74,7 +75,7 @@ def bundle(run: Path, out: Path | None) -> int:
 
 
 def _export_with_module(run: Path, module_name: str, out: Path | None) -> int:
-    from ..history.folder import TRIALS_FOLDER
+    from ..history.folder import MANIFEST, TRIALS_FOLDER, read_json_object
     from ..history.runs import list_run_folders
 
     exporter = importlib.import_module(f"brownout.output.export.{module_name}")
@@ -84,6 +85,8 @@ def _export_with_module(run: Path, module_name: str, out: Path | None) -> int:
     }
     for folder, folder_path in (trial_paths or {run: path}).items():
         print_path(exporter.export(folder, folder_path))
+        if module_name in TABLE_FORMATS and (began_ns := read_json_object(folder, MANIFEST).get("began_ns")):
+            echo_line(f"its times count from before flashing; the report's time 0 is at {began_ns} ns", err=True)
     return 0
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import copy
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -24,6 +25,7 @@ from .printing import echo_line, print_result
 
 if TYPE_CHECKING:
     from ..contracts import Link, LinkCount
+    from ..labs.open_rig import OpenRig
 
 WAIT_STEP_S = 1.0  # how often a held fault is checked
 for_option = click.option(
@@ -45,6 +47,17 @@ def link() -> None:
     """
 
 
+@contextmanager
+def _open_links(rig_name: str, *, read_only: bool = False) -> Iterator[OpenRig]:
+    from ..labs.bench.manual_rules import keep_manual_rules
+
+    with (
+        open_rig_for_command(rig_name, read_only=read_only) as open_rig,
+        keep_manual_rules(open_rig.link, open_rig.rig.source),
+    ):
+        yield open_rig
+
+
 def _apply_link_fault(
     rig_name: str, as_json: bool, for_s: float | None, kind: str, boards: Sequence[str], parameters: dict[str, Any]
 ) -> None:
@@ -52,8 +65,12 @@ def _apply_link_fault(
     from ..labs.bench import BenchSpec
     from ..labs.open_rig import apply_link_fault
 
-    with open_rig_for_command(rig_name) as open_rig:
+    with _open_links(rig_name) as open_rig:
         rules = apply_link_fault(open_rig, kind, boards, parameters)
+        if isinstance(place := open_rig.rig.place, BenchSpec):
+            selected = [board for board in open_rig.rig.boards if board.name in boards]
+            for warning in place.describe_idle_keys(selected, [kind], is_outage_test=False):
+                echo_line(f"warning: {warning}", err=True)
         duration = f"for {for_s:g} s" if for_s else "until `brownout link clear`"
         if not for_s and isinstance(open_rig.rig.place, BenchSpec):
             duration = f"for {open_rig.rig.place.links.lease_s:g} s (the rig's lease_s; --for sets another time)"
@@ -227,10 +244,9 @@ def clear(ids: tuple[str, ...], rig_name: str) -> None:
     """Undo link faults.
 
     A link fault consists of rules, whose IDs are printed when you apply it. The command removes the rules in IDS, or
-    all rules if you name none. On a bench, a rule can be removed by its ID only if it uses `proxy`, the default method
-    in the rig file's `[links]` table.
+    all rules if you name none.
     """
-    with open_rig_for_command(rig_name) as open_rig:
+    with _open_links(rig_name) as open_rig:
         open_rig.link.clear(list(ids) or None)
     echo_line("cleared")
 
@@ -242,12 +258,11 @@ def counts(rig_name: str, as_json: bool) -> None:
     """Show how many messages each rule matched.
 
     A link fault consists of rules that drop or delay messages. For each rule, sender and receiver, the command shows
-    how many messages the rule dropped or delayed (`matched`), and how many it left alone (`passed`). On a bench, it
-    shows only rules that use `proxy`, the default method in the rig file's `[links]` table.
+    how many messages the rule dropped or delayed (`matched`), and how many it left alone (`passed`).
     """
     from dataclasses import asdict
 
-    with open_rig_for_command(rig_name, read_only=True) as open_rig:
+    with _open_links(rig_name, read_only=True) as open_rig:
         rule_counts = open_rig.link.counts()
     rows = map(_format_count, rule_counts)
     print_result(as_json, [asdict(count) for count in rule_counts], rows)

@@ -60,8 +60,7 @@ NO_POWER_SWITCH_NOTE = (
     metavar="FOLDER|URL",
     default="",
     help="With --program: where to get the micropython-lib packages that the project imports; by default from the "
-    "index of mip, MicroPython's package installer. A package that was downloaded before is taken from the cache, "
-    "whatever the URL.",
+    "index of mip, MicroPython's package installer.",
 )
 @click.option(
     "--board",
@@ -228,7 +227,7 @@ def outage(
         echo_line(
             "note      the run ends with quick power cycles, which some firmware takes for a factory reset", err=True
         )
-    if rig.safety is None:
+    if not rig.can_switch_all_chips:
         reset_text = (
             f"{', '.join(fault_targets.resettable)} can be reset"
             if fault_targets.resettable

@@ -133,13 +133,9 @@ def cycle(
 def reset(boards: tuple[str, ...], rig_name: str, as_json: bool, where: str | None = None) -> None:
     """Restart BOARDS.
 
-    On a bench, Brownout runs a command that you supply to pull the board's reset pin. You must set it as `reset` in the
-    rig file's `[jig]` table. If the board is a Raspberry Pi computer, Brownout instead restarts only the service that
-    runs its firmware.
-
-    On other rigs of real boards, that command is optional, and is used only if every board has a power switch. Where it
-    is not used, Brownout restarts a board from its MicroPython prompt if possible, or else with its power switch or its
-    serial port's control lines.
+    Real boards are restarted by the command `reset` in the rig file's `[jig]` table, which pulls the reset pin. Without
+    it, Brownout restarts a board from its MicroPython prompt if possible, or else with its power switch or its serial
+    port's control lines. On a Raspberry Pi computer, it restarts only the service that runs the firmware.
     """
     _run_power_actions(boards, where, rig_name, as_json, "reset")
 

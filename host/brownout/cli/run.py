@@ -15,8 +15,7 @@ from ..errors import RigError, UsageError
 from .common import (
     NEW_FILE,
     PATH,
-    announce_rig,
-    choose_local_rig,
+    choose_default_rig,
     combine_options,
     complete_campaigns,
     force_run_option,
@@ -28,6 +27,7 @@ from .common import (
     require_expected_option,
     rig_option,
     run_argument,
+    warn_of_ineffective_settings,
     where_option,
 )
 from .firmware import firmware_option, import_firmware
@@ -194,9 +194,7 @@ def run(
     from .. import load_rig
     from .. import runner as runner
     from ..config.campaign.fit import fit_campaign_to_rig, with_duration
-    from ..config.campaign.ineffective import list_ineffective_settings
     from ..config.campaign.settings import load_campaign_with_settings
-    from ..execution.recording.firmware import PACKAGE
     from ..util.toml_reader import parse_seed
 
     # A user's protocol may print, both when it is loaded and when it is simulated.
@@ -205,10 +203,10 @@ def run(
         campaigns = {name: load_campaign_with_settings(name, settings) for name in campaign}
     context = click.get_current_context(silent=True)
     is_default_rig = context and context.get_parameter_source("rig_name") is click.core.ParameterSource.DEFAULT
-    if is_default_rig and any(map(_needs_virtual_boards, campaigns.values())):
-        announce_rig(rig_name, ", since a campaign has a program or brokers of its own")
-    elif is_default_rig:
-        rig_name = choose_local_rig(rig_name)
+    if is_default_rig:
+        is_virtual = any(map(_needs_virtual_boards, campaigns.values()))
+        reason = "since a campaign has a program or brokers of its own" if is_virtual else ""
+        rig_name = choose_default_rig(rig_name, fixed_reason=reason)
     rig = load_rig(rig_name) if where is None else load_rig(rig_name).where(where)
     if seed is not None and seeds is not None:
         raise UsageError("--seed and --seeds: use only one of them")
@@ -227,9 +225,7 @@ def run(
     for loaded_campaign in campaigns.values():
         for note in fit_campaign_to_rig(loaded_campaign, rig)[1]:
             echo_line(f"{loaded_campaign.name}: {note}", err=True)
-        for warning in list_ineffective_settings(loaded_campaign, firmware / PACKAGE if firmware else None, rig):
-            echo_line(f"{loaded_campaign.name}: warning: {warning}", err=True)
-
+        warn_of_ineffective_settings(loaded_campaign, rig, firmware)
         if stop_at_violation and loaded_campaign.under_test:
             warning = "a test of your own firmware is judged at its end; `stop_after_misses` stops it early"
             echo_line(f"{loaded_campaign.name}: warning: --stop-at-violation: {warning}", err=True)

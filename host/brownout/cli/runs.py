@@ -54,10 +54,11 @@ def runs(
 ) -> None:
     """List the runs in FOLDER, newest first.
 
-    FOLDER is `runs` by default. Commands that take a RUN use the newest run in `runs` if you name none. The results of
-    `brownout power-cuts` do not count as runs.
+    The searches of `brownout power-cuts` are listed too.
+
+    FOLDER is `runs` by default. Commands that take a RUN use the newest run in `runs` if you name none.
     """
-    from ..history.runs import summarize_campaigns, summarize_runs
+    from ..history.runs import summarize_campaigns, summarize_runs, summarize_searches
 
     filters = {"campaign": campaign, "firmware": firmware, "verdict": verdict}
     earliest_start = ""
@@ -65,6 +66,8 @@ def runs(
         earliest_start = (datetime.now(UTC) - timedelta(hours=since)).strftime("%Y-%m-%dT%H:%M:%SZ")
     active_filters = {key: value for key, value in filters.items() if value is not None}
     all_runs = summarize_runs(folder)
+    if not by_campaign and (searches := summarize_searches(folder)):
+        all_runs = sorted(all_runs + searches, key=lambda row: str(row["started"] or ""), reverse=True)
     recent_runs = [row for row in all_runs if str(row["started"] or "") >= earliest_start]
     matching_runs = [row for row in recent_runs if all(str(row[key]) == value for key, value in active_filters.items())]
     if by_campaign:
@@ -86,7 +89,10 @@ def runs(
 
 def print_run_rows(rows: Sequence[Mapping[str, Any]]) -> None:
     """Prints one aligned line per run, with its first finding below it."""
-    cell_rows = [[str(row[name]) for name in ("campaign", "seed", "firmware", "rig")] for row in rows]
+    cell_rows = [
+        ["" if row[name] is None else str(row[name]) for name in ("campaign", "seed", "firmware", "rig")]
+        for row in rows
+    ]
     widths = [max(map(len, column)) for column in zip(*cell_rows, strict=True)]
     for row, cells in zip(rows, cell_rows, strict=True):
         columns = "  ".join(cell.ljust(width) for cell, width in zip(cells, widths, strict=True))

@@ -16,7 +16,7 @@ from ..errors import RigError, UsageError
 from .common import (
     NEW_FILE,
     PATH,
-    choose_local_rig,
+    choose_default_rig,
     complete_campaigns,
     complete_rigs,
     force_run_option,
@@ -129,7 +129,7 @@ def sweep(
     spec, grid = read_sweep(TomlTable.read(find_campaign_file(campaign))), parse_settings(settings)
     grid |= {key: [*grid.get(key, ()), *names] for key, names in ((RIG, rigs), (FIRMWARE, firmwares)) if names}
     if RIG not in grid and RIG not in spec.grid:
-        grid[RIG] = [choose_local_rig("sim")]
+        grid[RIG] = [choose_default_rig("sim")]
     spec = replace(spec, grid={**spec.grid, **grid}, metrics=metrics or spec.metrics)
     first_seed, last_seed = parse_seed_range(seeds or spec.seeds)
     seed_range = range(first_seed, last_seed + 1)
@@ -204,6 +204,9 @@ def _write_results(study: Study, store: ResultStore) -> dict[str, Any]:
 
     summary = write_study_tables(study, store)
     write_study_report(summary, store.folder)
+    known_notes = {note for cell in study.cells for note in cell.notes}
+    for note in sorted({note for cell in summary["cells"] for note in cell["notes"]} - known_notes):
+        echo_line(f"some runs were made {note}; see the column slowdown", err=True)
     return summary
 
 

@@ -140,8 +140,7 @@ def test(
     output (docs/guides/programs.md). The command runs it on simulated boards under power cuts, network faults and load,
     which vary with each seed. It stops when a seed fails a check, and prints how to repeat that run.
 
-    The campaign that it generates is saved in --out. Copy it before you edit it, because the next test of that program
-    overwrites it.
+    The campaign that it generates is saved in --out.
 
     With --speaks maelstrom, the program is an unmodified node for Maelstrom, Jepsen's workbench for distributed
     systems. It runs in real time on virtual boards, once per seed, even after a seed has failed a check.

@@ -238,6 +238,7 @@ class RunSession:
             workload = self._create_workload()
             start_ns = testbed.now_ns()
             self.manifest["began_ns"] = start_ns
+            self.manifest["time_origin"] = "stored times count from before flashing; subtract began_ns for printed ones"
             injector = self.injector_class(testbed, self.plan.faults, self.record.append_fault, start_ns)
             injector.network = self.plan.network or injector.network
             try:

@@ -6,6 +6,8 @@ Reads only manifests and verdicts, not events, so that hundreds of runs are list
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from datetime import datetime
 from itertools import takewhile
 from pathlib import Path
 from typing import Any
@@ -90,6 +92,20 @@ def summarize_runs(runs_folder: Path) -> list[dict[str, Any]]:
         except UsageError:
             continue
         summaries.append(summarize_run(folder, manifest, verdict))
+    return summaries
+
+
+def summarize_searches(runs_folder: Path) -> list[dict[str, Any]]:
+    """Returns a row like that of a run for each result of `brownout power-cuts`."""
+    summaries = []
+    for path in runs_folder.glob("*-power-cuts-*/result.json"):
+        with suppress(UsageError, ValueError, KeyError, TypeError):
+            result = read_json_object(path.parent, path.name)
+            started = datetime.fromisoformat(path.parent.name.partition("-")[0])
+            manifest = {"campaign": "power-cuts", "started_utc": f"{started:%Y-%m-%dT%H:%M:%SZ}"}
+            damage = f"{len(result['broken'])} of {result['cuts']} cuts did damage"
+            found = damage if result["broken"] else "; ".join(result["unsure"])
+            summaries.append(summarize_run(path.parent, manifest, result) | {"firmware": None, "found": found})
     return summaries
 
 

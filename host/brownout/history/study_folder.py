@@ -25,7 +25,8 @@ RESULTS, SUMMARY, RUNS_CSV, RUNS_PARQUET, RUNS = "results.sqlite", "study.json",
 RIG, FIRMWARE, BOARDS = "rig", "firmware", "boards"  # columns that every study has
 MARK_COLUMNS = ("lower_bounds", "uncertain", "upper_bounds")  # each names the metrics with one mark of a Figure
 TEXT_COLUMNS = (*MARK_COLUMNS[:2], "found", "folder", "command", *MARK_COLUMNS[2:])
-FIXED_COLUMNS = (RIG, FIRMWARE, BOARDS, "seed", "verdict", *TEXT_COLUMNS)
+SLOWDOWN = "slowdown"
+FIXED_COLUMNS = (RIG, FIRMWARE, BOARDS, SLOWDOWN, "seed", "verdict", *TEXT_COLUMNS)
 CURVES_CSV = "curves.csv"
 FAILED = "failed"  # the verdict of a run that could not be carried out
 
@@ -48,6 +49,7 @@ class RunRow:
     folder: str = ""
     expected: Mapping[str, str] = field(default_factory=dict)
     details: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    slowdown: float | None = None  # by which its times were stretched; unknown if the rig failed
 
 
 class ResultStore:
@@ -103,7 +105,7 @@ def write_run_tables(folder: Path, columns: Mapping[str, str], rows: Iterable[Ma
             guarded_writer = csv.DictWriter(guarded_file, columns, lineterminator="\n")
             plain_writer = csv.DictWriter(plain_file, columns, lineterminator="\n")
             for row in chain([{name: name for name in columns}], rows):
-                guarded_writer.writerow({name: _guard_against_formula(value) for name, value in row.items()})
+                guarded_writer.writerow({name: guard_against_formula(value) for name, value in row.items()})
                 plain_writer.writerow(row)
         query = f"SELECT * FROM {table_files.read_csv_sql(plain_csv, columns)}"
         with replace_atomically(folder / RUNS_PARQUET) as draft, table_files.create_database("threads = 1") as database:
@@ -116,10 +118,10 @@ def write_curve_table(folder: Path, rows: Iterable[Iterable[Any]]) -> None:
         replace_atomically(folder / CURVES_CSV) as draft,
         draft.open("w", encoding="utf-8", errors="replace", newline="") as file,
     ):
-        csv.writer(file, lineterminator="\n").writerows(map(_guard_against_formula, row) for row in rows)
+        csv.writer(file, lineterminator="\n").writerows(map(guard_against_formula, row) for row in rows)
 
 
-def _guard_against_formula(value: Any) -> Any:
+def guard_against_formula(value: Any) -> Any:
     """Puts an apostrophe before a text that a spreadsheet would evaluate."""
     return f"'{value}" if isinstance(value, str) and value.lstrip().startswith(("=", "+", "-", "@")) else value
 

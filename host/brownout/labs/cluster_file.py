@@ -17,6 +17,7 @@ from ..subjects.protocols.registry import DEFAULT_PROTOCOLS
 from ..util.atomic_write import write_text
 
 FILE_NAME = "cluster.json"
+CAMPAIGN_FILE_NAME = "campaign-cluster"  # the number for which the last campaign flashed the boards
 
 
 @dataclass(frozen=True)
@@ -53,6 +54,17 @@ def read_incarnation(directory: Path) -> Incarnation:
 
 def write_incarnation(directory: Path, incarnation: Incarnation) -> None:
     write_text(directory / FILE_NAME, json.dumps(asdict(incarnation), indent=2, sort_keys=True) + "\n")
+
+
+def write_campaign_cluster(directory: Path, cluster: int) -> None:
+    write_text(directory / CAMPAIGN_FILE_NAME, f"{cluster}\n")
+
+
+def read_campaign_cluster(directory: Path) -> int | None:
+    try:
+        return int((directory / CAMPAIGN_FILE_NAME).read_text(encoding="utf-8"))
+    except (OSError, ValueError):
+        return None
 
 
 def remove_incarnation(directory: Path) -> None:

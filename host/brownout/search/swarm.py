@@ -19,7 +19,7 @@ from ..config.faults import kinds
 from ..config.faults.voltage import total_sag_duration_s
 from ..config.rig.file import PlannedBoard
 from ..labs.simulated.network import NetworkNoise
-from ..subjects.protocols.registry import filter_protocols, single_board_config
+from ..subjects.protocols.registry import PROTOCOLS, filter_protocols, single_board_config
 from . import custom_protocols, endings, extremes, rare_conditions
 
 # How long the faults go on. Two short runs find more than one twice as long; themes that fill nothing need even less.
@@ -79,7 +79,11 @@ def draw_swarm_run(campaign: Campaign, seed: int) -> SwarmRun:
     if theme.name == rare_conditions.BURST_THEME:
         run = _shorten_to_burst(run)
     run = _with_rare_conditions(
-        _without_faults_or_loss(run, random) if theme.runs_alone else run, campaign, theme.name, random
+        _without_faults_or_loss(run, random) if theme.runs_alone else run,
+        campaign,
+        theme.name,
+        random,
+        original.options,
     )
     drawn = extremes.with_extremes(original, run.campaign, run.faulty_s, chosen_extremes, extremes_random)
     if custom_protocols.custom_protocol_names(campaign):
@@ -101,12 +105,19 @@ def _without_faults_or_loss(run: SwarmRun, random: Random) -> SwarmRun:
     return replace(run, campaign=campaign, noise=noise)
 
 
-def _with_rare_conditions(run: SwarmRun, campaign: Campaign, theme: str, random: Random) -> SwarmRun:
-    """Adds the theme's conditions to the run."""
+def _with_rare_conditions(
+    run: SwarmRun, campaign: Campaign, theme: str, random: Random, own_options: custom_protocols.ProtocolOptions
+) -> SwarmRun:
+    """Adds the theme's conditions to the run. own_options: those that the user's campaign sets."""
     run_campaign, noise = run.campaign, run.noise
     conditions = rare_conditions.draw_rare_conditions(campaign, run_campaign, run.faulty_s, theme, random)
+    theme_options = {  # hasty values suit only each other, so they give way together
+        name: values
+        for name, values in conditions.options.items()
+        if values != PROTOCOLS[name].hasty or values.keys().isdisjoint(own_options.get(name, {}))
+    }
     options = {
-        name: {**run_campaign.options.get(name, {}), **conditions.options.get(name, {})} for name in campaign.protocols
+        name: {**run_campaign.options.get(name, {}), **theme_options.get(name, {})} for name in campaign.protocols
     }
     if conditions.burst_loss or conditions.lost_round_percent:
         noise = replace(

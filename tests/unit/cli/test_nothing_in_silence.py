@@ -1,19 +1,24 @@
 """No setting is dropped, and no file replaced, without a word. A file that would take for ever is refused at once."""
 
+import csv
 import json
 import zipfile
 
 import pytest
 from bench_files import MINIMAL_BENCH_RIG
-from brownout import plan
+from brownout import load_rig, plan
 from brownout.config.campaign.fit import fit_campaign_to_rig
 from brownout.config.campaign.ineffective import list_ineffective_settings
-from brownout.config.rig.file import read_rig
+from brownout.config.campaign.sweep import SweepSpec
+from brownout.config.rig.file import Rig, read_rig
 from brownout.errors import UsageError
 from brownout.execution.recording.firmware import is_imported, source_files, source_hash
+from brownout.search.swarm import draw_swarm_run
+from brownout.search.sweep.grid import plan_study
+from brownout.search.sweep.runs import StudyRun, record_run
 from brownout.util import resources
 from brownout.util.earlier_files import write_and_keep_earlier
-from cli_runner import run_in_process
+from cli_runner import run_brownout, run_in_process
 from sim_runner import SIM_RIG, parse_campaign_text
 
 HEAD = '[campaign]\nname = "c"\nduration_s = 86400\n'
@@ -85,3 +90,53 @@ def test_default_ports_of_a_broker_differ(tmp_path):
     (tmp_path / "rig.toml").write_text(MINIMAL_BENCH_RIG)
     rig = read_rig(tmp_path / "rig.toml")
     assert (rig.broker.port, rig.place.links.plain_port) == (1883, 1884)
+
+
+@pytest.mark.parametrize(("method", "missing_keys"), [("nftables", []), ("hostapd", ["access_point"]), ("proxy", [])])
+def test_proxy_does_not_replace_a_method_in_silence(method, missing_keys, tmp_path):
+    (tmp_path / "rig.toml").write_text(MINIMAL_BENCH_RIG.replace("[links]", f'[links]\nisolate = "{method}"'))
+    campaign = parse_campaign_text(HEAD + '[[fault]]\nkind = "isolate"\nat_s = 1\nfor_s = 1')
+    assert list_ineffective_settings(campaign, rig=read_rig(tmp_path / "rig.toml")) == [
+        f'the proxy replaces links.isolate = "{method}" for b7 (no `{key}`)' for key in missing_keys
+    ]
+
+
+def test_spare_clients_that_are_left_out_are_named():
+    campaign = parse_campaign_text(HEAD + "[workload]\nspare_clients = 128")
+    assert any("spare_clients = 128" in note for note in fit_campaign_to_rig(campaign, load_rig("chip"))[1])
+
+
+def test_hasty_options_give_way_to_the_campaigns():
+    def draw_timeouts_ms(text):
+        campaign = parse_campaign_text(HEAD + BYZANTINE + text)
+        runs = (draw_swarm_run(campaign, seed).campaign for seed in range(40))
+        return {run.options.get("byzantine", {}).get("view_timeout_ms") for run in runs}
+
+    assert 80 in draw_timeouts_ms("")
+    assert draw_timeouts_ms("[protocol.byzantine]\nview_timeout_ms = 333") == {333}
+
+
+def test_protocol_that_loses_its_digest_or_takes_a_message_draws_warnings(tmp_path):
+    name = "n" * 33
+    (tmp_path / f"{name}.py").write_text(
+        'from . import schema\nABOUT = {"same": True}\n'
+        "class Taker:\n    kinds = (schema.PROPOSAL,)\n    operations = ()\n"
+        + "".join(
+            f"    def {method}(self, *_): pass\n" for method in ("__init__", "on_message", "on_command", "on_tick")
+        )
+        + "    def digest(self): return bytes(8)\nPROTOCOL = Taker\n"
+    )
+    (tmp_path / "c.toml").write_text(f'{HEAD}protocols = ["vote", "{name}.py"]')
+    warnings = run_brownout("campaign", "show", "c.toml", folder=tmp_path).stderr
+    assert "at most 32 characters" in warnings and "takes the message proposal from vote" in warnings
+
+
+def test_run_records_its_slowdown_and_the_users_names(tmp_path, monkeypatch):
+    monkeypatch.setattr(Rig, "pace", ("slow boards", 1.5))
+    (tmp_path / "o.csv").write_text("board,start,end\nshed,0.2,0.4\n=attic,0.6,0.8\n")
+    (tmp_path / "c.toml").write_text(HEAD.replace("86400", "2") + 'voters = 3\n[outages]\nfile = "o.csv"')
+    (cell,) = plan_study(str(tmp_path / "c.toml"), SweepSpec({}, "", (), None), range(1, 2)).cells
+    row = record_run(StudyRun(cell, 1), tmp_path)
+    assert row.slowdown == 1.5
+    faults = csv.DictReader((tmp_path / row.folder / "faults.csv").read_text().splitlines())
+    assert [(fault["boards"], fault["names"]) for fault in faults] == [("b2", "shed"), ("b1", "'=attic")]

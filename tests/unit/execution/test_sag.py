@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 from brownout.config.rig.file import load_rig
+from brownout.execution.faults import sag
 from brownout.history.types import FaultRecord, FaultStage
 from brownout.labs.simulated.runs import Simulated
 from sim_runner import parse_campaign_text, run_on_sim
@@ -46,6 +47,14 @@ def test_deep_sag_resets_board_with_power_cause() -> None:
     assert records[FaultStage.HEALED].evidence["b2"]["reset_cause"] == "power"
     assert reset_causes(run) == ["power"] * 4
     assert run.verdict == "valid"
+
+
+def test_board_that_is_still_booting_did_not_go_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No switch counts the starts of a real board."""
+    monkeypatch.setattr(sag, "_board_start_counts", lambda active: dict.fromkeys(active.boards))
+    monkeypatch.setattr(type(SIM_RIG.place), "is_wired", True)
+    run = simulate_sag("to_v = 2.3\nfor_s = 0.3\nup_s = 0.01")
+    assert records_by_stage(run)[FaultStage.HEALED].evidence["b2"]["reset_cause"] == "power"
 
 
 def test_dip_is_minimum_voltage_and_resets_board() -> None:

@@ -7,6 +7,7 @@ import threading
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 from brownout.config.faults.planned import PlannedFault, link_rules
@@ -15,6 +16,7 @@ from brownout.errors import RigError
 from brownout.hardware.gateway.leases import GatewayLeases
 from brownout.labs.bench.access_points import AccessPointControl, Station
 from brownout.labs.bench.links import BenchLink, LinkMechanism, NftablesIsolation
+from brownout.labs.bench.manual_rules import keep_manual_rules
 from brownout.labs.bench.traffic_shaping import TrafficShaper
 from brownout.on_gateway.links.rule import LinkRule
 
@@ -193,3 +195,17 @@ def test_tc_and_proxy_never_meet_the_same_message(boards: tuple[str, ...]) -> No
     assert bench.east.count_commands("loss=10") + bench.west.count_commands("loss=10") == len(boards)
     assert (proxy_rule["sources"], proxy_rule["targets"]) == (list(boards), sorted(set(all_boards) - set(boards)))
     bench.link.close()
+
+
+@pytest.mark.parametrize("has_expired", [False, True])
+def test_later_command_counts_and_clears_a_rule_of_tc(has_expired: bool, tmp_path: Path) -> None:
+    first, later, rig_file = TwoGatewayBench("tc"), TwoGatewayBench("tc"), str(tmp_path / "rig.toml")
+    with keep_manual_rules(first.link, rig_file):
+        first.link.apply([LinkRule("lossy", "loss", ("b2",), ("b1",), amount=5)])
+    first.link.close()
+    later.east.stdout = json.dumps({} if has_expired else {"line,lan1": {"drops": 3}})
+    with keep_manual_rules(later.link, rig_file):
+        assert [(count.rule, count.matched) for count in later.link.counts()] == [("lossy", 3)] * (not has_expired)
+        later.link.clear(["lossy"])
+    assert later.east.count_commands("clear line,lan1") == (not has_expired)
+    assert not list(tmp_path.iterdir())

@@ -33,6 +33,15 @@ RESULTS = (NOT_APPLICABLE, "valid", NOT_TRIED, "unknown", "invalid")  # the wors
 EVENT_SKEW_NS = 500_000_000  # events of the proxy are dated a little late
 ROUNDING_NS = 1_000_000  # the times of findings are rounded, so the last may lie after the end of the run
 # For findings that do not bring their own.
+# Catching these would only hide a mistake. A TypeError is left out, since libraries raise it for a closed connection.
+PROGRAMMING_ERRORS = (
+    "NameError",
+    "UnboundLocalError",
+    "ImportError",
+    "ModuleNotFoundError",
+    "SyntaxError",
+    "IndentationError",
+)
 REMEDIES_BY_CHECK = {
     "comes back": "give every wait a timeout, and start a watchdog",
     "crashes": "fix the crash, whose console lines are in the report",
@@ -151,6 +160,8 @@ def _explain_crash(run: Run, kind: str, from_ns: int, until_ns: int) -> str:
         if not from_ns <= crash["at_ns"] < until_ns or crash in logged:
             continue
         if text := describe_uncaught_exception(run, crash["board"], crash["at_ns"], crash["error"]):
+            if crash["error"].startswith(PROGRAMMING_ERRORS):
+                return f"{text}; correct the code: {crash['error']}"
             remedy = "catch it and connect again"
             boots = sorted_board_events(run, crash["board"], "boot")
             is_after_boot = not any(crash["at_ns"] < boot.received_ns < until_ns for boot in boots)

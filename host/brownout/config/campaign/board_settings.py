@@ -73,7 +73,7 @@ BOUND_KEYS = TableKeys(CAMPAIGN_FILE, "[bounds]",
         "size of a board's queue of client requests that wait to enter the log. When it is full, the board takes no"
         " more requests that other boards pass on. Requests that clients send to it directly have a separate limit of"
         " half this number", None,
-        needs=Need("another log than `byzantine`", lambda use: "byzantine" not in use.campaign.protocols)),
+        needs=Need("a log other than `byzantine`", lambda use: "byzantine" not in use.campaign.protocols)),
     "journal_blocks": Key(integer_in(6, 32),
         "size of the journal, in which a board stores its state, in flash blocks", None),
     "fetch_bytes": Key(integer_in(1, 420),

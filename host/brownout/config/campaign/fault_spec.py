@@ -101,7 +101,7 @@ def _parse_message_pattern(table: TomlTable, name: str) -> Any:
 
 
 SELECTOR = ValueType("text, or a list", _read_selector)
-AN_END = Need("`for_good = false`", lambda use: not use.table.values.get(kinds.FOR_GOOD))
+AN_END = Need("a fault that is not `for_good`", lambda use: not use.table.values.get(kinds.FOR_GOOD))
 FAULT_KEYS = TableKeys(CAMPAIGN_FILE, "[[fault]]",
     "One fault. Its kind may have [keys of its own](faults.md).", {
     "kind": Key(TEXT.read_by(_read_kind), "one of the [kinds of fault](faults.md)"),
@@ -126,8 +126,8 @@ FAULT_KEYS = TableKeys(CAMPAIGN_FILE, "[[fault]]",
         " selected boards, `isolate` cuts their network for `for_s`, `link_flap` cuts it three times within `for_s`,"
         " and `nothing` skips the fault. Without this key, such a rig refuses the campaign", None),
     kinds.FOR_GOOD: Key(BOOLEAN,
-        "the fault [is never healed](../guides/field-failures.md), and the survivors are judged. For the kinds"
-        f" {', '.join(kinds.LASTING_KINDS)}", False),
+        "the fault [is never healed](../guides/field-failures.md), and the survivors are judged. Only for the kinds"
+        f" `{'`, `'.join(kinds.LASTING_KINDS)}`", False),
     "shape": Key(one_of(kinds.SHAPES),
         "how the fault `split` partitions the network. `halves`: two groups of about equal size. `majority-minority`:"
         " a bare majority of the voters, and the rest. `ring`: the voters form a circle, and each reaches just enough"

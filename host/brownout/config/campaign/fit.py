@@ -74,6 +74,11 @@ def _fit_load_to_boards(campaign: Campaign, rig: Rig, notes: list[str]) -> Campa
     if platforms & {"esp32", "rp2"}:
         reason = "an ESP32 has too little memory" if "esp32" in platforms else "a Pico is too slow"
         notes.append(f"fewer requests are sent while clients wait for answers, because {reason} for extra clients")
+        if campaign.document and "spare_clients" in campaign.document.get_table("workload", {}):
+            default = WorkloadPlan.spare_clients  # campaigns that Brownout has saved spell it out
+            notes.append(
+                f"workload.spare_clients = {default} is the default, and acts as 0 here; any other number holds"
+            )
         return replace(campaign, workload=replace(campaign.workload, spare_clients=0))
     return campaign
 

@@ -9,10 +9,12 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 from functools import cache
+from itertools import combinations
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ...subjects.protocols.registry import single_board_config
+from ...subjects.protocols.digest_reports import MAX_NAME_LENGTH
+from ...subjects.protocols.registry import PROTOCOLS, protocols_reporting_digests, single_board_config
 from ...util import resources
 from ...util.toml_keys import TableKeys
 from ...util.toml_reader import TomlTable, parse_quantity
@@ -46,7 +48,21 @@ def list_ineffective_settings(campaign: Campaign, package: Path | None = None, r
         warnings.append(f"protocol.work.bits = {bits} acts as {MAX_WORK_BITS}, the most that boards accept")
     if campaign.timing:
         warnings += _describe_board_settings(campaign, package or resources.firmware_package_directory())
+    warnings += _describe_own_protocols(campaign.protocols)
+    if rig is not None:
+        warnings += rig.place.describe_idle_keys(rig.boards, campaign.kinds, campaign.under_test is not None)
     return warnings
+
+
+def _describe_own_protocols(names: tuple[str, ...]) -> Iterator[str]:
+    for name in protocols_reporting_digests(names):
+        if len(name) > MAX_NAME_LENGTH:
+            yield f"boards cannot report the digest of {name}; give it a name of at most {MAX_NAME_LENGTH} characters"
+    for earlier, later in combinations([PROTOCOLS[name] for name in names if name in PROTOCOLS], 2):
+        lost = [f"the message {kind}" for kind in earlier.handled_messages if kind in later.handled_messages]
+        lost += [f"the operation {name}" for name in earlier.operations if name in later.operations]
+        if lost and (earlier.source or later.source):  # shipped ones that overlap pass on what they take
+            yield f"{later.name} takes {', '.join(lost)} from {earlier.name}, since it is later in campaign.protocols"
 
 
 def _iter_tables(campaign: Campaign, rig: Rig | None) -> Iterator[KeyUse]:

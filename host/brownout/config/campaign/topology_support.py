@@ -40,10 +40,15 @@ def connect_boards(campaign: Campaign, rig: Rig, boards: Sequence[str], seed: in
     return replace(campaign, network=network)
 
 
+def map_own_board_names(campaign: Campaign, boards: Sequence[str]) -> dict[str, str]:
+    """A name in the user's files -> the board that stands for it; empty if those files use the boards' names."""
+    return {} if set(campaign.names) <= set(boards) else dict(zip(campaign.names, boards, strict=False))
+
+
 def _rename_boards(campaign: Campaign, boards: Sequence[str]) -> Campaign:
-    if set(campaign.names) <= set(boards):
+    if not (new_names := map_own_board_names(campaign, boards)):
         return campaign
-    new_names, network, churn = dict(zip(campaign.names, boards, strict=False)), campaign.network, campaign.churn
+    network, churn = campaign.network, campaign.churn
 
     def rename(names: Sequence[str]) -> tuple[str, ...]:
         return tuple(new_names.get(name, name) for name in names)

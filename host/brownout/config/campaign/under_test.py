@@ -283,7 +283,7 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
     "library": Key(TEXT.read_by(_read_library),
         "where to get the few common packages, such as `umqtt`, that Brownout adds to a virtual board if `program`"
         " imports them: a checkout of micropython-lib, or the URL of a package index; by default the index of `mip`,"
-        " MicroPython's installer. A package that was downloaded before is taken from the cache, whatever the URL",
+        " MicroPython's installer",
         None),
     "board": Key(one_of(BOARDS),
         "the hardware that a virtual board imitates, `esp32` or `pico-w`; by default guessed from `program`", None),

@@ -234,9 +234,9 @@ BOARD_KEYS = TableKeys(RIG_FILE, "[[board]]",
         " port, so if two or more boards lack this key, they get unused ports from 9001 up, in file order. A desk uses"
         " this key only for your own firmware", None),
     "outlet": Key(TEXT,
-        "`NAME/NUMBER`: the outlet of `[power.NAME]` that powers this board alone. A bench requires it, except of a"
-        " Raspberry Pi, which needs it only for power faults. A desk switches power only if every board has an"
-        " outlet", None),
+        "`NAME/NUMBER`: the outlet of `[power.NAME]` that powers this board alone. A bench requires it, except for a"
+        " Raspberry Pi, which needs it only for power faults. At a desk, a campaign with power faults needs it for"
+        " every board", None),
     "txpower": Key(TXPOWER, "the board's Wi-Fi transmit power; overrides `txpower` in `[wifi]`", None, "dBm"),
     "device": Key(TEXT.read_by(read_network_device_name),
         "the gateway's network interface that leads only to this board, such as `lan3`. Linux's traffic control acts on"

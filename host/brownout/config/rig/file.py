@@ -122,6 +122,10 @@ class LabConfig:
         """Describes what the rig file lacks for this kind of fault; empty if the rig has no real boards."""
         return ""
 
+    def describe_idle_keys(self, boards: Sequence[BoardSpec], kinds: Sequence[str], is_outage_test: bool) -> list[str]:
+        """A warning for each key of the rig file that cannot take effect for these boards and kinds of fault."""
+        return []
+
 
 @dataclass(frozen=True)
 class Rig:
@@ -199,6 +203,11 @@ class Rig:
     def safety(self) -> SafetySpec | None:
         """The wear budgets; None if the rig does not switch the power of real boards."""
         return self.place.safety
+
+    @property
+    def can_switch_all_chips(self) -> bool:
+        """Whether this is a rig of real boards in which each microcontroller has an outlet."""
+        return self.safety is not None and all(board.outlet or board.computer for board in self.boards)
 
     def forced(self, force: bool = True) -> Rig:
         """Returns the rig with budgets that still count usage but refuse nothing."""

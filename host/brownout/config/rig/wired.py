@@ -100,7 +100,7 @@ JIG_KEYS = TableKeys(RIG_FILE, "[jig]",
     "reset": Key(COMMAND,
         'the command that pulses the reset pin. On a gateway, `[".brownout/bin/brownout-serial", "reset", "{port}"]`'
         " resets an ESP32 through the RTS line. Picos, and all boards if this key is missing, are reset at their"
-        " prompt. A desk ignores this key unless every board has an `outlet`", None),
+        " prompt", None),
     "unplug": Key(COMMAND,
         "the command that disconnects the data lines of the board's USB cable, and leaves its power on", None),
     "plug": Key(COMMAND, "the command that reconnects the data lines after `unplug`", None),

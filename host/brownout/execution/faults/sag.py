@@ -149,10 +149,25 @@ def _board_start_counts(active: ActiveFault) -> dict[str, Any]:
     return {board: state.evidence.get("starts") for board, state in active.testbed.power.state(active.boards).items()}
 
 
+def _wait_for_signs_of_life(active: ActiveFault) -> list[str]:
+    """Returns the boards that give none. No switch sees a real board restart in a sag, and it may still be booting."""
+    testbed, ended_ns = active.testbed, active.testbed.now_ns()
+
+    def is_silent(board: str) -> bool:
+        deadline_ns = ended_ns + int(testbed.rig.boots_within_s(board) * 1e9)
+        while testbed.cluster_state.sample_clock_offset(board, ended_ns, POWER_POLL_S) is None:
+            if testbed.now_ns() > deadline_ns or active.shared.stop.is_set() or active.rivals(board, POWER):
+                return True
+        return False
+
+    return list(filter(is_silent, active.boards))
+
+
 def _collect_sag_outcomes(
     active: ActiveFault, boot_numbers: Mapping[str, int], start_counts: Mapping[str, Any], started_ns: int
 ) -> dict[str, dict[str, Any]]:
     """Returns what each board did. Waits for the boot of those that restarted, or are degraded and about to restart."""
+    silent = _wait_for_signs_of_life(active) if active.testbed.rig.place.is_wired else []
     current_start_counts, current_boot_numbers = (
         _board_start_counts(active),
         active.testbed.cluster_state.boot_numbers(active.boards),
@@ -173,6 +188,6 @@ def _collect_sag_outcomes(
     kept_running = [board for board in active.boards if board not in (*powered_off, *restarted)]
     return {
         **{board: {"on": False} for board in powered_off},
-        **{board: {"went_on": True} for board in kept_running},
+        **{board: {"went_on": None if board in silent else True} for board in kept_running},
         **active.wait_for_boot_evidence(restarted, boot_numbers),
     }

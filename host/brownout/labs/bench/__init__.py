@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Self
 
-from ...config.rig.boards import read_network_device_name
+from ...config.rig.boards import BoardSpec, read_network_device_name
 from ...config.rig.file import RIG_KEYS, Rig
 from ...config.rig.outlets import read_outlets
 from ...config.rig.wired import BROKER_KEYS, WiredLabConfig, read_jig_commands, read_safety_limits
@@ -17,6 +17,7 @@ from ...util.toml_reader import TomlTable
 
 ISOLATION_METHODS = ("proxy", "nftables", "nftables-port", "hostapd")
 TC_FAULT_KINDS = ("bandwidth", "delay", "loss")  # keys of [links] that take "proxy" or "tc"
+BOARD_KEY_BY_METHOD = {"nftables": "address", "hostapd": "access_point", "tc": "device"}  # what each needs
 _UNIT_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.@-]*", re.ASCII)
 LINK_KEYS = TableKeys(RIG_FILE, "[links]",
     "How a bench causes network faults. Its boards reach the broker through the *link proxy*, a program that "
@@ -126,6 +127,25 @@ class BenchSpec(WiredLabConfig):
                 for name, table in document.get_named_tables("access_point").items()
             },
         )
+
+    def describe_idle_keys(self, boards: Sequence[BoardSpec], kinds: Sequence[str], is_outage_test: bool) -> list[str]:
+        warnings = []
+        for kind, method in ({"isolate": self.links.isolate} | dict.fromkeys(self.links.by_tc, "tc")).items():
+            if method == "proxy" or not (kind in kinds or (kind == "isolate" and "link_flap" in kinds)):
+                continue
+            key = BOARD_KEY_BY_METHOD.get(method, "mqtt_port")
+            networked = [board for board in boards if board.mesh == "mqtt"]
+            boards_by_reason = {
+                f"no `{key}`": [board for board in networked if not (board.computer or getattr(board, key))],
+                "its SSH connection must stay up": [board for board in networked if board.computer],
+                "your own firmware, once it has connected": networked * is_outage_test,
+            }
+            warnings += [
+                f'the proxy replaces links.{kind} = "{method}" for {names} ({reason})'
+                for reason, affected in boards_by_reason.items()
+                if (names := ", ".join(board.name for board in affected))
+            ]
+        return warnings
 
 
 def gateways_needing_netem(rig: Rig) -> tuple[str, ...]:

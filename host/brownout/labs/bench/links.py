@@ -135,6 +135,9 @@ class LinkMechanism:
         """Takes ownership of the rule until it is cleared. Must be quick: calls are serialised by a lock."""
         self._rules[rule.id] = rule
 
+    def disclaim(self, rule: LinkRule) -> None:
+        del self._rules[rule.id]
+
     def apply(self, rule: LinkRule) -> None:
         """Applies a rule that it has claimed."""
         raise NotImplementedError
@@ -364,6 +367,18 @@ class BenchLink:
             self._proxy.apply(proxy_rules)
             with self._lock:
                 self._proxy_rule_ids |= {rule.id for rule in proxy_rules}
+
+    @property
+    def rules_beside_proxy(self) -> list[LinkRule]:
+        return [rule for mechanism in self._mechanisms for rule in mechanism.active_rules(None)]
+
+    def adopt(self, rule: LinkRule) -> None:
+        """Takes over a rule that an earlier command left with a mechanism, unless it has expired. Never renews it."""
+        if (mechanism := self._assign_rule(rule)) is not None:
+            try:
+                mechanism.counts([rule.id])
+            except RigError:
+                self._mechanism_by_rule_id.pop(rule.id).disclaim(rule)
 
     def _assign_rule(self, rule: LinkRule) -> LinkMechanism | None:
         """Assigns the rule to a mechanism (None: the proxy) beforehand, so that a failed apply can be cleared."""

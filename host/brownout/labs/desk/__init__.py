@@ -13,7 +13,7 @@ from ...util.toml_reader import TomlTable
 
 
 class DeskSpec(WiredLabConfig):
-    """safety: None unless each board has an outlet."""
+    """safety: None if no board has an outlet."""
 
     fits_campaigns = stretches_campaigns = True
 
@@ -40,7 +40,7 @@ class DeskSpec(WiredLabConfig):
         rig = super().read(document, rig)
         if "faults" not in document:
             rig = replace(rig, support=desk_fault_support(rig.boards, rig.place.jig, rig.place.outlets))
-        return rig if all(board.outlet for board in rig.boards) else rig.with_place(safety=None)
+        return rig if any(board.outlet for board in rig.boards) else rig.with_place(safety=None)
 
 
 PLACE = DeskSpec

@@ -12,7 +12,7 @@ import secrets
 import socket
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -245,10 +245,10 @@ class DeskLab(Lab):
         unswitched_power = UnswitchedPower(self.rig, self._ports, lambda: self._hub, self._runs_custom_firmware)
         jig = Jig(self.spec.jig, dict.fromkeys(self._ports, local_gateway), self._ports)
         jig.restart_boards = unswitched_power.reset
-        power: Power = unswitched_power
+        power: Power = replace(unswitched_power, jig=jig)
         adjustable_supply: AdjustablePower | None = None
         if self.ledger is not None:
-            feeds = PowerFeed.for_boards(self.rig.boards)
+            feeds = PowerFeed.for_boards(board for board in self.rig.boards if board.outlet)
             power = switched_power = AdjustablePower(
                 feeds,
                 self.spec.outlets,
@@ -293,6 +293,7 @@ class UnswitchedPower:
     get_hub: Callable[[], SerialHub | None]
     # prefer the reset pin to a command at the prompt, which other firmware may not have
     prefers_reset_pin: bool = False
+    jig: Jig | None = None  # takes over the resets
 
     def off(self, boards: Sequence[str]) -> None:
         """Does nothing: the boards keep running, as `state` reports."""
@@ -312,9 +313,12 @@ class UnswitchedPower:
         def restart(board: str) -> None:
             port, baud_rate = self.ports[board], self.rig.board(board).console_baud_rate
             if not self.prefers_reset_pin or not try_pin_reset(port, baud_rate):
-                restart_board(board, port, baud_rate, switched_power)
+                restart_board(board, port, baud_rate, switched_power if self.rig.board(board).outlet else None)
 
-        restart_with_borrowed_ports(self.get_hub(), boards, restart)
+        if self.jig is None:
+            restart_with_borrowed_ports(self.get_hub(), boards, restart)
+        else:
+            self.jig.run("reset", boards)
 
     def cut_mid_write(self, board: str, *, operation: int, byte: int) -> None:
         raise RigError(

@@ -5,16 +5,28 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
+from typing import TYPE_CHECKING
 
+from ..cluster_file import write_campaign_cluster
 from ..flashed import FlashedLabKind
-from ..kinds import DoctorCheck
+from ..kinds import DoctorCheck, RunSetup
 from ..lab import Lab, LabSetup
 from ..lock import current_holder, lock_lab
 from ..virtual.kind import VirtualKind
 from ..virtual.lab import VirtualLab
 
+if TYPE_CHECKING:
+    from ...execution.session import SessionTestbed
+
 
 class PersistentKind(FlashedLabKind):
+    def create_testbed(self, run: RunSetup) -> SessionTestbed:
+        from ...execution.session import cluster_id_for_seed
+
+        if not self.lock_holder():  # otherwise the run is refused, and flashes nothing
+            write_campaign_cluster(self.spec.directory, cluster_id_for_seed(run.plan.seed))
+        return super().create_testbed(run)
+
     @contextmanager
     def open_lab(self, holder: str, setup: LabSetup | None = None, *, read_only: bool = False) -> Iterator[Lab]:
         lab = VirtualLab.attach(self.spec.directory)

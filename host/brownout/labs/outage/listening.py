@@ -151,7 +151,7 @@ def listen_to_boards(rig: Rig, for_s: float, notify: Callable[[str], None]) -> O
     rig = without_unique_ids(rig)
     names = [board.name for board in rig.for_campaigns]
     capture = OutputCapture({name: [] for name in names})
-    has_power_switch = rig.safety is not None
+    has_power_switch = rig.can_switch_all_chips
     with ExitStack() as stack:
         lab = stack.enter_context(lab_kind_for(rig).open_lab("brownout new outage", read_only=True))
         collect_events = _start_broker(rig, capture, notify, stack) if isinstance(rig.place, DeskSpec) else None

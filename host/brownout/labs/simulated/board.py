@@ -30,7 +30,7 @@ from .flash import PowerLostError
 from .ring import SimTelemetryRing
 from .shared_roster import build_config
 from .transcript import BoardFactories
-from .uplink import SimUplink
+from .uplink import MAX_SILENCE_NS, SimUplink
 from .watchdog import EndlessLoopError
 
 TELEMETRY_DELAY_NS = TELEMETRY_DELAY_MS * 1_000_000
@@ -137,6 +137,7 @@ class SimBoard(PoweredBoard, Replica):
         self.failed_allocations = 0  # allocations that failed since the last call of set_memory_pressure()
         self._firmware_info = firmware_info
         self._random = Random(f"{seed} board {name}")
+        self._paused_ns = 0  # when its last pause began
         self.uplink = SimUplink(self, world.home(name), self._random)
         self._work_ns = int(spec.work_ms * 1e6)
         self._tick_ns = self.config.tick_ms * 1_000_000
@@ -213,6 +214,13 @@ class SimBoard(PoweredBoard, Replica):
         was_paused, self.is_paused = self.is_paused, is_paused and self.on
         if was_paused and not is_paused:
             self._read_waiting_messages(self.generation)
+        elif self.is_paused and not was_paused:
+            self._paused_ns = self.engine.now_ns
+            self.engine.call_at(self._paused_ns + MAX_SILENCE_NS, self._expire_keep_alive, self._paused_ns)
+
+    def _expire_keep_alive(self, paused_ns: int) -> None:
+        if self.is_paused and self._paused_ns == paused_ns:
+            self.uplink.disconnect()
 
     def _read_waiting_messages(self, generation: int) -> None:
         if generation != self.generation or self.is_paused:

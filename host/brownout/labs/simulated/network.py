@@ -27,6 +27,7 @@ from ...subjects.protocols.registry import MESSAGES
 from . import SimSpec
 from .burst_loss import BurstLoss
 from .engine import SimEngine
+from .uplink import MAX_SILENCE_NS
 
 TOPIC_BYTES = 16  # the overhead of an MQTT packet, for links with limited bandwidth
 MAX_CACHED_HEADERS = 64
@@ -85,6 +86,7 @@ class NetworkHop:
     up: bool = True
     stalled: bool = False
     deaths: int = 0
+    stalled_ns: int = 0  # when its last stall began
 
 
 class BrokerPath:
@@ -393,8 +395,17 @@ class SimNetwork:
 
     def stall_broker(self, site: str | None = None) -> None:
         for name in self._selected_sites(site):
-            self.brokers[name].stalled = self.brokers[name].up
+            broker = self.brokers[name]
+            if broker.up and not broker.stalled:
+                broker.stalled, broker.stalled_ns = True, self.engine.now_ns
+                self.engine.call_at(
+                    broker.stalled_ns + MAX_SILENCE_NS, self._expire_keep_alive, name, broker.stalled_ns
+                )
         self._refresh_paths()
+
+    def _expire_keep_alive(self, site: str, stalled_ns: int) -> None:
+        if self.brokers[site].stalled and self.brokers[site].stalled_ns == stalled_ns:
+            self._notify_broker_change(site, False)
 
     def start_broker(self, site: str | None = None) -> None:
         for name in self._selected_sites(site):

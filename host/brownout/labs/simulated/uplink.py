@@ -14,6 +14,7 @@ from brownout_node.transport.routes import LOOK_MS, REROUTED, Routes
 
 FIRST_RETRY_MS = 100  # as in transport/mqtt.py: the delay before reconnecting, which doubles up to MAX_RETRY_MS
 MAX_RETRY_MS = 2000
+MAX_SILENCE_NS = 15_000_000_000  # 1.5 keep-alive periods, after which either side ends the connection
 MAX_UNACKNOWLEDGED = 8  # as in transport/mqtt.py: QoS 1 messages in flight
 RESEND_NS = 3_000_000_000  # as in transport/mqtt.py: when an unacknowledged message is resent
 

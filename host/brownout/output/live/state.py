@@ -15,15 +15,17 @@ from brownout_node.core import schema
 
 from ...checkers.analysis.fault_summary import pick_headline_figures
 from ...checkers.analysis.store_holdings import StoreContents, read_item
-from ...config.faults.kinds import HOST, POWERS_OFF, kinds_where
+from ...config.faults.kinds import HOST, POWERS_OFF, SITE_KINDS, kinds_where
 from ...config.faults.kinds import KINDS as FAULT_KINDS
 from ...config.faults.planned import PlannedFault, link_rules
+from ...config.rig.sites import Sites
 from ...history.events import BootArrivals
 from ...history.types import DIGEST_CHANGES_KEY, NOT_TESTED, FaultStage, check_status
 from ...subjects.protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS, filter_protocols
 from ...subjects.protocols.votes import VoteStep
 from ..report.convergence import describe_headline_figures
 from .firmware import FirmwareStatus
+from .site_links import site_fault_rules
 from .time_series import LatencyHistogram, TimeSeries
 from .votes import VoteTracker
 
@@ -81,6 +83,8 @@ class LiveState:
         self._board_names: list[str] = []
         self._logged_events = {*LOGGED_EVENTS}
         self._has_voting_log = True  # boot events describe a board's voting status only for such a log
+        self._sites: Sites | None = None
+        self._routes: dict[str, str] = {}  # of the boards that have changed theirs since they booted
         self._planned_faults: dict[str, PlannedFault] = {}
         self._active_faults: dict[str, dict[str, Any]] = {}
         self._arrivals_by_boot: dict[tuple[str, int], BootArrivals] = {}
@@ -126,6 +130,7 @@ class LiveState:
             *(event for name in logging_protocols for event in PROTOCOLS[name].told.split()),
         }
         self.votes.on_plan(plan)
+        self._sites = Sites.from_json(plan["sites"]) if plan.get("sites") else None
         self.run["protocols"] = plan.get("protocols")
         self.run["converges"] = bool(
             filter_protocols(lambda protocol: protocol.changes, protocols) or self._own_converging_protocols
@@ -262,12 +267,19 @@ class LiveState:
             board["state"] = "up"
         board["implementation"] = f"{fields['implementation']} {fields['version']}".strip()
         board["note"] = ""
+        if self._sites and board["name"] in self._routes:
+            self._on_rerouted(board, line, {"to": self._sites.home_site(board["name"])})
         if self._has_voting_log:
             self._on_standing(board, line, fields)
         if self._stores and fields["journal"] != schema.JOURNAL_VALID:
             self._stores[board["name"]], self._digest_errors[board["name"]] = StoreContents(), 0
         if self._stores:
             self._record_store(board["name"], line["received_ns"])
+
+    def _on_rerouted(self, board: dict[str, Any], line: Mapping[str, Any], fields: Mapping[str, Any]) -> None:
+        self._routes[board["name"]] = fields.get("to", "")
+        self.links = self._affected_links()
+        self._dirty_sections.add("links")
 
     def _on_standing(self, board: dict[str, Any], line: Mapping[str, Any], fields: Mapping[str, Any]) -> None:
         board["may_vote"], board["height"] = fields["may_vote"], fields["next_height"] - 1
@@ -414,12 +426,18 @@ class LiveState:
         for fault_id, entry in self._active_faults.items():
             planned = self._planned_faults.get(fault_id)
             kind = FAULT_KINDS.get(entry["kind"])
-            if planned is None or kind is None or entry["stage"] not in ACTIVE_STAGES or kind.group not in LINK_GROUPS:
+            if planned is None or kind is None or entry["stage"] not in ACTIVE_STAGES:
                 continue
             try:
-                rules = link_rules(planned, entry["boards"], self._board_names)
+                if self._sites and kind.name in SITE_KINDS:
+                    routes = {name: self._sites.home_site(name) for name in self._board_names} | self._routes
+                    rules = site_fault_rules(planned, entry["boards"], self._sites, routes)
+                elif kind.group in LINK_GROUPS:
+                    rules = list(link_rules(planned, entry["boards"], self._board_names))
+                else:
+                    continue
             except (KeyError, ValueError):
-                continue  # not a rule between boards, such as a cut between sites; the page lists it below the links
+                continue  # not a rule between boards; the page lists it below the links
             # A board without a connection receives nothing either.
             reversed_rules = [
                 replace(rule, sources=rule.targets, targets=rule.sources) for rule in rules if rule.action == "reset"

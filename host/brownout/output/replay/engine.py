@@ -175,6 +175,19 @@ class BoardReplay:
         """The events that the most recent step reported."""
         return self._boot_events[self._earlier_event_count :]
 
+    def describe_last_step_events(self) -> list[tuple[str, dict[str, Any]]]:
+        """Their kinds and fields. The shell is not replayed, so its events come from the record, if they arrived."""
+        events = []
+        recorded_events = next(boot.events for boot in self.record.boots if boot.number == self.current_result.boot)
+        for _boot, sequence, _now_ms, _stamp, kind, fields in decode_events(b"".join(self.last_step_events)):
+            is_placeholder = fields.get("transport") == SHELL_EVENT_FIELDS[0]
+            if (recorded := recorded_events.get(sequence)) and (is_placeholder or kind == recorded.kind == "boot"):
+                kind, fields = recorded.kind, dict(recorded.fields)
+            elif is_placeholder:
+                kind, fields = "unknown", {}
+            events.append((kind, fields))
+        return events
+
     @property
     def current_result(self) -> BootReplayResult:
         return self.results[-1]

@@ -16,7 +16,6 @@ from ...checkers.analysis.timebase import TimeConverter
 from ...errors import UsageError
 from ...execution.recording.contents import MissingMessageError
 from ...execution.recording.recording import Recording
-from ...hardware.transport.events import decode_events
 from .engine import BoardReplay, RunReplay, copy_containers, node_state, state_target_name
 
 EXPRESSION_BUILTINS = {"len": len, "any": any, "all": all, "min": min, "max": max, "sum": sum, "sorted": sorted}
@@ -118,15 +117,15 @@ class ReplayStepper:
         """Returns the names that expressions can use: the protocols, the clock, the node and the last step's output."""
         board = self.board
         assert board.node is not None
-        events = decode_events(b"".join(board.last_step_events))
+        events = board.describe_last_step_events()
         return {
             **{state_target_name(target): target for target in board.node.targets()},
             "node": board.node,
             "now_ms": board.node.now_ms,
             "boot": board.current_result.boot,
             "step": board.step,
-            "events": [event[4] for event in events],
-            "reported": [{"kind": event[4], **event[5]} for event in events],
+            "events": [kind for kind, _fields in events],
+            "reported": [{"kind": kind, **fields} for kind, fields in events],
             "sent": board.sent_messages,
         }
 

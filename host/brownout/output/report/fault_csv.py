@@ -9,6 +9,7 @@ from pathlib import Path
 
 from ...checkers.analysis.fault_summary import MAIN_FIGURES, FaultRow
 from ...checkers.analysis.run import Run
+from ...history.study_folder import guard_against_formula
 from ...util.atomic_write import write_text
 from .timelines import fault_rows
 
@@ -22,10 +23,13 @@ def write_fault_csv(folder: Path, run: Run, figure_rows: Sequence[FaultRow]) -> 
     """The columns MARKS name the columns whose values have that mark. An unknown value stays empty."""
     figures_by_fault = {row["fault"]: row for row in figure_rows}
     text = io.StringIO()
-    writer = csv.DictWriter(text, COLUMNS, lineterminator="\n")
+    own_names = run.history.manifest.get("own_names", {})
+    writer = csv.DictWriter(text, (*COLUMNS, "names") if own_names else COLUMNS, lineterminator="\n")
     writer.writeheader()
     for fault in fault_rows(run):
         line = {"fault": fault["id"], "kind": fault["kind"], "boards": " ".join(fault["boards"])}
+        if own_names:
+            line["names"] = guard_against_formula(", ".join(own_names.get(board, board) for board in fault["boards"]))
         line["is_proven"] = "true" if fault["proven_ns"] is not None and not fault["unproven"] else "false"
         if (figures := figures_by_fault.get(fault["id"])) is not None:
             values = {column: value for column, read in FIGURE_COLUMNS.items() if (value := read(figures))}

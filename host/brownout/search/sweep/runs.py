@@ -11,6 +11,7 @@ import shutil
 import threading
 from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import closing
+from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
 from random import Random
@@ -29,9 +30,9 @@ from ...config.campaign.planner import Plan
 from ...config.rig.file import Rig
 from ...errors import HealError, RigError, UsageError
 from ...execution.session import EXAMINING
-from ...history.folder import MANIFEST
+from ...history.folder import MANIFEST, read_json_object
 from ...history.gc_tuning import raise_gc_threshold
-from ...history.study_folder import FAILED, RUNS, ResultStore, RunRow
+from ...history.study_folder import FAILED, RUNS, SLOWDOWN, ResultStore, RunRow
 from ...history.types import History
 from ...labs.kinds import lab_kind_for
 from ...labs.simulated.runs import simulate
@@ -241,9 +242,10 @@ def _run_into_folder(run: StudyRun, folder: Path, *, force: bool, trust_switches
         force=force, trust_switches=trust_switches,
     )  # fmt: skip
     metrics, distributions = ({}, {}) if cell.campaign.under_test else summarise_run_folder(result.folder)
-    return _make_row(
+    row = _make_row(
         run, result.verdict, result.document["checks"], metrics, distributions, f"{RUNS}/{result.folder.name}"
     )
+    return replace(row, slowdown=read_json_object(result.folder, MANIFEST).get(SLOWDOWN, 1.0))
 
 
 def _make_row(
@@ -260,4 +262,4 @@ def _make_row(
     found = f"{findings[0]['name']}: {findings[0]['detail']}" if findings else ""
     own_values, own_details = read_own_metrics(checks)
     expected, details = find_expected_violations(expects, checks), {**distributions, **own_details}
-    return RunRow(run.seed, verdict, not surprises, found, {**metrics, **own_values}, folder, expected, details)
+    return RunRow(run.seed, verdict, not surprises, found, {**metrics, **own_values}, folder, expected, details, 1.0)

@@ -22,6 +22,7 @@ from ...history.study_folder import (
     FIRMWARE,
     MARK_COLUMNS,
     RIG,
+    SLOWDOWN,
     SUMMARY,
     TEXT_COLUMNS,
     ResultStore,
@@ -61,7 +62,7 @@ def write_study_tables(study: Study, store: ResultStore) -> dict[str, Any]:
     }
     columns = {key: _column_type([cell["values"][key] for cell in cells]) for key in cells[0]["values"]}
     columns |= {"seed": "BIGINT", BOARDS: "BIGINT", "verdict": "VARCHAR"}
-    columns |= dict.fromkeys(names, "DOUBLE") | dict.fromkeys(TEXT_COLUMNS, "VARCHAR")
+    columns |= dict.fromkeys(names, "DOUBLE") | dict.fromkeys(TEXT_COLUMNS, "VARCHAR") | {SLOWDOWN: "DOUBLE"}
     write_run_tables(store.folder, columns, _iter_table_rows(study, store, cells))
     write_curve_table(store.folder, _iter_curve_rows(cells))
     write_text(store.folder / SUMMARY, json.dumps(summary, ensure_ascii=False) + "\n")
@@ -85,11 +86,12 @@ def _summarise_cell(study: Study, cell: Cell, rows: Sequence[RunRow]) -> dict[st
         else format_setting_value(value)
         for key, value in cell.settings.items()
     }
+    measured_factors = {row.slowdown or 1.0 for row in rows} - {1.0, cell.rig.pace[1]}
     surprises = [row for row in rows if not row.is_expected]
     return {
         "values": {**values, FIRMWARE: str(cell.firmware or BUNDLED_FIRMWARE), RIG: cell.rig_name},
         BOARDS: campaign.boards,
-        "notes": list(cell.notes),
+        "notes": [*cell.notes, *(f"{factor:g} times as slow, as measured" for factor in sorted(measured_factors))],
         "verdicts": dict(Counter(row.verdict for row in rows)),
         "unexpected": dict(Counter(row.verdict for row in surprises)),
         "expected": merge_outcomes(row.expected for row in rows),
@@ -125,6 +127,7 @@ def _iter_table_rows(study: Study, store: ResultStore, summaries: Sequence[Any])
             yield {
                 **summary["values"],
                 BOARDS: summary[BOARDS],
+                SLOWDOWN: row.slowdown,
                 **_describe_run(study, cell, row),
                 **{name: figure[0] for name, figure in row.metrics.items()},
                 **{

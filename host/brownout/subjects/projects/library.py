@@ -6,6 +6,7 @@ frozen into the boards' interpreter. Must not run any of their code.
 
 from __future__ import annotations
 
+import hashlib
 import shutil
 import subprocess
 import sys
@@ -60,7 +61,8 @@ def _read_module(folder: Path, module: str) -> dict[str, bytes]:
 
 def _install_into_cache(module: str, index: str) -> Path:
     package = f"{module}@{VERSIONS[module]}"
-    folder = cache_folder("micropython-lib") / package
+    index_suffix = index and f"-{hashlib.sha256(index.rstrip('/').encode()).hexdigest()[:12]}"
+    folder = cache_folder("micropython-lib") / (package + index_suffix)
     if folder.is_dir():
         return folder
     micropython = shutil.which("micropython", path=str(Path(sys.executable).parent)) or shutil.which("micropython")

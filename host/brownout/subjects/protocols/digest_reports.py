@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from .votes import parse_literal_assignments
 
+MAX_NAME_LENGTH = 32  # of a protocol in an event
 OPTIONS_KEY = "digest_reports"  # in the `options` of config.json: {protocol: 1}
 REPORTING_CODE = """
 
@@ -55,7 +56,7 @@ def with_digest_reports(file: str, source: str) -> str:
     _, about = parse_literal_assignments(file, source, "ABOUT").get("ABOUT", (0, {}))
     is_converging = isinstance(about, dict) and about.get("same") and "PROTOCOL" in source
     return (
-        source + REPORTING_CODE.format(name=file.rpartition("/")[2].removesuffix(".py")[:32])
+        source + REPORTING_CODE.format(name=file.rpartition("/")[2].removesuffix(".py")[:MAX_NAME_LENGTH])
         if is_converging
         else source
     )

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from brownout import Run
 from brownout.checkers import check_history
+from brownout.checkers.outage.kind_results import _explain_crash
 from brownout.history.consoles.lines import PartialLine
 from brownout.history.types import FaultRecord, FaultStage
 from brownout.labs.outage.switches import ObservedLink
@@ -699,3 +700,18 @@ def test_only_a_complete_search_passes(search: dict[str, Any] | None, verdict: s
         history.manifest["power_cuts"] = {"detail": "searched", **search}
     check = check_history(history)["checks"][-1]
     assert (check["name"], check["verdict"], check["tested"]) == ("power cuts", verdict, is_tested)
+
+
+@pytest.mark.parametrize(
+    ("error", "remedy"),
+    [
+        ("NameError: name 'clinet' isn't defined", "correct the code: NameError: name 'clinet'"),
+        ("OSError: 104", "catch it"),
+    ],
+)
+def test_only_an_error_of_the_network_is_to_be_caught(error: str, remedy: str) -> None:
+    script = OutageScript().print_heartbeats("b1", 0, 2)
+    script.print_lines(
+        "b1", "Traceback (most recent call last):", '  File "main.py", line 3, in <module>', error, ">>>"
+    )
+    assert f"at main.py:3; {remedy}" in _explain_crash(Run(script.history(9)), "broker restart", 0, 10**10)

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from brownout import plan
 from brownout.cli import main
 from brownout.config.faults.kinds import KINDS as FAULT_KINDS
 from brownout.errors import UsageError
@@ -36,6 +37,7 @@ from history_builder import HistoryBuilder, booted_builder, event_matcher
 from live_runs import LiveRunWriter, merge_live_update
 from prometheus_client.parser import text_string_to_metric_families
 from rich.console import Console
+from sim_runner import SIM_RIG, parse_campaign_text
 from starlette.requests import Request
 
 CUT_RECORD = {
@@ -187,6 +189,27 @@ def test_cut_links_are_shown_by_pair(tmp_path: Path, kind) -> None:
     follower.poll()
     assert follower.state.links == [] and follower.state.faults["f01"]["stage"] == "healed"
     follower.close()
+
+
+@pytest.mark.parametrize(
+    ("kind", "keys", "cut_off"),
+    [("bridge", 'between = ["a", "b"]', ["b1b3", "b2b3"]), ("uplink", 'site = "a", select = ["b1"]', ["b1b2", "b1b3"])],
+)
+def test_fault_of_sites_cuts_the_links_of_the_current_routes(kind: str, keys: str, cut_off: list[str]) -> None:
+    campaign = parse_campaign_text(f"""
+        campaign = {{ name = "c", duration_s = 5, voters = 3 }}
+        sites.boards = {{ a = ["b1", "b2"], b = ["b3"] }}
+        fault = [{{ kind = "{kind}", at_s = 1, for_s = 1, {keys} }}]
+    """)
+    live_state = LiveState("sites")
+    live_state.on_manifest({"roster": [[number, f"b{number}", 1] for number in (1, 2, 3)]})
+    live_state.on_plan(plan(campaign, SIM_RIG, 1).to_document())
+    record = {"id": "f01", "kind": kind, "stage": "applied", "at_ns": 10**9, "planned_ns": 0, "boards": ["b1"]}
+    live_state.on_fault({**record, "support": "physical", "evidence": {}})
+    assert sorted("".join(sorted((link["from"], link["to"]))) for link in live_state.links) == sorted(cut_off * 2)
+    header = {"board": "b1", "boot": 1, "sequence": 1, "now_ms": 1, "stamp": 1, "received_ns": 10**9}
+    live_state.on_event({**header, "kind": "rerouted", "fields": {"to": "b"}, "channel": "serial"})
+    assert ("b1", "b3") not in [(link["from"], link["to"]) for link in live_state.links]
 
 
 VALUE_BY_TYPE = {"u": 1, "i": 0, "o": True, "k": "gossip", "t": "text", "v": None, "d": "ab" * 8, "b": "00"}

@@ -19,7 +19,7 @@ from brownout.config.rig.file import load_rig
 from brownout.errors import UsageError
 from brownout.execution.recording import contents, recording, stream, tap
 from brownout.execution.session import RunSession
-from brownout.history.folder import RunFolder
+from brownout.history.folder import RunFolder, load_history
 from brownout.labs.simulated.testbed import SimTestbed
 from brownout.labs.simulated.transcript import BoardFactories
 from brownout.output.replay import verdict
@@ -328,6 +328,16 @@ def test_interrupted_run_without_plan_is_rejected(recorded_run: Path, tmp_path: 
 
 
 # Following one board.
+
+
+def test_stepper_shows_the_shells_events_as_the_board_reported_them(recorded_run: Path) -> None:
+    kinds = ("boot", "connected")
+    stepper, shown = ReplayStepper(recording.read_recording(recorded_run), "b3"), []
+    while stepper.step_forward() and len(shown) < 2:
+        shown += [event for event in stepper.expression_namespace()["reported"] if event["kind"] in kinds]
+    events = load_history(recorded_run).events
+    recorded = [{"kind": event.kind, **event.fields} for event in events if event.board == "b3" and event.kind in kinds]
+    assert len(shown) == 2 and all(event in recorded for event in shown)
 
 
 def test_stepper_seeks_by_time_and_expression(recorded_run: Path) -> None:

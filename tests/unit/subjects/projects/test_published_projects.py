@@ -119,6 +119,8 @@ def test_mip_installs_the_pinned_version_once(tmp_path, monkeypatch):
             assert library.read_package("ntptime", index) == {"ntptime.py": b"# from the index"}
             with pytest.raises(RigError, match=r"could not get umqtt\.simple@.*--library"):
                 library.read_package("umqtt.simple", index)
+            write_files(tmp_path / "index" / "other", files | {"file/ab/ab12": "# from another"})
+            assert library.read_package("ntptime", f"{index}/other") == {"ntptime.py": b"# from another"}
         finally:
             server.shutdown()
     assert library.read_package("ntptime", index) == {"ntptime.py": b"# from the index"}
