@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from ...config.faults.kinds import KINDS
 from ...config.faults.planned import PlannedFault
 from ...config.rig.sites import Sites
 from ...on_gateway.links.rule import LinkRule
@@ -13,9 +14,10 @@ def site_fault_rules(
     fault: PlannedFault, boards: Sequence[str], sites: Sites, routes: Mapping[str, str]
 ) -> list[LinkRule]:
     """The link rules that would do the same. boards: those that the fault selects. routes: of all boards."""
+    kind = KINDS[fault.kind]
 
     def is_cut(source: str, target: str) -> bool:
-        if fault.kind == "uplink":
+        if kind.takes_route and not kind.stops_broker:
             return any(board in boards and routes[board] == fault.parameters["site"] for board in (source, target))
         if not {routes[source], routes[target]} <= set(sites.names):  # the host relays a cable
             return False
