@@ -132,7 +132,7 @@ class Truth:
         changes += [(at, "running", None, boards) for _, at, boards in groups]
         changes += [(at, "links", cause, pairs) for at, cause, pairs in observation.links]
         moments = [Moment(-1, frozenset(), {}, {board: {} for board in self.numbers}, {})]
-        forgotten = {}
+        forgotten, holders = {}, set()
         for at, what, name, value in sorted(changes, key=lambda change: change[0]):
             moment = moments[-1]._replace(at=at)
             if what == "running":
@@ -143,10 +143,14 @@ class Truth:
                 had = {board: dict(versions) for board, versions in moment.had.items()}
                 if value.is_wiped:
                     had[name] = {}
+                    holders.discard(name)
+                    if not holders:
+                        forgotten, had = {}, {board: {} for board in had}
                 elif name in moment.boards:
                     for key, item in moment.boards[name].store.items():
                         if key not in value.store:
                             forgotten[key] = max(item[:2], forgotten.get(key, NOTHING))
+                holders |= {name} if value.store else set()
                 boards = {**moment.boards, name: value}
                 for board, state in boards.items():
                     for key in {*state.store, *forgotten}:

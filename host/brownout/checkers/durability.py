@@ -174,7 +174,7 @@ def _check_gossip_writes_survive(run: Run, acknowledged_writes: list[Operation],
 def _is_lost(run: Run, writer: str, event: BoardEvent) -> bool:
     """Whether every board that is known to have had this update has lost its journal since."""
     is_wiped = run.lost_journal_after(writer, event.received_ns)
-    return (is_wiped or writer in run.lost_boards) and not _has_surviving_copy(run, writer, event.fields["stamp"])
+    return (is_wiped or writer in run.lost_boards) and not _has_surviving_copy(run, writer, event)
 
 
 def _newest_delete_versions(run: Run) -> dict[str, UpdateVersion]:
@@ -309,11 +309,11 @@ def _check_update_survives(
             return
 
 
-def _has_surviving_copy(run: Run, writer: str, stamp: int) -> bool:
+def _has_surviving_copy(run: Run, writer: str, update: BoardEvent) -> bool:
     """Whether another board had this update and did not lose its journal afterwards."""
-    writer_id = run.ids[writer]
+    writer_id, stamp, number = run.ids[writer], update.fields["stamp"], update.fields["number"]
     return any(
-        event.fields["stamp"] == stamp and event.fields["writer"] == writer_id
+        event.fields["stamp"] == stamp and event.fields["writer"] == writer_id and event.fields["number"] == number
         for event in run.of("merged")
         if event.board not in run.lost_boards and not run.lost_journal_after(event.board, event.received_ns)
     )

@@ -13,6 +13,7 @@ from brownout_node.core import schema
 from ..history.types import BoardEvent, Check, Operation, Outcome
 from ..subjects.protocols.registry import OPERATIONS
 from .analysis.run import STATUS_NAMES, Run
+from .analysis.store_holdings import LINEAGE_SHIFT
 from .evidence import Findings
 
 WRONG = (
@@ -124,10 +125,17 @@ def _check_client_answers(run: Run, requests: dict[tuple[int, int], Operation], 
 
 
 def _check_merges_match_writes(run: Run, findings: Findings) -> int:
-    """A writer's stamp identifies one key and value on every board. Returns the number of merges."""
-    first_by_update: dict[tuple[str, int], BoardEvent] = {}
+    """A writer's stamp identifies one key and value on every board. Returns the number of merges.
+
+    A writer that has lost its journal may use a stamp again, but numbers its updates in a new range.
+    """
+
+    def identify_update(writer: str, event: BoardEvent) -> tuple[str, int, int]:
+        return writer, event.fields["number"] >> LINEAGE_SHIFT, event.fields["stamp"]
+
+    first_by_update: dict[tuple[str, int, int], BoardEvent] = {}
     for event in run.of("written"):
-        first_by_update.setdefault((event.board, event.fields["stamp"]), event)
+        first_by_update.setdefault(identify_update(event.board, event), event)
     merged_count = 0
     for event in run.of("merged"):
         merged_count += run.piece.has(event.received_ns)
@@ -136,7 +144,7 @@ def _check_merges_match_writes(run: Run, findings: Findings) -> int:
         if writer is None:
             findings.wrong(f"{event.board} merged an item of board {fields['writer']}, which is not in the rig", event)
             continue
-        original = first_by_update.setdefault((writer, fields["stamp"]), event)
+        original = first_by_update.setdefault(identify_update(writer, event), event)
         if (original.fields["key"], original.fields["value"]) != (fields["key"], fields["value"]):
             detail = (
                 f"{event.board} merged {fields['key']!r} of {writer} with content that differs from {original.board}'s"

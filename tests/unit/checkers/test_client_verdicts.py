@@ -52,6 +52,12 @@ SOUND_RUNS = {
         ),
         1,
     ),
+    "stamps-used-again-after-a-total-wipe": (
+        campaign_text(
+            "gossip", 3, "[workload]; rumours_per_s = 200; [[fault]]; kind = 'wipe'; at_s = 2; select = 'all'"
+        ),
+        1,
+    ),
     "work-with-defaults": (campaign_text("work", 10, voters=5), 1),
 }
 

@@ -15,7 +15,7 @@ from ...subjects.protocols.votes import PROPOSAL, REPORTER, VoteStep
 def event_key(board: str, kind: str, fields: Mapping[str, Any], steps: Mapping[str, VoteStep]) -> Hashable:
     """The name by which effects refer to this event; None if it has none. steps: from registry.vote_steps."""
     if kind == "written":
-        return ("written", board, fields["stamp"])
+        return ("written", board, fields["stamp"], fields.get("number"))
     if kind in steps and steps[kind].name == PROPOSAL:
         return _proposal_key(steps[kind], fields)
     if kind == "applied":
@@ -31,7 +31,7 @@ def cause_key(
     board_names: board number -> name.
     """
     if kind == "merged":
-        return ("written", board_names.get(fields["writer"]), fields["stamp"])
+        return ("written", board_names.get(fields["writer"]), fields["stamp"], fields.get("number"))
     if kind in steps and steps[kind].is_vote:
         return _proposal_key(steps[kind], fields)
     if kind in ("submitted", "applied"):

@@ -136,32 +136,33 @@ def _find_updates(
     names, happened_ns = run.history.board_names(), run.times.happened_ns
     ids = {name: number for number, name in names.items()}
     numbers: dict[tuple[int, int], dict[int, int]] = defaultdict(dict)  # (writer, lineage) -> count -> when it was seen
-    updates: dict[Version, tuple[int, Item]] = {}
+    # By version and number: once all boards have lost their journals, their clocks give the same stamps again.
+    updates: dict[tuple[Version, int], tuple[int, Item]] = {}
     for event in run.by_kind.get("written", ()):
         item = read_item(event.fields, ids.get(event.board, 0))
-        updates[item.version] = _date_write(connectivity, event.board, happened_ns(event)), item
+        updates[item.version, event.fields["number"]] = _date_write(connectivity, event.board, happened_ns(event)), item
         lineage, count = divmod(event.fields["number"], 1 << LINEAGE_SHIFT)
         numbers[item.version[1], lineage][count] = event.received_ns
     for event in (event for boots in run.boots.values() for event in boots[0].trimmed.inherited):
         if event.kind != "forgotten":
             item = read_item(event.fields, ids.get(event.board, 0))
-            updates.setdefault(item.version, (event.received_ns, item))
+            updates.setdefault((item.version, event.fields["number"]), (event.received_ns, item))
     trimmed_counts = {
         writer: max((count for count, at_ns in seen_ns.items() if at_ns < run.past.horizon_ns), default=0)
         for writer, seen_ns in numbers.items()
     }
-    first_merges: dict[Version, BoardEvent] = {}
+    first_merges: dict[tuple[Version, int], BoardEvent] = {}
     for event in run.by_kind.get("merged", ()):
-        version = event.fields["stamp"], event.fields["writer"]
-        if version not in updates and happened_ns(event) <= happened_ns(first_merges.get(version, event)):
-            first_merges[version] = event
+        update_id = (event.fields["stamp"], event.fields["writer"]), event.fields["number"]
+        if update_id not in updates and happened_ns(event) <= happened_ns(first_merges.get(update_id, event)):
+            first_merges[update_id] = event
     unreported_writes: dict[str, list[tuple[int, Item]]] = defaultdict(list)
-    for version, event in first_merges.items():
-        writer, number = names.get(version[1], ""), event.fields["number"]
+    for (version, number), event in first_merges.items():
+        writer = names.get(version[1], "")
         lineage, count = divmod(number, 1 << LINEAGE_SHIFT)
         numbers[version[1], lineage][count] = event.received_ns
         if event.received_ns < run.past.horizon_ns or count <= trimmed_counts.get((version[1], lineage), 0):
-            updates[version] = min(event.received_ns, run.past.horizon_ns), read_item(event.fields, 0)
+            updates[version, number] = min(event.received_ns, run.past.horizon_ns), read_item(event.fields, 0)
             continue  # its write was reported in an earlier piece
         stops_ns = [
             uptime.until_ns
@@ -169,8 +170,8 @@ def _find_updates(
             if 0 < number - _boot_number_of_writes(uptime) <= count
         ]
         if stops_ns:  # otherwise it is older than the run
-            updates[version] = min(happened_ns(event), stops_ns[-1] - 1), read_item(event.fields, 0)
-            unreported_writes[writer].append(updates[version])
+            updates[version, number] = min(happened_ns(event), stops_ns[-1] - 1), read_item(event.fields, 0)
+            unreported_writes[writer].append(updates[version, number])
     boots: dict[tuple[int, int], list[tuple[int, int]]] = defaultdict(list)  # (writer, lineage) -> (count, time)
     for board, uptimes in connectivity.uptimes.items():
         for uptime in uptimes:
@@ -396,16 +397,23 @@ def _replay_changes(changes: list[Change], boards: Iterable[str]) -> Holdings:
     stores = {board: StoreContents() for board in boards}
     holdings.states = [(-NEVER_NS, board, 0) for board in stores]
     forgotten_versions: dict[str, Version] = {}
+    holders: set[str] = set()  # the boards that have held anything since they last lost their journals
     for at_ns, board, action, item in sorted(changes, key=lambda change: change[0]):
         store = stores[board]
         digest = store.digest
         if item is None:
             store = stores[board] = StoreContents()
             holdings.record_loss(at_ns, board)
+            holders.discard(board)
+            if forgotten_versions and not holders:  # the store begins anew, and so do its stamps
+                forgotten_versions = {}
+                for other in stores.keys() - {board}:
+                    holdings.record_loss(at_ns, other)
             for key, version in forgotten_versions.items():
                 holdings.record_version(at_ns, board, key, version)
         elif action == HOLD:
             store.hold(item)
+            holders.add(board)
             holdings.record_version(at_ns, board, item.key, item.version)
         else:
             store.forget(item)
