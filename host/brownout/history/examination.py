@@ -28,13 +28,25 @@ def split_off_examination(history: History) -> History:
         examination.ended_ns, manifest = manifest.get("ended_ns"), {**manifest, "ended_ns": from_ns}
         for _boot, group in groupby(history.events, key=lambda event: (event.board, event.boot)):
             boot_events = list(group)
-            end = len(boot_events)  # an event that was overtaken stays with those before it, or it would leave a gap
-            while end and boot_events[end - 1].received_ns > from_ns:
-                end -= 1
+            end = _count_events_before(boot_events, from_ns)
             events += boot_events[:end]
             examination.events += boot_events[end:]
     operations = [operation for operation in history.operations if not operation.purpose]
     return replace(history, operations=operations, events=events, manifest=manifest, examination=examination)
+
+
+def _count_events_before(boot_events: list[BoardEvent], from_ns: int) -> int:
+    """An event that was overtaken stays with those before it, or it would leave a gap.
+
+    One whose number is damaged has overtaken nothing: its board's clock shows that it is older.
+    """
+    count, first_late_ms = 0, None
+    for number, event in enumerate(boot_events, 1):
+        if event.received_ns > from_ns:
+            first_late_ms = event.now_ms if first_late_ms is None else first_late_ms
+        elif first_late_ms is None or event.now_ms >= first_late_ms:
+            count = number
+    return count
 
 
 def all_operations(history: History) -> list[Operation]:

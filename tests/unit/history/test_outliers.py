@@ -15,6 +15,7 @@ from brownout.checkers import check_history
 from brownout.cli import main
 from brownout.hardware.transport.events import EventError, decode_events
 from brownout.history.events import EventArrivalTracker
+from brownout.history.examination import split_off_examination, whole_history
 from brownout.history.folder import EVENTS, load_history, sort_events
 from brownout.history.outliers import GAP_REASON, remove_outliers
 from brownout.history.types import BoardEvent, Gap, History
@@ -105,6 +106,14 @@ def test_outlier_header_causes_no_violation(valid_run: Path, header_field: str) 
         assert not violations, (event, data.hex())
         verdicts.add(result["verdict"])
     assert "unknown" in verdicts
+
+
+def test_early_event_with_a_huge_number_keeps_the_examination_out_of_the_load(valid_run: Path) -> None:
+    history = load_history(valid_run)
+    whole = whole_history(history)
+    last = history.examination.events[-1]
+    forged = replace(last, sequence=2**60, now_ms=1, received_ns=1)
+    assert split_off_examination(replace(whole, events=sort_events([*whole.events, forged]))).events == history.events
 
 
 def events_with_stamps(*stamps: int, boot: int = 1) -> list[BoardEvent]:
