@@ -241,6 +241,7 @@ class RunSession:
             self.manifest["time_origin"] = "stored times count from before flashing; subtract began_ns for printed ones"
             injector = self.injector_class(testbed, self.plan.faults, self.record.append_fault, start_ns)
             injector.network = self.plan.network or injector.network
+            injector.is_brief = bool(self.plan.workload.get("is_brief"))
             try:
                 workload.start(testbed.connect)
                 injector.start()

@@ -47,6 +47,7 @@ class SharedFaultState:
         self.testbed = testbed
         self.record = record
         self.start_ns = start_ns  # the campaign's time zero, on the run's clock
+        self.is_brief = False  # a run of a search, in which another seed finds more than a long wait
         self.next_write_timeout_s = 0.0  # if `cut_mid_write` misses its target write, how long it waits for another
         self.nominal_v: dict[str, float] = {}  # board -> its supply voltage without a fault
         self.clock_changes: dict[str, list[Any]] = defaultdict(list)  # board -> what clocks.py has done to its clock

@@ -202,7 +202,8 @@ def run_cut_mid_write(active: ActiveFault) -> None:
     testbed, parameters = active.testbed, active.fault.parameters
     operation, byte = int(parameters.get("operation", 1)), int(parameters.get("byte", 7))
     next_write_timeout_s = active.shared.next_write_timeout_s
-    timeout_s = max(active.fault.for_s, min(WRITE_TIMEOUT_S, next_write_timeout_s / 2 or WRITE_TIMEOUT_S))
+    longest_s = PROOF_TIMEOUT_S if active.shared.is_brief else WRITE_TIMEOUT_S
+    timeout_s = max(active.fault.for_s, min(longest_s, next_write_timeout_s / 2 or longest_s))
     slow_writers: set[str] = set()
 
     def switch_cut(boards: list[str], _before: str | None, owner: str | None) -> None:
