@@ -26,7 +26,8 @@ from typing import NamedTuple
 ROOT = Path(__file__).resolve().parent.parent
 FIRMWARE_FOLDER = ROOT / "firmware"
 CAMPAIGN_BY_CORE_FILE = {
-    **dict.fromkeys(("gossip", "repair", "register"), "demo"),
+    **dict.fromkeys(("gossip", "repair"), "demo gossip"),
+    "register": "demo",
     **dict.fromkeys(("vote", "catchup"), "demo wiped-voter"),  # only a board that has lost its journal runs all of them
     "membership": "minority-down",
 }

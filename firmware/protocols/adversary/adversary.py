@@ -18,7 +18,7 @@ TURNED = 112
 HONEST = 0
 SILENT = 1  # sends nothing
 EQUIVOCATE = 2  # as proposer and voter, sends the boards in `split` a different value from the rest
-LIE = 3  # alters every digest, value id, client text and decided value that it sends
+LIE = 3  # alters every digest, value id, client text and decided value that it sends, and proposes for future views
 REPLAY_OLD = 4  # resends earlier messages
 DELAY_VOTES = 5  # delays every message that names a value
 CORRUPT = 6  # flips bits after the header
@@ -30,10 +30,11 @@ EVENTS = ((TURNED, "adversary", "behaviour:u split:u acted:u"),)
 OPTIONS = "delay_ms:400:10:60000"
 ABOUT = {"told": "adversary", "malice": True}
 
-FIELD_NAMES = "value value_id values origin mac"  # looked up in other protocols' rows; the build strips all other names
+FIELD_NAMES = "value value_id values origin mac view"  # looked up in other protocols' rows; the build strips the rest
 
 _MAX_REPLAY_MESSAGES = const(8)
 _MAX_DELAYED_MESSAGES = const(24)  # any more are dropped
+_FUTURE_VIEWS = const(20)  # more values than one of seven voters keeps for a height
 _BATCH_SPECS = ("[uuuukv]8", schema.BATCH)  # the encodings of values in the known protocols
 
 
@@ -66,6 +67,7 @@ class Adversary:
         node.take_ready = self.take_ready
         self._random = node.random("adversary")
         self._replay_buffer = []
+        self._has_flooded = False
         self._delayed_messages = []  # (time to send, to, data)
 
     def on_message(self, source, kind, fields):
@@ -73,6 +75,7 @@ class Adversary:
             self.node._reject(source, "not the controller's to say")
             return
         self.behaviour, self.split = fields
+        self._has_flooded = False
         self._replay_buffer = []
         self.node.emit(TURNED, fields + (self._tampered_count,))
         self._tampered_count = 0
@@ -147,10 +150,25 @@ class Adversary:
             else:
                 outgoing.append((to, data))
             return
+        if behaviour == LIE and not self._has_flooded and [row[0] for row in field_specs[1:3]] == ["view", "value"]:
+            self._propose_for_future_views(to, message, seal, outgoing)
         for board in self._recipient_boards(to):
             forged = self._forge_message(board, message, field_specs, seal, data)
             self._tampered_count += forged is not data
             outgoing.append((board, forged))
+
+    def _propose_for_future_views(self, to, message, seal, outgoing):
+        # Once, and to one board: another value for each of the next views that this board leads, to fill its memory.
+        if seal is None or to <= 0:
+            return
+        self._has_flooded = True
+        height, view = message[5][:2]
+        for number in range(_FUTURE_VIEWS):
+            view += len(self.node.config.voters)
+            value = codec.pack(_BATCH_SPECS[0], ([(self.node.board, schema.FIRST_CLIENT, number, 0, "lie", None)],))
+            fields = seal.close(to, message[4], (height, view, value))
+            outgoing.append((to, codec.encode_message(*(message[:5] + (fields,)))))
+        self._tampered_count += _FUTURE_VIEWS
 
     def _save_for_replay(self, to, data):
         if len(self._replay_buffer) < _MAX_REPLAY_MESSAGES:

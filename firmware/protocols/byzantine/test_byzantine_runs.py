@@ -11,6 +11,7 @@ from brownout.errors import UsageError
 from brownout.history.types import FaultStage
 from brownout.labs.simulated.network import NetworkNoise
 from brownout.labs.simulated.runs import Simulated
+from brownout.search.explore import try_seed
 from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim
 from thoroughness import quick_or_long
 
@@ -56,6 +57,10 @@ def test_beyond_selects_one_extra_malicious_board(voter_count: int) -> None:
         assert set(tolerated) < set(beyond)
         assert len(beyond) == len(tolerated) + 1
         assert beyond_repeated == beyond
+
+
+def test_search_allows_for_timeouts_that_grew_beside_a_wiped_and_a_malicious_board() -> None:
+    assert try_seed(load_campaign("byzantine"), SIM_RIG, 193).violated == ()
 
 
 def test_byzantine_faults_require_adversary_protocol() -> None:

@@ -39,7 +39,9 @@ def check(run: Run) -> Check:
     findings = Findings("membership", run.piece)
     if not run.piece.count("membership.changes", run.of("member")) and not run.by_kind.get("member"):
         findings.metrics["outages_checked"] = 0
-        if any(_find_required_detections(run, run.seen_ns)):
+        if run.has_examination:  # stored runs of earlier releases keep their verdict
+            _check_outages_detected(run, {}, findings)
+        if not findings.invalid and any(_find_required_detections(run, run.seen_ns)):
             findings.open("boards were without power for long enough to be detected, but no board reported any change")
         if {event.board for event in run.of("digest") if event.fields["protocol"] == "membership"} >= set(run.boards):
             return findings.check("every board had its pings answered, and suspected no other")

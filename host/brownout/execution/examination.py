@@ -14,6 +14,7 @@ from typing import Any
 from brownout_node.core import schema
 
 from ..config.campaign.planner import Plan
+from ..config.faults.kinds import FOR_GOOD
 from ..consistency.protocols import MODEL_CLASSES, ProtocolModels
 from ..consistency.protocols.model import Cluster
 from ..consistency.protocols.steps import Script, Step, is_answered
@@ -129,6 +130,9 @@ class ClosingExamination:
         self.is_brief, self.seed = workload.plan.is_brief, plan.seed
         self.wiped_boards = roles.wiped_boards.difference(cluster.lost_boards)
         self.has_converged = False
+        is_full_mesh = not plan.network and not any(fault.parameters.get(FOR_GOOD) for fault in plan.faults)
+        lap_s = (len(plan.boards) - 1) * single_board_config(plan.timing).sync_period_ms / 1e3
+        self.sync_lap_s: float | None = lap_s if is_full_mesh and not plan.timing.get("random_order") else None
 
     def examine_protocols(self, models: ProtocolModels, has_converged: bool) -> None:
         """models: they have seen the operations that the workload no longer holds."""

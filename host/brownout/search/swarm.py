@@ -210,7 +210,7 @@ class _RunGenerator:
             faults=tuple(faults),
             nemesis=None,
             sites=None if campaign.sites is None else campaign.sites.restrict_to_boards(self.board_names),
-            checks=campaign.checks if campaign.network or campaign.sim else self._short_check_limits(timing),
+            checks=campaign.checks if campaign.network or campaign.sim else self._short_check_limits(timing, faults),
         )
         return SwarmRun(run_campaign, self._draw_noise(), self.faulty_s)
 
@@ -362,17 +362,20 @@ class _RunGenerator:
                 timing |= {name: max(10, round(getattr(base_config, name) * factor)) for name in names}
         return timing
 
-    def _short_check_limits(self, timing: dict[str, int]) -> CheckLimits:
+    def _short_check_limits(self, timing: dict[str, int], faults: Sequence[FaultSpec]) -> CheckLimits:
         """Returns the campaign's check limits, or shorter ones that suit short runs with these timings."""
         limits, config = self.campaign.checks, single_board_config(timing)
         # A lock can delay a decision until every proposer has had a turn, so longer timeouts slow progress.
         slowdown = max(1.0, float(config.propose_timeout_ms / single_board_config({}).propose_timeout_ms))
         # Allow at least two sync rounds, for boards that sync or report rarely.
         converge_s = max(CONVERGE_TIMEOUT_S, (2 * config.sync_period_ms + config.digest_period_ms) / 1e3)
+        # A wiped board and a malicious one can stall the log together, and timeouts grow for as long as it stalls.
+        has_wipe = any(fault.kind in kinds.JOURNAL_LOSS_KINDS for fault in faults)
+        stall_s = sum(fault.for_s for fault in faults if has_wipe and fault.kind in kinds.BYZANTINE_KINDS)
         return CheckLimits(
             PROBABILISTIC_TIMEOUT_S
             if self.probabilistic_protocols
-            else min(PROGRESS_TIMEOUT_S * slowdown, limits.progress_within_s),
+            else min(PROGRESS_TIMEOUT_S * slowdown, limits.progress_within_s) + round(stall_s, 1),
             min(converge_s, limits.converge_within_s),
             operations_at_least=1,
             reroute_within_s=min(REROUTE_TIMEOUT_S, limits.reroute_within_s),
@@ -384,13 +387,14 @@ class _RunGenerator:
         mix: dict[str, Any] = {
             name: weight * random.choice((0.25, 1.0, 1.0, 4.0)) for name, weight in max_workload.mix.items()
         }
+        rumour_factors = (0.0 if mix else 0.25, 0.5, 1.0, 1.0)  # a run without any load would test nothing
         return replace(
             max_workload,
             clients=random.randint(min(1, max_workload.clients), max_workload.clients),
             operations_per_s=round(max_workload.operations_per_s * random.uniform(0.3, 1.0), 3),
             keys=random.randint(1, max_workload.keys),
             mix=mix,
-            rumours_per_s=round(max_workload.rumours_per_s * random.choice((0.0, 0.5, 1.0, 1.0)), 3),
+            rumours_per_s=round(max_workload.rumours_per_s * random.choice(rumour_factors), 3),
             deletes=round(min(1.0, max_workload.deletes * random.choice((0.5, 1.0, 2.0))), 3),
             operation_timeout_s=PROBABILISTIC_TIMEOUT_S
             if self.probabilistic_protocols

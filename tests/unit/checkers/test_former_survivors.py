@@ -26,6 +26,11 @@ SURVIVORS = {
     "commit-told-early": ("commit", "self.active[slot][_STATE] == _COMMITTED", "True"),
     "hundreds-in-doubt": ("commit", "prepared = self.shard.prepared.get(txn_id)", "pass"),
     "no-state-after-boot": ("byzantine_catchup", "if self._frozen_state is None:", "if False:"),
+    "tombstones-for-ever": ("gossip", "and self.vector.get(line, 0) >= number", "and False"),
+    "hidden-update-not-kept": ("gossip", "self.base[key] = update", "pass"),
+    "too-many-values": ("ballot", "referenced_ids = [", "misnamed_ids = ["),
+    "nobody-is-suspected": ("membership", "if not self._answered and self._states", "if False and self._states"),
+    "stranded-after-a-total-wipe": ("gossip", "self.empty_peers |= 1 << peers.index(source)", "pass"),
     "batch-without-limit": ("byzantine_pool", "free_bytes -= len(codec.pack(_COMMAND_SPEC, command))", "pass"),
 }
 

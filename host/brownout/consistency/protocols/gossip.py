@@ -7,6 +7,9 @@ from .model import Circumstances, Cluster, ProtocolModel, Report, answerer
 from .steps import Examiner, Script, Step, has_status, next_board, own_key, sample, send_malformed
 from .values import EventualRegister
 
+MAX_FILLED_KEYS = 32  # a larger store takes too long to fill in an examination
+TOMBSTONE_LAPS = 6  # one to spread it, one to hear that all have it, and lost messages; each lap has another order
+
 
 class GossipModel(ProtocolModel):
     name = "gossip"
@@ -70,6 +73,17 @@ class GossipModel(ProtocolModel):
         boards = sorted({*sample(examiner, self.cluster.boards), *examiner.wiped_boards})
         examiner.run(self._write_and_delete(board, has_room, examiner.is_brief) for board in boards)
         send_malformed(examiner, boards[0], "write", None)
+        is_small = self.cluster.settings["store_keys"] <= MAX_FILLED_KEYS
+        if is_small and has_room and not examiner.is_brief and examiner.sync_lap_s is not None:
+            examiner.run([self._reuse_room(boards[examiner.seed % len(boards)], examiner.sync_lap_s)])
+
+    def _reuse_room(self, board: str, sync_lap_s: float) -> Script:
+        """Writes and deletes more keys than the store holds."""
+        must, extra_s = "free the room of deleted keys", TOMBSTONE_LAPS * sync_lap_s
+        for number in range(self.cluster.settings["store_keys"] + 1):
+            key = f"{own_key(board)}-{number}"
+            yield Step(board, "write", key, "written", must=must, spreads=True, extra_s=extra_s)
+            yield Step(board, "delete", key)
 
     def _write_and_delete(self, board: str, has_room: bool, is_brief: bool) -> Script:
         key, accepts = own_key(board), has_status("ok") if has_room else has_status("ok", "full")

@@ -55,12 +55,14 @@ class Examiner(Protocol):
     """is_brief: a search runs thousands of examinations, so each does only a part, which depends on `seed`.
     wiped_boards: those that have lost a journal in this run.
     has_converged: the boards' own reports say that they hold the same.
+    sync_lap_s: the time in which each board syncs its gossip store with every other; None if it need not.
     """
 
     is_brief: bool
     seed: int
     wiped_boards: frozenset[str]
     has_converged: bool
+    sync_lap_s: float | None
 
     def run(self, scripts: Iterable[Script]) -> None:
         """Runs the scripts, several at a time. Does nothing once a step of the examination has failed."""

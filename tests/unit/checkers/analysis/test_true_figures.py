@@ -218,6 +218,17 @@ def test_figures_match_on_topologies_with_lasting_faults(tmp_path, protocol):
     assert outcomes["right"] > 0.7 * outcomes.total() > 100, outcomes
 
 
+def test_updates_after_a_total_wipe_take_time_to_spread():
+    """Their stamps begin anew, below those of the deletes that the boards had forgotten."""
+    observation = observe_run(load_campaign("gossip"), 2)
+    figures = measure_run(observation.history)
+    assert [path for path, result in judge_figures(observation, figures).items() if result[0] == "wrong"] == []
+    run = figures.run
+    durations_ms = [duration.ms for update, *_, duration in run.store.spreads if update.at_ns > run.last_heal_ns]
+    assert len(durations_ms) == sum(event.received_ns > run.last_heal_ns for event in run.of("written")) > 50
+    assert min(durations_ms) > 0
+
+
 def test_campaigns_have_every_kind_of_fault():
     campaigns = (generate_campaign(seed, draw_kinds(seed)) for seed in range(quick_or_long(200, 1000)))
     supported = {kind for kind, support in SIM_RIG.support.items() if support != "absent"}
