@@ -118,6 +118,7 @@ def test_next_release_builds_different_firmware(tmp_path: Path) -> None:
         next_release.write_next_release(tmp_path / "again", folder)
 
 
+@pytest.mark.rest
 def test_rolling_upgrade_is_valid(simulated_run: Callable[..., Simulated]) -> None:
     run = simulated_run("rolling-upgrade")
     assert run.verdict == "valid"

@@ -182,7 +182,13 @@ def find_misdated_events(observation, run):
 
 @pytest.mark.parametrize(
     "seeds",
-    [*(range(first, first + BATCH_SIZE) for first in range(0, CAMPAIGN_COUNT, BATCH_SIZE)), HARD_SEEDS],
+    [
+        *(
+            pytest.param(range(first, first + BATCH_SIZE), marks=pytest.mark.rest if first else ())
+            for first in range(0, CAMPAIGN_COUNT, BATCH_SIZE)
+        ),
+        HARD_SEEDS,
+    ],
     ids=lambda seeds: f"from-{seeds[0]}",
 )
 def test_figures_match_the_boards_real_state(seeds):
@@ -203,6 +209,7 @@ def test_figures_match_the_boards_real_state(seeds):
 
 
 @pytest.mark.parametrize("protocol", ["gossip", "newest.py", "deltas.py"])
+@pytest.mark.rest
 def test_figures_match_on_topologies_with_lasting_faults(tmp_path, protocol):
     folder = Path(__file__).parents[3] / "theory/crdt"
     if protocol == "newest.py":
@@ -218,6 +225,7 @@ def test_figures_match_on_topologies_with_lasting_faults(tmp_path, protocol):
     assert outcomes["right"] > 0.7 * outcomes.total() > 100, outcomes
 
 
+@pytest.mark.rest
 def test_updates_after_a_total_wipe_take_time_to_spread():
     """Their stamps begin anew, below those of the deletes that the boards had forgotten."""
     observation = observe_run(load_campaign("gossip"), 2)
@@ -295,6 +303,7 @@ def iter_number_names(node, name=""):
         yield name
 
 
+@pytest.mark.rest
 def test_every_figure_of_a_report_has_a_test(run_folder, tmp_path):
     report = json.loads(render_report(run_folder("demo", tmp_path), "json"))
     true_names = set(iter_number_names(Truth(observe_run(load_campaign("demo"), 1)).figures(2)))
@@ -502,6 +511,7 @@ def test_takeover_that_the_proposers_return_ends_is_a_lower_bound():
     ],
     ids=["full flash", "full store"],
 )
+@pytest.mark.rest
 def test_full_is_a_refusal_only_from_a_board_that_has_stopped(tables, is_outage):
     history = run_on_sim(parse_campaign_text(f'[campaign]\nname = "full"\nduration_s = 7\n{tables}'), 1).history
     full_count = sum(

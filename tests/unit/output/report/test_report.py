@@ -195,6 +195,7 @@ def test_untrusted_text_is_escaped(tmp_path: Path) -> None:
     assert "alert(1)" in parsed.text
 
 
+@pytest.mark.rest
 def test_fifty_board_report_stays_small(tmp_path: Path) -> None:
     builder = build_eventful_history(7, 43, operation_count=30)
     for number in range(12_000):
