@@ -60,7 +60,7 @@ def test_links_are_cut_counted_and_cleared(shell: CliSession) -> None:
     shell.run("link", "delay", "b2", "--ms", "5")
     rules = {count["rule"] for count in shell.run_json("link", "counts")}
     assert "hand.delay.b2.1" in rules
-    shell.run("link", "clear", "hand.delay.b2.1", "hand.delay.b2.2")
+    assert "not in effect: typo;" in shell.run("link", "clear", "hand.delay.b2.1", "hand.delay.b2.2", "typo").stderr
     assert {count["rule"] for count in shell.run_json("link", "counts")} == rules - {
         "hand.delay.b2.1",
         "hand.delay.b2.2",

@@ -353,7 +353,8 @@ def load_hardware_rig(rig_name: str) -> Rig:
 
 def warn_of_idle_options(names: Collection[str], reason: str) -> None:
     """Warns of each of these parameters that was given on the command line."""
-    context = click.get_current_context()
+    if (context := click.get_current_context(silent=True)) is None:
+        return
     for parameter in context.command.params:
         source = context.get_parameter_source(str(parameter.name))
         if parameter.name in names and source is click.core.ParameterSource.COMMANDLINE:

@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 
+from ..util.earlier_files import keep_foreign_text
 from .common import PATH, json_option
 from .printing import align_columns, echo_line, print_result
 from .progress import LiveProgress
@@ -80,7 +81,8 @@ def compare(
         document = compare_groups(select_metrics(groups, metrics) if metrics else groups)
     exit_code, last_lines = 0, []
     if page is not None:
-        last_lines.append(f"drawn     {write_comparison(document, page)}")
+        with keep_foreign_text(page):
+            last_lines.append(f"drawn     {write_comparison(document, page)}")
     if fail_above is not None:
         document["regressions"] = [name_row(document, row) for row in find_regressions(document, fail_above)]
         if document["regressions"]:

@@ -20,6 +20,7 @@ from .common import (
     parse_positive_duration,
     parse_seed_range,
     plain_option,
+    warn_of_idle_options,
     warn_of_ineffective_settings,
 )
 from .firmware import firmware_option, import_firmware
@@ -87,7 +88,9 @@ def explore(
         rig = rig.with_image(image)
     warn_of_ineffective_settings(loaded_campaign, rig)
     if seed is not None:
+        warn_of_idle_options(("seeds", "jobs", "time_limit", "collect_all", "dask"), "--seed makes a single run")
         return rerun_seed(loaded_campaign, rig, seed, folder, as_json)
+    warn_of_idle_options(["folder"], "a search saves no runs; --seed saves one")
     first_seed, last_seed = parse_seed_range(seeds)
     seed_count = last_seed - first_seed + 1
     are_seeds_given = click.get_current_context().get_parameter_source("seeds") is not ParameterSource.DEFAULT

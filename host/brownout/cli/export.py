@@ -8,7 +8,8 @@ from pathlib import Path
 import click
 
 from ..errors import UsageError, require_writable_file
-from .common import PATH, parse_positive_duration, plain_option, run_argument
+from ..util.earlier_files import keep_foreign_text
+from .common import PATH, parse_positive_duration, plain_option, run_argument, warn_of_idle_options
 from .firmware import firmware_option, import_firmware, recorded_firmware_source
 from .printing import echo_line, print_path
 from .progress import LiveProgress
@@ -57,6 +58,7 @@ def export(
         for option, value in (("--check", check), ("--firmware", firmware)):
             if value is not None:
                 raise UsageError(f"{option} {value}: applies only to --as test, not to --as {form}")
+        warn_of_idle_options(["time_limit"], "only --as test shrinks the run")
         return _export_with_module(run, EXPORTER_MODULES[form], out)
     return _export_regression_test(run, out, check, time_limit, firmware)
 
@@ -84,7 +86,8 @@ def _export_with_module(run: Path, module_name: str, out: Path | None) -> int:
         trial: path.with_name(f"{trial.name}-{path.name}") for trial in list_run_folders(run / TRIALS_FOLDER)
     }
     for folder, folder_path in (trial_paths or {run: path}).items():
-        print_path(exporter.export(folder, folder_path))
+        with keep_foreign_text(folder_path):
+            print_path(exporter.export(folder, folder_path))
         if module_name in TABLE_FORMATS and (began_ns := read_json_object(folder, MANIFEST).get("began_ns")):
             echo_line(f"its times count from before flashing; the report's time 0 is at {began_ns} ns", err=True)
     return 0

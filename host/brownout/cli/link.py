@@ -247,6 +247,10 @@ def clear(ids: tuple[str, ...], rig_name: str) -> None:
     all rules if you name none.
     """
     with _open_links(rig_name) as open_rig:
+        if ids and (absent_ids := sorted(set(ids) - {count.rule for count in open_rig.link.counts()})):
+            echo_line(
+                f"warning: not in effect: {', '.join(absent_ids)}; `brownout link counts` lists the rules", err=True
+            )
         open_rig.link.clear(list(ids) or None)
     echo_line("cleared")
 

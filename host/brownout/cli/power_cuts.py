@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ..errors import UsageError, require_writable_file
+from ..util.earlier_files import keep_foreign_text
 from ..util.operating_system import require_linux
 from .common import NEW_FILE, json_option, parse_positive_duration, parse_seconds, plain_option
 from .printing import echo_line, format_shell_command, print_json
@@ -349,7 +350,8 @@ def _write_reports(result: PowerCutResult, run_folder: Path, junit: Path | None,
     from ..power_cuts.report import write_junit, write_run_folder
 
     if junit is not None:
-        write_junit(result, junit, rerun_command)
+        with keep_foreign_text(junit):
+            write_junit(result, junit, rerun_command)
     try:
         return write_run_folder(result, run_folder, rerun_command)
     except (OSError, UsageError) as error:

@@ -27,6 +27,7 @@ from .common import (
     require_expected_option,
     rig_option,
     run_argument,
+    warn_of_idle_options,
     warn_of_ineffective_settings,
     where_option,
 )
@@ -229,6 +230,8 @@ def run(
         if stop_at_violation and loaded_campaign.under_test:
             warning = "a test of your own firmware is judged at its end; `stop_after_misses` stops it early"
             echo_line(f"{loaded_campaign.name}: warning: --stop-at-violation: {warning}", err=True)
+    if not any(loaded_campaign.expects for loaded_campaign in campaigns.values()):
+        warn_of_idle_options(["require_expected"], "no campaign has `expects`")
     from . import series
     from .expectations import Expectations
     from .news import NewsPrinter

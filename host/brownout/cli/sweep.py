@@ -24,6 +24,7 @@ from .common import (
     parse_seed_range,
     plain_option,
     require_expected_option,
+    warn_of_idle_options,
 )
 from .printing import align_columns, echo_line, print_result
 from .progress import LiveProgress, announce_interrupt
@@ -136,6 +137,10 @@ def sweep(
     study = plan_study(campaign, spec, seed_range, image=image, force=force, trust_switches=trust_switches)
     if dask is not None and any(cell.firmware for cell in study.cells):
         raise UsageError("--firmware: not with --dask, whose workers run the firmware that is installed on them")
+    if not any(cell.campaign.expects for cell in study.cells):
+        warn_of_idle_options(["require_expected"], "the campaign has no `expects`")
+    if not any(cell.is_simulated for cell in study.cells):
+        warn_of_idle_options(("jobs", "dask"), "runs in real time are made one after the other")
     with closing(ResultStore(folder or STUDIES_FOLDER / study.cells[0].campaign.name)) as store:
         runs = list_missing_runs(study, store)
         require_rigs_ready(study, runs)

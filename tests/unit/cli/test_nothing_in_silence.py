@@ -26,6 +26,7 @@ BYZANTINE = 'protocols = ["adversary", "byzantine"]\n'
 IDLE_SETTINGS = {
     "workload.keys": 'protocols = ["gossip"]\n[workload]\nkeys = 9',
     "bits": 'protocols = ["work"]\n[protocol.work]\nbits = 24',
+    "from_check": 'protocols = ["vote", "recovery"]\n[protocol.recovery]\nfrom_check = 5',
     "pool": f"{BYZANTINE}[bounds]\npool = 8",
     "fetch_bytes": f"{BYZANTINE}[bounds]\nfetch_bytes = 100",
     "random_order": 'protocols = ["mirror"]\n[timing]\nrandom_order = 1',
@@ -140,3 +141,23 @@ def test_run_records_its_slowdown_and_the_users_names(tmp_path, monkeypatch):
     assert row.slowdown == 1.5
     faults = csv.DictReader((tmp_path / row.folder / "faults.csv").read_text().splitlines())
     assert [(fault["boards"], fault["names"]) for fault in faults] == [("b2", "shed"), ("b1", "'=attic")]
+
+
+@pytest.mark.parametrize("value", ["[" * 5000 + "]" * 5000, "{" + "a." * 5000 + "a=1}"], ids=["list", "key"])
+def test_deep_setting_is_refused(value, tmp_path):
+    run_brownout("run", "demo", "--rig", "sim", "--set", f"workload.mix={value}", folder=tmp_path, code=2)
+
+
+def test_exports_keep_a_users_file_but_not_their_own(tmp_path):
+    def list_idle_options(line):
+        stderr = run_brownout(*line.split(), folder=tmp_path, code=0).stderr
+        return [text.split()[1] for text in stderr.splitlines() if text.startswith("warning: --")]
+
+    (tmp_path / "c.toml").write_text(HEAD.replace("86400", "1") + "voters = 3")
+    assert list_idle_options("explore c.toml --seed 1 --seeds 1..5 --all") == ["--seeds", "--all"]
+    assert list_idle_options("export --as csv --time-limit 1s") == ["--time-limit"]
+    for command in "export --as csv", "bundle":
+        (path := tmp_path / f"{command[0]}.csv").write_text("board,start,end\n")
+        for _ in range(2):
+            assert not list_idle_options(f"{command} --out {path.name}")
+        assert [copy.read_text() for copy in tmp_path.glob(f"{path.name}.before*")] == ["board,start,end\n"]

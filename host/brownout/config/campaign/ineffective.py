@@ -46,6 +46,8 @@ def list_ineffective_settings(campaign: Campaign, package: Path | None = None, r
     warnings += campaign.network.warnings if campaign.network else ()
     if (bits := campaign.options.get("work", {}).get("bits", 0)) > MAX_WORK_BITS:
         warnings.append(f"protocol.work.bits = {bits} acts as {MAX_WORK_BITS}, the most that boards accept")
+    if (recovery := campaign.options.get("recovery", {})).get("from_check") and not recovery.get("from_height"):
+        warnings.append("protocol.recovery.from_check has no effect, since it needs `from_height`")
     if campaign.timing:
         warnings += _describe_board_settings(campaign, package or resources.firmware_package_directory())
     warnings += _describe_own_protocols(campaign.protocols)

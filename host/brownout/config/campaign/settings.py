@@ -8,19 +8,20 @@ from __future__ import annotations
 
 import json
 import re
-import tomllib
 from collections.abc import Iterable, Mapping
 from copy import deepcopy
 from typing import Any
 
 from ...errors import UsageError
-from ...util.toml_reader import TomlTable, parse_quantity, short_repr
+from ...util.toml_keys import SHARE
+from ...util.toml_reader import TomlTable, parse_quantity, parse_toml, short_repr
 from ..faults.kinds import KINDS, canonical_kind_name
-from .file import Campaign, find_campaign_file, parse_campaign
+from .file import CAMPAIGN_TABLES, Campaign, find_campaign_file, parse_campaign
 
 TABLE_ARRAYS = ("fault", "operation")
 AMOUNT_KEYS = ("percent", "ms", "ppm", "copies", "times")
 MAX_RANGE_LENGTH = 1000
+MAX_DEPTH = 32
 _RANGE_PATTERN = re.compile(r"([0-9]{1,18})\.\.([0-9]{1,18})")
 _TOKEN_PATTERN = re.compile(r""""(?:[^"\\]|\\.)*"|'[^']*'|.""", re.DOTALL)
 
@@ -69,6 +70,8 @@ def _split_at_commas(text: str) -> list[str]:
     parts, depth = [""], 0
     for token in _TOKEN_PATTERN.findall(text):
         depth += (token in ("[", "{")) - (token in ("]", "}"))
+        if depth > MAX_DEPTH:
+            raise UsageError(f"--set: {short_repr(text)} is nested too deeply")
         if token == "," and not depth:
             parts.append("")
         else:
@@ -79,10 +82,19 @@ def _split_at_commas(text: str) -> list[str]:
 def _parse_value(text: str) -> Any:
     """Reads a TOML value. Text needs no quotes, since a shell would remove them."""
     try:
-        return tomllib.loads(f"value = {text}")["value"]
-    except ValueError:
+        return parse_toml(f"value = {text}".encode(), "--set")["value"]
+    except (UsageError, ValueError):
         is_list = text.startswith("[") and text.endswith("]")
         return [_parse_value(part) for part in _split_at_commas(text[1:-1])] if is_list else text
+
+
+def parse_setting_quantity(key: str, value: Any) -> Any:
+    """The number that a valid setting such as 1s or 10% stands for. Returns all else as it is."""
+    table, _, name = key.rpartition(".")
+    declaration = CAMPAIGN_TABLES[table].keys.get(name) if table in CAMPAIGN_TABLES else None
+    if isinstance(value, str) and declaration and declaration.type is SHARE:
+        return SHARE.read(TomlTable({name: value}, "--set"), name)
+    return parse_quantity(name, value)
 
 
 def format_setting_value(value: Any) -> str:

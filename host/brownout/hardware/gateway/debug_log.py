@@ -19,13 +19,16 @@ from ...util.terminal_escape import escape_for_terminal
 LOG_VARIABLE = "BROWNOUT_DEBUG_LOG"
 MAX_ARGUMENT_CHARACTERS, MAX_ANSWER_CHARACTERS = 400, 4000  # an argument may be a whole file
 MASK = "***"
-_WORD = r"(?:pass(?:word|wd|phrase)?|secret|token|psk|api[_-]?key|community|authorization)"
+_WORD = (
+    r"(?:pass(?:word|wd|phrase)?|pwd|secret|token|psk|(?:api|auth|access|local)[_-]?key|community|auth(?:orization)?)"
+)
 _OPTION = rf"(?:-[Pu]|--user|--pw|(?i:--?[\w-]{{0,20}}{_WORD}))"
 _VALUE = r"""(?:"[^"]*"|'[^']*'|[^\s&'"]+)"""
 _SECRET_PATTERNS = (  # the first group stays
     re.compile(r"(://[^/\s:@]*:)[^/\s]+(?=@)"),
     re.compile(rf"""({_WORD}["']?\s*[=:]\s*(?:(?:bearer|basic) )?){_VALUE}""", re.IGNORECASE),
-    re.compile(rf"((?<!\S){_OPTION}[ =]|\bsnmp\w+ .*?-[cAX] ){_VALUE}"),
+    re.compile(rf"((?<!\S){_OPTION}[ =]|\bsnmp\w+ .*?-[cAX] |\bsshpass -p ?){_VALUE}"),
+    re.compile(r"((?<!\S)-u[^\s:]+:)\S+"),
     re.compile(r"(PRIVATE KEY-----)[^-]+"),
 )
 
@@ -38,6 +41,7 @@ def mask_secrets(text: str) -> str:
 
 def _format_command(argv: Sequence[str]) -> str:
     secret_option = f"{_OPTION}|-[cAX]" if "snmp" in argv[0] else _OPTION
+    secret_option += "|-p" if "sshpass" in argv[0] else ""
     return shlex.join(
         MASK
         if re.fullmatch(secret_option, previous) and argv[0] != "systemctl"

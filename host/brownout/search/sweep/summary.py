@@ -15,7 +15,7 @@ from ...checkers.analysis.distribution import Figure
 from ...checkers.analysis.run_summary import metric_label, metric_sort_key, summarise_runs
 from ...checkers.expected_violations import merge_outcomes
 from ...config.campaign.fit import fit_campaign_to_rig
-from ...config.campaign.settings import format_setting_value
+from ...config.campaign.settings import format_setting_value, parse_setting_quantity
 from ...history.runs import BUNDLED_FIRMWARE
 from ...history.study_folder import (
     BOARDS,
@@ -31,7 +31,6 @@ from ...history.study_folder import (
     write_run_tables,
 )
 from ...util.atomic_write import write_text
-from ...util.toml_reader import parse_quantity
 from .curves import combine_curves
 from .grid import Cell, Study
 from .theory import predict_metrics
@@ -81,9 +80,7 @@ def _summarise_cell(study: Study, cell: Cell, rows: Sequence[RunRow]) -> dict[st
             samples[name].append(Figure(*value))
     campaign, _ = fit_campaign_to_rig(cell.campaign, cell.rig)
     values = {
-        key: parse_quantity(key.rpartition(".")[2], value)
-        if type(value) in (int, float, str)
-        else format_setting_value(value)
+        key: parse_setting_quantity(key, value) if type(value) in (int, float, str) else format_setting_value(value)
         for key, value in cell.settings.items()
     }
     measured_factors = {row.slowdown or 1.0 for row in rows} - {1.0, cell.rig.pace[1]}

@@ -1,22 +1,32 @@
 """Each declared key of a campaign, when it is changed, gives another plan, run or verdict, or a warning."""
 
+import json
+import shutil
 import tomllib
+from contextlib import suppress
 from dataclasses import replace
 from functools import cache
 
 import pytest
-from brownout import load_rig, plan
-from brownout.config.campaign.fault_spec import keys_of_kind
+from brownout import load_campaign, load_rig, plan, read_study
+from brownout.config.campaign.fault_spec import FAULT_KEYS, keys_of_kind
 from brownout.config.campaign.file import CAMPAIGN_TABLES
+from brownout.config.campaign.fit import fit_campaign_to_rig
 from brownout.config.campaign.ineffective import list_ineffective_settings
 from brownout.config.campaign.network import LINK_KEYS
 from brownout.config.campaign.settings import apply_settings
+from brownout.config.campaign.sweep import SWEEP_KEYS
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.config.campaign.under_test import REQUEST_KEYS
 from brownout.config.faults.kinds import DEVICE_KINDS, KINDS
 from brownout.config.rig.health_checks import OVERRIDE_KEYS
+from brownout.contracts import Support
 from brownout.errors import UsageError
+from brownout.search.custom_protocols import option_ranges
+from brownout.util import resources
+from brownout.util.toml_keys import Key, integer_in
 from brownout.util.toml_reader import REQUIRED, TomlTable
+from cli_runner import run_in_process
 from sim_runner import SIM_RIG, parse_campaign_text, run_on_sim
 
 VIRTUAL_RIG = load_rig("virtual")
@@ -113,7 +123,6 @@ def test_key_changes_the_plan_and_is_written_back(path, source):
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_each_key_of_a_fault_changes_the_plan(kind, source):
-    """test_fit.py has `instead`, which acts only on a rig that lacks the fault."""
     refused = ["when"] if kind in DEVICE_KINDS else []  # a device has no proposals to wait for
     keys = keys_of_kind(kind).without("kind", "instead", *refused).keys
     usual = {"at_s": 1, "for_s": 4, "from": ["b1"], "to": ["b4"], "between": ["a", "b"], "ppm": 500_000}
@@ -128,6 +137,33 @@ def test_each_key_of_a_fault_changes_the_plan(kind, source):
         document = tomllib.loads(HEAD + (PROGRAM if name == "body" else context))
         document["fault"] = [{"kind": kind, **fault, **(split if kind == "split" else {})}]
         require_effect(TomlTable(document, source), f"fault.{name}", key)
+
+
+@pytest.mark.parametrize("substitute", FAULT_KEYS.keys["instead"].type.choices)
+def test_substitute_acts_only_where_the_fault_is_absent(substitute):
+    campaign = parse_campaign_text(HEAD + f'[[fault]]\nkind = "cut"\nat_s = 1\nfor_s = 1\ninstead = "{substitute}"')
+    assert parse_campaign_text(format_campaign(campaign)).faults[0].instead == substitute
+    unswitched_rig = replace(SIM_RIG, support={**SIM_RIG.support, "cut": Support.ABSENT})
+    for rig, kind in (SIM_RIG, "cut"), (unswitched_rig, substitute):
+        faults = plan(fit_campaign_to_rig(campaign, rig)[0], rig, 1).faults
+        assert [fault.kind for fault in faults] == [kind] * (kind != "nothing")
+
+
+SWEEP_VALUES = {"seeds": "7", "metrics": ["residue"], "against": "boards", "rig": ["mine.toml"], "firmware": ["mine"]}
+
+
+@pytest.mark.rest
+def test_each_key_of_a_sweep_reaches_the_study(tmp_path):
+    shutil.copy(resources.rigs_directory() / "sim.toml", tmp_path / "mine.toml")
+    shutil.copytree(resources.firmware_package_directory().parent, tmp_path / "mine")
+    lines = [f"{name} = {json.dumps(SWEEP_VALUES[name])}" for name in SWEEP_KEYS]
+    (tmp_path / "c.toml").write_text("\n".join([GOSSIP, "[sweep]", 'workload.deletes = ["10%"]', *lines]))
+    summary = json.loads(
+        run_in_process("sweep", "c.toml", "--jobs", "1", "--out", "s", "--json", folder=tmp_path).stdout
+    )
+    (row,) = read_study(tmp_path / "s")
+    assert (row["seed"], row["rig"], row["firmware"], row["workload.deletes"]) == (7, "mine.toml", "mine", 0.1)
+    assert (summary["main_metrics"][0], summary["against"]) == ("residue", "boards")
 
 
 # A plan passes these tables on unread, so only a run shows that they take effect.
@@ -164,6 +200,46 @@ def test_key_either_changes_the_run_or_draws_a_warning(path):
             assert path in warnings[0] and outcome == run_with()[0]
         if warnings or outcome != run_with()[0]:
             return
+    pytest.fail(f"{path} is ignored in silence")
+
+
+PROTOCOL_FOLDERS = sorted((resources.firmware_package_directory().parent / "protocols").glob("[a-z]*/"))
+OPTIONS = {
+    f"protocol.{folder.name}.{name}": (low, min(high, 2**31))  # the most that a campaign takes
+    for folder in PROTOCOL_FOLDERS
+    for name, _default, low, high in option_ranges(folder.name)
+}
+CAMPAIGNS_BY_PROTOCOL = {"adversary": "byzantine", "hand_over": "hand-over", "recovery": "disaster"}
+# What makes a shipped campaign reach the code that uses an option.
+OCCASIONS = {
+    "protocol.byzantine.view_step_ms": {"protocol.byzantine.view_timeout_ms": 50, "network.delay_ms": 20},
+    "protocol.hand_over.patience_ms": {"network.delay_ms": 30},
+}
+
+
+@cache
+def load_document_for(path):
+    protocol = path.split(".")[1]
+    return load_campaign(CAMPAIGNS_BY_PROTOCOL.get(protocol, protocol)).document
+
+
+@pytest.mark.parametrize("path", OPTIONS)
+def test_option_of_a_protocol_changes_the_plan_and_is_written_back(path):
+    require_effect(load_document_for(path), path, Key(integer_in(*OPTIONS[path]), ""))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("path", OPTIONS)
+def test_option_of_a_protocol_changes_the_run_or_draws_a_warning(path):
+    def trace(settings):
+        campaign = apply_settings(load_document_for(path), OCCASIONS.get(path, {}) | settings)
+        return run_on_sim(campaign, checked=False).trace_hash, list_ineffective_settings(campaign)
+
+    usual_trace = trace({})
+    for value in OPTIONS[path]:
+        with suppress(UsageError):
+            if trace({path: value}) != usual_trace:
+                return
     pytest.fail(f"{path} is ignored in silence")
 
 
