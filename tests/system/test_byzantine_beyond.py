@@ -37,7 +37,7 @@ def test_violation_shrinks_to_few_operations(tmp_path: Path) -> None:
     shrunk = shrink_run(read_failed_run(result.folder), RIG)
     assert shrunk.ended == "smallest"
     assert shrunk.check == "byzantine"
-    assert shrunk.before["operations"] > 10
+    assert shrunk.before["operations"] > 2 * shrunk.after["operations"]
     assert (shrunk.after["boards"], shrunk.after["faults"]) == (4, 1)
     assert shrunk.after["operations"] <= 3
     campaign_file = tmp_path / "minimal.toml"

@@ -25,7 +25,7 @@ def truncated_history(history: History, at_ns: int, startup_delay_ns: int) -> Hi
         return replace(original, received_ns=original.received_ns + startup_delay_ns)
 
     def delay_operation(original: Operation) -> Operation:
-        delayed = replace(original, invoked_ns=original.invoked_ns + startup_delay_ns)
+        delayed = replace(original, invoked_ns=original.invoked_ns + startup_delay_ns, gave_up_ns=None)
         if original.finished_ns is None or original.finished_ns > at_ns:
             return replace(delayed, finished_ns=None, outcome=Outcome.INFO, result=None, status=None, height=None)
         return replace(delayed, finished_ns=original.finished_ns + startup_delay_ns)

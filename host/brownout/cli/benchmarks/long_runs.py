@@ -2,7 +2,7 @@
 
 Counters continue from the previous repetition: boots, heights, requests, stamps, incarnations and update numbers. Each
 repetition has its own keys, so that no read sees older values. The result is checked as one long run, and is valid if
-the original was. This module must not measure anything.
+the original was. The closing examination is left out, since it ends the load. This module must not measure anything.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import duckdb
 
 from ...history import integrity, table_files
 from ...history.folder import EVENT_COLUMNS, EVENTS, FAULTS, GAPS, MANIFEST, OPERATIONS, PLAN, VERDICT, read_json_object
+from ...history.types import EXAMINATION_KEY
 
 # Field -> the counter that it belongs to.
 COUNTER_BY_FIELD = {
@@ -29,16 +30,17 @@ COUNTER_BY_FIELD = {
     "number": "updates",
     "gossip_number": "updates",
 }
-TIME_FIELDS = ("time_ns", "at_ns", "planned_ns")
+TIME_FIELDS = ("time_ns", "at_ns", "planned_ns", "gave_up_ns")
 
 
 def write_repeated_run(run: Path, folder: Path, min_events: int) -> Path:
     """Writes a run folder with at least `min_events` events, by repeating `run`'s events, operations and faults."""
     folder.mkdir()
     manifest, plan = read_json_object(run, MANIFEST), read_json_object(run, PLAN)
-    span_ns = int(manifest["ended_ns"])
+    span_ns = manifest["ended_ns"] = manifest.get(EXAMINATION_KEY, {}).pop("from_ns", manifest["ended_ns"])
     with table_files.connect_to_shared_database() as connection:
-        connection.execute(f"CREATE TEMP VIEW told AS SELECT * FROM {table_files.read_parquet_sql(run / EVENTS)}")
+        events_sql = table_files.read_parquet_sql(run / EVENTS)
+        connection.execute(f"CREATE TEMP VIEW told AS SELECT * FROM {events_sql} WHERE received_ns <= {span_ns}")
         max_expressions = ", ".join(
             f"max(TRY_CAST(coalesce(fields->>'{name}', '0') AS BIGINT))" for name in COUNTER_BY_FIELD
         )
@@ -49,7 +51,7 @@ def write_repeated_run(run: Path, folder: Path, min_events: int) -> Path:
         for counter, value in zip(("stamps", *COUNTER_BY_FIELD.values()), row[1:], strict=True):
             strides[counter] = max(strides[counter], value + 1)
         _write_repeated_events(connection, folder, repetition_count, span_ns, strides)
-    _write_repeated_jsonl(run / OPERATIONS, folder / OPERATIONS, repetition_count, span_ns, strides)
+    lines = _write_repeated_jsonl(run / OPERATIONS, folder / OPERATIONS, repetition_count, span_ns, strides)
     _write_repeated_jsonl(run / FAULTS, folder / FAULTS, repetition_count, span_ns, strides)
     shutil.copy(run / VERDICT, folder / VERDICT)
     (folder / GAPS).touch()
@@ -58,7 +60,7 @@ def write_repeated_run(run: Path, folder: Path, min_events: int) -> Path:
     ]
     (folder / PLAN).write_text(json.dumps({**plan, "faults": faults}), encoding="utf-8")
     shifted_times = {name: manifest[name] + (repetition_count - 1) * span_ns for name in ("healed_ns", "ended_ns")}
-    operation_count_entry = {"operations": repetition_count * manifest["operations"]}
+    operation_count_entry = {"operations": repetition_count * len({line["index"] for line in lines})}
     base_manifest = {name: value for name, value in manifest.items() if name != integrity.CHECKSUMS_KEY}
     (folder / MANIFEST).write_text(
         json.dumps({**base_manifest, **shifted_times, **operation_count_entry}), encoding="utf-8"
@@ -103,9 +105,10 @@ def _write_repeated_events(
 
 def _write_repeated_jsonl(
     source: Path, target: Path, repetition_count: int, span_ns: int, strides: dict[str, int]
-) -> None:
-    """Repeats operations or faults, with new ids and keys each time."""
+) -> list[dict[str, Any]]:
+    """Repeats operations or faults, with new ids and keys each time. Returns the lines that were repeated."""
     entries = [json.loads(line) for line in source.read_text(encoding="utf-8").splitlines()]
+    entries = [entry for entry in entries if (entry.get("time_ns") or entry.get("gave_up_ns") or 0) < span_ns]
     with target.open("w", encoding="utf-8") as file:
         for repetition in range(repetition_count):
             for line in entries:
@@ -123,3 +126,4 @@ def _write_repeated_jsonl(
                 if line.get("height"):  # 0: it was never decided
                     shifted_fields["height"] = line["height"] + repetition * strides["heights"]
                 file.write(json.dumps({**line, **shifted_fields}) + "\n")
+    return entries
