@@ -30,6 +30,18 @@ def test_split_lasts_as_long_as_the_command_says(bench):
     assert run_brownout_json(bench.folder, "link", "counts", *rig) == []
 
 
+def test_later_commands_see_and_clear_a_rule_of_nftables(bench):
+    path = bench.write_modified_rig("long", "lease_s = 10.0", "lease_s = 600.0")
+    rig = ("--rig", str(path))
+    assert read_rig(path).place.links.isolate == "nftables"
+    up, down = run_brownout_json(bench.folder, "link", "isolate", "b1", *rig)
+    try:
+        assert "warning" not in run_brownout("link", "clear", up, *rig, code=0).stderr
+        assert [count["rule"] for count in run_brownout_json(bench.folder, "link", "counts", *rig)] == [down]
+    finally:
+        run_brownout("link", "clear", *rig, code=0)
+
+
 def test_fault_by_hand_neither_prolongs_nor_replaces_another(bench):
     short = ("--rig", str(bench.write_modified_rig("short", "lease_s = 10.0", "lease_s = 8.0")))
     long = ("--rig", str(bench.write_modified_rig("long", "lease_s = 10.0", "lease_s = 600.0")))
