@@ -18,37 +18,38 @@ LOAD_KIB = 6  # the part of that which an ESP32 under load, with events on its c
 # <heap>
 # Protocols -> KiB, with the firmware as files and frozen into the image.
 NEEDS = {
-    "membership gossip vote": (100, 44),
-    "membership vote breaker": (93, 41),
-    "adversary byzantine": (130, 68),
-    "membership commit": (82, 35),
-    "vote commit": (97, 43),
-    "membership gossip vote recovery": (99, 42),
-    "membership vote hand_over": (91, 39),
-    "lifeguard gossip vote": (100, 42),
-    "membership mirror": (87, 42),
-    "membership sampling": (87, 45),
-    "membership stake": (92, 40),
+    "membership gossip vote": (100, 43),
+    "membership vote breaker": (92, 40),
+    "adversary byzantine": (129, 66),
+    "membership commit": (81, 34),
+    "vote commit": (99, 43),
+    "membership gossip vote recovery": (100, 42),
+    "gossip": (78, 34),
+    "membership vote hand_over": (92, 39),
+    "lifeguard gossip vote": (101, 42),
+    "membership mirror": (88, 42),
+    "membership sampling": (90, 46),
+    "membership stake": (93, 40),
     "membership work": (82, 36),
 }
 # Protocol -> bytes of compiled files that it brings, and bytes of heap for each, as files and frozen.
 SIZES = {
-    "adversary": 2804,
+    "adversary": 3089,
     "breaker": 2953,
-    "byzantine": 21106,
-    "commit": 9302,
-    "gossip": 7406,
+    "byzantine": 21125,
+    "commit": 9307,
+    "gossip": 7724,
     "hand_over": 3240,
-    "lifeguard": 5032,
-    "membership": 2948,
-    "mirror": 6595,
+    "lifeguard": 5102,
+    "membership": 3017,
+    "mirror": 6597,
     "recovery": 5427,
-    "sampling": 3932,
-    "stake": 14124,
-    "vote": 11519,
-    "work": 6214,
+    "sampling": 3973,
+    "stake": 14128,
+    "vote": 11523,
+    "work": 6221,
 }
-FACTORS = (1.43, 0.46)
+FACTORS = (1.42, 0.45)
 # The roster that was measured with, and KiB for each further board.
 ROSTER = 5
 BOARD_KIB = 0.16
