@@ -104,8 +104,8 @@ def test_trials_pass_on_what_the_project_lacks(tmp_path):
     write_project(tmp_path, "import scd4x")
     (tmp_path / "kinds.toml").write_text(CAMPAIGN)
     result = run_in_process("run", "kinds.toml", "--rig", "virtual", folder=tmp_path)
-    assert result.returncode == 4
-    assert "error: the project imports scd4x" in result.stderr
+    assert result.returncode == 1  # a run whose firmware has crashed is judged
+    assert "the project imports scd4x" in result.stdout
 
 
 @pytest.mark.needs("openssl")
