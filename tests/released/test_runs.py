@@ -94,6 +94,9 @@ def test_stored_search_is_listed(tmp_path: Path, capsys: pytest.CaptureFixture[s
     assert main(["runs", str(search.parent)]) == 0
     listing = capsys.readouterr().out
     assert "invalid  power-cuts" in listing and "cuts did damage" in listing
+    for options, count in (([], 0), (["--campaign", "power-cuts"], 1)):
+        assert main(["runs", str(search.parent), "--json", *options]) == 0
+        assert len(json.loads(capsys.readouterr().out)) == count
 
 
 def unpack_firmware(release: str, folder: Path) -> Path:

@@ -54,7 +54,7 @@ def runs(
 ) -> None:
     """List the runs in FOLDER, newest first.
 
-    The searches of `brownout power-cuts` are listed too.
+    The searches of `brownout power-cuts` are listed too; with `--json`, only if you pass `--campaign power-cuts`.
 
     FOLDER is `runs` by default. Commands that take a RUN use the newest run in `runs` if you name none.
     """
@@ -66,7 +66,8 @@ def runs(
         earliest_start = (datetime.now(UTC) - timedelta(hours=since)).strftime("%Y-%m-%dT%H:%M:%SZ")
     active_filters = {key: value for key, value in filters.items() if value is not None}
     all_runs = summarize_runs(folder)
-    if not by_campaign and (searches := summarize_searches(folder)):
+    lists_searches = not by_campaign and (not as_json or campaign == "power-cuts")  # programs take each row for a run
+    if lists_searches and (searches := summarize_searches(folder)):
         all_runs = sorted(all_runs + searches, key=lambda row: str(row["started"] or ""), reverse=True)
     recent_runs = [row for row in all_runs if str(row["started"] or "") >= earliest_start]
     matching_runs = [row for row in recent_runs if all(str(row[key]) == value for key, value in active_filters.items())]
