@@ -284,8 +284,13 @@ class Workload:
             timeout_s = min(timeout_s, max(self.plan.operation_timeout_s, self._attempt_timeout_s))
         pending = self._start_operation(slot, (spec.name, key, value, expected), [step.board], timeout_s)
         pending.on_done = lambda: on_done(pending.operation)
-        if step.is_doubled and pending.send_count and self._connection is not None:
-            self._connection.publish(f"{self.topic_prefix}/cmd/{step.board}", pending.message, qos=0)
+
+        def send_again() -> None:
+            if self._is_pending(pending) and pending.send_count and self._connection is not None:
+                self._connection.publish(f"{self.topic_prefix}/cmd/{step.board}", pending.message, qos=0)
+
+        if step.is_doubled:
+            self.call_later(0.0, send_again)
 
     def wait_for(self, inbox: Inbox) -> None:
         """Waits until the workload's task puts something there. Raises RigError if the task has ended."""

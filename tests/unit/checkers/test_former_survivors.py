@@ -29,7 +29,8 @@ SURVIVORS = {
     "tombstones-for-ever": ("gossip", "and self.vector.get(line, 0) >= number", "and False"),
     "hidden-update-not-kept": ("gossip", "self.base[key] = update", "pass"),
     "too-many-values": ("ballot", "referenced_ids = [", "misnamed_ids = ["),
-    "nobody-is-suspected": ("membership", "if not self._answered and self._states", "if False and self._states"),
+    "nobody-is-suspected": ("membership", "self._states[self._target] == _ALIVE", "False"),
+    "accepted-request-refused": ("hand_over", "client and entry[1] == request", "client and False"),
     "stranded-after-a-total-wipe": ("gossip", "self.empty_peers |= 1 << peers.index(source)", "pass"),
     "batch-without-limit": ("byzantine_pool", "free_bytes -= len(codec.pack(_COMMAND_SPEC, command))", "pass"),
 }

@@ -177,7 +177,15 @@ class HandOvers:
         """Only a minority can be away at a time, so each group but the last has to come back first."""
         groups = list(self._groups(sample(examiner, self._model.cluster.boards)))
         for group in groups:
-            examiner.run(self._hand_over(board, value, group is not groups[-1]) for board in group)
+            hand_overs = [self._hand_over(board, value, group is not groups[-1]) for board in group]
+            examiner.run([self._write_during_hand_over(group, value), *hand_overs])
+
+    def _write_during_hand_over(self, group: list[str], value: str) -> Script:
+        """The board has taken the request before it hands over, so it must not refuse the repetition."""
+        key = f"{own_key(group[0])}-now"
+        yield Step(group[0], "put", key, value, accepts=is_answered, is_doubled=True)
+        for other in [board for board in self._model.cluster.boards if board not in group][:1]:
+            yield Step(other, "get", key, accepts=is_answered)
 
     def _groups(self, boards: list[str]) -> Iterator[list[str]]:
         weights = self._model.cluster.weights

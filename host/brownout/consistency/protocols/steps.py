@@ -32,7 +32,8 @@ class Step:
     must: what the board has failed to do if the time is up, if that is more than to serve the operation.
     spreads: it waits for boards to converge, and gets the time for that. extra_s: further time that it may need.
     is_generated: the arguments that it leaves empty are made as for the load, and the request is not kept up for long.
-    is_doubled: the board gets the request twice in a row, and has to apply it once.
+    is_doubled: the board gets the request twice, and has to apply it once. Scripts that begin at the same time send
+    their first requests between the two.
     """
 
     board: str
