@@ -30,5 +30,6 @@ def test_grid_has_every_operation() -> None:
 @pytest.mark.parametrize(
     "case", [pytest.param(case, marks=() if str(case) in QUICK_CASES else pytest.mark.long) for case in CASES], ids=str
 )
+@pytest.mark.rest
 def test_broken_operation_is_invalid(case: Case) -> None:
     assert run_case(case).verdict == ("valid" if str(case) in INDISTINGUISHABLE else "invalid")

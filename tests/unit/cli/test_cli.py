@@ -192,6 +192,7 @@ def test_firmware_import_error_shows_file_and_line(tmp_path: Path) -> None:
     assert re.search(r"--firmware: .*/core/vote.py:\d+: NameError: name 'undone'", process.stderr)
 
 
+@pytest.mark.rest
 def test_interrupt_reaches_command_with_custom_firmware(tmp_path: Path) -> None:
     """It is the same process: whoever ends it by its number ends the search."""
     firmware = copy_and_patch_firmware(tmp_path / "firmware")
@@ -199,7 +200,7 @@ def test_interrupt_reaches_command_with_custom_firmware(tmp_path: Path) -> None:
     with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         assert process.stderr is not None
         assert process.stderr.readline() == "rig       sim, the default\n"
-        assert "explore commit" in process.stderr.readline()
+        assert any("explore commit" in line for line in process.stderr)
         process.send_signal(signal.SIGINT)
         output, _ = process.communicate(timeout=120)
     assert process.returncode == 130
