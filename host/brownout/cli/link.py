@@ -53,7 +53,7 @@ def _open_links(rig_name: str, *, read_only: bool = False) -> Iterator[OpenRig]:
 
     with (
         open_rig_for_command(rig_name, read_only=read_only) as open_rig,
-        keep_manual_rules(open_rig.link, open_rig.rig.source),
+        keep_manual_rules(open_rig.link, open_rig.rig.source, read_only=read_only),
     ):
         yield open_rig
 

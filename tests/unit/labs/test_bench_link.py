@@ -209,3 +209,12 @@ def test_later_command_counts_and_clears_a_rule_of_tc(has_expired: bool, tmp_pat
         later.link.clear(["lossy"])
     assert later.east.count_commands("clear line,lan1") == (not has_expired)
     assert not list(tmp_path.iterdir())
+
+
+def test_counting_keeps_a_rule_that_another_command_adds_meanwhile(tmp_path: Path) -> None:
+    counting, adding, rig_file = TwoGatewayBench("tc"), TwoGatewayBench("tc"), str(tmp_path / "rig.toml")
+    with keep_manual_rules(counting.link, rig_file, read_only=True), keep_manual_rules(adding.link, rig_file):
+        adding.link.apply([LinkRule("lossy", "loss", ("b2",), ("b1",), amount=5)])
+    adding.link.close()
+    (rules_file,) = tmp_path.iterdir()
+    assert "lossy" in rules_file.read_text()

@@ -18,7 +18,8 @@ from .links import BenchLink
 
 
 @contextmanager
-def keep_manual_rules(link: Link, rig_file: str) -> Iterator[None]:
+def keep_manual_rules(link: Link, rig_file: str, *, read_only: bool = False) -> Iterator[None]:
+    """read_only: the command holds no lock on the rig, so another may be changing the file."""
     if not isinstance(link, BenchLink):
         yield
         return
@@ -26,6 +27,9 @@ def keep_manual_rules(link: Link, rig_file: str) -> Iterator[None]:
     with suppress(FileNotFoundError, ValueError, TypeError):  # the rules of a damaged file expire by themselves
         for rule_id, action, sources, targets, amount in json.loads(path.read_text(encoding="utf-8")):
             link.adopt(LinkRule(rule_id, action, tuple(sources), tuple(targets), amount=amount))
+    if read_only:
+        yield
+        return
     try:
         yield
     finally:
