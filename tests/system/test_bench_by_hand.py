@@ -58,6 +58,23 @@ def test_fault_by_hand_neither_prolongs_nor_replaces_another(bench):
     run_brownout("link", "clear", *long, code=0)
 
 
+@pytest.mark.parametrize("leases_s", [(8, 600), (600, 8)])
+def test_two_isolations_of_one_board_end_at_their_own_times(bench, leases_s):
+    rules_by_lease = {}
+    for lease_s in leases_s:
+        rig = ("--rig", str(bench.write_modified_rig("twice", "lease_s = 10.0", f"lease_s = {lease_s}")))
+        rules_by_lease[lease_s] = set(run_brownout_json(bench.folder, "link", "isolate", "b1", *rig))
+
+    def list_rules():
+        return {count["rule"] for count in run_brownout_json(bench.folder, "link", "counts", *rig)}
+
+    try:
+        wait_until(lambda: not list_rules() & rules_by_lease[8], "the short one ends", TIMEOUT_S)
+        assert list_rules() == rules_by_lease[600]
+    finally:
+        run_brownout("link", "clear", *rig, code=0)
+
+
 def test_board_keeps_tls_until_the_gateway_is_set_up_again(bench):
     rig = bench.write_modified_rig("plain", 'name = "b1"', 'name = "b1"\ntls = false')
     assert "another `mqtt_port` or `tls` for b1" in run_brownout("flash", "--rig", str(rig), code=4).stderr

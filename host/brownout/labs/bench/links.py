@@ -346,6 +346,7 @@ class BenchLink:
         self._lease_holders = tuple(lease_holders)
         self._proxy_rule_ids: frozenset[str] = frozenset()  # replaced, never mutated, because other threads read it
         self._mechanism_by_rule_id: dict[str, LinkMechanism] = {}
+        self._adopted_rule_ids: frozenset[str] = frozenset()
         self._lock = threading.Lock()  # guards the ownership of rules; never held while waiting for a gateway
         holder_renewals = [renewal for holder in lease_holders for renewal in holder.renewals()]
         self._renewer = LeaseRenewer(lease_s, [LeaseRenewal(gateway, self._renew_proxy_lease), *holder_renewals])
@@ -372,13 +373,15 @@ class BenchLink:
     def rules_beside_proxy(self) -> list[LinkRule]:
         return [rule for mechanism in self._mechanisms for rule in mechanism.active_rules(None)]
 
-    def adopt(self, rule: LinkRule) -> None:
-        """Takes over a rule that an earlier command left with a mechanism, unless it has expired. Never renews it."""
-        if (mechanism := self._assign_rule(rule)) is not None:
-            try:
-                mechanism.counts([rule.id])
-            except RigError:
-                self._mechanism_by_rule_id.pop(rule.id).disclaim(rule)
+    def adopt(self, rules: Sequence[LinkRule]) -> None:
+        """Takes over the rules that earlier commands left with mechanisms, except expired ones. Never renews them."""
+        for rule in rules:
+            if (mechanism := self._assign_rule(rule)) is not None:
+                try:
+                    mechanism.counts([rule.id])
+                except RigError:
+                    self._mechanism_by_rule_id.pop(rule.id).disclaim(rule)
+        self._adopted_rule_ids = frozenset(self._mechanism_by_rule_id)
 
     def _assign_rule(self, rule: LinkRule) -> LinkMechanism | None:
         """Assigns the rule to a mechanism (None: the proxy) beforehand, so that a failed apply can be cleared."""
@@ -390,7 +393,14 @@ class BenchLink:
             return mechanism
 
     def _mechanism_for_rule(self, rule: LinkRule) -> LinkMechanism | None:
-        return next((mechanism for mechanism in self._mechanisms if mechanism.can_apply(rule)), None)
+        mechanism = next((mechanism for mechanism in self._mechanisms if mechanism.can_apply(rule)), None)
+        if mechanism is not None and mechanism.silences:
+            # It has one timer for each board, which an earlier command may be using. The proxy has one for each rule.
+            adopted_rules = mechanism.active_rules(self._adopted_rule_ids)
+            isolated = {board for adopted in adopted_rules for board in isolation_set_and_boards(adopted)[1]}
+            if isolated.intersection(isolation_set_and_boards(rule)[1]):
+                return None
+        return mechanism
 
     def clear(self, ids: Sequence[str] | None = None) -> None:
         if ids is None:

@@ -25,8 +25,11 @@ def keep_manual_rules(link: Link, rig_file: str, *, read_only: bool = False) -> 
         return
     path = path_beside(rig_file, ".links.json")
     with suppress(FileNotFoundError, ValueError, TypeError):  # the rules of a damaged file expire by themselves
-        for rule_id, action, sources, targets, amount in json.loads(path.read_text(encoding="utf-8")):
-            link.adopt(LinkRule(rule_id, action, tuple(sources), tuple(targets), amount=amount))
+        rules = [
+            LinkRule(rule_id, action, tuple(sources), tuple(targets), amount=amount)
+            for rule_id, action, sources, targets, amount in json.loads(path.read_text(encoding="utf-8"))
+        ]
+        link.adopt(rules)
     if read_only:
         yield
         return
