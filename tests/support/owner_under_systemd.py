@@ -60,12 +60,25 @@ def kill_broker_repeatedly() -> int:
     return len(pids | {broker.state()["pid"]})
 
 
+def does_process_outlive_session() -> bool:
+    """Whether a detached process of the user survives the logout, as a gateway's guard has to."""
+    script = "setsid sleep 600 </dev/null >/dev/null 2>&1 & echo $! $XDG_SESSION_ID"
+    pid, session = command_output("runuser", "--login", USER, "-c", script).split()
+    scope = f"session-{session}.scope"
+    wait_until(lambda: command_output("systemctl", "show", "-P", "SubState", scope) != "running", "logout", TIMEOUT_S)
+    run_command("loginctl", "list-sessions")  # logind answers once it has dealt with the logout
+    wait_until(lambda: scope not in command_output("systemctl", "list-jobs"), "the scope has settled", TIMEOUT_S)
+    return command_output("ps", "-o", "state=", "-p", pid) not in ("", "Z")
+
+
 def main() -> None:
     script, results_path = sys.argv[1:]
     run_command("useradd", "--create-home", USER)
+    Path("/etc/systemd/logind.conf").write_text("[Login]\nKillUserProcesses=yes\n")
     for service in SERVICES:
         assert not (started := run_command("systemctl", "start", service)).returncode, started
     run_command("/usr/lib/systemd/systemd-udevd", "--daemon")  # its unit wants a /sys that it can write to
+    outlived_before = does_process_outlive_session()
     first_run = run_command("sh", script)
     first_pid = broker_pid()
     second_run = run_command("sh", script)
@@ -76,6 +89,7 @@ def main() -> None:
         "went_on": broker_pid() == first_pid != "0",
         "groups": command_output("id", "-nG", USER).split(),
         "lingers": command_output("loginctl", "show-user", "--property=Linger", "--value", USER),
+        "outlives_session": [outlived_before, does_process_outlive_session()],
         "rules": [
             line for line in run_command("udevadm", "test", str(device)).stderr.splitlines() if UDEV_RULE_FILE in line
         ],

@@ -63,6 +63,7 @@ def test_owner_script_grants_only_needed_permissions(root: Path, tmp_path: Path)
     assert results["went_on"], "mosquitto is not restarted by it"
     assert "dialout" in results["groups"]
     assert results["lingers"] == "yes"
+    assert results["outlives_session"] == [False, True], "before and after the script, with KillUserProcesses=yes"
     assert results["rules"] == ["Reading rules file: /etc/udev/rules.d/95-brownout.rules"], (
         "udev finds no fault in them"
     )

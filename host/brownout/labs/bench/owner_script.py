@@ -85,6 +85,23 @@ if [ -z "$ROOT" ] && [ -n "$user" ]; then
 fi
 """
 ENABLE_LINGER = '[ -n "$ROOT" ] || [ -z "$user" ] || loginctl enable-linger "$user"\n'
+# Lingering does not save what was started in a session. logind spares root only as long as the list is empty.
+OUTLIVE_SESSIONS = """\
+read_logind() {
+    busctl get-property org.freedesktop.login1 /org/freedesktop/login1 org.freedesktop.login1.Manager "$1" 2>/dev/null
+}
+if [ -z "$ROOT" ] && [ -n "$user" ] && ! read_logind KillExcludeUsers | grep -qF "\\"$user\\"" &&
+    { [ "$(read_logind KillUserProcesses)" = "b true" ] || read_logind KillOnlyUsers | grep -qF "\\"$user\\""; }; then
+    spared=$user
+    [ "$(read_logind KillExcludeUsers)" != "as 0" ] || spared="root $user"
+    put "/etc/systemd/logind.conf.d/brownout-$user.conf" <<END
+# The processes that undo the faults of a dead host have to outlive its SSH session.
+[Login]
+KillExcludeUsers=$spared
+END
+    systemctl kill -s HUP systemd-logind
+fi
+"""
 INSTALL_MICROPYTHON = """\
 if command -v micropython >/dev/null; then
     :
@@ -176,6 +193,7 @@ def build_owner_script(rig: Rig, gateway_name: str, secrets_folder: Path) -> str
         return text + INSTALL_MICROPYTHON + ENABLE_LINGER
     used_drivers = sorted({outlets.driver for outlets in rig.place.outlets.values() if outlets.gateway == gateway_name})
     text += PERMISSIONS_TEMPLATE.format(file=RULES_FILE, rules="\n".join(udev_rules(used_drivers)), group=SERIAL_GROUP)
+    text += OUTLIVE_SESSIONS
     for tool in network_tools_used(rig, gateway_name):
         text += NET_ADMIN_TEMPLATE.format(folder=GRANTS_FOLDER, tool=tool)
     if any(access_point.gateway == gateway_name for access_point in rig.place.access_points.values()):
