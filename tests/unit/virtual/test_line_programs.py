@@ -69,6 +69,17 @@ def test_exiting_program_is_reported_with_stderr(tmp_path: Path) -> None:
     assert "ended with exit code 3; its last output: no more, thank you" in crashes["detail"]
 
 
+def test_suspended_computer_is_reported(tmp_path: Path, monkeypatch) -> None:
+    marker = tmp_path / "second-boot"
+    monkeypatch.setattr(
+        "brownout.hardware.transport.host_lag._total_suspended_ns", lambda: marker.exists() * 60 * 10**9
+    )
+    script = f"case $PWD in */b2) [ -e {marker}.next ] && touch {marker}; touch {marker}.next;; esac"
+    report = run_shell_program(tmp_path, f"{script}; exec python3 {sample_node_programs()['registers.py']}")
+    assert report["verdict"] == "unknown", report["checks"]
+    assert "asleep for 60 s" in json.dumps(report["checks"])
+
+
 def test_suspended_program_is_reported_and_not_blamed(tmp_path: Path) -> None:
     marker = tmp_path / "was-suspended"
     suspend_later = "(sleep 0.1; kill -STOP $$; sleep 2; kill -CONT $$) &"

@@ -48,6 +48,7 @@ class HostLagMonitor:
         self._lag_intervals: list[LagInterval] = []
         self._failures: list[InfrastructureFailure] = []
         self._disconnected_ns: int | None = None  # when the connection was lost
+        self._last_wakeup: tuple[int, int] | None = None  # the clock, and the machine's total time asleep
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._monitor_loop, name="host lag", daemon=True)
 
@@ -119,12 +120,18 @@ class HostLagMonitor:
             self._failures.append(InfrastructureFailure("broker", BROKER_STALLED, since_ns, self._clock()))
 
     def _monitor_loop(self) -> None:
-        previous_ns, suspended_ns = self._clock(), _total_suspended_ns()
+        self.poll_clocks()
         while not self._stop.wait(PROBE_INTERVAL_S):
-            now_ns, now_suspended_ns = self._clock(), _total_suspended_ns()
-            self.record_wakeup(previous_ns, now_ns, now_suspended_ns - suspended_ns)
+            self.poll_clocks()
             self.send_probe()
-            previous_ns, suspended_ns = now_ns, now_suspended_ns
+
+    def poll_clocks(self) -> None:
+        """Notes whether the host has stalled, or the machine was suspended, since the last call."""
+        now_ns, suspended_ns = self._clock(), _total_suspended_ns()
+        if self._last_wakeup is not None:
+            previous_ns, previously_suspended_ns = self._last_wakeup
+            self.record_wakeup(previous_ns, now_ns, suspended_ns - previously_suspended_ns)
+        self._last_wakeup = now_ns, suspended_ns
 
     def record_wakeup(self, previous_ns: int, now_ns: int, suspended_ns: int) -> None:
         """Records a late wake-up. suspended_ns: how long the machine was suspended, which `clock` does not count."""

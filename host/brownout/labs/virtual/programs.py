@@ -15,6 +15,7 @@ from ...config.campaign.planner import Plan
 from ...config.rig.file import Rig
 from ...execution.cluster_state import READY_TIMEOUT_S
 from ...execution.recording.transcript import TranscriptWriter
+from ...hardware.transport.host_lag import HostLagMonitor
 from ..processor_time import (
     POLL_INTERVAL_S,
     StarvationMonitor,
@@ -42,6 +43,7 @@ class ProgramTestbed(SimTestbed):
             board.log.listener = self._transcript.listener_for_board(name)
         self.world.traced = self.world.network.records_affected_messages = False  # no two runs are the same
         self.starvation_monitor = StarvationMonitor()
+        self._host_monitor = HostLagMonitor(None, self.now_ns)
         self._poll_starvation()
         self.described = {name: {} for name in self.names}
 
@@ -66,6 +68,7 @@ class ProgramTestbed(SimTestbed):
         pids = {name: pid for name, board in boards.items() if (pid := board.pid) is not None}
         suspended = [name for name, pid in pids.items() if is_process_suspended(pid) and not boards[name].is_paused]
         self.starvation_monitor.poll(self.engine.now_ns, pids.values(), suspended)
+        self._host_monitor.poll_clocks()
         self.engine.call_at(self.engine.now_ns + int(POLL_INTERVAL_S * 1e9), self._poll_starvation)
 
     def _release_resources(self) -> None:
@@ -78,7 +81,9 @@ class ProgramTestbed(SimTestbed):
         return {"broker": {"kind": "model", "version": ""}, "program": asdict(self.program)}
 
     def describe_surroundings(self) -> dict[str, Any]:
-        return starvation_and_failure_manifest_entries(self.starvation_monitor.to_json(), ())
+        failures = self._host_monitor.infrastructure_failures()
+        suspensions = [failure for failure in failures if failure.what == "machine"]  # stalls are already the lab's
+        return starvation_and_failure_manifest_entries(self.starvation_monitor.to_json(), suspensions)
 
     def last_facts(self) -> dict[str, Any]:
         return {**super().last_facts(), **self.describe_surroundings()}
