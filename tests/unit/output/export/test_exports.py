@@ -37,6 +37,18 @@ def export_run(run: Path, format_name: str, out: Path) -> Path:
     return out
 
 
+def test_printed_origin_puts_faults_at_their_planned_times(tmp_path: Path, capsys) -> None:
+    campaign = tmp_path / "c.toml"
+    campaign.write_text('[campaign]\nname = "c"\nduration_s = 3\n[[fault]]\nkind = "isolate"\nat_s = 1\nfor_s = 1\n')
+    assert main(["run", str(campaign), "--rig", "sim", "--seed", "1", "--out", str(tmp_path)]) == 0
+    (run,) = tmp_path.glob("*-c-1")
+    first_row = json.loads(export_run(run, "jsonl", tmp_path / "out.jsonl").read_text().splitlines()[0])
+    origin_ns = int(re.search(r"time 0 is at (\d+) ns", capsys.readouterr().err)[1])
+    history = load_history(run)
+    assert first_row["time"] == min(operation.invoked_ns for operation in history.operations)
+    assert history.faults[0].at_ns - origin_ns == pytest.approx(1e9, abs=1e7)
+
+
 def make_history(
     *rows: tuple[int, str, str | None, str | None, int, int | None, Outcome, str | None], keys: str = "k"
 ) -> History:
