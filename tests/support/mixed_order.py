@@ -12,6 +12,8 @@ import pytest
 
 IDLE_HEAVY_FOLDERS = ("tests/firmware/", "tests/released/", "tests/system/")
 SHARDED_FILE = "tests/unit/labs/outage/test_verdicts_match_model.py"  # each of its tests may go to any worker
+# Each of their long tests waits for a bench of its own for up to twenty minutes, so these begin first and side by side.
+LONG_WAITING_FILES = ("tests/system/test_bench_own_firmware.py", "tests/system/test_slow_bench.py")
 SLOWEST_FILES = (  # the longest first
     "tests/system/test_field_outages.py",
     "tests/system/test_live_browser.py",
@@ -59,8 +61,12 @@ SHARED_WORKER_FILES = {  # a file -> the one whose worker it shares
 def interleave_tests(items: Iterable[pytest.Item]) -> list[pytest.Item]:
     """One worker takes a whole file: what it sets up is set up once."""
     items_by_file: dict[str, list[pytest.Item]] = {}
+    long_waiting = []
     for item in items:
         file = item.nodeid.partition("::")[0]
+        if file in LONG_WAITING_FILES and item.get_closest_marker("long"):
+            long_waiting.append(item)
+            continue
         if file != SHARDED_FILE:
             item.add_marker(pytest.mark.xdist_group(SHARED_WORKER_FILES.get(file, file)))
         items_by_file.setdefault(file, []).append(item)
@@ -72,4 +78,4 @@ def interleave_tests(items: Iterable[pytest.Item]) -> list[pytest.Item]:
         for is_idle_heavy in (True, False)
     ]
     interleaved = sorted((index / len(group), file) for group in groups for index, file in enumerate(group))
-    return [item for _position, file in interleaved for item in items_by_file[file]]
+    return long_waiting + [item for _position, file in interleaved for item in items_by_file[file]]
