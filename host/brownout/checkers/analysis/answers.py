@@ -20,6 +20,8 @@ ECHO, PROMPT, DELIVERY = "echo", "prompt", "delivery"  # how an answer is recogn
 MIN_ANSWERS_IN_A_ROW = {ECHO: 3, PROMPT: 4, DELIVERY: 2}
 MAX_REQUESTS_PER_ANSWER = 2  # a board may skip every other request
 MAX_MISMATCHES = 3  # outputs that answer nothing, before a channel counts as the board's own talk
+MAX_CHANCE_ECHOES = 7  # a counter of the board's own may keep step with this many requests
+MIN_CHANCE_DELAY_NS = 100_000_000  # outputs that always come closer together than this are parts of one answer
 MIN_RECENT_S, MAX_PROMPT_S = 3.0, 1.0
 MAX_CHANNELS = 2000
 
@@ -44,12 +46,22 @@ class AnswerChannel:
     last_numbers: frozenset[str] = frozenset()  # those in its last output; one that stays the same echoes nothing
     newest_number_at_answer: int = 0  # of the requests that had been sent at its last answer
     is_counting_on: bool = False  # it has since shown the next number unasked, as a counter of the board's own does
+    longest_echo_ns: int = 0  # from a request to its echo
 
     @property
     def is_answer(self) -> bool:
         tolerated_count = self.answer_count // 4 if self.method == PROMPT else 0
         is_own_talk = self.is_counting_on or self.mismatch_count >= max(MAX_MISMATCHES, tolerated_count)
         return self.has_answered_steadily and not is_own_talk
+
+    def is_outdone_by(self, other: AnswerChannel) -> bool:
+        """Whether its echoes may be chance, while a channel of the same kind has echoed as often, and much sooner."""
+        return (
+            self.method == other.method == ECHO
+            and self.is_on_console == other.is_on_console
+            and self.answer_count <= min(other.answer_count, MAX_CHANCE_ECHOES)
+            and self.longest_echo_ns > 2 * other.longest_echo_ns + MIN_CHANCE_DELAY_NS
+        )
 
     def record_answer(self, request: SentRequest, newest_number: int) -> None:
         """Answers with no request between them count as one: a counter that catches up looks the same."""
@@ -91,11 +103,12 @@ class AnswerFinder:
 
     def find_answering_channels(self, at_ns: int) -> list[AnswerChannel]:
         """The channels that have been answering until just before that time."""
-        return [
+        channels = [
             channel
             for channel in (self._delivery_channel, *self._channels.values())
             if channel.is_answer and channel.last_request and channel.last_request.sent_ns >= at_ns - self._recent_ns
         ]
+        return [channel for channel in channels if not any(map(channel.is_outdone_by, channels))]
 
     def match_delivery(self, at_ns: int) -> Iterator[tuple[AnswerChannel, int]]:
         """Like `match_output`, for a request that the broker has passed to the board."""
@@ -113,6 +126,7 @@ class AnswerFinder:
             echoed = [request for request in self._recent_requests if str(request.number) in new_numbers]
             if echoed and channel.is_new_request(echoed[-1]):
                 channel.record_answer(echoed[-1], self._recent_requests[-1].number)
+                channel.longest_echo_ns = max(channel.longest_echo_ns, at_ns - echoed[-1].sent_ns)
                 yield channel, echoed[-1].sent_ns
             elif channel.last_request is None or str(channel.last_request.number) not in numbers:
                 channel.mismatch_count += 1
