@@ -20,7 +20,7 @@ from ...config.faults import kinds
 from ...config.faults.partitions import ALL_OTHERS, isolation_cuts
 from ...config.faults.planned import PlannedFault, link_rules
 from ...config.rig.sites import Sites
-from ...history.types import FaultRecord, FaultStage
+from ...history.types import BoardEvent, FaultRecord, FaultStage
 from .boots import Boot, Outage
 from .interval_index import IntervalIndex
 from .run_index import POWER_OFF_KINDS, RunIndex
@@ -233,7 +233,7 @@ def _find_uptimes(run: RunIndex, board: str, stop_times_ns: Sequence[int]) -> li
         index = bisect_left(stop_times_ns, alive_ns)
         stop_index = bisect_left(observed_stops, (alive_ns,)) - 1
         if degraded_events := boot.of(DEGRADED_KINDS):
-            uptimes.append(Uptime(boot, from_ns, happened_ns(degraded_events[0]), True))
+            uptimes.append(Uptime(boot, from_ns, _date_degradation_ns(run, degraded_events[0]), True))
         elif stop_index >= 0 and from_ns <= observed_stops[stop_index][0] and alive_ns <= observed_stops[stop_index][1]:
             uptimes.append(Uptime(boot, from_ns, alive_ns, True))  # its last events arrived after the stop was dated
         elif index < len(stop_times_ns) and stop_times_ns[index] <= next_ns:
@@ -245,6 +245,18 @@ def _find_uptimes(run: RunIndex, board: str, stop_times_ns: Sequence[int]) -> li
                 Uptime(boot, from_ns, min(_earliest_stop_ns(run, board, last_event_ns, next_ns), next_ns), False)
             )
     return uptimes
+
+
+def _date_degradation_ns(run: RunIndex, event: BoardEvent) -> int:
+    """The estimate of a board's clock can date this just before the fault that caused it. Then that start counts."""
+    estimated_ns = run.times.happened_ns(event)
+    latest_ns = min(event.received_ns, estimated_ns + CLOCK_SLACK_NS)
+    starts_ns = (
+        outage.from_ns
+        for outage in run.outages_in(estimated_ns, latest_ns)
+        if event.board in outage.boards and kinds.kind_named(outage.kind).group in ("storage", "memory")
+    )
+    return max(estimated_ns, min(starts_ns, default=estimated_ns))
 
 
 def _earliest_stop_ns(run: RunIndex, board: str, last_event_ns: int, next_boot_ns: int) -> int:

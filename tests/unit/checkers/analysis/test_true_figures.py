@@ -208,6 +208,12 @@ def test_figures_match_the_boards_real_state(seeds):
     assert outcomes["right"] > least_share * outcomes.total(), "too few figures were held to the truth"
 
 
+def test_board_that_degrades_at_once_is_not_dated_before_its_fault():
+    observation = observe_run(generate_campaign(520, draw_kinds(520)), 520)
+    results = judge_figures(observation, measure_run(observation.history))
+    assert [path for path, result in results.items() if result[0] == "wrong"] == []
+
+
 @pytest.mark.parametrize("protocol", ["gossip", "newest.py", "deltas.py"])
 @pytest.mark.rest
 def test_figures_match_on_topologies_with_lasting_faults(tmp_path, protocol):
