@@ -12,6 +12,7 @@ from collections import Counter
 from dataclasses import asdict, replace
 from itertools import pairwise
 
+from ..config.faults.kinds import CABLE_KINDS
 from ..history.consoles.notices import UNPLUGGED
 from ..history.events import decode_omitted_events
 from ..history.types import BOOT_SERIES_GAP, IN_PROGRESS_KEY, BoardEvent, Check, Gap, Outcome
@@ -19,6 +20,7 @@ from ..subjects.protocols.registry import PROTOCOLS
 from .analysis.boots import Boot
 from .analysis.run import Run
 from .analysis.run_index import BROKER_KINDS, POWER_OFF_KINDS
+from .analysis.views import RESEND_NS
 from .evidence import Findings, step
 
 DEFAULT_MIN_OPERATIONS = 10
@@ -184,7 +186,8 @@ def _report_incomplete_boots(run: Run, findings: Findings) -> None:
             findings.open(f"{board} was never heard from", {"board": board})
         for boot in boots:
             if boot.start is None and not (
-                _is_mqtt_only(boot) and _may_have_lost_power_before_reporting(run, board, boot.number)
+                _has_ended_before_cable_caught_up(run, boot)
+                and _may_have_lost_power_before_reporting(run, board, boot.number)
             ):
                 findings.in_piece.open(
                     f"boot {boot.number} of {board} has no boot event", step(boot.events[0], "the first that arrived")
@@ -223,9 +226,16 @@ def _report_gaps_within_boot(run: Run, boot: Boot, channels: set[str], findings:
             return
 
 
-def _is_mqtt_only(boot: Boot) -> bool:
-    """Whether a boot was heard over MQTT only, as happens if power is cut before the first serial frame."""
-    return all(event.channel == "mqtt" for event in boot.events)
+def _has_ended_before_cable_caught_up(run: Run, boot: Boot) -> bool:
+    """Whether a boot was heard over MQTT only, or by a cable that had just been plugged in again.
+
+    That happens if power is cut before the first serial frame, or before the board repeats those that were lost.
+    """
+    last_ns = max((event.received_ns for event in boot.events if event.channel != "mqtt"), default=None)
+    return last_ns is None or any(
+        outage.kind in CABLE_KINDS and boot.board in outage.boards
+        for outage in run.outages_in(last_ns - RESEND_NS, last_ns)
+    )
 
 
 def _may_have_lost_power_before_reporting(run: Run, board: str, boot_number: int) -> bool:

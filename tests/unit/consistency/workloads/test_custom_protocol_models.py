@@ -42,6 +42,11 @@ def test_correct_counter_stays_valid_under_faults(tmp_path: Path, model: str) ->
     assert [(seed_result.seed, seed_result.unknown, seed_result.detail) for seed_result in search.unknown] == []
 
 
+def test_boot_that_is_cut_just_after_its_cable_returns_leaves_nothing_open(tmp_path: Path) -> None:
+    search = explore_seeds(read_campaign(write_tally_campaign(tmp_path)), range(17, 18), RIG, jobs=1)
+    assert [seed_result.detail for seed_result in (*search.violations, *search.unknown)] == []
+
+
 def test_history_uses_model_operation_names(tmp_path: Path) -> None:
     run = simulate(plan(read_campaign(write_tally_campaign(tmp_path)), RIG, 1), RIG)
     assert {operation.operation for operation in run.history.operations} == {"add", "read"}
