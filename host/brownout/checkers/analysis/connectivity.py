@@ -253,8 +253,10 @@ def _date_degradation_ns(run: RunIndex, event: BoardEvent) -> int:
     latest_ns = min(event.received_ns, estimated_ns + CLOCK_SLACK_NS)
     starts_ns = (
         outage.from_ns
-        for outage in run.outages_in(estimated_ns, latest_ns)
-        if event.board in outage.boards and kinds.kind_named(outage.kind).group in ("storage", "memory")
+        for outage in run.outages
+        if outage.overlaps(estimated_ns, latest_ns)
+        and event.board in outage.boards
+        and kinds.kind_named(outage.kind).group in ("storage", "memory")
     )
     return max(estimated_ns, min(starts_ns, default=estimated_ns))
 
