@@ -32,6 +32,7 @@ LineListener = Callable[[bytes, bool], None]  # called with each line, and wheth
 START_TIMEOUT_S = 30.0  # real time allowed for the first answer
 ANSWER_TIMEOUT_S = 10.0  # for each later answer
 WATCHDOG_INTERVAL_S = 0.5  # the interval between checks for hung programs
+MIN_SUSPENSION_S = 2.0  # after so long a gap between checks, as with Ctrl-Z, answers may be waiting unread
 MAX_STDERR_BYTES = 1 << 20  # of a program's standard error to keep
 _ANSWER_END = b"\n" + DONE + b"\n"
 
@@ -244,10 +245,14 @@ def _start_watchdog() -> threading.Thread:
     """Starts a thread that kills hung programs. A timeout on each read would cost an extra system call."""
 
     def kill_hung_processes() -> None:
+        now_s = excused_until_s = monotonic()
         while True:
             sleep(WATCHDOG_INTERVAL_S)
+            previous_s, now_s = now_s, monotonic()
+            if now_s - previous_s > MIN_SUSPENSION_S:
+                excused_until_s = now_s + ANSWER_TIMEOUT_S
             for process in list(_live_processes):
-                if monotonic() > process.deadline_s:
+                if now_s > max(process.deadline_s, excused_until_s):
                     process.kill_as_hung()
 
     thread = threading.Thread(target=kill_hung_processes, name="programs that hang", daemon=True)

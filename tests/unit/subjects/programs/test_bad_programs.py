@@ -73,6 +73,19 @@ def test_misbehaviour_is_reported_with_last_line(tmp_path: Path, statement: str,
     assert expected_error in run_until_crash(tmp_path, PROGRAM_TEMPLATE.format(statement))["error"]
 
 
+@pytest.mark.rest
+def test_time_in_which_brownout_was_suspended_does_not_make_a_hang(tmp_path: Path) -> None:
+    suspend_parent = "read line; kill -STOP $PPID; sleep 4; kill -CONT $PPID; sleep 0.7; echo '\"done\"'; read line"
+    script = f"""
+from brownout.subjects.programs.command import Program
+from brownout.subjects.programs.processes import ProgramProcess
+program = Program(("sh", "-c", {suspend_parent!r}), {str(tmp_path)!r})
+print(ProgramProcess(program, start_timeout_s=3).send_input(b"{{}}\\n"))
+"""
+    result = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=False)
+    assert result.stdout == "[]\n", result.stderr
+
+
 def test_crash_includes_stderr_tail(tmp_path: Path) -> None:
     trace = run_until_crash(tmp_path, PROGRAM_TEMPLATE.format("[][1]"))["trace"]
     assert trace.startswith("Traceback") and "bad.py" in trace
