@@ -10,6 +10,7 @@ from itertools import groupby
 
 from ...history.types import BoardEvent, MqttEventKind
 from ..analysis.run import Run
+from ..analysis.run_index import BROKER_KINDS
 from ..analysis.uptime import NETWORK, POWER, event_time_ns, sorted_board_events
 from ..evidence import Findings
 from .causes import advise
@@ -18,6 +19,14 @@ MIN_CLOSES_IN_A_ROW = 3
 HELD_FACTOR = 1.5  # before the outage it held a connection at least this much longer
 MIN_HELD_S = 3.0  # a shorter connection may be that of one slow report
 MAX_SWITCH_DELAY_NS = 2_000_000_000  # a power cut closes the connection before the switch reports it
+
+
+def _is_fault_in_place(run: Run, board: str, at_ns: int) -> bool:
+    """A fault is recorded as healed only when its slowest board is back, which excuses no other board."""
+    return any(
+        (board in outage.boards or outage.kind in BROKER_KINDS) and at_ns <= run.undone_ns(outage)
+        for outage in run.outages_in(at_ns, at_ns)
+    )
 
 
 def report_restless_connections(run: Run, board: str, findings: Findings) -> None:
@@ -36,7 +45,7 @@ def report_restless_connections(run: Run, board: str, findings: Findings) -> Non
             login_ns, has_had_outage = None, event.kind != POWER
             calm_periods[-1].append(event)
             calm_periods.append([])
-        elif has_had_outage and not run.disturbed(board, at_ns, at_ns):
+        elif has_had_outage and not _is_fault_in_place(run, board, at_ns):
             calm_periods[-1].append(event)
         else:
             login_ns = None

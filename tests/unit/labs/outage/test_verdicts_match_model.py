@@ -36,8 +36,8 @@ from thoroughness import quick_or_long
 SHARD_COUNT = 4  # so that several workers share the cases
 CASE_COUNT = quick_or_long(2000, 20_000)  # 100,000 take about one CPU hour
 # Combinations that the first 2,000 lack.
-RARE_SEEDS = (2678, 17625, 50705, 52177, 53088, 53585, 203089, 205064, 218251, 218628, 218635, 224223, 224456,
-              237899, 242273, 255021, 256515, 262411, 265524, 403348, 404591)  # fmt: skip
+RARE_SEEDS = (2678, 5287, 17625, 50705, 52177, 53088, 53585, 203089, 205064, 218251, 218628, 218635, 224223,
+              224456, 237899, 242273, 255021, 256515, 262411, 265524, 403348, 404591)  # fmt: skip
 
 
 def overlaps_other_fault(fault_record, records):
