@@ -13,7 +13,10 @@ import pytest
 IDLE_HEAVY_FOLDERS = ("tests/firmware/", "tests/released/", "tests/system/")
 SHARDED_FILE = "tests/unit/labs/outage/test_verdicts_match_model.py"  # each of its tests may go to any worker
 # Each of their long tests waits for a bench of its own for up to twenty minutes, so these begin first and side by side.
-LONG_WAITING_FILES = ("tests/system/test_bench_own_firmware.py", "tests/system/test_slow_bench.py")
+LONG_WAITING_FILES = {  # a file -> the workers that share it; five boards under load need most of a processor
+    "tests/system/test_bench_own_firmware.py": 4,
+    "tests/system/test_slow_bench.py": 2,
+}
 SLOWEST_FILES = (  # the longest first
     "tests/system/test_field_outages.py",
     "tests/system/test_live_browser.py",
@@ -22,6 +25,7 @@ SLOWEST_FILES = (  # the longest first
     "tests/system/test_cli_manual_control.py",
     "tests/system/test_owner_files.py",
     "tests/system/test_outage.py",
+    "tests/unit/checkers/test_majority.py",  # in `make many-seeds`
     SHARDED_FILE,
     "tests/unit/labs/test_sim_runs.py",
     "tests/system/test_raspberry_pi.py",
@@ -61,10 +65,11 @@ SHARED_WORKER_FILES = {  # a file -> the one whose worker it shares
 def interleave_tests(items: Iterable[pytest.Item]) -> list[pytest.Item]:
     """One worker takes a whole file: what it sets up is set up once."""
     items_by_file: dict[str, list[pytest.Item]] = {}
-    long_waiting = []
+    long_waiting: list[pytest.Item] = []
     for item in items:
         file = item.nodeid.partition("::")[0]
         if file in LONG_WAITING_FILES and item.get_closest_marker("long"):
+            item.add_marker(pytest.mark.xdist_group(f"{file}-{len(long_waiting) % LONG_WAITING_FILES[file]}"))
             long_waiting.append(item)
             continue
         if file != SHARDED_FILE:
