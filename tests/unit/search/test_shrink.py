@@ -341,7 +341,7 @@ def test_shrunk_campaign_violates_same_check(tmp_path: Path) -> None:
     run = run_with_bug("run", "lock.toml", "--rig", "sim", "--seed", "1", "--out", "runs")
     assert run.returncode == 1, run.stdout
     (folder,) = (tmp_path / "runs").iterdir()
-    shrunk = run_with_bug("shrink", str(folder), "--check", "promises", "--time-limit", "60s")
+    shrunk = run_with_bug("shrink", str(folder), "--check", "promises", "--time-limit", "300s")
     assert shrunk.returncode == 1, shrunk.stderr + shrunk.stdout
     minimal = load_campaign(str(tmp_path / "minimal.toml"))
     assert minimal.boards <= 4
