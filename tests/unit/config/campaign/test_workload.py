@@ -121,7 +121,7 @@ def lab(tmp_path):
 
 
 def test_healthy_boards_answer_all_operations(lab):
-    operations, workload = lab.run_workload(60)
+    operations, workload = lab.run_workload(60, spare_clients=0)  # on a busy host, spare ones would step in
     assert all(operation.outcome in (Outcome.OK, Outcome.FAIL) for operation in operations)
     assert {operation.status for operation in operations} <= {"ok", "mismatch"}
     assert {operation.operation for operation in operations} == {"put", "get", "cas"}
