@@ -231,10 +231,10 @@ def _has_ended_before_cable_caught_up(run: Run, boot: Boot) -> bool:
 
     That happens if power is cut before the first serial frame, or before the board repeats those that were lost.
     """
-    last_ns = max((event.received_ns for event in boot.events if event.channel != "mqtt"), default=None)
-    return last_ns is None or any(
-        outage.kind in CABLE_KINDS and boot.board in outage.boards
-        for outage in run.outages_in(last_ns - RESEND_NS, last_ns)
+    heard_ns = [event.received_ns for event in boot.events if event.channel != "mqtt"]
+    return not heard_ns or any(
+        outage.kind in CABLE_KINDS and boot.board in outage.boards and outage.from_ns <= min(heard_ns)
+        for outage in run.outages_in(max(heard_ns) - RESEND_NS, max(heard_ns))
     )
 
 

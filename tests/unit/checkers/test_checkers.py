@@ -956,6 +956,17 @@ def test_telemetry_detects_missing_boot_event() -> None:
     assert_check_unknown(telemetry.check, builder, "boot 1 of b2 has no boot event")
 
 
+def test_late_unplug_does_not_explain_missing_boot_event() -> None:
+    builder = build_healthy_run()
+    builder.drop_events(lambda event: event.board == "b2" and event.kind == "boot")
+    builder.record_fault("f02", "unplug", "applied", "b2")
+    builder.advance_time(0.1)
+    last = [event for event in builder.events if event.board == "b2"][-1]
+    builder.events.append(replace(last, sequence=last.sequence + 1, received_ns=builder.now_ns))
+    builder.cut_power("f03", "b2")
+    assert_check_unknown(telemetry.check, builder, "boot 1 of b2 has no boot event")
+
+
 def test_telemetry_detects_silent_boot() -> None:
     builder = build_healthy_run()
     builder.advance_time(20.0)

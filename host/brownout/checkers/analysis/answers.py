@@ -11,6 +11,7 @@ import re
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
+from math import inf
 from typing import NamedTuple
 
 from ...config.campaign.under_test import PeriodicRequest
@@ -21,7 +22,7 @@ MIN_ANSWERS_IN_A_ROW = {ECHO: 3, PROMPT: 4, DELIVERY: 2}
 MAX_REQUESTS_PER_ANSWER = 2  # a board may skip every other request
 MAX_MISMATCHES = 3  # outputs that answer nothing, before a channel counts as the board's own talk
 MAX_CHANCE_ECHOES = 7  # a counter of the board's own may keep step with this many requests
-MIN_CHANCE_DELAY_NS = 100_000_000  # outputs that always come closer together than this are parts of one answer
+MAX_ECHO_JITTER_NS = 100_000_000  # a delay that varies by no more than this is no chance
 MIN_RECENT_S, MAX_PROMPT_S = 3.0, 1.0
 MAX_CHANNELS = 2000
 
@@ -47,6 +48,7 @@ class AnswerChannel:
     newest_number_at_answer: int = 0  # of the requests that had been sent at its last answer
     is_counting_on: bool = False  # it has since shown the next number unasked, as a counter of the board's own does
     longest_echo_ns: int = 0  # from a request to its echo
+    shortest_echo_ns: float = inf
 
     @property
     def is_answer(self) -> bool:
@@ -55,12 +57,12 @@ class AnswerChannel:
         return self.has_answered_steadily and not is_own_talk
 
     def is_outdone_by(self, other: AnswerChannel) -> bool:
-        """Whether its echoes may be chance, while a channel of the same kind has echoed as often, and much sooner."""
+        """Whether its few echoes came at scattered times, while a channel of its kind has echoed as often, at once."""
         return (
             self.method == other.method == ECHO
             and self.is_on_console == other.is_on_console
             and self.answer_count <= min(other.answer_count, MAX_CHANCE_ECHOES)
-            and self.longest_echo_ns > 2 * other.longest_echo_ns + MIN_CHANCE_DELAY_NS
+            and self.longest_echo_ns - self.shortest_echo_ns > 2 * other.longest_echo_ns + MAX_ECHO_JITTER_NS
         )
 
     def record_answer(self, request: SentRequest, newest_number: int) -> None:
@@ -127,6 +129,7 @@ class AnswerFinder:
             if echoed and channel.is_new_request(echoed[-1]):
                 channel.record_answer(echoed[-1], self._recent_requests[-1].number)
                 channel.longest_echo_ns = max(channel.longest_echo_ns, at_ns - echoed[-1].sent_ns)
+                channel.shortest_echo_ns = min(channel.shortest_echo_ns, at_ns - echoed[-1].sent_ns)
                 yield channel, echoed[-1].sent_ns
             elif channel.last_request is None or str(channel.last_request.number) not in numbers:
                 channel.mismatch_count += 1
