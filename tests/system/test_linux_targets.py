@@ -168,16 +168,24 @@ def test_folder_calls_are_recorded_and_restored() -> None:
     assert not (recording.incomplete_reasons or second_recording.incomplete_reasons or second_recording.operations)
 
 
+# Through the C library, since a Python that was built for an old one, such as conda's, lacks these calls.
+PWRITEV_DSYNC = (
+    "import ctypes as c; data = c.create_string_buffer(b'ta'); "
+    "c.CDLL(None).pwritev2(file, (c.c_size_t * 2)(c.addressof(data), 2), 1, c.c_long(0), 2)"
+)
+MEMFD_CREATE = "__import__('ctypes').CDLL(None).memfd_create(b'b', 0)"
+
+
 @pytest.mark.parametrize(
     ("flags", "calls", "is_durable"),
     [
         ("", "os.write(file, b'data')", False),
         ("", "os.write(file, b'data'); os.fdatasync(file)", True),
         (" | os.O_SYNC", "os.write(file, b'data')", True),
-        (" | os.O_APPEND", "os.write(file, b'da'); os.pwritev(file, [b'ta'], 0, os.RWF_DSYNC)", True),
+        (" | os.O_APPEND", f"os.write(file, b'da'); {PWRITEV_DSYNC}", True),
         ("", "os.ftruncate(file, 4); os.fsync(file); mmap.mmap(file, 4)[:] = b'data'", False),
         ("", "os.ftruncate(file, 4); cells = mmap.mmap(file, 4); cells[:] = b'data'; cells.flush()", True),
-        ("", "other = os.memfd_create('b'); os.write(other, b'data'); os.sendfile(file, other, 0, 4)", False),
+        ("", f"other = {MEMFD_CREATE}; os.write(other, b'data'); os.sendfile(file, other, 0, 4)", False),
     ],
     ids=["write", "fdatasync", "O_SYNC", "RWF_DSYNC", "mapped", "msync", "sendfile"],
 )

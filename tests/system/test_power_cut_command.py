@@ -115,7 +115,8 @@ def is_running(pid: str) -> bool:
 
 PORTABLE_PYTHON = """
 import os, runpy, signal
-del os.pidfd_open, signal.pidfd_send_signal
+vars(os).pop("pidfd_open", None)
+vars(signal).pop("pidfd_send_signal", None)
 def spawn(*args, **options):
     raise NotImplementedError("posix_spawn: setsid unavailable on this platform")
 os.posix_spawnp = spawn

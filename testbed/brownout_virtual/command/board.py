@@ -16,6 +16,7 @@ import signal
 import socket
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -59,7 +60,9 @@ class CommandBoard:
         self._seed = seed
         self._process: subprocess.Popen[bytes] | None = None
         self._socket: socket.socket | None = None
-        self._stderr_fd = os.memfd_create("supervisor")  # its standard error, which must stay off the console
+        # The supervisor's standard error must stay off the console. Conda's Python has no os.memfd_create.
+        self._stderr_fd, stderr_path = tempfile.mkstemp()
+        os.unlink(stderr_path)
         self._last_message: dict[str, Any] = {}  # the supervisor's last message
         self._restart_timer: asyncio.TimerHandle | None = None
         self._armed_cut: dict[str, int] | None = None
