@@ -69,7 +69,7 @@ def imitate_system(system: str) -> None:
     for missing in (ONLY_ON_LINUX, NOT_ON_WINDOWS if system == "win32" else {}):
         for module, names in missing.items():
             for name in names.split():
-                delattr(module, name)
+                vars(module).pop(name, None)  # conda's Python lacks some from the start
     if system == "win32":
         sys.modules.update(dict.fromkeys(MODULES_NOT_ON_WINDOWS))
         del multiprocessing.context._concrete_contexts["fork"]

@@ -62,7 +62,7 @@ class CommandBoard:
         self._socket: socket.socket | None = None
         # The supervisor's standard error must stay off the console. Conda's Python has no os.memfd_create.
         self._stderr_fd, stderr_path = tempfile.mkstemp()
-        os.unlink(stderr_path)
+        Path(stderr_path).unlink()
         self._last_message: dict[str, Any] = {}  # the supervisor's last message
         self._restart_timer: asyncio.TimerHandle | None = None
         self._armed_cut: dict[str, int] | None = None
