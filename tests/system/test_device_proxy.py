@@ -225,16 +225,18 @@ def test_every_client_protocol_connects(tmp_path, broker):
         host.start()
         properties = Properties(PacketTypes.PUBLISH)
         properties.UserProperty = ("unit", "K")
+        clients = []
         for protocol in (paho.MQTTv31, paho.MQTTv311, paho.MQTTv5):
             for transport in ("tcp", "websockets"):
-                client, reason = connect_paho(
-                    lab.port, f"home/{protocol}", protocol, transport, keep_alive_s=0 if transport == "tcp" else 10
-                )
+                client_id, keep_alive_s = f"home/{protocol}/{transport}", 0 if transport == "tcp" else 10
+                client, reason = connect_paho(lab.port, client_id, protocol, transport, keep_alive_s)
+                clients.append(client)
                 assert reason == "Success"
                 client.publish("reading", b"7" * 70_000, 1, properties=properties if protocol == paho.MQTTv5 else None)
                 assert payloads.get(timeout=TIMEOUT_S) == b"7" * 70_000
-                client.disconnect()
-                client.loop_stop()
+        for client in clients:  # not earlier: iotcore can drop a login that it handles together with a disconnect
+            client.disconnect()
+            client.loop_stop()
         host.close()
         logins = [event["fields"] for event in lab.list_events("mqtt_login")]
     versions = ("MQTT 3.1", "MQTT 3.1.1", "MQTT 5")
