@@ -9,6 +9,18 @@ from brownout.power_cuts.target import Boot, Recording, Storage, Target
 
 TIMEOUT_S = 60
 
+# The start of a program that runs as on a Python that was built for an old C library, such as conda's.
+PORTABLE_PYTHON = """
+import os, signal
+vars(os).pop("pidfd_open", None)
+vars(signal).pop("pidfd_send_signal", None)
+def spawn(*args, real_spawn=os.posix_spawnp, **options):
+    if "setsid" in options:
+        raise NotImplementedError("posix_spawn: setsid unavailable on this platform")
+    return real_spawn(*args, **options)
+os.posix_spawnp = spawn
+"""
+
 
 def python_command(program: str, placeholder: str) -> str:
     """The program gets the path of its storage as `path`."""

@@ -18,7 +18,7 @@ from brownout.power_cuts.folder import FolderTarget
 from brownout.power_cuts.linux.folder_tree import FolderTree
 from brownout.power_cuts.linux.mounts import can_mount
 from brownout.power_cuts.target import CRASHED, FAILED, Recording
-from linux_targets import python_command, record_start, run_to_line
+from linux_targets import PORTABLE_PYTHON, python_command, record_start, run_to_line
 from processes import wait_for_exit
 
 pytestmark = pytest.mark.system
@@ -71,7 +71,9 @@ def final_states(recording: Recording) -> list[dict[str, bytes]]:
 
 def test_flash_writes_keep_order_with_output() -> None:
     recording = record_flash(
-        "import threading\nos.write(flash, b'a'); print(1)\n"
+        "import threading, warnings\n"
+        "warnings.simplefilter('ignore')\n"  # from 3.12 on, fork may print one while the thread is still ending
+        "os.write(flash, b'a'); print(1)\n"
         "thread = threading.Thread(target=os.pwrite, args=(flash, b'bb', 300)); "
         "thread.start(); thread.join(); print(2)\n"
         "os.fork() or (os.writev(flash, [b'c', b'c']), os._exit(0)); os.wait(); print(3)\n"
@@ -255,9 +257,11 @@ import time; time.sleep(600)"""
 
 
 @pytest.mark.parametrize("record", [False, True])
-def test_command_dies_with_killed_search(tmp_path: Path, record: bool) -> None:
+@pytest.mark.parametrize("prelude", ["", PORTABLE_PYTHON], ids=["this-python", "portable-python"])
+def test_command_dies_with_killed_search(tmp_path: Path, record: bool, prelude: str) -> None:
     command = shlex.join(["sh", "-c", "echo $$; echo ready; exec sleep 600", "{folder}"])
-    search = f"""import os
+    search = f"""{prelude}import os, signal
+signal.signal(signal.SIGHUP, signal.SIG_IGN)  # as under nohup
 from brownout.power_cuts.folder import FolderTarget
 target = FolderTarget({command!r})
 boot = target.start(target.initial_storage, record={record})

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 from brownout.cli import main
+from linux_targets import PORTABLE_PYTHON
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the targets need Linux")
 OutputCapture = pytest.CaptureFixture[str]
@@ -113,19 +114,9 @@ def is_running(pid: str) -> bool:
         return False
 
 
-PORTABLE_PYTHON = """
-import os, runpy, signal
-vars(os).pop("pidfd_open", None)
-vars(signal).pop("pidfd_send_signal", None)
-def spawn(*args, **options):
-    raise NotImplementedError("posix_spawn: setsid unavailable on this platform")
-os.posix_spawnp = spawn
-runpy.run_module("brownout", run_name="__main__")
-"""
-
-
 def test_python_without_pidfd_or_setsid_can_search() -> None:
-    args = [sys.executable, "-c", PORTABLE_PYTHON, "power-cuts", "--run", "sh careless.sh {folder}"]
+    program = PORTABLE_PYTHON + "import runpy; runpy.run_module('brownout', run_name='__main__')"
+    args = [sys.executable, "-c", program, "power-cuts", "--run", "sh careless.sh {folder}"]
     process = subprocess.run(args, capture_output=True, text=True, check=False, timeout=120)
     assert process.returncode == 1, process.stderr
     assert "INVALID" in process.stdout

@@ -6,9 +6,9 @@ import ctypes
 import errno
 import os
 import signal
-import subprocess
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 
 from ...errors import UsageError
 from ..tracing.ptrace import libc
@@ -17,32 +17,31 @@ from ..tracing.qemu_scheduler import read_proc_file
 PIDFD_SEND_SIGNAL, PIDFD_OPEN = 424, 434  # the same numbers on all architectures
 DEFAULT_SIGNALS = (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGHUP, signal.SIGINT)
 # The first terminal that the leader of a session opens becomes its controlling one.
-OPEN_TERMINAL_ARGV = ("/bin/sh", "-c", 'exec "$@" <>"$0" 1<>"$0" 2>&1')
+OPEN_TERMINAL_ARGV = ("setsid", "/bin/sh", "-c", 'exec "$@" <>"$0" 1<>"$0" 2>&1')
 
 
 def spawn_on_terminal(argv: Sequence[str], environment: Mapping[str, str], terminal_path: str) -> int:
     """Returns the id of a new process, which leads a session of its own. The caller has to wait for it."""
     # output is opened separately, so that it stays blocking if the command unblocks its input
     actions = [(os.POSIX_SPAWN_OPEN, number, terminal_path, os.O_RDWR, 0) for number in (0, 1)]
+    spawn = partial(os.posix_spawnp, setsigmask=(), setsigdef=DEFAULT_SIGNALS)  # even under nohup, a hang-up ends it
     try:
-        return os.posix_spawnp(
-            argv[0], list(argv), environment, file_actions=[*actions, (os.POSIX_SPAWN_DUP2, 1, 2)], setsid=True,
-            setsigmask=(), setsigdef=DEFAULT_SIGNALS,
-        )  # fmt: skip
-    except NotImplementedError:
-        process = subprocess.Popen([*OPEN_TERMINAL_ARGV, terminal_path, *argv], env=environment, start_new_session=True)
-        process.returncode = 0  # so that `subprocess` never waits for it
-        while not (
-            os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) or _has_terminal(process.pid)
-        ):
-            os.sched_yield()
-        return process.pid
+        try:
+            return spawn(
+                argv[0], list(argv), environment, file_actions=[*actions, (os.POSIX_SPAWN_DUP2, 1, 2)], setsid=True
+            )
+        except NotImplementedError:
+            pid = spawn(OPEN_TERMINAL_ARGV[0], [*OPEN_TERMINAL_ARGV, terminal_path, *argv], environment)
     except OSError as error:
-        raise UsageError(f"--run: cannot start {argv[0]}: {error.strerror}") from None
+        raise UsageError(f"--run: cannot start {error.filename}: {error.strerror}") from None
+    while not (os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) or _has_own_terminal(pid)):
+        os.sched_yield()
+    return pid
 
 
-def _has_terminal(pid: int) -> bool:
-    return read_stat(pid)[4:5] != [b"0"]
+def _has_own_terminal(pid: int) -> bool:
+    stat = read_stat(pid)
+    return not stat or (int(stat[3]) == pid and stat[4] != b"0")
 
 
 def open_pidfd(pid: int) -> int:
