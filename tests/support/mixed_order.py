@@ -27,6 +27,7 @@ SLOWEST_FILES = (  # the longest first
     "tests/system/test_outage.py",
     "tests/unit/checkers/test_majority.py",  # in `make many-seeds`
     SHARDED_FILE,
+    "tests/unit/execution/test_true_faults.py",  # in `make many-seeds`
     "tests/unit/labs/test_sim_runs.py",
     "tests/system/test_raspberry_pi.py",
     "tests/system/test_esp32_memory.py",
