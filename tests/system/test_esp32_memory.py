@@ -167,6 +167,22 @@ def test_event_backlog_leaves_wifi_memory_free(rig_file: Path, capsys: pytest.Ca
     )
 
 
+def test_state_that_fills_the_heap_at_boot_leaves_wifi_memory_free(
+    rig_file: Path, capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
+    """As a filled journal does with protocols that only just fit, such as those of the campaign `lifeguard`."""
+    line = "self._stored = dict(self.vector)  # the vector as persisted"
+    ballast = "self._ballast = [bytearray(480) for _ in range(40)]"
+    firmware = copy_and_patch_firmware(tmp_path / "heavy", "core/gossip.py", line, f"{ballast}; {line}")
+    campaign = '[campaign]\nname = "heavy"\nduration_s = 3.0\nvoters = 3\n[workload]\noperations_per_s = 5.0\n'
+    checks = run_and_collect_checks(campaign, rig_file, capsys, firmware)
+    assert checks["crashes"]["verdict"] == "valid", checks["crashes"]["detail"]
+    (folder,) = (rig_file.parent / "runs").iterdir()
+    reports = [event.fields for event in load_history(folder).events if event.kind == "metrics"]
+    assert min(report["heap_used"] for report in reports) > 2 * 56 * 1024 / 0.7 * 0.97, "two areas were not enough"
+    assert min(report["system_least"] for report in reports) > 0
+
+
 @pytest.mark.long
 def test_wifi_out_of_memory_is_reported(rig_file: Path, capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     """As where the system's memory is left in one piece: the heap takes all of it, and the board would stay deaf."""
