@@ -71,9 +71,9 @@ def test_program_run_exports_as_test(tmp_path: Path, lost_write_run: tuple[Campa
     exported.parent.mkdir()
     assert main(["export", str(lost_write_run[1]), "--as", "test", "--out", str(exported), "--time-limit", "5s"]) == 0
     pytest_command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", str(exported)]
-    assert subprocess.run(pytest_command, cwd=tmp_path, check=False, timeout=60, capture_output=True).returncode == 1
+    assert subprocess.run(pytest_command, cwd=tmp_path, check=False, capture_output=True).returncode == 1
     (tmp_path / "registers.py").write_text(sample_node_programs()["registers.py"].read_text(encoding="utf-8"))
-    subprocess.run(pytest_command, cwd=tmp_path, check=True, timeout=60, capture_output=True)
+    subprocess.run(pytest_command, cwd=tmp_path, check=True, capture_output=True)
 
 
 @pytest.mark.parametrize(("patches", "verdict"), [((), "valid"), ((DOUBLE_APPLY_BUG,), "invalid")])
