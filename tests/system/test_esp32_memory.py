@@ -12,9 +12,11 @@ from typing import Any
 
 import pytest
 from brownout.cli import main
+from brownout.hardware.flashing.build import build_firmware
+from brownout.hardware.flashing.heap_needs import required_heap_kib
 from brownout.history.folder import load_history
 from brownout.util import resources
-from flash_helpers import exec_on_board
+from flash_helpers import MODEL, exec_on_board, flash_single_board, make_flash_target
 from patched_firmware import copy_and_patch_firmware
 from virtual_lab_helpers import start_lab
 
@@ -91,6 +93,11 @@ converge_within_s = 8.0
 """
 
 
+def read_memory_module() -> str:
+    source = (resources.firmware_directory() / "brownout_node/ports/esp_memory.py").read_text(encoding="utf-8")
+    return source[source.index("import _thread") :].replace("from ..core import const", "")
+
+
 def test_sockets_fail_while_python_has_memory(tmp_path: Path) -> None:
     with start_lab(tmp_path / "lab", "b1", heap="esp32") as lab:
         lines = exec_on_board(lab, GROW_HEAP_SCRIPT).split("\n")
@@ -103,10 +110,8 @@ def test_sockets_fail_while_python_has_memory(tmp_path: Path) -> None:
 
 
 def test_growing_heap_takes_one_memory_chunk(tmp_path: Path) -> None:
-    source = (resources.firmware_directory() / "brownout_node/ports/esp_memory.py").read_text(encoding="utf-8")
-    module_source = source[source.index("import _thread") :].replace("from ..core import const", "")
     with start_lab(tmp_path / "lab", "b1", heap="esp32") as lab:
-        output = exec_on_board(lab, module_source + DIVIDED_MEMORY_SCRIPT)
+        output = exec_on_board(lab, read_memory_module() + DIVIDED_MEMORY_SCRIPT)
     initial_kib, divided_kib, grown_kib = (int(token) * 0.7 / 1024 for token in output.split())
     assert initial_kib > 39 and divided_kib > initial_kib - 3, "the sockets take little"
     assert 4 < divided_kib - grown_kib < 12, "without the pieces the heap takes all"
@@ -114,15 +119,22 @@ def test_growing_heap_takes_one_memory_chunk(tmp_path: Path) -> None:
 
 def test_crowded_heap_pins_one_chunk(tmp_path: Path) -> None:
     """On a virtual board an object can span two areas, so only a chip shows that the pin lies in the new one."""
-    source = (resources.firmware_directory() / "brownout_node/ports/esp_memory.py").read_text(encoding="utf-8")
-    module_source = source[source.index("import _thread") :].replace("from ..core import const", "")
     with start_lab(tmp_path / "lab", "b1", heap="esp32") as lab:
         uncrowded_pin, pin_length, pinned_bytes, bytes_after_release = exec_on_board(
-            lab, module_source + PIN_CHUNK_SCRIPT
+            lab, read_memory_module() + PIN_CHUNK_SCRIPT
         ).split()
     assert (uncrowded_pin, pin_length) == ("None", "16")
     assert 5 < int(pinned_bytes) * 0.7 / 1024 < 9
     assert int(bytes_after_release) <= 0
+
+
+def test_flasher_measures_memory_without_the_last_program(tmp_path: Path) -> None:
+    """That program has grown the heap, and leaves its sockets open."""
+    with start_lab(tmp_path / "lab", "b1", heap="esp32") as lab:
+        exec_on_board(lab, read_memory_module() + DIVIDED_MEMORY_SCRIPT + "held = socket.socket()")
+        target = make_flash_target(lab, build_firmware(MODEL))
+        flash_single_board(target, reset=False, need_kib=required_heap_kib)
+        assert lab.power_state("b1")["starts"] == 1, "on a bench, a restart would run that program again"
 
 
 @pytest.fixture

@@ -150,6 +150,16 @@ def idf_heap_info(_capabilities):
     return [(_SYSTEM_BYTES, _system_free_bytes(), _largest_free_block(), _min_free_bytes)]
 
 
+def soft_reset():
+    """Gives the system back all that Python took, as a chip does then. The interpreter itself would exit instead."""
+    global _heap_bytes, _heap_end, _open_socket_count
+    if _heap_areas:
+        _heap_end = _heap_areas[0][1]
+    _heap_areas.clear()
+    _free_blocks[:] = [(0, _SYSTEM_BYTES)]
+    _heap_bytes, _open_socket_count = _INITIAL_HEAP_BYTES, 0
+
+
 def silence(for_ms, after_ms=0):
     """Makes the link silent: the radio stays associated, but no data and no acknowledgement arrives."""
     global _silence_interval

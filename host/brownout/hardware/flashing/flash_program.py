@@ -29,8 +29,8 @@ system's errno, or the reason why there is no place for a journal.
 """
 
 # Frees the heap that the interrupted firmware used, and makes terminal reads block again (that setting outlives the
-# process). Only for boards that are processes; chips are reset instead. The second part is wrapped in exec() so that it
-# is compiled only after the memory is freed.
+# process). Only for boards that are processes; chips are reset instead, which a virtual ESP32 imitates for its system's
+# memory. The second part is wrapped in exec() so that it is compiled only after the memory is freed.
 FREE_HEAP_CODE = r"""
 import gc, sys
 for _name in list(sys.modules):
@@ -42,6 +42,9 @@ if _name:
     _name.core.cur_task = None
     gc.collect()
     _name.new_event_loop()
+_name = sys.modules.get("esp32")
+if hasattr(_name, "soft_reset"):
+    _name.soft_reset()
 gc.collect()
 exec('''
 try:
