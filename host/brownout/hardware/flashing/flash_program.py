@@ -42,9 +42,6 @@ if _name:
     _name.core.cur_task = None
     gc.collect()
     _name.new_event_loop()
-_name = sys.modules.get("esp32")
-if hasattr(_name, "soft_reset"):
-    _name.soft_reset()
 gc.collect()
 exec('''
 try:
@@ -54,6 +51,9 @@ try:
     termios.tcsetattr(0, termios.TCSANOW, _name)
 except (ImportError, OSError):
     pass
+_name = sys.modules.get("esp32")
+if hasattr(_name, "soft_reset"):
+    _name.soft_reset()
 ''')
 """
 
