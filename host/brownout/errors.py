@@ -39,6 +39,13 @@ class GatewayToolError(RigError):
         self.stdout = stdout
 
 
+class LeaseExpiredError(RigError):
+    """A gateway has answered that a fault is no longer in effect: its lease ran out, or the gateway was restarted."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message, definite=False)
+
+
 class PortClosedError(RigError):
     """A command could not be sent to a board because its port is closed, as it is while the board is off."""
 

@@ -211,6 +211,39 @@ def test_later_command_counts_and_clears_a_rule_of_tc(has_expired: bool, tmp_pat
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.parametrize(
+    ("mechanism", "rule", "answer_in_effect", "answer_expired"),
+    [
+        (
+            "nftables",
+            isolation_rule("old", "b1"),
+            {"nftables": [{"set": {"elem": [{"elem": {"val": "10.0.0.1", "counter": {"packets": 3}}}]}}]},
+            {"nftables": [{"set": {}}]},
+        ),
+        ("hostapd", isolation_rule("old", "b1"), {"air,wlan0,02:00:00:00:00:01": {"stations": []}}, {}),
+        ("tc", LinkRule("old", "loss", ("b2",), ("b1",), amount=5), {"line,lan1": {"drops": 3}}, {}),
+    ],
+)
+def test_rule_of_earlier_command_may_expire_during_a_later_one(mechanism, rule, answer_in_effect, answer_expired):
+    bench = TwoGatewayBench(mechanism)
+    bench.east.stdout = json.dumps(answer_in_effect)
+    bench.link.adopt([rule])
+    assert [count.rule for count in bench.link.counts()] == ["old"]
+
+    bench.east.stdout = "no"
+    with pytest.raises(RigError, match="answered 'no'"):
+        bench.link.counts()
+
+    bench.east.stdout = json.dumps(answer_expired)
+    assert bench.link.counts() == []
+    assert bench.link.rules_beside_proxy == []
+
+    bench.link.apply([rule])  # its own rule now, which it renews
+    with pytest.raises(RigError, match="ended early"):
+        bench.link.counts()
+    bench.link.close()
+
+
 def test_counting_keeps_a_rule_that_another_command_adds_meanwhile(tmp_path: Path) -> None:
     counting, adding, rig_file = TwoGatewayBench("tc"), TwoGatewayBench("tc"), str(tmp_path / "rig.toml")
     with keep_manual_rules(counting.link, rig_file, read_only=True), keep_manual_rules(adding.link, rig_file):

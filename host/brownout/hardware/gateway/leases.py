@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from ...contracts import CommandResult, Gateway
-from ...errors import RigError, run_all_collecting_errors
+from ...errors import LeaseExpiredError, RigError, run_all_collecting_errors
 from .renewals import LeaseRenewal
 
 LEASE_TOOL_TIMEOUT_S = 20.0
@@ -107,16 +107,15 @@ class GatewayLeases:
             return len(self._query_lease_tool(gateway, "clear"))
 
     def read_counters(self, targets: Iterable[LeaseTarget]) -> dict[LeaseTarget, dict[str, Any]]:
-        """Returns the gateway's counters for each target. Raises RigError if a change is no longer in effect."""
+        """Returns the gateway's counters for each target. Raises LeaseExpiredError if a change has ended."""
         counters: dict[LeaseTarget, dict[str, Any]] = {}
         for gateway, names in self._group_by_gateway(targets).items():
             answer = self._query_lease_tool(gateway, "counts", *names)
             for name in names:
                 if name not in answer:
-                    raise RigError(
+                    raise LeaseExpiredError(
                         f"gateway {gateway}: the fault on {name} ended early: the gateway or its service "
-                        "was restarted, or the lease ran out; results since then are meaningless, so run it again",
-                        definite=False,
+                        "was restarted, or the lease ran out; results since then are meaningless, so run it again"
                     )
                 counters[LeaseTarget(gateway, name)] = answer[name]
         return counters

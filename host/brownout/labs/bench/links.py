@@ -18,7 +18,7 @@ from functools import partial
 from typing import Any, Protocol
 
 from ...contracts import Gateway, LinkCount
-from ...errors import RigError, run_all_collecting_errors
+from ...errors import LeaseExpiredError, RigError, run_all_collecting_errors
 from ...hardware.gateway.renewals import LeaseRenewal, LeaseRenewer
 from ...on_gateway.links.rule import LinkRule
 from ...on_gateway.links.rules import are_all_resets
@@ -304,9 +304,7 @@ class NftablesIsolation(LinkMechanism):
         for gateway, addresses in self._addresses_by_gateway(boards):
             packet_counts = self._read_packet_counts(gateway, set_name) if self._probe_nft_table(gateway) else {}
             if set(addresses) - set(packet_counts):
-                raise RigError(
-                    f"gateway {gateway.name}: {', '.join(boards)}: {_lease_expired_message()}", definite=False
-                )
+                raise LeaseExpiredError(f"gateway {gateway.name}: {', '.join(boards)}: {_lease_expired_message()}")
             packets_by_address |= packet_counts
         pairs = {board: (board, HOST) if set_name == "up" else (HOST, board) for board in boards}
         return [
@@ -380,7 +378,7 @@ class BenchLink:
                 try:
                     mechanism.counts([rule.id])
                 except RigError:
-                    self._mechanism_by_rule_id.pop(rule.id).disclaim(rule)
+                    self._forget_adopted_rule(rule)
         self._adopted_rule_ids = frozenset(self._mechanism_by_rule_id)
 
     def _assign_rule(self, rule: LinkRule) -> LinkMechanism | None:
@@ -437,12 +435,31 @@ class BenchLink:
     def counts(self, ids: Collection[str] | None = None) -> list[LinkCount]:
         try:
             proxy_counts = self._proxy_counts(ids)
-            return proxy_counts + [count for mechanism in self._mechanisms for count in mechanism.counts(ids)]
+            return proxy_counts + [
+                count for mechanism in self._mechanisms for count in self._mechanism_counts(mechanism, ids)
+            ]
         except RigError as error:  # rules that expired probably did so because a renewal failed
             renewal_failure = self.renewal_failure
             if renewal_failure is None or renewal_failure in str(error):
                 raise
             raise RigError(f"{error}; leases could not be renewed: {renewal_failure}", definite=False) from error
+
+    def _mechanism_counts(self, mechanism: LinkMechanism, ids: Collection[str] | None) -> list[LinkCount]:
+        """Nobody renews an adopted rule, so it may end at any moment. That is no failure."""
+        rules = mechanism.active_rules(ids)
+        counts = mechanism.counts([rule.id for rule in rules if rule.id not in self._adopted_rule_ids])
+        for rule in rules:
+            if rule.id in self._adopted_rule_ids:
+                try:
+                    counts += mechanism.counts([rule.id])
+                except LeaseExpiredError:
+                    self._forget_adopted_rule(rule)
+        return counts
+
+    def _forget_adopted_rule(self, rule: LinkRule) -> None:
+        with self._lock:
+            self._adopted_rule_ids -= {rule.id}  # a new rule may take its id
+            self._mechanism_by_rule_id.pop(rule.id).disclaim(rule)
 
     def _proxy_counts(self, ids: Collection[str] | None) -> list[LinkCount]:
         expected_ids = self._proxy_rule_ids if ids is None else self._proxy_rule_ids & set(ids)
