@@ -38,6 +38,20 @@ def test_search_locates_both_band_edges(off_v: float, forgets_up_to_v: float, ba
         assert sum(not outcome.trial.cuts_power for outcome in search.outcomes) < 12
 
 
+@pytest.mark.parametrize("base_probability", [0.4, 0.6])
+def test_worst_voltage_is_never_a_chance_loss_above_the_band(base_probability: float) -> None:
+    chance_loss_count = 0
+    for seed in range(300):
+        random, search = Random(seed), VoltageBandSearch("b1", max_cuts=24)
+        search.start(nominal_v=3.3)
+        while (trial := search.next_trial()) is not None:
+            search.record_outcome(simulate_trial(trial, 2.43, 2.7, base_probability, random))
+        if len(rows := search.voltage_ranges()) == 2:
+            chance_loss_count += rows[0].first_v is not None
+            assert search.worst_v <= rows[1].first_v, seed
+    assert chance_loss_count >= 10
+
+
 def test_lossless_board_has_single_voltage_range() -> None:
     search = VoltageBandSearch("b1", max_cuts=30)
     search.start(nominal_v=3.3)

@@ -124,20 +124,20 @@ class VoltageBandSearch:
 
     @property
     def worst_v(self) -> float | None:
-        """The voltage near which the largest fraction of trials was bad."""
-        bad_volts = [outcome.trial.volts for outcome in self.outcomes if outcome.is_bad and outcome.trial.cuts_power]
-        if not bad_volts:
-            return None
+        """The voltage in the dangerous band, if there is one, near which a trial is most likely to be bad."""
+        band_top_v = self.voltage_ranges()[-1].from_v
+        outcomes = [
+            outcome for outcome in self.outcomes if outcome.trial.cuts_power and outcome.trial.volts <= band_top_v
+        ]
 
-        def bad_fraction(volts: float) -> float:
-            nearby = [
-                outcome
-                for outcome in self.outcomes
-                if outcome.trial.cuts_power and abs(outcome.trial.volts - volts) <= EDGE_STEP_V
-            ]
-            return sum(outcome.is_bad for outcome in nearby) / max(1, len(nearby))
+        def estimate_loss_rate(volts: float) -> float:
+            """By Laplace's rule of succession, under which four losses in five trials outweigh one in one."""
+            losses = [outcome.is_bad for outcome in outcomes if abs(outcome.trial.volts - volts) <= EDGE_STEP_V]
+            return (sum(losses) + 1) / (len(losses) + 2)
 
-        return max(bad_volts, key=bad_fraction)
+        return max(
+            (outcome.trial.volts for outcome in outcomes if outcome.is_bad), key=estimate_loss_rate, default=None
+        )
 
     def summarise_uncut_trials(self) -> VoltageRange:
         """Returns what the board did in the search for the voltage that shuts it down, where a sag alone can harm."""
