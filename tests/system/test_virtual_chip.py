@@ -79,6 +79,20 @@ if brownout_rom.reset_cause == "power on":
     except KeyboardInterrupt:
         os.system("kill -9 $PPID")
 """
+# Raises KeyboardInterrupt as Ctrl-C may on the unix port: in the middle of the file system's next read from the flash.
+INTERRUPTED_READ_PROGRAM = b"""
+import brownout_rom, os
+class InterruptedFile:
+    def seek(self, position):
+        brownout_rom.flash.file = flash_file
+        raise KeyboardInterrupt
+flash_file = brownout_rom.flash.file
+name = "boot%d" % len(os.listdir())
+open(name, "w").close()
+os.stat(name)
+brownout_rom.flash.file = InterruptedFile()
+os.stat(name)
+"""
 FILES_BY_BOARD = {
     "counter": {"main.py": COUNTER_PROGRAM},
     "flood": {"main.py": FLOOD_PROGRAM},
@@ -89,6 +103,7 @@ FILES_BY_BOARD = {
     "ended": {"main.py": SELF_KILL_PROGRAM},
     "locked": {"main.py": DEADLOCK_PROGRAM},
     "bare": {},
+    "reader": {"main.py": INTERRUPTED_READ_PROGRAM},
 }
 FILES_BY_BOARD["boots"]["lib/lib_a.py"] = b"one = 1\n"
 
@@ -153,6 +168,17 @@ def test_copied_file_runs_after_reset(lab: LabUnderTest, open_port: Any, tmp_pat
     assert (state["starts"], state["exit"]) == (start_count + 1, "exit 0")
     lab.labctl_json("power", "off", "blank")
     assert read_files(lab.directory / "flash" / "blank.bin", Geometry()) == {"main.py": script.read_bytes()}
+
+
+def test_interrupted_read_hides_no_file(lab: LabUnderTest, open_port: Any) -> None:
+    port = open_port("reader")
+    for _ in range(12):  # so that each of the folder's two blocks is the newer one at some time
+        power_cycle_board(lab, "reader", port)
+        port.read_until(b"KeyboardInterrupt")
+        port.read_until(b">>> ")
+        port.write(b"print('is', 'listed:', name in os.listdir())\r")
+        port.read_until(b"is listed: ")
+        assert port.read_until(b"\n").strip() == b"True"
 
 
 def test_power_off_kills_process_and_removes_port(lab: LabUnderTest, open_port: Any) -> None:

@@ -328,3 +328,10 @@ def run(names):
                 execfile(name, names)
     except SystemExit:
         reset()
+    finally:
+        # Unlike a chip, the unix port raises KeyboardInterrupt even inside LittleFS, which then trusts a cache that it
+        # has not filled. A write would continue from an older state of the folder. Any lookup replaces that cache.
+        try:  # noqa: SIM105
+            os.stat("/main.py")
+        except (OSError, MemoryError):
+            pass
