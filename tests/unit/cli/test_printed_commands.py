@@ -131,7 +131,7 @@ def test_shrink_command_uses_firmware_saved_in_run(workdir: Path, violating_run:
     buggy_source = vote_path.read_text()
     vote_path.write_text(buggy_source.replace("return 3 * weight >", "return 2 * weight >"))
     try:
-        output = command_output(workdir, *BROWNOUT_ARGV, "shrink", str(run), "--check", "voting", "--time-limit", "5s")
+        output = command_output(workdir, *BROWNOUT_ARGV, "shrink", str(run), "--check", "voting")
     finally:
         vote_path.write_text(buggy_source)
     (command,) = re.findall(r"^run it +(.*)$", output, re.MULTILINE)

@@ -310,7 +310,7 @@ def test_shrink_does_not_overwrite_edited_protocol(
     """The run's protocols are written beside the campaign: not over ones that have been changed since."""
     protocol = late_violation_run.parent.parent / "tickets_given.py"
     protocol.write_text("mended")
-    args = ["shrink", str(late_violation_run), "--time-limit", "3s", "--out"]
+    args = ["shrink", str(late_violation_run), "--out"]
     assert main([*args, str(protocol.with_name("minimal.toml"))]) == 2
     assert protocol.read_text() == "mended"
     assert "differs from the run's version" in capsys.readouterr().err

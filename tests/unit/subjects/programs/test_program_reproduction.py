@@ -57,7 +57,7 @@ def test_program_run_replays_and_shrinks(
     assert main(["replay", str(folder)]) == 0
     assert re.search(r"^faithful: (\d+) of \1 steps on 3 boards", capsys.readouterr().out, re.M)
     shrunk_path = tmp_path / "small.toml"
-    assert main(["shrink", str(folder), "--out", str(shrunk_path), "--time-limit", "5s"]) == 1
+    assert main(["shrink", str(folder), "--out", str(shrunk_path)]) == 1
     campaign = load_campaign(str(shrunk_path))
     assert campaign.program == original.program
     assert len(campaign.faults) <= 3
@@ -69,7 +69,7 @@ def test_program_run_replays_and_shrinks(
 def test_program_run_exports_as_test(tmp_path: Path, lost_write_run: tuple[Campaign, Path]) -> None:
     exported = tmp_path / "tests" / "test_registers.py"
     exported.parent.mkdir()
-    assert main(["export", str(lost_write_run[1]), "--as", "test", "--out", str(exported), "--time-limit", "5s"]) == 0
+    assert main(["export", str(lost_write_run[1]), "--as", "test", "--out", str(exported)]) == 0
     pytest_command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", str(exported)]
     assert subprocess.run(pytest_command, cwd=tmp_path, check=False, capture_output=True).returncode == 1
     (tmp_path / "registers.py").write_text(sample_node_programs()["registers.py"].read_text(encoding="utf-8"))

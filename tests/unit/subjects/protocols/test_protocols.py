@@ -297,9 +297,7 @@ def test_scaffolded_protocol_runs_and_detects_bug(tmp_path: Path) -> None:
     assert verdicts["last_word"] == "invalid"
     newest = max((tmp_path / "runs").iterdir(), key=lambda path: path.stat().st_mtime)
     assert run_in_process("check", str(newest), folder=tmp_path).returncode == 1, "the folder holds what judges it"
-    shrunk = run_in_process(
-        "shrink", str(newest), "--check", "last_word", "--out", "least.toml", "--time-limit", "3s", folder=tmp_path
-    )
+    shrunk = run_in_process("shrink", str(newest), "--check", "last_word", "--out", "least.toml", folder=tmp_path)
     assert shrunk.returncode == 1, shrunk.stdout + shrunk.stderr
     assert run_in_process("run", "least.toml", "--rig", "sim", folder=tmp_path).returncode == 1
 
