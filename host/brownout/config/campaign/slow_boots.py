@@ -40,7 +40,7 @@ def with_boot_pauses(plan: Plan, boot_s: float, switch_times: Mapping[str, Switc
         back_s = end_s + _switching_s(fault, switch_times) + boot_s
         if next_start_s is not None and (pause_s := ceil(back_s - next_start_s)) > 0:
             faults = tuple(
-                other if other is fault else _shift_fault_for_pause(other, end_s, pause_s) for other in faults
+                other if other is fault else _shift_fault_for_pause(other, fault, pause_s) for other in faults
             )
             duration_s += pause_s
     return plan if faults is plan.faults else replace(plan, faults=faults, duration_s=duration_s)
@@ -67,7 +67,10 @@ def _switching_s(fault: PlannedFault, switch_times: Mapping[str, SwitchTime]) ->
     return int(fault.parameters.get("times", 1)) * (2 * together_s + float(fault.parameters.get("period_s", 0.0)))
 
 
-def _shift_fault_for_pause(fault: PlannedFault, at_s: float, pause_s: float) -> PlannedFault:
-    if fault.at_s >= at_s:
+def _shift_fault_for_pause(fault: PlannedFault, restart: PlannedFault, pause_s: float) -> PlannedFault:
+    """A fault that ends while `restart` still flaps is not extended, or it would hide the remaining flaps."""
+    if fault.at_s >= planned_end_s(restart):
         return replace(fault, at_s=fault.at_s + pause_s)
-    return replace(fault, for_s=fault.for_s + pause_s) if planned_end_s(fault) > at_s else fault
+    flapping_s = int(restart.parameters.get("times", 1)) * float(restart.parameters.get("period_s", 0.0))
+    outlasts_restart = planned_end_s(fault) > restart.at_s + max(restart.for_s, flapping_s)
+    return replace(fault, for_s=fault.for_s + pause_s) if outlasts_restart else fault

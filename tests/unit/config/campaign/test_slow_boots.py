@@ -67,6 +67,20 @@ def test_plan_leaves_room_for_slow_switches(switches: str, parameters: dict[str,
     assert 0 <= with_boot_pauses(planned, 2.0, switch_times).faults[1].at_s - (1.0 + 1.0 + switching_s + 2.0) < 1
 
 
+@pytest.mark.parametrize("kind", ["cut", "isolate"])
+@pytest.mark.parametrize(("for_s", "outlasts_flaps"), [(0.35, False), (0.9, False), (1.1, True)])
+def test_only_a_fault_that_outlasts_all_flaps_is_extended(kind: str, for_s: float, outlasts_flaps: bool) -> None:
+    faults = (
+        PlannedFault("f01", kind, 1.0, for_s, ("b1",)),
+        PlannedFault("f02", "power_flap", 1.25, 0.0, ("b1",), parameters={"times": 3, "period_s": 0.25}),
+        PlannedFault("f03", "cut", 4.0, 1.0, ("b2",)),
+    )
+    planned = replace(plan(load_campaign("chips"), RIG, 1), faults=faults)
+    overlapping, _flap, later = with_boot_pauses(planned, 2.0, {"b1": SwitchTime("a", 1.4)}).faults
+    assert (overlapping.for_s > for_s) == outlasts_flaps
+    assert later.at_s >= 1.25 + 3 * (2 * 1.4 + 0.25) + 2.0
+
+
 class SlowBootTestbed(SimTestbed):
     def facts(self) -> dict[str, Any]:
         return {**super().facts(), "boot_s": 4.0}
