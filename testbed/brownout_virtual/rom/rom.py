@@ -331,7 +331,7 @@ def run(names):
     finally:
         # Unlike a chip, the unix port raises KeyboardInterrupt even inside LittleFS, which then trusts a cache that it
         # has not filled. A write would continue from an older state of the folder. Any lookup replaces that cache.
-        try:  # noqa: SIM105
+        try:  # noqa: SIM105 - MicroPython has no contextlib
             os.stat("/main.py")
         except (OSError, MemoryError):
             pass
