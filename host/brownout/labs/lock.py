@@ -73,16 +73,19 @@ def current_holder(directory: Path) -> str:
 
 def _acquire_lock(lock_file: IO[str], directory: Path) -> None:
     start_s = time.monotonic()
+    holder_entry: dict[str, Any] = {}
     while True:
+        waited_s = time.monotonic() - start_s
         try:
             portalocker.lock(lock_file, portalocker.LOCK_EX | portalocker.LOCK_NB)
             return
         except portalocker.AlreadyLocked:
-            holder_entry = _read_holder_entry(lock_file)
+            # The lock has no name for a moment whenever it changes hands; the last name counts until the next.
+            holder_entry = _read_holder_entry(lock_file) or holder_entry
         timeout_s = (
             HOLDER_NAME_TIMEOUT_S if not holder_entry else MANUAL_COMMAND_TIMEOUT_S if holder_entry["by_hand"] else 0.0
         )
-        if time.monotonic() - start_s >= timeout_s:
+        if waited_s >= timeout_s:
             raise RigError(_format_busy_message(directory, holder_entry))
         time.sleep(POLL_INTERVAL_S)
 

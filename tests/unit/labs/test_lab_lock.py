@@ -5,6 +5,7 @@ from __future__ import annotations
 import fcntl
 import threading
 import time
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -76,3 +77,47 @@ def test_missing_lab_has_no_holder(tmp_path: Path) -> None:
     assert current_holder(tmp_path / "none") == ""
     with pytest.raises(RigError, match="no lab is running in"):
         lock_lab(tmp_path / "none").__enter__()
+
+
+class ScriptedHolders:
+    """Stands in for the waiting command's clock. holders: (until which second, the lock's text), then nobody."""
+
+    def __init__(self, lock_file, holders):
+        self.lock_file, self.holders, self.now_s = lock_file, holders, 0.0
+        fcntl.flock(lock_file, fcntl.LOCK_EX)
+        self.sleep(0)
+
+    def monotonic(self):
+        return self.now_s
+
+    def sleep(self, duration_s):
+        self.now_s += duration_s
+        text = next((text for until_s, text in self.holders if self.now_s < until_s), None)
+        Path(self.lock_file.name).write_text(text or "")
+        if text is None:
+            fcntl.flock(self.lock_file, fcntl.LOCK_UN)
+
+
+COMMAND = '{"who": "brownout power", "pid": 1, "by_hand": true}'
+RUN = '{"who": "the run in runs/x", "pid": 2, "by_hand": false}'
+
+
+@pytest.mark.parametrize(
+    ("holders", "waited_s", "refusal"),
+    [
+        ([(2, COMMAND), (2.1, "")], 2.1, None),
+        ([(2, COMMAND), (5, "")], 5, None),
+        ([(0.2, ""), (2, COMMAND), (2.1, ""), (4, COMMAND), (4.1, "")], 4.1, None),
+        ([(2, COMMAND), (2.1, ""), (99, RUN)], 2.1, "another run .*: the run in runs/x, process 2"),
+        ([(2, COMMAND), (99, "")], lock.MANUAL_COMMAND_TIMEOUT_S, "another command .*: brownout power"),
+        ([(99, COMMAND)], lock.MANUAL_COMMAND_TIMEOUT_S, "another command .*: brownout power"),
+    ],
+)
+def test_wait_outlasts_the_moments_in_which_the_lock_has_no_name(tmp_path, monkeypatch, holders, waited_s, refusal):
+    """A holder removes its name before it lets go, and the next one takes the lock before it writes its own."""
+    with (tmp_path / lock.LOCK_FILE).open("w") as lock_file:
+        clock = ScriptedHolders(lock_file, holders)
+        monkeypatch.setattr(lock, "time", clock)
+        with pytest.raises(RigError, match=refusal) if refusal else nullcontext(), lock_lab(tmp_path, is_manual=True):
+            assert current_holder(tmp_path) == lock.DEFAULT_HOLDER
+    assert clock.now_s == pytest.approx(waited_s, abs=2 * lock.POLL_INTERVAL_S)
