@@ -5,7 +5,10 @@
 
 from __future__ import annotations
 
+import time
+from contextlib import closing
 from pathlib import Path
+from tempfile import NamedTemporaryFile
 
 import pytest
 from bench_failures import (
@@ -17,11 +20,24 @@ from bench_failures import (
     run_with_bench_failure,
 )
 from cli_runner import run_brownout
+from mqtt_helpers import wait_until
 from namespace_bench import NamespaceBench, bench_fixture
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("faketime")]
 
 bench = bench_fixture(BOARDS_BY_GATEWAY, movable_clocks=True)
+
+
+def test_gateway_clock_moves_without_the_semaphores_of_other_processes(bench: NamespaceBench) -> None:
+    """libfaketime keeps them in /dev/shm, and one that a killed process left there can make sshd let nobody in."""
+    with NamedTemporaryFile(dir="/dev/shm") as leftover, closing(bench.open_lab()) as lab:
+        east = lab.gateways["east"]
+        assert Path(leftover.name).name not in east.run(["ls", "/dev/shm"]).stdout
+        inject_bench_failure(bench, "east", "clock", "+3600")
+        try:
+            wait_until(lambda: int(east.run(["date", "+%s"]).stdout) > time.time() + 3500, "its clock is ahead")
+        finally:
+            inject_bench_failure(bench, "east", "clock", "+0")
 
 
 @pytest.mark.long

@@ -62,7 +62,12 @@ class Node:
     @property
     def inside(self) -> tuple[str, ...]:
         """The prefix that makes a command run on this node."""
-        return (*inside(self.namespace), "env", *self.environment) if self.environment else inside(self.namespace)
+        if not self.environment:
+            return inside(self.namespace)
+        # libfaketime names a semaphore after the process id, and a killed process leaves it behind. An sshd that gets
+        # that id later lets nobody in. So the command has a /dev/shm of its own, which ends with it.
+        script = 'mount -t tmpfs shm /dev/shm && exec env "$@"'
+        return (*inside(self.namespace), "sh", "-c", script, "sh", *self.environment)
 
 
 class Network:
