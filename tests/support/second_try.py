@@ -17,9 +17,9 @@ from collections.abc import Generator
 from pathlib import Path
 
 import pytest
+from slow_host import SLOW_HOST
 
 XDIST_GROUP = "@tests/"  # xdist appends a test's group to its id; mixed_order.py names groups after files
-SLOW_HOST = re.compile(r"the (host|machine) was too slow")
 EXPIRED_WAIT = re.compile(r"Timeout(Error|Expired)|timed out|\b(no|not)\b[\w ]* (within [\d.]+ s|in time)\b")
 MIN_WAIT_NS = 100_000_000  # for a processor, before the host counts as slow
 WAIT_AT_START_KEY = pytest.StashKey[int]()

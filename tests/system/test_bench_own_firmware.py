@@ -13,6 +13,7 @@ import pytest
 from brownout.config.campaign.file import load_campaign
 from cli_runner import run_brownout, run_brownout_json
 from namespace_bench import TIMEOUT_S, NamespaceBench
+from slow_host import findings_by_check
 
 pytestmark = pytest.mark.system
 SENSOR = Path(__file__).parent / "devices" / "bench" / "sensor.py"
@@ -72,9 +73,9 @@ def test_own_topics_are_heard_and_link_faults_are_proven(tmp_path, monkeypatch):
 
         (tmp_path / "short.toml").write_text(CAMPAIGN)
         _verdict, checks = run_campaign(tmp_path, "short.toml")
-        failures = {name: check["detail"] for name, check in checks.items() if check["verdict"] != "valid"}
-        assert list(failures) == ["still listens"], failures
-        assert all(finding["detail"].startswith("b2 ") for finding in checks["still listens"]["findings"])
+        findings = findings_by_check(checks.values())
+        assert list(findings) == ["still listens"], findings
+        assert all(detail.startswith("b2 ") for detail in findings["still listens"]), findings
 
 
 @pytest.mark.rest

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from brownout.config.campaign.file import load_campaign
 from cli_runner import run_brownout_json, run_in_process
+from slow_host import findings_by_check
 
 pytestmark = [pytest.mark.system, pytest.mark.rest]
 
@@ -72,11 +73,10 @@ def test_faulty_board_is_blamed_and_its_twin_is_not(tmp_path, bug):
         _verdict, checks = run_campaign(tmp_path, "", faults, settings=WIFI_SETTINGS)
     else:
         _verdict, checks = run_campaign(tmp_path, f"{PAHO_COMMAND} {bug} b2", faults)
-    failures = {name: check["detail"] for name, check in checks.items() if check["verdict"] != "valid"}
-    assert checks[check_name]["verdict"] == "invalid", failures
+    findings = findings_by_check(checks.values())
+    assert checks[check_name]["verdict"] == "invalid", findings
     assert reason in checks[check_name]["detail"]
-    findings = [finding["detail"] for name in failures for finding in checks[name]["findings"]]
-    assert all(finding.startswith("b2 ") for finding in findings), findings
+    assert all(detail.startswith("b2 ") for details in findings.values() for detail in details), findings
     if bug != "obeys-retained":  # which makes no outage without the blackout
         assert checks["comes back"]["metrics"]["survived"] >= 1
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from cli_runner import run_brownout_json
+from slow_host import findings_by_check
 
 pytestmark = [pytest.mark.system, pytest.mark.rest]
 OWN_FIRMWARE = """
@@ -83,9 +84,10 @@ def test_subtracting_ticks_is_invalid_and_ticks_diff_is_not(tmp_path: Path) -> N
     program = 'program = "app"\nfiles = { name = "{board}" }'
     fault = 'kind = "uptime"\ncounter = "ticks_ms"\nfor_s = 2.5'
     verdict, run = run_campaign(tmp_path, UNDER_TEST.format(boards=2, program=program, fault=fault))
-    assert (verdict["verdict"], list(failed_checks(verdict))) == ("invalid", ["comes back"])
-    (finding,) = next(check for check in verdict["checks"] if check["name"] == "comes back")["findings"]
-    assert finding["detail"].startswith("b1 did not work from") and "`ticks_ms` wrapped at" in finding["detail"]
+    findings = findings_by_check(verdict["checks"])
+    assert (verdict["verdict"], list(findings)) == ("invalid", ["comes back"]), findings
+    (detail,) = findings["comes back"]
+    assert detail.startswith("b1 did not work from") and "`ticks_ms` wrapped at" in detail
     lines = [line.partition("tick ")[2] for line in (run / "serial" / "b2.log").read_text().splitlines()]
     ticks_ms = [int(line.split()[0]) for line in lines if line]
     assert 2**30 - 500 < max(ticks_ms) < 2**30 and ticks_ms[-1] < 60_000

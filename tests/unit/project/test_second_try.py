@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from second_try import blames_slow_host
+from slow_host import findings_by_check
 
 SAMPLE_TESTS = """
 import json
@@ -85,3 +86,15 @@ def test_failure_without_a_run_is_retried_only_after_a_wait_for_a_processor(tmp_
     assert not blames_slow_host(tmp_path, "INVALID", has_waited=True)
     assert blames_slow_host(tmp_path, "AssertionError: not within 5.0 s: its program runs", has_waited=True)
     assert not blames_slow_host(tmp_path, "assert 210720 < 24000", has_waited=True)
+
+
+def test_only_an_open_question_about_a_slow_host_is_no_blame() -> None:
+    slow, unproven = "the machine was too slow to say whether b1 booted", "fault f01 could not be proven"
+    checks = [
+        {"name": "sound", "verdict": "valid", "detail": "fine"},
+        {"name": "slow", "verdict": "unknown", "findings": [{"detail": slow}]},
+        {"name": "both", "verdict": "unknown", "findings": [{"detail": slow}, {"detail": unproven}]},
+        {"name": "unlisted", "verdict": "unknown", "detail": unproven},
+        {"name": "violated", "verdict": "invalid", "findings": [{"detail": slow}]},
+    ]
+    assert findings_by_check(checks) == {"both": [unproven], "unlisted": [unproven], "violated": [slow]}
