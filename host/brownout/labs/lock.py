@@ -17,6 +17,7 @@ from typing import IO, Any
 import portalocker
 
 from ..errors import RigError
+from ..history.in_progress import is_process_alive
 
 LOCK_FILE = "run.lock"
 POLL_INTERVAL_S = 0.05
@@ -82,12 +83,16 @@ def _acquire_lock(lock_file: IO[str], directory: Path) -> None:
         except portalocker.AlreadyLocked:
             # The lock has no name for a moment whenever it changes hands; the last name counts until the next.
             holder_entry = _read_holder_entry(lock_file) or holder_entry
-        timeout_s = (
-            HOLDER_NAME_TIMEOUT_S if not holder_entry else MANUAL_COMMAND_TIMEOUT_S if holder_entry["by_hand"] else 0.0
-        )
-        if waited_s >= timeout_s:
+        if waited_s >= _choose_timeout_s(holder_entry):
             raise RigError(_format_busy_message(directory, holder_entry))
         time.sleep(POLL_INTERVAL_S)
+
+
+def _choose_timeout_s(holder_entry: dict[str, Any]) -> float:
+    if holder_entry.get("by_hand"):
+        return MANUAL_COMMAND_TIMEOUT_S
+    # The name of a run that was killed stays in the file until the next holder has written its own.
+    return 0.0 if is_process_alive(holder_entry.get("pid")) else HOLDER_NAME_TIMEOUT_S
 
 
 def _format_busy_message(directory: Path, holder_entry: dict[str, Any]) -> str:

@@ -99,7 +99,8 @@ class ScriptedHolders:
 
 
 COMMAND = '{"who": "brownout power", "pid": 1, "by_hand": true}'
-RUN = '{"who": "the run in runs/x", "pid": 2, "by_hand": false}'
+RUN = '{"who": "the run in runs/x", "pid": 1, "by_hand": false}'
+KILLED_RUN = '{"who": "the run in runs/y", "pid": 4194305, "by_hand": false}'  # above the highest process id
 
 
 @pytest.mark.parametrize(
@@ -108,7 +109,11 @@ RUN = '{"who": "the run in runs/x", "pid": 2, "by_hand": false}'
         ([(2, COMMAND), (2.1, "")], 2.1, None),
         ([(2, COMMAND), (5, "")], 5, None),
         ([(0.2, ""), (2, COMMAND), (2.1, ""), (4, COMMAND), (4.1, "")], 4.1, None),
-        ([(2, COMMAND), (2.1, ""), (99, RUN)], 2.1, "another run .*: the run in runs/x, process 2"),
+        ([(2, COMMAND), (2.1, ""), (99, RUN)], 2.1, "another run .*: the run in runs/x, process 1"),
+        ([(99, RUN)], 0, "another run .*: the run in runs/x"),
+        ([(0.2, KILLED_RUN), (2, COMMAND)], 2, None),
+        ([(0.2, KILLED_RUN), (99, RUN)], 0.2, "another run .*: the run in runs/x"),
+        ([(99, KILLED_RUN)], lock.HOLDER_NAME_TIMEOUT_S, "another run .*: the run in runs/y"),  # as from a container
         ([(2, COMMAND), (99, "")], lock.MANUAL_COMMAND_TIMEOUT_S, "another command .*: brownout power"),
         ([(99, COMMAND)], lock.MANUAL_COMMAND_TIMEOUT_S, "another command .*: brownout power"),
     ],
