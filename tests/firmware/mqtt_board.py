@@ -132,5 +132,7 @@ class MqttBoardProcess:
 
     def kill(self) -> None:
         self._process.kill()
+        for name in ("sem.faketime_sem", "faketime_shm"):  # libfaketime removes them only at a normal exit
+            Path(f"/dev/shm/{name}_{self._process.pid}").unlink(missing_ok=True)
         self._process.wait()
         self._reader.join(TIMEOUT_S)
