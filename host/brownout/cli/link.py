@@ -53,8 +53,10 @@ def _open_links(rig_name: str, *, read_only: bool = False) -> Iterator[OpenRig]:
 
     with (
         open_rig_for_command(rig_name, read_only=read_only) as open_rig,
-        keep_manual_rules(open_rig.link, open_rig.rig.source, read_only=read_only),
+        keep_manual_rules(open_rig.link, open_rig.rig.source, read_only=read_only) as warnings,
     ):
+        for warning in warnings:
+            echo_line(f"warning: {warning}", err=True)
         yield open_rig
 
 

@@ -204,7 +204,8 @@ def test_later_command_counts_and_clears_a_rule_of_tc(has_expired: bool, tmp_pat
         first.link.apply([LinkRule("lossy", "loss", ("b2",), ("b1",), amount=5)])
     first.link.close()
     later.east.stdout = json.dumps({} if has_expired else {"line,lan1": {"drops": 3}})
-    with keep_manual_rules(later.link, rig_file):
+    with keep_manual_rules(later.link, rig_file) as warnings:
+        assert warnings == []
         assert [(count.rule, count.matched) for count in later.link.counts()] == [("lossy", 3)] * (not has_expired)
         later.link.clear(["lossy"])
     assert later.east.count_commands("clear line,lan1") == (not has_expired)
@@ -242,6 +243,19 @@ def test_rule_of_earlier_command_may_expire_during_a_later_one(mechanism, rule, 
     with pytest.raises(RigError, match="ended early"):
         bench.link.counts()
     bench.link.close()
+
+
+@pytest.mark.parametrize("mechanism", ["nftables", "hostapd", "tc"])
+def test_earlier_rule_on_a_failing_gateway_draws_a_warning(mechanism: str, tmp_path: Path) -> None:
+    first, later, rig_file = TwoGatewayBench(mechanism), TwoGatewayBench(mechanism), str(tmp_path / "rig.toml")
+    rule = LinkRule("old", "loss", ("b2",), ("b1",), amount=5) if mechanism == "tc" else isolation_rule("old", "b1")
+    with keep_manual_rules(first.link, rig_file):
+        first.link.apply([rule])
+    first.link.close()
+    later.east.stdout = "no"
+    with keep_manual_rules(later.link, rig_file) as (warning,):
+        assert "rule old may be in effect" in warning and "answered 'no'" in warning
+        assert later.link.counts() == []  # the other gateways can still be used
 
 
 def test_counting_keeps_a_rule_that_another_command_adds_meanwhile(tmp_path: Path) -> None:

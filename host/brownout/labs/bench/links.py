@@ -371,15 +371,22 @@ class BenchLink:
     def rules_beside_proxy(self) -> list[LinkRule]:
         return [rule for mechanism in self._mechanisms for rule in mechanism.active_rules(None)]
 
-    def adopt(self, rules: Sequence[LinkRule]) -> None:
-        """Takes over the rules that earlier commands left with mechanisms, except expired ones. Never renews them."""
+    def adopt(self, rules: Sequence[LinkRule]) -> list[str]:
+        """Takes over the rules that earlier commands left with mechanisms, except expired ones. Never renews them.
+
+        Returns a warning for each rule that it leaves out because its gateway could not be asked.
+        """
+        warnings = []
         for rule in rules:
             if (mechanism := self._assign_rule(rule)) is not None:
                 try:
                     mechanism.counts([rule.id])
-                except RigError:
+                except RigError as error:
                     self._forget_adopted_rule(rule)
+                    if not isinstance(error, LeaseExpiredError):
+                        warnings.append(f"the earlier rule {rule.id} may be in effect until it expires: {error}")
         self._adopted_rule_ids = frozenset(self._mechanism_by_rule_id)
+        return warnings
 
     def _assign_rule(self, rule: LinkRule) -> LinkMechanism | None:
         """Assigns the rule to a mechanism (None: the proxy) beforehand, so that a failed apply can be cleared."""

@@ -18,10 +18,14 @@ from .links import BenchLink
 
 
 @contextmanager
-def keep_manual_rules(link: Link, rig_file: str, *, read_only: bool = False) -> Iterator[None]:
-    """read_only: the command holds no lock on the rig, so another may be changing the file."""
+def keep_manual_rules(link: Link, rig_file: str, *, read_only: bool = False) -> Iterator[list[str]]:
+    """Yields a warning for each earlier rule whose gateway could not be asked.
+
+    read_only: the command holds no lock on the rig, so another may be changing the file.
+    """
+    warnings: list[str] = []
     if not isinstance(link, BenchLink):
-        yield
+        yield warnings
         return
     path = path_beside(rig_file, ".links.json")
     with suppress(FileNotFoundError, ValueError, TypeError):  # the rules of a damaged file expire by themselves
@@ -29,12 +33,12 @@ def keep_manual_rules(link: Link, rig_file: str, *, read_only: bool = False) -> 
             LinkRule(rule_id, action, tuple(sources), tuple(targets), amount=amount)
             for rule_id, action, sources, targets, amount in json.loads(path.read_text(encoding="utf-8"))
         ]
-        link.adopt(rules)
+        warnings = link.adopt(rules)
     if read_only:
-        yield
+        yield warnings
         return
     try:
-        yield
+        yield warnings
     finally:
         if rows := [
             (rule.id, rule.action, rule.sources, rule.targets, rule.amount) for rule in link.rules_beside_proxy
