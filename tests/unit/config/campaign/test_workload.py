@@ -18,6 +18,8 @@ from mqtt_helpers import MosquittoBroker, free_port, wait_until
 pytestmark = [pytest.mark.system, pytest.mark.needs("mosquitto")]
 BOARDS = ("b1", "b2", "b3")
 CLUSTER_ID = 7
+# For boards that all answer. On a busy host, a late answer would bring a retry, a timeout or a spare client.
+PATIENT = {"spare_clients": 0, "attempt_timeout_s": 10, "operation_timeout_s": 20}
 
 
 REJECTION_STATUSES = {"busy": schema.BUSY, "expired": schema.EXPIRED, "full": schema.FULL, "decided full": schema.FULL}
@@ -121,7 +123,7 @@ def lab(tmp_path):
 
 
 def test_healthy_boards_answer_all_operations(lab):
-    operations, workload = lab.run_workload(60, spare_clients=0)  # on a busy host, spare ones would step in
+    operations, workload = lab.run_workload(60, **PATIENT)
     assert all(operation.outcome in (Outcome.OK, Outcome.FAIL) for operation in operations)
     assert {operation.status for operation in operations} <= {"ok", "mismatch"}
     assert {operation.operation for operation in operations} == {"put", "get", "cas"}
@@ -145,8 +147,7 @@ def test_healthy_boards_answer_all_operations(lab):
 
 def test_workload_is_deterministic_per_seed(lab):
     def operation_choices(seed):
-        patient = {"spare_clients": 0, "attempt_timeout_s": 10, "operation_timeout_s": 20}  # a retry asks another board
-        operations, workload = lab.run_workload(40, seed=seed, clients=1, **patient)
+        operations, workload = lab.run_workload(40, seed=seed, clients=1, **PATIENT)
         workload.close()
         lab.boards.registers.clear()
         lab.boards._sessions.clear()
@@ -159,7 +160,7 @@ def test_workload_is_deterministic_per_seed(lab):
 
 def test_silent_board_triggers_retry_on_another_board(lab):
     lab.boards.behaviours["b1"] = "deaf afterwards"
-    operations, _ = lab.run_workload(40)
+    operations, _ = lab.run_workload(40, operation_timeout_s=20)
     assert all(operation.status in ("ok", "mismatch") for operation in operations)
     attempts = Counter((client, request) for _board, client, request in lab.boards.received_requests)
     assert max(attempts.values()) >= 2
@@ -182,7 +183,7 @@ def test_timeout_retires_process_and_client_id(lab):
 @pytest.mark.parametrize("behaviour", ["busy", "full"])
 def test_rejection_is_definite_failure(lab, behaviour):
     lab.boards.behaviours = dict.fromkeys(BOARDS, behaviour)
-    operations, _ = lab.run_workload(12)
+    operations, _ = lab.run_workload(12, **PATIENT)
     assert {(operation.outcome, operation.status) for operation in operations} == {(Outcome.FAIL, behaviour)}
     assert {operation.process for operation in operations} == {0, 1, 2}
     assert {operation.client for operation in operations} == {1000, 1001, 1002}
@@ -190,7 +191,7 @@ def test_rejection_is_definite_failure(lab, behaviour):
 
 def test_expired_session_starts_new_client(lab):
     lab.boards.behaviours = dict.fromkeys(BOARDS, "expired")
-    operations, _ = lab.run_workload(9)
+    operations, _ = lab.run_workload(9, **PATIENT)
     assert {(operation.outcome, operation.status) for operation in operations} == {(Outcome.FAIL, "expired")}
     assert {operation.process for operation in operations} == {0, 1, 2}
     assert len({operation.client for operation in operations}) == len(operations)
