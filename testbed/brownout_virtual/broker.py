@@ -1,4 +1,4 @@
-"""The broker of a virtual lab, as a child process: mosquitto if it is installed, otherwise iotcore (from pip).
+"""The broker of a virtual lab, as a child process: mosquitto if it starts here, otherwise iotcore (from pip).
 
 It keeps the same port, even across kills. Its state comes from the kernel's process state and from whether the port
 accepts connections. Must not know about boards: the proxy decides what passes between them.
@@ -12,7 +12,6 @@ import importlib.util
 import json
 import os
 import re
-import shutil
 import signal
 import socket
 import subprocess
@@ -22,8 +21,15 @@ from pathlib import Path
 from typing import Any
 
 from brownout.errors import extra_install_command
+from brownout.util.mosquitto import (
+    CONFIG_NAME,
+    NOT_INSTALLED,
+    describe_mosquitto_problem,
+    find_mosquitto,
+    lab_config_lines,
+)
 
-from .process import REAP_WITHIN_S, SYSTEM_PATH, BoundedLog, LabError, describe_exit, process_state, run_program
+from .process import REAP_WITHIN_S, BoundedLog, LabError, describe_exit, process_state, run_program
 
 HOST = "127.0.0.1"
 LISTENS_WITHIN_S = 30.0  # a Python broker takes a while to load
@@ -80,18 +86,22 @@ class Broker:
     _stdin_pipe_fd: int | None = None  # iotcore exits when its standard input is closed
     _should_run = False
     mqtt5_port: int | None = None  # iotcore has a port of its own for MQTT 5
+    warning = ""  # why it is iotcore, although mosquitto is installed
 
     def __init__(self, directory: Path, log: BoundedLog, kind: str | None = None, more: Sequence[str] = ()) -> None:
         """more: further lines of mosquitto.conf."""
         self._port_holders: list[socket.socket] = []
         self.port = self._reserve_port()
         self._log = log
-        mosquitto = shutil.which("mosquitto", path=SYSTEM_PATH)
-        if mosquitto is not None and kind in (None, "mosquitto"):
+        mosquitto = find_mosquitto()
+        problem = "" if kind == "iotcore" else describe_mosquitto_problem(directory)
+        if mosquitto is not None and not problem and kind != "iotcore":
             self.kind, self.version = "mosquitto", mosquitto_version(mosquitto)
             self._command = [mosquitto, "-c", str(self._write_mosquitto_config(directory, more))]
         elif importlib.util.find_spec("iotcore") is not None and kind in (None, "iotcore"):
             self.kind, self.version = "iotcore", importlib.metadata.version("iotcore")
+            if problem not in ("", NOT_INSTALLED):
+                self.warning = f"the lab's broker is iotcore, because {problem}"
             path = directory / "rumqttd.toml"
             self.mqtt5_port = self._reserve_port()
             listeners = [
@@ -100,6 +110,9 @@ class Broker:
             ]
             path.write_text(RUMQTTD + "".join(listeners), encoding="utf-8")
             self._command = [sys.executable, "-c", IOTCORE, json.dumps({"config_path": str(path)})]
+        elif problem not in ("", NOT_INSTALLED):
+            alternative = "" if kind else f"; or install iotcore with: {extra_install_command('virtual')}"
+            raise LabError(f"this lab needs {kind or 'an MQTT broker'}, but {problem}{alternative}")
         else:
             broker_name = kind or "MQTT broker"
             raise LabError(f"no {broker_name}: install mosquitto, or iotcore with: {extra_install_command('virtual')}")
@@ -113,20 +126,8 @@ class Broker:
         return int(holder.getsockname()[1])
 
     def _write_mosquitto_config(self, directory: Path, extra_lines: Sequence[str]) -> Path:
-        lines = [
-            f"listener {self.port} {HOST}",
-            "allow_anonymous true",
-            "set_tcp_nodelay true",  # without it every small message may wait 40 ms
-            "persistence false",
-            "log_dest stderr",
-            "log_type error",
-            "max_queued_messages 10000",
-        ]
-        if os.geteuid() == 0:
-            lines.append("user root")  # or mosquitto switches to a user who cannot read this file
-        lines += extra_lines
-        path = directory / "mosquitto.conf"
-        path.write_text("\n".join(lines) + "\n", encoding="utf-8")
+        path = directory / CONFIG_NAME
+        path.write_text("\n".join([*lab_config_lines(self.port), *extra_lines]) + "\n", encoding="utf-8")
         return path
 
     async def start(self) -> None:

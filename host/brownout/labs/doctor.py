@@ -28,6 +28,7 @@ from ..hardware.gateway.computers import find_remote_micropython
 from ..hardware.gateway.connection import LocalGateway, SshGateway, open_gateway
 from ..hardware.gateway.setup import LEASE_TOOL, SERIAL_TOOL, missing_netem_warning
 from ..hardware.transport.cable import open_port
+from ..util.mosquitto import NOT_INSTALLED, describe_mosquitto_problem, find_mosquitto
 from .bench import AccessPointSpec, BenchSpec
 from .bench.owner_script import network_tools_used
 from .bench.power import PowerSwitch
@@ -69,13 +70,15 @@ def check_micropython() -> str:
 
 
 def check_broker_installed() -> str:
-    """Finds mosquitto, or else the iotcore package."""
-    program = shutil.which("mosquitto", path=SYSTEM_PATH)
-    if program is not None:
-        return program
+    """Starts mosquitto as a lab does. If that fails, a lab uses iotcore, and the result says why."""
+    problem = describe_mosquitto_problem()
+    if not problem:
+        return str(find_mosquitto())
     if importlib.util.find_spec("iotcore") is not None:
-        return "iotcore (mosquitto is not installed)"
-    raise RigError(f"no MQTT broker: install mosquitto, or {extra_install_command('virtual')}")
+        return f"iotcore ({problem})" if problem == NOT_INSTALLED else f"iotcore, because {problem}"
+    if problem == NOT_INSTALLED:
+        raise RigError(f"no MQTT broker: install mosquitto, or {extra_install_command('virtual')}")
+    raise RigError(f"no MQTT broker: {problem}; or install iotcore with: {extra_install_command('virtual')}")
 
 
 def check_sshd() -> str:

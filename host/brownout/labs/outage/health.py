@@ -34,7 +34,7 @@ def require_capable_broker(lacking_features: Collection[str]) -> None:
     if lacking_features:
         raise RigError(
             f"the firmware uses {' and '.join(lacking_features)} of MQTT 5, which the broker iotcore gets wrong;"
-            " install mosquitto (apt install mosquitto), and it is used instead"
+            " install mosquitto (apt install mosquitto), and it is used instead if `brownout rig doctor` can start it"
         )
 
 
