@@ -71,6 +71,7 @@ def _read_selector(table: TomlTable, name: str) -> Selector:
         return names
     if not isinstance(value, str):
         raise table.make_error(name, short_repr(value), kinds.SELECTOR_HELP)
+    value = kinds.SELECTOR_SYNONYMS.get(value, value)
     is_random_count = re.fullmatch(r"random:(?!0+%?$)([0-9]{1,4}|([0-9]{1,2}|100)%)", value)
     valid_selectors = kinds.SELECTOR_WORDS
     if not is_random_count and value not in valid_selectors and not value.startswith(kinds.SITE_SELECTOR_PREFIX):

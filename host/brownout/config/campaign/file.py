@@ -157,6 +157,8 @@ class Campaign:
     sim: Mapping[str, Any] = field(default_factory=dict)  # replaces times in a simulated rig's [sim]
     names: tuple[str, ...] = ()  # what links and faults may call the first board, the second, and so on
     document: TomlTable | None = field(default=None, compare=False, repr=False)  # what it was read from
+    # The campaign before `--for` changed its duration. The planner draws its faults first, so that they stay the same.
+    as_written: Campaign | None = field(default=None, compare=False, repr=False)
 
     @property
     def boards(self) -> int:

@@ -37,6 +37,8 @@ MAX_REPEATED_FAULTS = 10_000  # each one waits in its own thread
 
 def fit_campaign_to_rig(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[str, ...]]:
     notes: list[str] = []
+    if campaign.as_written is not None:
+        campaign = replace(campaign, as_written=fit_campaign_to_rig(campaign.as_written, rig)[0])
     rig = rig if campaign.under_test else rig.to_flash()
     campaign = substitute_unsupported_faults(campaign, rig, notes)
     if rig.place.fits_campaigns:
@@ -182,6 +184,7 @@ def with_duration(campaign: Campaign, duration_s: float) -> Campaign:
     """Changes a campaign's duration. A nemesis fills the new duration; listed faults are repeated or dropped."""
     if not 0.5 <= duration_s <= MAX_DURATION_S:
         raise UsageError(f"--for: {duration_s:g} s; allowed: from 0.5 s to {MAX_DURATION_S / 3600:g} h")
+    as_written = campaign.as_written or campaign
     repetitions = range(ceil(duration_s / campaign.duration_s))
     repeated_faults = (
         replace(fault, at_s=fault.at_s + repetition * campaign.duration_s)
@@ -201,7 +204,7 @@ def with_duration(campaign: Campaign, duration_s: float) -> Campaign:
             campaign = _leave_out(campaign, fault, f"the run ends at {duration_s:g} s")
     if campaign.under_test is not None:  # a length is one of a single timeline
         campaign = replace(campaign, under_test=replace(campaign.under_test, by_kind=False))
-    return replace(campaign, duration_s=duration_s, faults=faults)
+    return replace(campaign, duration_s=duration_s, faults=faults, as_written=as_written)
 
 
 def slow_down_campaign(campaign: Campaign, factor: float) -> Campaign:

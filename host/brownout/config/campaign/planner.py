@@ -34,18 +34,16 @@ from ..faults.planned import PlannedFault, _to_sorted_json
 from ..rig.file import PlannedBoard, Rig, choose_boards
 from ..rig.ledger import SET_ASIDE_BOARD_ADVICE, read_set_aside_boards
 from ..rig.sites import Sites, validate_site_boards
-from .field_failures import CHURN
+from .fault_draws import NEMESIS, draw_faults, draw_nemesis_specs
 from .file import Campaign, FaultSpec, NemesisSpec, Selector, load_campaign
 from .fit import fault_support, fit_campaign_to_rig
 from .network import Network, abbreviate_boards
 from .topology_support import connect_boards
 from .under_test import UnderTest
 
-MAX_NEMESIS_FAULTS = 100_000  # more than one a second for a whole day
 PROPOSER = "proposer"
 # copied to the plan
 COPIED_FIELDS = ("protocols", "options", "checker", "sources", "sites", "under_test", "program", "network", "sim")
-NEMESIS = "nemesis"  # the table that draws random faults; error messages name it as their place
 MIN_DRIFT_MS = 50  # a smaller drift is hard to tell from the errors of reading a clock
 
 
@@ -136,13 +134,7 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
     planner.validate_operation_boards()
     if campaign.sites is not None:
         validate_site_boards(campaign.sites, planner.board_names, campaign.source)
-    drafts = [planner.plan_fault(spec) for spec in campaign.faults]
-    if campaign.nemesis:
-        drafts += [planner.plan_fault(spec) for spec in planner.generate_nemesis_faults(campaign.nemesis)]
-    if churn := campaign.churn:
-        churning = planner.plan_fault(FaultSpec(CHURN, churn.kind, 0.0, 0.0, select=churn.select)).boards
-        drafts += map(planner.plan_fault, churn.draw_faults(churning, campaign.duration_s, seed, campaign.source))
-    drafts.sort(key=lambda draft: draft.at_s)
+    drafts = sorted(draw_faults(planner, seed), key=lambda draft: draft.at_s)
     faults = tuple(
         PlannedFault(**{**vars(draft), "id": f"f{number:02}"}) for number, draft in enumerate(drafts, start=1)
     )
@@ -526,22 +518,10 @@ class FaultPlanner:
 
     def generate_nemesis_faults(self, nemesis: NemesisSpec) -> list[FaultSpec]:
         """Draws the random faults of a [nemesis] table, until the campaign's duration is filled."""
-        specs: list[FaultSpec] = []
-        at_s = self.random.uniform(*nemesis.every_s)
-        while len(specs) <= MAX_NEMESIS_FAULTS:  # no estimate will do: one long fault can end the series early
-            kind = self.random.choice(nemesis.kinds)
-            for_s = round(self.random.uniform(*nemesis.for_s), 3) if kinds.KINDS[kind].has_duration else 0.0
-            if at_s + for_s > self.campaign.duration_s:
-                return specs
-            specs.append(self._generate_random_fault(kind, round(at_s, 3), for_s))
-            at_s += self.random.uniform(*nemesis.every_s)
-        count = round(2 * self.campaign.duration_s / sum(nemesis.every_s))
-        raise UsageError(
-            f"{self.campaign.source}: nemesis.every_s: that makes about {count} faults; allowed:"
-            f" {MAX_NEMESIS_FAULTS}. Raise it, or shorten the run"
-        )
+        return draw_nemesis_specs(self, nemesis, self.campaign.duration_s)[0]
 
-    def _generate_random_fault(self, kind: str, at_s: float, for_s: float) -> FaultSpec:
+    def generate_random_fault(self, kind: str, at_s: float, for_s: float) -> FaultSpec:
+        """Draws the selector, shape and parameters of a fault of the nemesis."""
         random = self.random
         fault_kind = kinds.KINDS[kind]
         select: Selector | None = fault_kind.default_selector

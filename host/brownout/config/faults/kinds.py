@@ -19,6 +19,7 @@ SELECTOR_WORDS = (
     *("one", "minority", "majority", "all", "proposer"),
     *("voters", "learners", "serial", "malicious", "beyond"),
 )
+SELECTOR_SYNONYMS = {"leader": "proposer"}
 SITE_SELECTOR_PREFIX = "site:"  # prefix of the selector `site:NAME`, which selects that site's boards
 FOR_GOOD = "for_good"  # among a fault's parameters: it is never healed
 LASTING_KINDS = ("cut", "isolate", "split", "loss", "delay")  # the kinds that may have it

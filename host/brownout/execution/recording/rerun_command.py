@@ -58,6 +58,9 @@ def rerun_manifest_keys(
     If the campaign differs from its file, it is written to `folder`. firmware_folder: the boards' firmware, if it is
     not the one that this process imports.
     """
+    duration_args = []
+    if campaign.as_written is not None:  # the faults that a seed draws depend on the duration as it was written
+        campaign, duration_args = campaign.as_written, ["--for", f"{campaign.duration_s:.15g}s"]
     firmware_folder = firmware_folder or firmware.selected_folder()
     firmware_keys = {} if firmware_folder is None else {"firmware": str(firmware_folder.resolve())}
     rig_argument = _file_argument(rig.source, (resources.rigs_directory(),))
@@ -75,6 +78,7 @@ def rerun_manifest_keys(
         campaign_argument = str(folder.absolute() / "campaign.toml")
     argv = [
         *rerun_argv(campaign_argument or "", rig_argument, seed, from_explore=from_explore, tags=rig.tags),
+        *duration_args,
         *rig.place.cli_args,
     ]
     argv += ["--trust-switches"] if trust_switches else []

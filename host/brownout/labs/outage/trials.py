@@ -38,7 +38,8 @@ class Trial(NamedTuple):
 def select_outage(campaign: Campaign, kind: str) -> Campaign:
     if campaign.under_test is None:
         raise UsageError(f"--outage: {campaign.source} has no [under_test], so it is no test of your own firmware")
-    return replace(campaign, under_test=replace(campaign.under_test, by_kind=True, only=kind, search_s=0.0))
+    under_test = replace(campaign.under_test, by_kind=True, only=kind, search_s=0.0)
+    return replace(campaign, under_test=under_test, as_written=None)
 
 
 def split_into_trials(campaign: Campaign) -> list[Trial]:
