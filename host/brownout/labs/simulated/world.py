@@ -97,6 +97,7 @@ class SimWorld:
         self.random = Random(f"{seed} world")
         self.power_change_listener: Callable[[], None] = lambda: None
         self.send_listeners: list[Callable[[str], None]] = []  # called with the name of each board that sends to others
+        self.service_users: set[str] = set()  # the boards that have called one of Maelstrom's services
         self.traced = True  # False if the hash is not needed
         self._trace = hashlib.blake2b(digest_size=16)
         self._trace_buffer = bytearray()  # trace data that is not hashed yet

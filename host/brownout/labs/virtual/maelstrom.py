@@ -248,6 +248,7 @@ class MaelstromWorld(SimWorld):
                 self.mesh(sender, receiver.number, line, arrival_ns)
         elif target in self._services:
             self.message_count += 1
+            self.service_users.add(board.name)
             self.engine.call_at(
                 arrival_ns, self._send_over_link, board.name, HOST, line, partial(self._call_service, board, message)
             )

@@ -83,7 +83,5 @@ class ProgramTestbed(SimTestbed):
     def describe_surroundings(self) -> dict[str, Any]:
         failures = self._host_monitor.infrastructure_failures()
         suspensions = [failure for failure in failures if failure.what == "machine"]  # stalls are already the lab's
-        return starvation_and_failure_manifest_entries(self.starvation_monitor.to_json(), suspensions)
-
-    def last_facts(self) -> dict[str, Any]:
-        return {**super().last_facts(), **self.describe_surroundings()}
+        starvation = self.starvation_monitor.to_json()
+        return super().describe_surroundings() | starvation_and_failure_manifest_entries(starvation, suspensions)
