@@ -23,6 +23,7 @@ from brownout.contracts import Gateway
 from brownout.errors import RigError, UsageError
 from brownout.hardware.gateway.computers import wait_for_computer
 from brownout.hardware.gateway.connection import CONNECT_TIMEOUT_S, LocalGateway, SshGateway, open_gateway
+from brownout.hardware.gateway.login_errors import explain_login_error
 from brownout.labs.desk.port_forwarding import PortForwarder
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
@@ -315,8 +316,8 @@ def test_failed_logins_leave_no_connection_open(sshd: Sshd, tmp_path: Path) -> N
 def test_slow_login_is_not_rejection(sshd: Sshd) -> None:
     with serve_one_connection(sshd, SlowServer(login_s=CONNECT_TIMEOUT_S + 0.5)) as spec:
         assert can_log_in(spec)
-    message = SshGateway(sshd.spec)._explain_connection_error(
-        paramiko.AuthenticationException("Authentication timeout.")
+    message = explain_login_error(
+        sshd.spec, SshGateway(sshd.spec).login, paramiko.AuthenticationException("Authentication timeout.")
     )
     assert "no login within" in message
 

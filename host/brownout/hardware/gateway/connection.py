@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import os
 import shlex
 import socket
 import threading
@@ -31,18 +32,12 @@ from ...config.rig.boards import GatewaySpec
 from ...contracts import CommandResult, Gateway
 from ...errors import GatewayToolError, RigError, UsageError
 from .debug_log import log_command
-from .ssh_config import SshLogin, parse_destination, resolve_login
-from .ssh_keys import (
-    HostKeyMismatchError,
-    KnownHostPolicy,
-    LoginKeys,
-    RevokedHostKeyError,
-    UnknownHostError,
-    is_login_timeout,
-)
+from .login_errors import LOGIN_TIMEOUT_S, explain_login_error
+from .login_keys import LoginKeys, is_login_timeout
+from .ssh_config import ADDRESS_FAMILIES, SshLogin, parse_destination, resolve_login
+from .ssh_keys import HostKeyMismatchError, KnownHostPolicy, RevokedHostKeyError, UnknownHostError
 
 CONNECT_TIMEOUT_S = 5.0
-LOGIN_TIMEOUT_S = 30.0  # PAM, a slow disk or a failing DNS lookup can take long; sshd itself waits for 120 s
 CHANNEL_TIMEOUT_S = 5.0  # on a dead link a new command would otherwise wait for an hour
 KEEP_ALIVE_S = 5
 KILL_GRACE_S = 1  # between SIGTERM and SIGKILL, for a command that has timed out
@@ -386,42 +381,17 @@ class SshGateway(_CommandRunner):
 
     def _open_connection(self) -> _SingleOpenConnection:
         spec, login = self.spec, self.login
-        keys = LoginKeys(spec, login)
         if spec.known_hosts and not Path(spec.known_hosts).is_file():
             raise RigError(f"gateway {self.name}: its known hosts file does not exist: {spec.known_hosts}")
-        host_policy = KnownHostPolicy(
-            [path for path in login.known_hosts if Path(path).is_file()], login.host_key_names
-        )
-        connection = _SingleOpenConnection(
-            login.host,
-            user=login.user,
-            port=login.port,
-            connect_timeout=CONNECT_TIMEOUT_S,
-            config=fabric.Config(
-                overrides={"load_ssh_configs": False, "runners": {"remote": _FastRemoteRunner}}, lazy=True
-            ),
-            connect_kwargs={
-                "auth_strategy": keys,
-                "disabled_algorithms": {"keys": host_policy.disabled_algorithms},
-                "banner_timeout": CONNECT_TIMEOUT_S,
-                "auth_timeout": LOGIN_TIMEOUT_S,
-                "channel_timeout": CHANNEL_TIMEOUT_S,
-            },
-        )
-        connection.client.set_missing_host_key_policy(host_policy)
-        if self._jump_host is not None:
-            connection.connect_kwargs["sock"] = self._jump_host.open_tcp_channel(login.host, login.port)
-        try:
-            if login.proxy_command:
-                connection.connect_kwargs["sock"] = paramiko.ProxyCommand(shlex.join(["sh", "-c", login.proxy_command]))
-            connection.open()
-        except Exception as error:
-            # Fabric closes only connections that logged in. With ten failed ones left open, sshd refuses new ones.
-            connection.client.close()
-            error_class = LoginRefusedError if isinstance(error, paramiko.AuthenticationException) else RigError
-            is_refusal = isinstance(error, _REFUSAL_ERRORS) and not is_login_timeout(error)
-            absence_class = UnknownNameError if isinstance(error, socket.gaierror) else GatewayUnreachableError
-            raise (error_class if is_refusal else absence_class)(self._explain_connection_error(error, keys)) from error
+        if login.proxy_command and login.option("proxyusefdpass"):
+            raise RigError(
+                f"gateway {self.name}: Brownout lacks ProxyUseFdpass; give {spec.host} a ProxyCommand that passes the "
+                "data on, such as `nc %h %p`, and `ProxyUseFdpass no`"
+            )
+        known_hosts = [path for path in login.known_hosts if os.access(path, os.R_OK) and Path(path).is_file()]
+        host_policy = KnownHostPolicy(known_hosts, login.host_key_names, login.revoked_host_keys)
+        with contextlib.closing(LoginKeys(spec, login)) as keys:
+            connection = self._log_in(keys, host_policy)
         transport = connection.transport
         if not login.is_indirect:
             transport.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -433,31 +403,45 @@ class SshGateway(_CommandRunner):
         transport.channel_timeout = CHANNEL_TIMEOUT_S
         return connection
 
-    def _explain_connection_error(self, error: Exception, keys: LoginKeys | None = None) -> str:
-        """Explains why there is no connection, and what to try."""
-        login, known_hosts = self.login, ", ".join(self.login.known_hosts)
-        prefix = f"gateway {self.name}: {login.user}@{self._address}"
-        ssh_command = f"ssh -p {login.port} {login.user}@{self.spec.host}"
-        if isinstance(error, UnknownHostError):
-            remedy = f"ssh-keyscan -p {login.port} {login.host} >> {login.known_hosts[0]}"
-            remedy = f"log in once with {ssh_command}" if login.is_indirect else remedy
-            return f"{prefix}: unknown host, refused. Its key is {error}. If that is right: {remedy}"
-        if isinstance(error, RevokedHostKeyError):
-            return f"{prefix}: refused: {known_hosts} revokes its key ({error}) as compromised"
-        if isinstance(error, HostKeyMismatchError | IncompatiblePeer):
-            return f"{prefix}: the host key is not the one in {known_hosts}; is it another machine, or reinstalled?"
-        if is_login_timeout(error):
-            return (
-                f"{prefix}: no login within {LOGIN_TIMEOUT_S:g} s; is the gateway busy, or is sshd waiting for DNS "
-                "(`UseDNS no` in sshd_config)?"
-            )
-        if isinstance(error, paramiko.AuthenticationException):
-            return f"{prefix}: the key {keys} was refused; is its public key in authorized_keys there?"
-        if isinstance(error, paramiko.ssh_exception.NoValidConnectionsError | ConnectionError | TimeoutError):
-            return f"{prefix}: no connection ({error}); is the gateway on, and sshd running at that port?"
-        if isinstance(error, socket.gaierror):
-            return f"{prefix}: no such host name ({error.strerror}); is it spelled right, and the machine on?"
-        return f"{prefix}: no connection: {str(error) or type(error).__name__}; try: {ssh_command}"
+    def _log_in(self, keys: LoginKeys, host_policy: KnownHostPolicy) -> _SingleOpenConnection:
+        login = self.login
+        configured_timeout = login.option("connecttimeout")
+        timeout_s = max(CONNECT_TIMEOUT_S, int(configured_timeout) if configured_timeout.isdigit() else 0)
+        connection = _SingleOpenConnection(
+            login.host,
+            user=login.user,
+            port=login.port,
+            connect_timeout=timeout_s,
+            config=fabric.Config(
+                overrides={"load_ssh_configs": False, "runners": {"remote": _FastRemoteRunner}}, lazy=True
+            ),
+            connect_kwargs={
+                "auth_strategy": keys,
+                "transport_factory": host_policy.create_transport,
+                "banner_timeout": timeout_s,
+                "auth_timeout": LOGIN_TIMEOUT_S,
+                "channel_timeout": CHANNEL_TIMEOUT_S,
+            },
+        )
+        connection.client.set_missing_host_key_policy(host_policy)
+        if self._jump_host is not None:
+            connection.connect_kwargs["sock"] = self._jump_host.open_tcp_channel(login.host, login.port)
+        try:
+            if login.proxy_command:
+                command = [os.environ.get("SHELL") or "sh", "-c", login.proxy_command]  # as ssh runs it
+                connection.connect_kwargs["sock"] = paramiko.ProxyCommand(shlex.join(command))
+            elif not login.is_indirect:
+                connection.connect_kwargs["sock"] = _open_socket(login, timeout_s)
+            connection.open()
+        except Exception as error:
+            # Fabric closes only connections that logged in. With ten failed ones left open, sshd refuses new ones.
+            connection.client.close()
+            error_class = LoginRefusedError if isinstance(error, paramiko.AuthenticationException) else RigError
+            is_refusal = isinstance(error, _REFUSAL_ERRORS) and not is_login_timeout(error)
+            absence_class = UnknownNameError if isinstance(error, socket.gaierror) else GatewayUnreachableError
+            message = explain_login_error(self.spec, login, error, keys, host_policy)
+            raise (error_class if is_refusal else absence_class)(message) from error
+        return connection
 
     def open_stream(self, argv: Sequence[str]) -> CommandStream:
         """Starts a long-running interactive command, in a separate session on the same connection."""
@@ -503,6 +487,19 @@ class SshGateway(_CommandRunner):
             self._close_connection()
         if self._jump_host is not None:
             self._jump_host.close()
+
+
+def _open_socket(login: SshLogin, timeout_s: float) -> socket.socket:
+    """Connects to the first of a host's addresses that answers, as AddressFamily and BindAddress allow."""
+    family = ADDRESS_FAMILIES.get(login.option("addressfamily"), socket.AF_UNSPEC)
+    source = (login.option("bindaddress"), 0) if login.option("bindaddress") else None
+    addresses: list[Any] = [info[4] for info in socket.getaddrinfo(login.host, login.port, family, socket.SOCK_STREAM)]
+    # The numeric form keeps the interface of a link-local address, as in fe80::1%eth0.
+    *others, last = (socket.getnameinfo(address, socket.NI_NUMERICHOST)[0] for address in addresses)
+    for host in others:
+        with contextlib.suppress(OSError):
+            return socket.create_connection((host, login.port), timeout_s, source)
+    return socket.create_connection((last, login.port), timeout_s, source)
 
 
 def _open_jump_host(name: str, login: SshLogin, depth: int) -> SshGateway | None:

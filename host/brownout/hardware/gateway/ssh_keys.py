@@ -1,29 +1,32 @@
-"""Decides from known_hosts which hosts to trust, and loads the login keys.
+"""Decides from known_hosts which hosts to trust.
 
 known_hosts is parsed as ssh parses it (sshd(8), "SSH_KNOWN_HOSTS FILE FORMAT"). Unusable lines, such as those for
-certificate authorities or SSH 1, are skipped. Must not connect.
+SSH 1, are skipped. Must not connect.
 """
 
 from __future__ import annotations
 
 import base64
 import binascii
+import fnmatch
 import hashlib
 import hmac
 import re
+import subprocess
+import tempfile
+import time
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import paramiko
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
 
-from ...config.rig.boards import GatewaySpec
-from ...errors import RigError
-from .ssh_config import SshLogin
+from .login_keys import CERTIFICATE_SUFFIX, public_key_bytes
+from .ssh_config import SSH_PORT
 
-SSH_PORT = 22
+REVOCATION_LIST_MAGIC = b"SSHKRL"
 REVOKED_MARKER, AUTHORITY_MARKER = "@revoked", "@cert-authority"
 RSA_ALGORITHMS = ("rsa-sha2-512", "rsa-sha2-256", "ssh-rsa")  # algorithms of signatures by one RSA key
 HOST_KEY_ALGORITHMS = (
@@ -47,40 +50,112 @@ class RevokedHostKeyError(paramiko.SSHException):
     """known_hosts marks this key as revoked."""
 
 
+def known_hosts_name(host: str, port: int) -> str:
+    return (host if port == SSH_PORT else f"[{host}]:{port}").lower()
+
+
 class KnownHostPolicy(paramiko.MissingHostKeyPolicy):
     """The keys in known_hosts for one host. paramiko is given no file, so it asks this policy about every key."""
 
-    def __init__(self, paths: Sequence[str], names: Sequence[tuple[str, int]]) -> None:
-        """names: the (host, port) pairs under which the files may list it."""
-        host_names = [(host if port == SSH_PORT else f"[{host}]:{port}").lower() for host, port in names]
-        self.trusted_keys: dict[bytes, str] = {}  # key -> its type
-        self.revoked_keys: set[bytes] = set()
-        for marker, host_patterns, key_type, key in (line for path in paths for line in _parse_known_hosts(path)):
-            if not any(_matches_host(host_name, host_patterns) for host_name in host_names):
-                continue
-            if marker == REVOKED_MARKER:
-                self.revoked_keys.add(key)
-            elif marker != AUTHORITY_MARKER:
-                self.trusted_keys[key] = key_type
+    def __init__(self, paths: Sequence[str], names: Sequence[tuple[str, int]], revoked_keys_file: str = "") -> None:
+        """names: the (host, port) pairs under which the files may list it. The first one that is listed decides."""
+        lines = [line for path in paths for line in _parse_known_hosts(path)]
 
-    @property
-    def disabled_algorithms(self) -> list[str]:
-        """The algorithms to disable, so that the host presents a type of key that the file has."""
-        key_types = set(self.trusted_keys.values())
-        accepted = {
+        def listed_keys(marker: str, host: str, port: int) -> dict[bytes, str]:
+            name = known_hosts_name(host, port)
+            return {key: kind for mark, hosts, kind, key in lines if mark == marker and _matches_host(name, hosts)}
+
+        self._host = names[0][0].lower()
+        self._revoked_keys_file = revoked_keys_file
+        # As for ssh, a host on another port that is not listed with it may be listed without it.
+        without_port = (self._host, SSH_PORT)
+        self.trusted_keys = next(filter(None, (listed_keys("", *name) for name in names)), {})  # key -> its type
+        self._keys_without_port = {} if self.trusted_keys else listed_keys("", *without_port)
+        self.revoked_keys = {key for name in (*names, without_port) for key in listed_keys(REVOKED_MARKER, *name)}
+        self._authorities = {key for name in (names[0], without_port) for key in listed_keys(AUTHORITY_MARKER, *name)}
+        self.presented_key = ""  # as in a line of known_hosts
+        self.certificate_problem = ""  # why an authority of known_hosts does not vouch for that key
+
+    def create_transport(self, *args: Any, **settings: Any) -> paramiko.Transport:
+        """paramiko's `transport_factory`. The host is asked first for a key that the files can vouch for."""
+        key_types = {*self.trusted_keys.values(), *self._keys_without_port.values()}
+        listed = [
             name
             for name in HOST_KEY_ALGORITHMS
             if name in key_types or (name in RSA_ALGORITHMS and "ssh-rsa" in key_types)
-        }
-        return [name for name in HOST_KEY_ALGORITHMS if accepted and name not in accepted]
+        ]
+        certified = [name + CERTIFICATE_SUFFIX for name in HOST_KEY_ALGORITHMS if self._authorities]
+        wanted = dict.fromkeys([*listed, *certified, *HOST_KEY_ALGORITHMS])
+
+        class Transport(paramiko.Transport):
+            @property
+            def preferred_keys(self) -> tuple[str, ...]:
+                supported = super().preferred_keys
+                return tuple(name for name in wanted if name in supported)
+
+        return Transport(*args, **settings)
 
     def missing_host_key(self, client: Any, hostname: str, key: Any) -> None:
         """Raises unless the key is trusted. The error includes the fingerprint, for the user to compare."""
         key_description = f"{key.get_name()} {key.fingerprint}"
-        if key.asbytes() in self.revoked_keys:
+        self.presented_key = f"{key.get_name()} {key.get_base64()}"
+        certificate = _parse_certificate(key)
+        authority = b"" if certificate is None else public_key_bytes(certificate.signature_key())
+        if {key.asbytes(), authority} & self.revoked_keys or self._is_in_revocation_file(key, authority):
             raise RevokedHostKeyError(key_description)
-        if key.asbytes() not in self.trusted_keys:
-            raise HostKeyMismatchError(key_description) if self.trusted_keys else UnknownHostError(key_description)
+        if key.asbytes() in self.trusted_keys or key.asbytes() in self._keys_without_port:
+            return
+        if self._authorities:
+            self.certificate_problem = self._find_certificate_problem(certificate, authority)
+            if not self.certificate_problem:
+                return
+        raise HostKeyMismatchError(key_description) if self.trusted_keys else UnknownHostError(key_description)
+
+    def _find_certificate_problem(self, certificate: serialization.SSHCertificate | None, authority: bytes) -> str:
+        if certificate is None or certificate.type != serialization.SSHCertificateType.HOST:
+            return "it has no host certificate that Brownout can read"
+        if authority not in self._authorities:
+            return "its certificate is from another authority"
+        try:
+            certificate.verify_cert_signature()
+        except InvalidSignature:
+            return "its certificate has a false signature"
+        if not certificate.valid_after <= time.time() < certificate.valid_before:
+            return "its certificate has expired, or is not valid yet"
+        principals = [name.decode(errors="replace") for name in certificate.valid_principals]
+        if principals and not any(fnmatch.fnmatchcase(self._host, name) for name in principals):
+            return f"its certificate is for {', '.join(principals)}, not for {self._host}"
+        return "its certificate has critical options" if certificate.critical_options else ""
+
+    def _is_in_revocation_file(self, key: Any, authority: bytes) -> bool:
+        """Applies RevokedHostKeys. As for ssh, a file that cannot be read revokes every key."""
+        if not self._revoked_keys_file:
+            return False
+        try:
+            data = Path(self._revoked_keys_file).read_bytes()
+            if not data.startswith(REVOCATION_LIST_MAGIC):
+                return any(base64.b64encode(blob) in data.split() for blob in (key.asbytes(), authority))
+            with tempfile.TemporaryDirectory() as folder:
+                Path(folder, "key.pub").write_bytes(_public_line(key))
+                command = ["ssh-keygen", "-Q", "-f", self._revoked_keys_file, str(Path(folder, "key.pub"))]
+                return subprocess.run(command, capture_output=True, check=False).returncode != 0
+        except OSError:
+            return True
+
+
+def _public_line(key: Any) -> bytes:
+    """What a host has presented, its certificate or else its key, as in a .pub file."""
+    blob = key.public_blob
+    kind, data = (blob.key_type, blob.key_blob) if blob else (key.get_name(), key.asbytes())
+    return bytes(kind.encode() + b" " + base64.b64encode(data))
+
+
+def _parse_certificate(key: Any) -> serialization.SSHCertificate | None:
+    try:
+        identity = serialization.load_ssh_public_identity(_public_line(key))
+    except (ValueError, UnsupportedAlgorithm):
+        return None
+    return identity if isinstance(identity, serialization.SSHCertificate) else None
 
 
 def _parse_known_hosts(path: str) -> Iterator[tuple[str, str, str, bytes]]:
@@ -116,97 +191,3 @@ def _matches_host(host_name: str, host_patterns: str) -> bool:
                 return False
             matched = True
     return matched
-
-
-class LoginKeys:
-    """paramiko's `auth_strategy`: offers the key of the rig file, or else those that ssh would, in order."""
-
-    def __init__(self, spec: GatewaySpec, login: SshLogin) -> None:
-        self._user = login.user
-        if spec.key and not Path(spec.key).is_file():
-            raise RigError(f"gateway {spec.name}: its private key file does not exist: {spec.key}")
-        self._keys = {spec.key: load_login_key(spec)} if spec.key else _find_default_keys(spec, login)
-
-    def __str__(self) -> str:
-        return ", ".join(self._keys)
-
-    def authenticate(self, transport: Any) -> None:
-        *first_keys, last_key = self._keys.values()
-        for key in first_keys:
-            try:
-                transport.auth_publickey(self._user, key)
-            except paramiko.AuthenticationException as error:
-                if is_login_timeout(error) or not transport.is_active():
-                    raise
-            else:
-                return
-        transport.auth_publickey(self._user, last_key)
-
-
-def is_login_timeout(error: Exception) -> bool:
-    """True if the login timed out, which paramiko reports as an authentication failure."""
-    return isinstance(error, paramiko.AuthenticationException) and "timeout" in str(error).lower()
-
-
-def _find_default_keys(spec: GatewaySpec, login: SshLogin) -> dict[str, Any]:
-    """Description -> key, for each usable key. Raises RigError if there is none."""
-    keys, problems = {}, []
-    for path in (path for path in login.keys if Path(path).is_file()):
-        try:
-            keys[path] = load_login_key(replace(spec, key=path, agent=False))
-        except RigError as error:
-            try:
-                keys[path] = _find_key_in_agent(replace(spec, key=path))
-            except RigError as agent_error:
-                problems.append(agent_error if "passphrase" in str(error) else error)
-    if login.tries_all_agent_keys:
-        with suppress(paramiko.SSHException):
-            known = [key.asbytes() for key in keys.values()]
-            others = [key for key in paramiko.Agent().get_keys() if key.asbytes() not in known]
-            keys |= {f"{key.fingerprint} of ssh-agent": key for key in others}
-    if not keys:
-        advice = "create one with ssh-keygen, and install it with ssh-copy-id"
-        raise problems[0] if problems else RigError(f"gateway {spec.name}: no key at {login.keys[0]}; {advice}")
-    return keys
-
-
-def load_login_key(spec: GatewaySpec) -> Any:
-    """Returns the login key: from its file, or from ssh-agent if the rig file asks for that."""
-    if spec.agent:
-        return _find_key_in_agent(spec)
-    prefix = f"gateway {spec.name}: the private key {spec.key}"
-    try:
-        return paramiko.PKey.from_path(spec.key)
-    except (TypeError, paramiko.PasswordRequiredException):  # cryptography's and paramiko's errors for an encrypted key
-        raise RigError(
-            f"{prefix} has a passphrase, and Brownout does not ask for one: set `agent = true` in the rig file and "
-            f"add the key to ssh-agent (ssh-add {spec.key}), or use a key without one"
-        ) from None
-    except (ValueError, paramiko.SSHException, paramiko.pkey.UnknownKeyType) as error:
-        raise RigError(f"{prefix} is invalid or incomplete; check it with ssh-keygen -y -f {spec.key}") from error
-    except OSError as error:
-        raise RigError(f"{prefix} cannot be read: {error.strerror}") from error
-
-
-def _find_key_in_agent(spec: GatewaySpec) -> Any:
-    public_key = _read_public_key(spec)
-    for key in paramiko.Agent().get_keys():
-        if key.asbytes() == public_key:
-            return key
-    raise RigError(
-        f"gateway {spec.name}: ssh-agent does not hold the key {spec.key}; add it with ssh-add {spec.key}, and "
-        "check that SSH_AUTH_SOCK points to the agent"
-    )
-
-
-def _read_public_key(spec: GatewaySpec) -> bytes:
-    """Reads the public key from KEY.pub, where ssh-keygen puts it, or from `key` itself."""
-    for path in (Path(f"{spec.key}.pub"), Path(spec.key)):
-        try:
-            return base64.b64decode(path.read_text(encoding="latin-1").split()[1], validate=True)
-        except (OSError, IndexError, binascii.Error):
-            continue
-    raise RigError(
-        f"gateway {spec.name}: {spec.key}.pub is missing, and is needed to find the key in ssh-agent; "
-        f"create it with ssh-keygen -y -f {spec.key}"
-    )
