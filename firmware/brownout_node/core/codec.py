@@ -4,7 +4,8 @@ Every value has exactly one encoding (the RFC's "core deterministic" one): short
 bytes. Any other input raises MessageError, and never another exception. However, fields that a later release has
 appended to a message are skipped, so that boards with different firmware can work together. Encoding is as strict as
 decoding, so a board never sends or stores data that it would refuse to read. A `[...]n` list is always a list of
-tuples, even with one type: `[b]8` is [(b"..",), ..]. This file must not know what a message means.
+tuples, even with one type: `[b]8` is [(b"..",), ..]. A float always has 32 bits, as on most boards. This file must not
+know what a message means.
 """
 
 import struct
@@ -23,6 +24,7 @@ _BOOLEAN = const(0x6F)
 _VALUE = const(0x76)
 _DIGEST = const(0x64)
 _BYTES = const(0x62)
+_FLOAT = const(0x66)
 
 # Minimum and maximum size in bytes of each string type: k, t, v, d, b.
 _SIZES = {0x6B: (1, 32), 0x74: (0, 64), 0x76: (0, 64), 0x64: (8, 8), 0x62: (0, 400)}
@@ -224,6 +226,11 @@ def _write_array(spec, fields, out):
             if value is not True and value is not False:
                 raise MessageError("field %d: not a boolean" % index)
             out.append(0xF5 if value else 0xF4)
+        elif field_type == _FLOAT:
+            if not isinstance(value, (int, float)):
+                raise MessageError("field %d: not a number" % index)
+            # CPython refuses to round a large number to infinity, as MicroPython does.
+            out.extend(struct.pack(">Bf", 0xFA, value * 1e300 if abs(value) > 3.4028235e38 else value))
         elif isinstance(field_type, tuple):
             if not isinstance(value, (tuple, list)) or len(value) > field_type[0]:
                 raise MessageError("field %d: not a list of at most %d" % (index, field_type[0]))
@@ -315,6 +322,10 @@ def read(items, data, at, out):
         if head < 24 and field_type == _UNSIGNED:  # the common case
             out.append(head)
             continue
+        if field_type == _FLOAT and head == 0xFA and at + 4 <= len(data):
+            out.append(struct.unpack_from(">f", data, at)[0])
+            at += 4
+            continue
         number = head & 31
         if number > 23:
             if number > 27:
@@ -348,7 +359,7 @@ def read(items, data, at, out):
             else:
                 raise MessageError("%d: wrong type" % at)
         else:
-            if field_type == _BOOLEAN or major != (2 if field_type == _BYTES or field_type == _DIGEST else 3):
+            if field_type not in _SIZES or major != (2 if field_type == _BYTES or field_type == _DIGEST else 3):
                 raise MessageError("%d: wrong type" % at)
             min_size, max_size = _SIZES[field_type]
             if not min_size <= number <= max_size:

@@ -9,6 +9,7 @@ A row is (id, name, fields); fields are `name:type` separated by spaces. Types:
   o  boolean                             k  text, 1 to 32 bytes of UTF-8 (a key or a short name)
   t  text, at most 64 bytes              v  text of at most 64 bytes, or null (a value)
   d  8 bytes, or null (a digest or id)   b  bytes, at most 400
+  f  number, rounded to a float of 32 bits
   [...]n  a list of at most n tuples of the types inside
 """
 

@@ -11,7 +11,6 @@ import os
 import shutil
 import socket
 import subprocess
-import sys
 from contextlib import closing
 from pathlib import Path
 from typing import cast
@@ -28,6 +27,7 @@ from ..hardware.gateway.computers import find_remote_micropython
 from ..hardware.gateway.connection import LocalGateway, SshGateway, open_gateway
 from ..hardware.gateway.setup import LEASE_TOOL, SERIAL_TOOL, missing_netem_warning
 from ..hardware.transport.cable import open_port
+from ..util.micropython import locate_micropython
 from ..util.mosquitto import NOT_INSTALLED, describe_mosquitto_problem, find_mosquitto
 from .bench import AccessPointSpec, BenchSpec
 from .bench.owner_script import network_tools_used
@@ -47,9 +47,7 @@ def check_compiler() -> str:
 
 
 def find_micropython() -> str:
-    """Finds the interpreter as the lab does: beside python, where `pip install` puts it, or else on the PATH."""
-    beside_python = Path(sys.executable).with_name("micropython")
-    program = str(beside_python) if beside_python.exists() else shutil.which("micropython")
+    program = locate_micropython()
     if program is None:
         raise RigError(f"`micropython` was not found, and virtual boards need it; {micropython_install_advice()}")
     return program

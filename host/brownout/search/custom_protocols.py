@@ -15,6 +15,7 @@ from brownout_node.core.node import Node
 
 from ..config.campaign.file import Campaign
 from ..output.replay.engine import MemoryJournal
+from ..subjects.protocols.own_modules import own_modules
 from ..subjects.protocols.registry import PROTOCOLS, protocol_config_entries, single_board_config
 
 # one factor for all of a protocol's times, since they often depend on each other
@@ -91,7 +92,8 @@ def _can_board_start(campaign: Campaign, options: ProtocolOptions) -> bool:
     """Whether a board starts with these options. A protocol may reject some combinations."""
     config = single_board_config({**campaign.timing, **protocol_config_entries(campaign.protocols, options)})
     try:
-        Node(config, MemoryJournal({}, schema.JOURNAL_VALID), ("", "", bytes(8), ""))
+        with own_modules(config.protocols):
+            Node(config, MemoryJournal({}, schema.JOURNAL_VALID), ("", "", bytes(8), ""))
     except Exception:
         return False
     return True

@@ -115,6 +115,9 @@ MISTAKES = {
     "50,000": (read_link_file, "1 2\n" * 50_100),
     ":2: it ends at 4": (read_outage_file, "b1,1,2\nb2,5,4"),
     ":1: .*ambiguous": (read_outage_file, "b1,03/01/2026 10:00,03/01/2026 11:00"),
+    ":2: the cell '#DIV/0!'": (read_link_file, "source,target,delay_ms\na,b,#DIV/0!"),
+    ":2: the cell '#WERT!'": (read_link_file, "source;target;delay_ms\na;b;#WERT!"),
+    ":2: the cell '#N/A'": (read_link_file, "a,b\n#N/A,b"),
     ":1: .*spreadsheet's number": (read_outage_file, "b1,46082.9653,46082.9681"),
     "10,000": (read_outage_file, "b1,1,2\n" * 10_100),
 }

@@ -19,6 +19,7 @@ from ...errors import UsageError
 from ...subjects.programs.command import MAELSTROM, PROGRAM_KEYS, Program, read_program
 from ...subjects.programs.protocol import PROGRAM, register_program_protocol
 from ...subjects.protocols import registry
+from ...subjects.protocols.declarations import check_declarations
 from ...subjects.protocols.imports import check_imports, check_schema_use
 from ...util import resources
 from ...util.text_decoding import decode_text
@@ -363,6 +364,7 @@ def _read_protocols(campaign_table: TomlTable) -> tuple[tuple[str, ...], dict[st
             file, text = _read_custom_source(campaign_table, "protocols", name)
             check_imports(file, text)
             names.append(registry.register_custom_protocol(file, text, sibling_files=sources))
+            check_declarations(file, text, registry.protocol_module(names[-1]))
             sources[file] = text
         elif name in registry.PROTOCOLS:
             names.append(name)

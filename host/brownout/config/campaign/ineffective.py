@@ -22,6 +22,7 @@ from ..rig.file import Rig
 from .board_settings import TIMING_KEYS
 from .fault_spec import FAULT_KEYS, keys_of_kind
 from .file import CAMPAIGN_TABLES, Campaign
+from .portability import list_portability_problems
 
 _IMPORT_PATTERN = re.compile(r"^\s*(?:from \S+ )?import (?:\([^)]*\)|.*)", re.MULTILINE)
 MAX_WORK_BITS = 22
@@ -51,6 +52,9 @@ def list_ineffective_settings(campaign: Campaign, package: Path | None = None, r
     if campaign.timing:
         warnings += _describe_board_settings(campaign, package or resources.firmware_package_directory())
     warnings += _describe_own_protocols(campaign.protocols)
+    is_flashed = rig is not None and not rig.place.imports_firmware  # then a fatal problem is refused instead
+    problems = list_portability_problems(campaign)
+    warnings += [str(problem) for problem in problems if not (problem.is_fatal and is_flashed)]
     if rig is not None:
         warnings += rig.place.describe_idle_keys(rig.boards, campaign.kinds, campaign.under_test is not None)
     return warnings

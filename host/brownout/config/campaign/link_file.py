@@ -28,6 +28,11 @@ ATTRIBUTES_BY_HEADING = {
 }
 _TUPLE_PATTERN = re.compile(r"\((-?\d+(?:, ?-?\d+)+)\)")  # the nodes of NetworkX's grids
 _ATTRIBUTE_PATTERN = re.compile(r"""['"‘“]([^'"‘’“”]+)['"’”]+\s*:\s*(?:np\.\w+\()?['"]?([^,})'"]*)""")
+# A spreadsheet's error: one of the English ones anywhere, or a whole cell that looks like one, such as #WERT! or ####.
+_SPREADSHEET_ERROR_PATTERN = re.compile(
+    r"#(?:DIV/0!|N/A\b|NAME\?|NULL!|NUM!|REF!|VALUE!)"
+    r'|(?<=[,;|\t"])#(?:[¡¿]?[^\W\da-z][^\sa-z,;|]*[!?]|N/?[BDV]|#{2,})(?="?\s*(?:[,;|\t]|$))'
+)
 LinkRow = tuple[int, list[str], dict[str, str]]  # line, the two ends, attributes
 
 
@@ -75,6 +80,8 @@ def _iter_link_rows(path: Path) -> Iterator[LinkRow]:
     lines, dictionaries = [], {}
     for number, text in text_table.read_table_lines(path, MAX_LINES):
         start, brace, rest = _TUPLE_PATTERN.sub(lambda match: re.sub(", ?", "_", match[1]), text).partition("{")
+        if error := _SPREADSHEET_ERROR_PATTERN.match(start, max(0, start.find("#"))):
+            raise UsageError(f"{path}:{number}: the cell {error[0]!r} is a spreadsheet's error; correct it there")
         start, comment_sign, _ = start.partition("#")
         if brace and not comment_sign:
             dictionaries[number] = dict(_ATTRIBUTE_PATTERN.findall(rest))

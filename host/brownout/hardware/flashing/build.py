@@ -10,7 +10,6 @@ import hashlib
 import json
 import os
 import re
-import subprocess
 import tempfile
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -18,14 +17,13 @@ from dataclasses import dataclass, field
 from functools import cache, cached_property, lru_cache, partial
 from pathlib import Path
 
-import mpy_cross
-
 from ...config.rig.boards import BoardModel
-from ...errors import RigError, UsageError
+from ...errors import UsageError
 from ...history.gc_tuning import disable_gc
 from ...subjects.protocols.digest_reports import with_digest_reports
 from ...subjects.protocols.registry import DEFAULT_PROTOCOLS
 from ...util import disk_cache, resources
+from ...util.micropython import run_mpy_cross
 from . import imports, syntax
 from .dead_code import remove_dead_code
 from .flash_program import WRITE_FILES_CODE
@@ -40,7 +38,6 @@ NATIVE_MARKER = re.compile(rb"^( *)# (native|viper)\n", re.MULTILINE)
 ENTRY_FILES = ("boot.py", "main.py")
 # the package in which main.py looks for the user's protocols if the firmware is frozen
 CUSTOM_PACKAGE = "brownout_node_own"
-COMPILE_TIMEOUT_S = 30.0
 COMPILE_WORKER_COUNT = os.cpu_count() or 1
 
 
@@ -227,23 +224,7 @@ def _read_source(path: Path) -> bytes:
 
 
 def compiler_version() -> str:
-    return _run_mpy_cross("--version", check=True).stdout.strip()
-
-
-def _run_mpy_cross(*args: str, check: bool = False) -> subprocess.CompletedProcess[str]:
-    try:
-        return subprocess.run(
-            [mpy_cross.mpy_cross, *args],
-            capture_output=True,
-            encoding="utf-8",
-            errors="replace",
-            check=check,
-            timeout=COMPILE_TIMEOUT_S,
-        )
-    except (OSError, subprocess.SubprocessError) as error:
-        raise RigError(
-            f"cannot run mpy-cross ({error}); reinstall it: pip install --force-reinstall mpy-cross"
-        ) from error
+    return run_mpy_cross("--version", check=True).stdout.strip()
 
 
 def _cache_folder() -> Path:
@@ -277,7 +258,7 @@ def _compile_source(path: Path, source: bytes, flags: tuple[str, ...]) -> bytes:
     with tempfile.TemporaryDirectory(prefix="brownout-mpy-") as folder:
         source_copy, output_path = Path(folder) / "module.py", Path(folder) / "module.mpy"
         source_copy.write_bytes(source)
-        result = _run_mpy_cross(*flags, "-o", str(output_path), str(source_copy))
+        result = run_mpy_cross(*flags, "-o", str(output_path), str(source_copy))
         if result.returncode:
             message = (result.stderr.strip() or result.stdout.strip()).replace(str(source_copy), str(path))
             raise UsageError(f"{path}: does not compile for MicroPython: {message}")

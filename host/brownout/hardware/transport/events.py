@@ -51,6 +51,7 @@ _FIELD_TYPES: dict[str, tuple[tuple[type, ...], int, int]] = {
     "u": ((int,), 0, MAX_NUMBER),
     "i": ((int,), -MAX_NUMBER, MAX_NUMBER),
     "o": ((bool,), 0, 0),
+    "f": ((float,), 0, 0),
     "k": ((str,), 1, 32),
     "t": ((str,), 0, 64),
     "v": ((str, type(None)), 0, 64),

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Callable, Iterator, Mapping
+from copy import copy
 from random import Random
 from typing import Any, Protocol
 
@@ -24,6 +25,7 @@ from ...history.types import Crash
 from ...subjects.programs.journal_store import STORE_ADDRESS, required_journal_bytes, unpack_records
 from ...subjects.programs.lines import ProgramError
 from ...subjects.programs.protocol import configured_store_bytes
+from ...subjects.protocols.own_modules import own_modules
 from . import SimSpec
 from .engine import SimEngine
 from .flash import PowerLostError
@@ -258,7 +260,8 @@ class SimBoard(PoweredBoard, Replica):
             self.journal.open()
             implementation, firmware = self._firmware_info
             boot_info = (IMPLEMENTATION, implementation, firmware, cause)
-            node = self._factories.node(self.config, self.journal, boot_info, self._random.getrandbits(24))
+            with own_modules(self.config.protocols):
+                node = self._factories.node(copy(self.config), self.journal, boot_info, self._random.getrandbits(24))
         except PowerLostError:
             self.power_off("power failed while it started")
             return
@@ -410,7 +413,7 @@ class SimBoard(PoweredBoard, Replica):
         """The digest of the protocol's state; None if the board is off, crashed or degraded, or has no digest."""
         if self.node is None or isinstance(self.node, Degraded):
             return None
-        digest: bytes = self.node.protocol(protocol).digest()
+        digest: bytes = getattr(self.node.protocol(protocol), "digest", bytes)()
         return digest.hex() if any(digest) else None
 
     # Inputs.

@@ -24,8 +24,9 @@ from brownout_node import telemetry
 from brownout_node.core import codec, schema
 from brownout_node.storage import journal
 
-VERIFIED_CODEC_HASH = "e6b9bae2b7c1b69f"  # the codec's hash when the tests last compared the two implementations
+VERIFIED_CODEC_HASH = "7cb1b68e245712be"  # the codec's hash when the tests last compared the two implementations
 IS_CODEC_VERIFIED = sha256(Path(codec.__file__).read_bytes()).hexdigest().startswith(VERIFIED_CODEC_HASH)
+FLOAT_LETTER = ord("f")
 MAX_ARRAY_ITEMS = 23  # of a message, including its header
 MAX_CACHED_VALUES = 1 << 14  # cached encodings per type: enough for a few runs
 MAX_CACHED_EVENTS = 1 << 14  # cached events: more than the rings of all boards hold together
@@ -105,6 +106,7 @@ _TYPE_TEMPLATES = {
     "o": ("type({0}) is bool", "(b'\\xf5' if {0} else b'\\xf4')"),
     "d": ("({0} is None or type({0}) is bytes)", "b'\\xf6' if {0} is None else d[len({0})] + {0}"),
     "b": ("type({0}) is bytes", "b[len({0})], {0}"),
+    "f": ("type({0}) is float", "single(0xFA, {0})"),
     "k": ("type({0}) is str", "k[{0}]"),
     "t": ("type({0}) is str", "t[{0}]"),
     "v": ("({0} is None or type({0}) is str)", "v[{0}]"),
@@ -122,6 +124,7 @@ def _generate_packer(items: SpecItems, header_field_names: str = "", prefix: byt
     names = header_field_names.split()
     field_names = [f"f{index}" for index in range(len(items) - len(names))]
     namespace: dict[str, Any] = {**_encoding_caches, **_bytes_headers, "join": b"".join, "NotPlainError": NotPlainError}
+    namespace["single"] = struct.Struct(">Bf").pack
     namespace |= {"number": _encode_large_int, "first": prefix or bytes([0x80 | len(items)])}
     conditions, parts = ["True"], ["first"]
     for item, name in zip(items, names + field_names, strict=True):
@@ -150,19 +153,24 @@ def pack({"".join(name + ", " for name in names)}fields):
     return pack
 
 
+def _round_to_32_bits(value: float) -> float:
+    rounded: float = struct.unpack(">f", struct.pack(">f", value))[0]
+    return rounded
+
+
 @cache
 def _generate_copier(items: SpecItems) -> CodecFunction | None:
-    """Generates a function that deep-copies fields into their decoded form. Returns None if they contain no list."""
-    if not any(isinstance(item, tuple) for item in items):
+    """Generates a function that copies fields into their decoded form. Returns None if they are in it already."""
+    if not any(isinstance(item, tuple) or item == FLOAT_LETTER for item in items):
         return None
     names, expressions = [f"f{index}" for index in range(len(items))], []
-    namespace: dict[str, Any] = {}
+    namespace: dict[str, Any] = {"rounded": _round_to_32_bits}
     for item, name in zip(items, names, strict=True):
         if isinstance(item, tuple):
             namespace[f"copy_{name}"] = _generate_copier(item[1]) or tuple
             expressions.append(f"[*map(copy_{name}, {name})]")
         else:
-            expressions.append(name)
+            expressions.append(f"rounded({name})" if item == FLOAT_LETTER else name)
     exec(f"def copy(fields):\n    [{', '.join(names)}] = fields\n    return {', '.join(expressions)},", namespace)
     copy: CodecFunction = namespace["copy"]
     return copy
@@ -277,8 +285,8 @@ def _build_codec_replacements() -> dict[str, CodecFunction]:
             data = event_packers[kind](boot, sequence, now_ms, stamp, kind, fields)
         except Exception:
             data = original_encode_event(boot, sequence, now_ms, stamp, kind, fields)
-            if kind in event_packers:
-                return data
+            if FLOAT_LETTER in codec._events[kind] or kind in event_packers:
+                return data  # the cache would hold floats that are not rounded
             event_packers[kind] = _generate_packer(codec._events[kind], "boot sequence now_ms stamp kind")
             if not _is_accepted_by_packer(event_packers[kind], boot, sequence, now_ms, stamp, kind, fields):
                 return data

@@ -11,6 +11,7 @@ from __future__ import annotations
 import gc
 import struct
 from collections.abc import Callable
+from copy import copy
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -39,6 +40,7 @@ from ...hardware.transport.events import HEADER_FIELD_COUNT, decode_event_arrays
 from ...history.types import BoardEvent
 from ...subjects.programs.journal_store import STORE_ADDRESS, unpack_records
 from ...subjects.programs.protocol import ProgramReplica
+from ...subjects.protocols.own_modules import own_modules
 from ...subjects.protocols.registry import EVENTS
 
 MAX_SILENT_BOOT_MS = 600  # a shorter boot may not have sent any of its recording
@@ -93,7 +95,8 @@ class ReplayedNode(HostRecordedNode):
         self._snapshot = snapshot
         self.stream = bytearray()
         self.program_checksum: int | None = None  # if set, it is taken on trust; the outputs are still compared
-        super().__init__(config, stored, BLANK_ABOUT, entropy)
+        with own_modules(config.protocols):
+            super().__init__(copy(config), stored, BLANK_ABOUT, entropy)
 
     def snapshot(self, _stored: MemoryJournal, _entropy: int) -> bytes:
         """Returns the recorded snapshot: it depends on the layout of the flash, which a replay does not have."""

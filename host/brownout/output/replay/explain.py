@@ -2,7 +2,7 @@
 
 A board reports only a CRC-32 of its state, so each bit of the replayed state is flipped in turn until the CRC-32
 matches. That reveals the field and the value that the board held. A flip that had already caused further changes is not
-found. Must leave the state unchanged.
+found. Floats are the other known cause. Must leave the state unchanged.
 """
 
 from __future__ import annotations
@@ -17,11 +17,13 @@ from typing import Any
 from ...execution.recording.contents import MissingMessageError
 from ...execution.recording.recording import Recording
 from ...execution.recording.stream import STATE, StreamEntry
+from ...subjects.protocols.portability.members import find_first_float
 from .engine import BoardReplay, BootReplayResult, RunReplay, state_target_name
 
 SEARCH_TIMEOUT_S = 20.0
 INTEGER_BITS = 63  # tried per integer
 MAX_TARGETS = 3  # the number of differing states to try
+MODELS_WITH_64_BIT_FLOATS = ("virtual", "raspberry-pi")
 
 LeafValue = tuple[str, Any, Callable[[Any], None]]
 
@@ -37,9 +39,24 @@ def explain_first_difference(recording: Recording, results: Sequence[BootReplayR
         return
     earliest = min(differing, key=lambda result: _difference_time_ns(recording, result))
     assert earliest.difference is not None
-    explanation = BitFlipSearch(recording, earliest).run()
+    explanation = BitFlipSearch(recording, earliest).run() or _explain_by_floats(recording, earliest.board)
     if explanation is not None:
         earliest.difference = replace(earliest.difference, found=explanation)
+
+
+def _explain_by_floats(recording: Recording, board: str) -> str | None:
+    """A microcontroller computes with floats of 32 bits, and a replay with those of 64."""
+    plan = recording.history.plan
+    model = next(entry.get("model") for entry in plan["boards"] if entry["name"] == board)
+    if recording.history.manifest.get("rung") != "chip" and model in (None, *MODELS_WITH_64_BIT_FLOATS):
+        return None
+    for file, source in plan.get("sources", {}).items():
+        if file != plan.get("checker") and (line := find_first_float(source)):
+            return (
+                f"floats would explain it: {file}:{line} computes with them, and they have 32 bits on {board}, but 64"
+                " in a replay; use integers where a replay has to be exact"
+            )
+    return None
 
 
 def _difference_time_ns(recording: Recording, result: BootReplayResult) -> int:

@@ -27,6 +27,7 @@ from ...checkers.analysis.run_summary import list_distributions, read_own_metric
 from ...checkers.analysis.traffic import MessageTally, measure_costs
 from ...checkers.expected_violations import CheckResults, find_expected_violations, list_surprises
 from ...config.campaign.planner import Plan
+from ...config.campaign.portability import require_portable_protocols
 from ...config.rig.file import Rig
 from ...errors import HealError, RigError, UsageError
 from ...execution.session import EXAMINING
@@ -78,6 +79,8 @@ def list_missing_runs(study: Study, store: ResultStore) -> list[StudyRun]:
 def require_rigs_ready(study: Study, runs: Sequence[StudyRun]) -> None:
     """Raises UsageError or RigError if a rig cannot do a cell, or if its wear budgets do not cover all these runs."""
     for cell, seed in {run.cell.fingerprint: run for run in runs}.values():
+        if not cell.is_simulated:
+            require_portable_protocols(cell.campaign)
         if cell.campaign.under_test is None:
             lab_kind_for(cell.rig).validate_plan(cell.plan_run(seed), trust_switches=study.trust_switches)
     for name, rig in {run.cell.rig_name: run.cell.rig for run in runs if run.cell.rig.safety}.items():

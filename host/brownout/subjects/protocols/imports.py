@@ -16,6 +16,13 @@ from ...errors import UsageError
 ALLOWED_MODULES = {
     "binascii": {"a2b_base64", "b2a_base64", "crc32", "hexlify", "unhexlify"},
     "hashlib": {"md5", "sha1", "sha256"},
+    "heapq": {"heapify", "heappop", "heappush"},
+    "math": {
+        *("acos", "acosh", "asin", "asinh", "atan", "atan2", "atanh", "ceil", "copysign", "cos", "cosh", "degrees"),
+        *("e", "erf", "erfc", "exp", "expm1", "fabs", "factorial", "floor", "fmod", "frexp", "gamma", "inf"),
+        *("isclose", "isfinite", "isinf", "isnan", "ldexp", "lgamma", "log", "log10", "log2", "modf", "nan", "pi"),
+        *("pow", "radians", "sin", "sinh", "sqrt", "tan", "tanh", "tau", "trunc"),
+    },
     "micropython": {"const"},
     "struct": {"calcsize", "pack", "pack_into", "unpack", "unpack_from"},
 }
@@ -33,11 +40,11 @@ ALTERNATIVES = {  # suggested alternatives to modules, and to single names that 
     "enum": "integer constants, with micropython.const()",
     "functools": "a plain function",
     "hashlib": "sha256",
-    "heapq": "a sorted list",
+    "heapq": "heappush, heappop and heapify",
     "itertools": "a loop",
     "json": "codec.pack and codec.unpack",
     "logging": "node.emit, with a row in EVENTS",
-    "math": "integer arithmetic",
+    "math": "a function that MicroPython's math has, or a loop",
     "queue": "a list",
     "random": "node.random(name)",
     "secrets": "node.random(name)",
@@ -47,7 +54,7 @@ ALTERNATIVES = {  # suggested alternatives to modules, and to single names that 
     "typing": "nothing; remove it and the annotations",
     "uuid": "node.random(name)",
 }
-ALLOWED_SUMMARY = "struct, hashlib, binascii, micropython.const, and the firmware's files next to core/node.py"
+ALLOWED_SUMMARY = "struct, hashlib, binascii, math, heapq, micropython.const, and the firmware's files in core/"
 # for the host; boards keep only a part
 HOST_TABLES = ("MESSAGES", "EVENTS", "OPERATIONS", "STATUSES", "VOTES", "ABOUT")
 # Constants in schema.py that belong to a protocol which boards may not have loaded: name -> that protocol.
@@ -61,7 +68,7 @@ PROTOCOL_BY_CONSTANT = {
 
 def check_imports(file: str, source: str) -> None:
     """Raises UsageError if `source` has a forbidden import. Imports in a `try` that catches ImportError are allowed."""
-    for line, name in _unguarded_imports(_parse_or_empty(source)):
+    for line, name in _unguarded_imports(parse_or_empty(source)):
         module, _, member = name.partition(".")
         module = module.removeprefix("u") if module.removeprefix("u") in ALLOWED_MODULES else module
         if module != "brownout_node" and not (
@@ -77,7 +84,7 @@ def check_schema_use(file: str, source: str, loaded_protocols: Collection[str]) 
 
     The build inlines the constants of schema.py, so they must be written as `schema.NAME`.
     """
-    nodes = list(ast.walk(_parse_or_empty(source)))
+    nodes = list(ast.walk(parse_or_empty(source)))
     relative_imports = [node for node in nodes if isinstance(node, ast.ImportFrom) and node.level]
     loaded_protocols = {
         *loaded_protocols,
@@ -109,7 +116,7 @@ def _describe_unavailable_use(node: ast.AST, loaded_protocols: Collection[str]) 
     return ""
 
 
-def _parse_or_empty(source: str) -> ast.Module:
+def parse_or_empty(source: str) -> ast.Module:
     """Parses `source`. Returns an empty module if that fails, since the error is reported when the file is run."""
     try:
         return ast.parse(source)

@@ -29,6 +29,7 @@ from brownout_node.transport import routes
 from ...errors import UsageError
 from ...util import resources
 from . import operations, votes
+from .declarations import check_shape
 from .digest_reports import OPTIONS_KEY as DIGEST_REPORTS_KEY
 from .digest_reports import with_digest_reports
 from .operations import GOSSIP_OPERATIONS, ClientOperation, numbered_keys
@@ -300,6 +301,7 @@ def register_custom_protocol(file: str, source: str, sibling_files: Collection[s
         execute_source(file, source, module)
         if not hasattr(module, "PROTOCOL"):
             raise UsageError(f"{file}: not a protocol; it must assign its class to PROTOCOL")
+        check_shape(file, source, module)
         exec(with_digest_reports(file, source).removeprefix(source), vars(module))
         for other in _conflicting_protocols(module, {Path(entry).stem for entry in sibling_files}):
             _unregister_protocol(other)
@@ -432,7 +434,12 @@ def bundled_operations() -> set[str]:
 
 
 def _module_rows(name: str, table: str) -> Sequence[Any]:
-    return getattr(sys.modules[f"{core.__name__}.{name}"], table, ())
+    return getattr(protocol_module(name), table, ())
+
+
+def protocol_module(name: str) -> ModuleType:
+    """The module from which a protocol was registered. Boards have their own; see own_modules.py."""
+    return sys.modules[f"{core.__name__}.{name}"]
 
 
 def operation_definition(name: str) -> ClientOperation:

@@ -156,7 +156,7 @@ def test_invalid_protocol_error_names_line(text: str, message: str) -> None:
         dict(registry.EVENTS),
         dict(registry.OPERATIONS),
     )
-    source = f"class Rows:\n    operations = ()\n\n\nPROTOCOL = Rows\n{text}\n"
+    source = f"class Rows:\n    kinds = operations = ()\n\n\nPROTOCOL = Rows\n{text}\n"
     with pytest.raises(UsageError) as raised:
         registry.register_custom_protocol("rows.py", source)
     assert message in str(raised.value)

@@ -1,0 +1,66 @@
+"""Gives each boot of a board on the host its own modules of the user's protocols, as it has on a real board.
+
+    with own_modules(config.protocols):
+        node = Node(config, ...)
+
+Otherwise all boards of a simulation or a replay would share whatever a protocol keeps in its module, in its class or in
+a default argument, and that would also outlive a power cut. The firmware's own protocols keep nothing there.
+"""
+
+from __future__ import annotations
+
+import builtins
+import sys
+import threading
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import lru_cache, partial
+from types import CodeType, ModuleType, SimpleNamespace
+from typing import Any
+
+from brownout_node import core
+
+from .digest_reports import with_digest_reports
+from .registry import PROTOCOLS
+
+MAX_CACHED_FILES = 64
+_lock = threading.RLock()  # the firmware finds its modules in sys.modules, which all threads share
+
+
+@contextmanager
+def own_modules(protocols: Iterable[str]) -> Iterator[None]:
+    """Inside the block, importing one of these protocols gives a module that has just been executed."""
+    sources = {name: source for name in protocols if name in PROTOCOLS and (source := PROTOCOLS[name].source)}
+    modules: dict[str, ModuleType] = {}
+    with _lock:
+        registered = {full_name: sys.modules[full_name] for full_name in map(_full_name, sources)}
+        try:
+            for name, source in sources.items():
+                module = sys.modules[_full_name(name)] = modules[name] = ModuleType(_full_name(name))
+                module.__package__ = core.__name__
+                if len(sources) > 1:
+                    vars(module)["__builtins__"] = {**vars(builtins), "__import__": partial(_import_sibling, modules)}
+                exec(_compile_protocol(name, source), vars(module))
+            yield
+        finally:
+            sys.modules.update(registered)
+
+
+def _full_name(name: str) -> str:
+    return f"{core.__name__}.{name}"
+
+
+@lru_cache(MAX_CACHED_FILES)
+def _compile_protocol(name: str, source: str) -> CodeType:
+    return compile(with_digest_reports(f"{name}.py", source), f"{name}.py", "exec", dont_inherit=True)
+
+
+def _import_sibling(
+    modules: dict[str, ModuleType], name: str, scope: Any = None, _locals: Any = None, members: Sequence[str] = (),
+    level: int = 0,
+) -> Any:  # fmt: skip
+    """Replaces `__import__`, so that an import inside a method also finds the modules of its own board."""
+    imported = builtins.__import__(name, scope, None, members, level)
+    if imported is core and members and not modules.keys().isdisjoint(members):
+        return SimpleNamespace(**{**vars(core), **modules})
+    return modules.get(imported.__name__.removeprefix(f"{core.__name__}."), imported)
