@@ -7,6 +7,7 @@ check must not ask why a board entered a view, because boards do not report thei
 """
 
 from collections import defaultdict
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any
 
@@ -132,7 +133,8 @@ class TetraBftRules:
         if self.run.has_examination and event.board != (leader := leader_of(self.run, *step_key[1:])):
             self._report_violation(event, f"made {_describe_event_step(event)}, which was the turn of {leader}")
         if not self._shows_safe_at(step_key, value, 3, 2):
-            self._report_violation(event, f"proposed {value} in {_describe_event_step(event)}, where it was not safe")
+            detail = f"proposed {value} in {_describe_event_step(event)}, where it was not safe"
+            self._report_violation(event, detail, self._find_earlier_votes(step_key, (3, 2)))
 
     def check_first_vote(self, event: BoardEvent, step_key: VoteSlot, value: Any, latest_ns: float) -> None:
         """Vote1: the leader proposed the value, and it is safe by the last votes of phase 4 and claims of phase 1."""
@@ -146,7 +148,8 @@ class TetraBftRules:
                 event, f"voted for {value} in {_describe_event_step(event)}, which nobody had proposed"
             )
         elif not self._shows_safe_at(step_key, value, 4, 1):
-            self._report_violation(event, f"voted for {value} in {_describe_event_step(event)}, where it was not safe")
+            detail = f"voted for {value} in {_describe_event_step(event)}, where it was not safe"
+            self._report_violation(event, detail, self._find_earlier_votes(step_key, (4, 1)))
 
     def check_previous_quorum(self, event: BoardEvent, step_key: VoteSlot, value: Any, latest_ns: float) -> None:
         """Accepted: a vote in phases 2 to 4, or a decision, needs a quorum in the previous phase."""
@@ -154,8 +157,14 @@ class TetraBftRules:
         boards = self.vote_index.possible_voters((phase - 1, height, view), value, latest_ns)
         if not self._is_quorum(boards):
             action = "decided" if phase == DECISION else f"voted in phase {phase} for"
-            reason = f"when only {boards} can have voted for it in phase {phase - 1}"
-            self._report_violation(event, f"{action} {value} in view {view} of height {height}, {reason}")
+            reason = f"when only {', '.join(boards) or '0 boards'} can have voted for it in phase {phase - 1}"
+            votes = (
+                vote
+                for vote in self.run.at_height(height, VOTED)
+                if (vote.fields["phase"], vote.fields["view"]) == (phase - 1, view)
+                and (vote.board in boards or vote.fields["value_id"] != value)
+            )
+            self._report_violation(event, f"{action} {value} in view {view} of height {height}, {reason}", votes)
 
     def check_catch_up(self, event: BoardEvent, step_key: VoteSlot, value: Any) -> None:
         """A value that a board adopts by catching up must have been decided by an honest board from votes."""
@@ -163,7 +172,15 @@ class TetraBftRules:
         if (height, value) not in self._decided_values and all(
             self._is_fully_recorded(board, height) for board in self._honest_boards
         ):
-            self._report_violation(event, f"adopted {value} at height {height}, which no honest board had decided")
+            decisions = (other for other in self.run.at_height(height, DECIDED) if not other.fields["caught_up"])
+            detail = f"adopted {value} at height {height}, which no honest board had decided"
+            self._report_violation(event, detail, decisions)
+
+    def _find_earlier_votes(self, step_key: VoteSlot, phases: tuple[int, int]) -> Iterator[BoardEvent]:
+        """The votes of these phases in earlier views, which decide whether a value is safe."""
+        _, height, view = step_key
+        votes = self.run.at_height(height, VOTED)
+        return (vote for vote in votes if vote.fields["phase"] in phases and vote.fields["view"] < view)
 
     def _shows_safe_at(self, step_key: VoteSlot, value: Any, late_phase: int, early_phase: int) -> bool:
         """ShowsSafeAt: for some earlier view, a quorum cast no late vote after it, and none in it for another value.
@@ -208,13 +225,12 @@ class TetraBftRules:
         """Whether every vote of the board at this height was recorded."""
         return any(first <= height <= last for first, last in self._recorded_ranges.get(board, ()))
 
-    def _report_violation(self, event: BoardEvent, detail: str) -> None:
-        """Reports a violation, at most once per height and kind of event."""
+    def _report_violation(self, event: BoardEvent, detail: str, others: Iterable[BoardEvent] = ()) -> None:
+        """Reports a violation, at most once per height and kind of event. others: the steps that bear it out."""
         height = event.fields["height"]
         if (event.kind, height) not in self._reported_violations:
             self._reported_violations.add((event.kind, height))
-            votes = islice(self.run.at_height(height, VOTED), MAX_EVIDENCE)
-            self._findings.wrong(f"{event.board} {detail}", event, *votes)
+            self._findings.wrong(f"{event.board} {detail}", event, *islice(others, MAX_EVIDENCE), causes=[event])
 
 
 def _step_key_and_value(event: BoardEvent) -> tuple[VoteSlot, Any]:

@@ -18,7 +18,7 @@ from typing import Any
 from ..history.piece import STATE_PREFIX
 from ..history.types import BoardEvent, Check
 from .analysis.boots import Boot
-from .analysis.run import VOTE_KINDS, Run
+from .analysis.run import Run
 from .analysis.totals import MAX_RECENT_HEIGHTS, count_heights
 from .evidence import Findings, check_field_agreement
 
@@ -33,15 +33,10 @@ AppliedByHeight = dict[int, list[BootCommands]]
 
 def check(run: Run) -> Check:
     findings, piece = Findings("agreement", run.piece).in_piece, run.piece
-
-    def votes_at_height(height: int) -> list[BoardEvent]:
-        """The votes at that height, as evidence for decisions that differ."""
-        return sorted(run.at_height(height, *VOTE_KINDS), key=lambda event: event.received_ns)[:24]
-
     decisions = list(run.of("decided"))
     digests = [event for event in run.of("digest") if event.fields["protocol"] == "vote"]
     all_decisions, all_digests = _with_earlier(run, "decisions", decisions), _with_earlier(run, "digests", digests)
-    check_field_agreement(findings, all_decisions, "value_id", "height {} was decided differently", votes_at_height)
+    check_field_agreement(findings, all_decisions, "value_id", "height {} was decided differently")
     check_field_agreement(findings, all_digests, "digest", "the state at height {} differs")
     height_count, findings.metrics["state_digests_compared"] = (
         count_heights(piece, f"agreement.{name}", (event.fields["height"] for event in piece.select(events)))

@@ -285,7 +285,8 @@ def _report_unmatched_writes(
         write = unmatched[-1]
         detail = f"{board} acknowledged a {write.operation} of {write.key!r}, and no board ever had it:"
         detail += f" {len(unmatched)} writes are missing, and lost events can explain only {unreported_count}"
-        findings.wrong(detail, write, last_boot.start)
+        end = {"board": board, "at_s": run.ended_ns / 1e9, "note": "until the end, no board reported that write"}
+        findings.wrong(detail, write, last_boot.start, context=[end])
 
 
 def _check_update_survives(
@@ -304,8 +305,13 @@ def _check_update_survives(
         if item is None or (item[0], item[1]) < (stamp, writer_id):
             detail = f"an acknowledged write of {key!r} at {writer} is not on {board} at the end"
             # the event of its merge may have been lost
-            report = findings.open if board in run.gapped_boards else findings.wrong
-            report(detail, event, None if item is None else item[2])
+            kept = None if item is None else item[2]
+            if board in run.gapped_boards:
+                findings.open(detail, event, kept)
+            else:
+                holding = "no value" if item is None else f"only the update with stamp {item[0]} of board {item[1]}"
+                end = {"board": board, "at_s": run.ended_ns / 1e9, "note": f"at the end, {key!r} has {holding}"}
+                findings.wrong(detail, event, kept, context=[end])
             return
 
 

@@ -20,6 +20,9 @@ from .analysis.run import Run
 
 MAX_EVIDENCE_ENTRIES = 40  # entries per check; the first counter-examples are enough
 MAX_LISTED_FINDINGS = 1000  # findings per check that are listed individually
+# Notes that mark the offending step, where that need not be the last one.
+UNEXPLAINED_NOTE, ODD_ONE_NOTE = OFFENCE_NOTES = ("no order explains this one", "no other board agrees")
+MAX_WITNESSES = 16  # boards that are shown beside two that disagree
 _DETAIL_WITH_OTHERS = re.compile(r"(.*) \(and (\d+) more\)", re.DOTALL)
 
 
@@ -58,6 +61,11 @@ def fault(record: FaultRecord, note: str | None = None) -> dict[str, Any]:
     return document | ({"note": note} if note else {})
 
 
+def deadline(since_ns: int, limit_ns: int) -> dict[str, Any]:
+    """The end of a time limit that was missed, for the `causes` of a violation: that is when it happened."""
+    return {"limit_s": round(limit_ns / 1e9, 3), "at_s": round((since_ns + limit_ns) / 1e9, 6)}
+
+
 EvidenceSource = BoardEvent | Operation | FaultRecord | Mapping[str, Any] | None
 FindingEntry = tuple[str, Sequence[Mapping[str, Any]]]  # detail, evidence
 
@@ -69,6 +77,10 @@ def evidence_to_json(source: EvidenceSource) -> Mapping[str, Any] | None:
     if isinstance(source, Operation):
         return operation(source)
     return fault(source) if isinstance(source, FaultRecord) else source
+
+
+def _list_as_json(sources: Iterable[EvidenceSource]) -> list[Mapping[str, Any]]:
+    return [entry for entry in map(evidence_to_json, sources) if entry is not None]
 
 
 class Findings:
@@ -114,25 +126,33 @@ class Findings:
         """The questions that the record leaves open, as text."""
         return [detail for detail, _ in self._findings_by_verdict[Verdict.UNKNOWN]]
 
-    def wrong(self, detail: str, *evidence: EvidenceSource, causes: Iterable[EvidenceSource] = ()) -> None:
+    def wrong(
+        self,
+        detail: str,
+        *evidence: EvidenceSource,
+        causes: Iterable[EvidenceSource] = (),
+        context: Iterable[EvidenceSource] = (),
+    ) -> None:
         """Reports a violation, which makes the check invalid. Evidence that is None is skipped.
 
         causes: if given, the last of these dates the violation, instead of the last piece of evidence.
+        context: more for the story of the violation, such as a board that was ahead. It dates nothing.
         """
         if self._is_elsewhere(evidence):
             return
         findings = self._findings_by_verdict[Verdict.INVALID]
-        if cause_entries := list(filter(None, map(evidence_to_json, causes))):
-            self._added_firsts[Verdict.INVALID, len(findings)] = _locate_finding(detail, cause_entries)
-        findings.append((detail, [entry for entry in map(evidence_to_json, evidence) if entry is not None]))
+        entries, cause_entries, context_entries = map(_list_as_json, (evidence, causes, context))
+        if cause_entries or context_entries:
+            others = [entry for entry in (*cause_entries, *context_entries) if entry not in entries]
+            first = _locate_finding(detail, cause_entries or entries, [*others, *entries])
+            self._added_firsts[Verdict.INVALID, len(findings)] = first
+        findings.append((detail, entries))
 
     def open(self, detail: str, *evidence: EvidenceSource) -> None:
         """Reports something that the record cannot settle, which makes the check unknown."""
         if self._is_elsewhere(evidence):
             return
-        self._findings_by_verdict[Verdict.UNKNOWN].append(
-            (detail, [entry for entry in map(evidence_to_json, evidence) if entry is not None])
-        )
+        self._findings_by_verdict[Verdict.UNKNOWN].append((detail, _list_as_json(evidence)))
 
     def overdue(
         self,
@@ -142,14 +162,15 @@ class Findings:
         detail: str,
         *evidence: EvidenceSource,
         until_ns: int | None = None,
+        context: Iterable[EvidenceSource] = (),
     ) -> None:
         """Reports a missed deadline: invalid if the boards had the whole time undisturbed, otherwise unknown.
 
-        until_ns: when it finally happened; None if it had not by the end of the run.
+        until_ns: when it finally happened; None if it had not by the end of the run. context: as for `wrong`.
         """
         had_time = run.seen_ns(since_ns, run.ended_ns if until_ns is None else until_ns) >= bound_ns
         if had_time and (run.finished or until_ns is not None):
-            self.wrong(detail, *evidence)
+            self.wrong(detail, *evidence, causes=[deadline(since_ns, bound_ns)], context=context)
         else:
             self.open(f"{detail}; {run.reserve}", *evidence)
 
@@ -247,15 +268,23 @@ def _finding_to_json(detail: str, evidence: Sequence[Mapping[str, Any]]) -> dict
     return {"detail": detail, "evidence": locations}
 
 
-def _locate_finding(detail: str, evidence: Sequence[Mapping[str, Any]]) -> dict[str, Any] | None:
-    """Returns the detail with the time and place of its last piece of evidence; None if no evidence has a time."""
+def _locate_finding(
+    detail: str, evidence: Sequence[Mapping[str, Any]], proof: Sequence[Mapping[str, Any]] = ()
+) -> dict[str, Any] | None:
+    """Returns the detail with the time and place of its last piece of evidence; None if no evidence has a time.
+
+    proof: what the story of this finding shows, if that is more than `evidence`.
+    """
     if not any(map(_evidence_time_s, evidence)):
         return None
     last_entry = max(evidence, key=_evidence_time_s)
     location = {
         name: last_entry[name] for name in ("board", "boot", "sequence") if name in last_entry and "step" in last_entry
     }
-    return {"detail": detail, "at_s": _evidence_time_s(last_entry), **location}
+    kept_proof = [dict(entry) for entry in (proof or evidence)[:MAX_EVIDENCE_ENTRIES]]
+    if last_entry not in kept_proof:
+        kept_proof[-1] = dict(last_entry)
+    return {"detail": detail, "at_s": _evidence_time_s(last_entry), **location, "proof": kept_proof}
 
 
 def _evidence_time_s(entry: Mapping[str, Any]) -> float:
@@ -274,16 +303,20 @@ def check_field_agreement(
 
     message_template: such as "height {} was decided differently". extra_evidence: takes a height.
     """
-    events_by_height: dict[int, dict[Any, BoardEvent]] = defaultdict(dict)
+    events_by_height: dict[int, dict[Any, list[BoardEvent]]] = defaultdict(dict)
     for event in events:
-        events_by_height[event.fields["height"]].setdefault(event.fields[field], event)
+        events_by_height[event.fields["height"]].setdefault(event.fields[field], []).append(event)
     for height in sorted(events_by_height):
         if len(events_by_height[height]) > 1:
-            conflicting_events = [
-                events_by_height[height][value] for value in sorted(events_by_height[height], key=str)
-            ]
-            values_text = ", ".join(f"{event.board} {event.fields[field]}" for event in conflicting_events)
+            sides = [events_by_height[height][value] for value in sorted(events_by_height[height], key=str)]
+            values_text = ", ".join(f"{side[0].board} {side[0].fields[field]}" for side in sides)
+            # If one board stands alone against several, it is the one to look at.
+            sizes = [len({event.board for event in side}) for side in sides]
+            notes = [ODD_ONE_NOTE if size == 1 and sizes.count(1) == 1 else None for size in sizes]
             findings.wrong(
-                f"{message_template.format(height)}: {values_text}", *conflicting_events, *extra_evidence(height)
+                f"{message_template.format(height)}: {values_text}",
+                *(step(side[0], note) for side, note in zip(sides, notes, strict=True)),
+                *extra_evidence(height),
+                context=[event for side in sides for event in side[1:]][:MAX_WITNESSES],
             )
     return len(events_by_height)

@@ -5,8 +5,11 @@ It is part of the check `majority`. An idle voter polls rarely, so its bound is 
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
+from ..history.types import BoardEvent
 from .analysis.run import HEIGHT_KINDS, Run, implied_next_height
-from .evidence import Findings
+from .evidence import Findings, deadline
 from .quorums import QuorumTimeline
 
 IDLE_POLL_FACTOR = 8  # times `fetch_period_ms`; see firmware/brownout_node/core/catchup.py
@@ -36,9 +39,12 @@ def _report_lag(run: Run, quorums: QuorumTimeline, findings: Findings, board: st
     if not peers or not quorums.can_serve_clients(board, from_ns, until_ns) or run.was_late(from_ns, until_ns):
         return False
 
-    def height_at(name: str, at_ns: int) -> int:
+    def find_events(name: str) -> Sequence[BoardEvent]:
         boot = quorums.boot_during(name, from_ns, until_ns)
-        events = boot.of(HEIGHT_KINDS) if boot else ()
+        return boot.of(HEIGHT_KINDS) if boot else ()
+
+    def height_at(name: str, at_ns: int) -> int:
+        events = find_events(name)
         return max((implied_next_height(event) for event in events if run.times.happened_ns(event) <= at_ns), default=0)
 
     boot, height = quorums.boot_during(board, from_ns, until_ns), height_at(board, until_ns)
@@ -50,5 +56,7 @@ def _report_lag(run: Run, quorums: QuorumTimeline, findings: Findings, board: st
         f" within its reach from {run.moment(from_ns)}",
         *[event for event in boot.of(HEIGHT_KINDS) if implied_next_height(event) == height][:1],
         *(outage.applied for outage in run.outages_in(from_ns, until_ns)),
+        causes=[deadline(from_ns, until_ns - from_ns)],
+        context=[event for event in find_events(peer) if implied_next_height(event) == peer_height][:1],
     )
     return True

@@ -150,4 +150,5 @@ def _check_voters_caught_up(run: Run, findings: Findings) -> None:
         )
         highest_event = max(boot.events, key=implied_next_height) if boot else None
         last_event = step(boot.events[-1], "its last event") if boot else None
-        findings.overdue(run, cutoff_ns, run.progress_ns, detail, highest_event, last_event)
+        ahead = [event for event in run.at_height(target_height - 1, "decided") if event.board != board][:1]
+        findings.overdue(run, cutoff_ns, run.progress_ns, detail, highest_event, last_event, context=ahead)

@@ -24,7 +24,7 @@ from ..subjects.protocols.operations import LOG_OPERATIONS
 from ..subjects.protocols.registry import HUB, MAJORITY
 from .analysis.run import Run
 from .analysis.waiting import REFUSALS
-from .evidence import Findings
+from .evidence import Findings, deadline
 from .lagging import report_lagging_voters
 from .liveness import SINGLE_BOARD_OPERATIONS, select_writes
 from .quorums import QuorumTimeline
@@ -210,6 +210,7 @@ class ProgressChecker:
                     f" {self._describe_quorum(members)} from {run.moment(start_ns)}; the limit is {self._bound_text}",
                     *(outage.applied for outage in run.outages_in(start_ns, end_ns)),
                     *list(operations)[:MAX_EVIDENCE_OPERATIONS],
+                    causes=[deadline(start_ns, run.progress_ns)],
                 )
                 return False
         return is_unseen

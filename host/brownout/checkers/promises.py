@@ -127,7 +127,11 @@ def _check_bitrot_detected(
             continue
         if record.evidence.get("last_boots", {}).get(boot.board) == boot.number - 1 and record.id in run.proven:
             detail = f"{boot.board} accepted a corrupt journal as valid at boot {boot.number}:"
-            findings.wrong(f"{detail} the bits that {record.id} flipped are in live records", boot_event)
+            findings.wrong(
+                f"{detail} the bits that {record.id} flipped are in live records",
+                record,
+                step(boot_event, "it found its journal valid"),
+            )
 
 
 def _record_and_check_event(
@@ -140,7 +144,9 @@ def _record_and_check_event(
     elif reported.stamp_event is not None:
         clock_detail = f"the clock of {event.board} ran backwards at boot {event.boot}, event {event.sequence}"
         findings.wrong(
-            clock_detail, step(reported.stamp_event, f"stamp {reported.stamp}"), step(event, f"stamp {event.stamp}")
+            clock_detail,
+            step(reported.stamp_event, f"its clock: stamp {reported.stamp}"),
+            step(event, f"its clock: stamp {event.stamp}"),
         )
     if event.kind not in PROMISE_KINDS:
         return
@@ -160,7 +166,9 @@ def _record_and_check_event(
     elif event.kind == "written":
         if earlier_event := reported.find_higher_counter_report("number", fields["number"] - 1):
             findings.wrong(
-                f"{event.board} gave the number {fields['number']} to two updates of its own", earlier_event, event
+                f"{event.board} gave the number {fields['number']} to two updates of its own",
+                _note_if_boot(earlier_event, f"its last update is number {reported.counters['number'][0]}"),
+                event,
             )
         reported.record_counter("number", fields["number"], event)
     elif event.kind == "boot":
@@ -181,12 +189,23 @@ def _check_state_after_boot(
         return
     if earlier_event := reported.find_higher_counter_report("incarnation", fields["incarnation"]):
         findings.wrong(
-            f"{board} went back to incarnation {fields['incarnation']} at {boot_label}", earlier_event, boot_event
+            f"{board} went back to incarnation {fields['incarnation']} at {boot_label}",
+            _note_if_boot(earlier_event, f"with incarnation {reported.counters['incarnation'][0]}"),
+            step(boot_event, f"with incarnation {fields['incarnation']}"),
         )
     if earlier_event := reported.find_higher_counter_report("number", fields["gossip_number"]):
         number = reported.counters["number"][0]
         detail = f"{board} forgot its own gossip update {number}: {boot_label} starts from {fields['gossip_number']}"
-        findings.wrong(detail, earlier_event, boot_event)
+        findings.wrong(
+            detail,
+            _note_if_boot(earlier_event, f"its last update is number {number}"),
+            step(boot_event, f"its last update is number {fields['gossip_number']}"),
+        )
+
+
+def _note_if_boot(event: BoardEvent, note: str) -> dict[str, Any]:
+    """The event as evidence. A boot reports much at once, so its note says which part matters."""
+    return step(event, note if event.kind == "boot" else None)
 
 
 def _check_votes_after_boot(boot_event: BoardEvent, reported: ReportedDurableState, findings: Findings) -> bool:
@@ -204,11 +223,14 @@ def _check_votes_after_boot(boot_event: BoardEvent, reported: ReportedDurableSta
             round_field
         ] > promised_round
         if height == fields["next_height"] and not is_kept:
-            description = f"{board} forgot its {name} of height {height}, round {promised_round} over a reboot:"
+            remembered = f"no {name}"
+            if fields[round_field] >= 0:
+                remembered = f"a {name} for {fields[value_field] or 'nothing'} in round {fields[round_field]}"
             findings.wrong(
-                f"{description} {boot_label} starts from round {fields[round_field]}, value {fields[value_field]}",
-                vote_event,
-                boot_event,
+                f"{board} forgot its {name} of height {height}, round {promised_round} over a reboot:"
+                f" {boot_label} starts with {remembered}",
+                _note_if_boot(vote_event, f"with a {name} for {value_id or 'nothing'} in round {promised_round}"),
+                step(boot_event, f"with {remembered}"),
             )
     return True
 

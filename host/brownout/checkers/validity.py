@@ -116,12 +116,18 @@ def _check_client_answers(run: Run, requests: dict[tuple[int, int], Operation], 
         if is_answer_wrong:
             reported_requests.add(request_id)
             detail = (
-                f"client {operation.client} was told {operation.status} {operation.result!r}"
+                f"client {operation.client} was told {_describe_answer(operation.status, operation.result)}"
                 f" for request {operation.request},"
             )
             findings.wrong(
-                f"{detail} but {event.board} applied it with {status} {fields['result']!r}", operation, event
+                f"{detail} but {event.board} applied it with {_describe_answer(status, fields['result'])}",
+                operation,
+                event,
             )
+
+
+def _describe_answer(status: str | None, result: str | None) -> str:
+    return f"{status} and {'no value' if result is None else repr(result)}"
 
 
 def _check_merges_match_writes(run: Run, findings: Findings) -> int:

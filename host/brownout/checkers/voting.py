@@ -14,7 +14,7 @@ from ..subjects.protocols.registry import filter_protocols
 from . import voting_steps
 from .analysis.boots import Boot
 from .analysis.run import VOTE_KINDS, Run, implied_next_height
-from .evidence import Findings
+from .evidence import Findings, step
 
 WRONG = (
     "a board broke a rule of the voting protocol: for example, it cast conflicting votes, voted without the right to "
@@ -63,7 +63,8 @@ def _check_voting_rights(run: Run, findings: Findings) -> None:
             if boot_event is not None and boot_event.fields["may_vote"]:
                 if boot_event.fields["journal"] != schema.JOURNAL_VALID:
                     findings.wrong(
-                        f"{board} has no valid journal at boot {boot.number} and says that it may vote", boot_event
+                        f"{board} has no valid journal at boot {boot.number} and says that it may vote",
+                        step(boot_event, "yet it may vote, it says"),
                     )
                 elif (
                     wiped_boot
@@ -72,7 +73,9 @@ def _check_voting_rights(run: Run, findings: Findings) -> None:
                 ):
                     detail = f"{board} lost its journal at boot {wiped_boot.number}, was never admitted again,"
                     findings.wrong(
-                        f"{detail} and says at boot {boot.number} that it may vote", wiped_boot.events[0], boot_event
+                        f"{detail} and says at boot {boot.number} that it may vote",
+                        wiped_boot.events[0],
+                        step(boot_event, "now it may vote, it says"),
                     )
                 wiped_boot = None
             admission = next((event for event in boot.events if run.is_own_admission(event)), None)
@@ -102,7 +105,10 @@ def _check_stale_admissions(run: Run, board: str, findings: Findings) -> None:
             if earlier_decision is not None:
                 detail = f"{board} relied at boot {boot.number} on an old admission, which had been decided before"
                 findings.wrong(
-                    f"{detail} that boot began, at height {earlier_decision.fields['height']}", earlier_decision, event
+                    f"{detail} that boot began, at height {earlier_decision.fields['height']}",
+                    step(earlier_decision, f"this admits {board}"),
+                    record,
+                    event,
                 )
 
 
@@ -130,12 +136,13 @@ def _check_votes_follow_admission(run: Run, boot: Boot, findings: Findings) -> N
         return
     if boot.start is None and run.weights.get(boot.board, 0) > 0:
         return  # unknown; the telemetry check reports the missing boot event
+    admission: BoardEvent | None = None
     from_height: int | None = None
     for event in boot.events:
         if run.is_own_admission(event):
-            from_height = event.fields["height"]
+            admission, from_height = event, event.fields["height"]
         elif event.kind in VOTE_KINDS and (from_height is None or event.fields["height"] < from_height):
             reason = "it has not been admitted" if from_height is None else f"it is admitted from {from_height} on"
             detail = f"{boot.board} {event.kind} at height {event.fields['height']}, round {event.fields['round']},"
-            findings.wrong(f"{detail} and must not vote there: {reason}", boot.start, event)
+            findings.wrong(f"{detail} and must not vote there: {reason}", boot.start, admission, event)
             return

@@ -10,20 +10,19 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from itertools import islice, takewhile
+from itertools import takewhile
 from math import inf
 from typing import Any
 
 from ..history.types import BoardEvent
 from .analysis.boots import Boot
 from .analysis.run import VOTE_KINDS, Run
-from .evidence import Findings
+from .evidence import EvidenceSource, Findings, step
 from .vote_index import ANY_VALUE, VoteIndex, VoteSlot
 
 LOCAL_STEP_KINDS = frozenset(("boot", "proposed", *VOTE_KINDS, "round"))
 STEP_KINDS = frozenset(("proposed", *VOTE_KINDS, "round", "decided"))
 REQUEST_KINDS = frozenset(("submitted", "applied"))
-MAX_EVIDENCE_VOTES = 12  # votes of one height
 CAUGHT_UP = "caught up"  # a decision that was learned from other boards
 # Kind of vote -> the fields of the boot event that hold the round and the value of the board's last such vote.
 PERSISTED_VOTE_FIELDS = {"prevoted": ("prevote_round", "prevoted"), "precommitted": ("precommit_round", "precommitted")}
@@ -42,35 +41,33 @@ def _check_board_steps(run: Run, board: str, boots: list[Boot], findings: Findin
     votes: dict[VoteSlot, tuple[Any, BoardEvent]] = {}
     locks: dict[int, BoardEvent] = {}  # height -> the last precommit for a value
     for boot in boots:
-        round_by_height: dict[int, int] = defaultdict(int)  # only a vote makes a round durable
+        # Height -> the event that shows the board's latest round there. Only a vote makes a round durable.
+        latest_steps: dict[int, BoardEvent] = {}
         is_complete = boot.start is not None and (board, boot.number) not in run.gapped
         for event in boot.of(LOCAL_STEP_KINDS):
             kind, fields = event.kind, event.fields
             if kind == "boot":
-                round_by_height[fields["next_height"]] = fields["round"]
+                latest_steps[fields["next_height"]] = event
                 for vote_kind, (round_field, value_field) in PERSISTED_VOTE_FIELDS.items():
                     votes.setdefault(
                         (vote_kind, fields["next_height"], fields[round_field]), (fields[value_field], event)
                     )
                 continue
             height, round = fields["height"], fields["round"]
-            if round < round_by_height[height]:
+            latest_step = latest_steps.get(height, event)
+            if round < (latest_round := latest_step.fields["round"]):
                 findings.wrong(
-                    f"{board} {kind} at {_format_height_and_round(event)},"
-                    f" and had gone on to round {round_by_height[height]}",
+                    f"{board} {kind} at {_format_height_and_round(event)}, and had gone on to round {latest_round}",
+                    step(latest_step, f"in round {latest_round}" if latest_step.kind == "boot" else None),
                     event,
                 )
-            round_by_height[height] = round
+            latest_steps[height] = event
             if kind not in PERSISTED_VOTE_FIELDS:
                 continue
             value_id = fields["value_id"]
             first_value_id, first_vote = votes.setdefault((kind, height, round), (value_id, event))
             if first_value_id != value_id:
-                detail = (
-                    f"{board} {kind} twice at {_format_height_and_round(event)}:"
-                    f" {first_value_id} at boot {first_vote.boot},"
-                )
-                findings.wrong(f"{detail} {value_id} at boot {event.boot}", first_vote, event)
+                _report_second_vote(first_vote, first_value_id, event, findings)
             if kind == "prevoted":
                 _check_lock_respected(event, locks.get(height), findings)
             elif is_complete and ("prevoted", height, round) not in votes:
@@ -81,6 +78,18 @@ def _check_board_steps(run: Run, board: str, boots: list[Boot], findings: Findin
                 locks[height] = event
 
 
+def _report_second_vote(first_vote: BoardEvent, first_value_id: Any, event: BoardEvent, findings: Findings) -> None:
+    """first_vote: the vote itself, or the boot that found it in the journal."""
+    first_label, second_label = _name_value(first_value_id), _name_value(event.fields["value_id"])
+    note = f"its journal says that it had {event.kind} {first_label}" if first_vote.kind == "boot" else None
+    findings.wrong(
+        f"{event.board} {event.kind} twice at {_format_height_and_round(event)}:"
+        f" {first_label} at boot {first_vote.boot}, {second_label} at boot {event.boot}",
+        step(first_vote, note),
+        event,
+    )
+
+
 def _check_lock_respected(event: BoardEvent, lock: BoardEvent | None, findings: Findings) -> None:
     """Lines 23 and 29: after a precommit, a board prevotes another value only if a later majority prevoted it."""
     fields = event.fields
@@ -89,8 +98,9 @@ def _check_lock_respected(event: BoardEvent, lock: BoardEvent | None, findings: 
     if fields["valid_round"] < lock.fields["round"] < fields["round"]:
         detail = f"{event.board} was locked on {lock.fields['value_id']} at height {fields['height']} since round"
         detail += f" {lock.fields['round']}, and prevoted {fields['value_id']} in round {fields['round']}"
-        detail += f" without a later majority for it (valid round {fields['valid_round']})"
-        findings.wrong(detail, lock, event)
+        detail += " without a later majority for it"
+        cited = "no majority" if fields["valid_round"] < 0 else f"the majority of round {fields['valid_round']}"
+        findings.wrong(detail, step(lock, "this locked it"), step(event, f"the proposal cited {cited}"))
 
 
 # Rules that depend on the votes of other boards.
@@ -107,9 +117,9 @@ def check_quorum_rules(run: Run, findings: Findings) -> int:
         "precommitted": checker.check_precommit,
         CAUGHT_UP: checker.check_catch_up,
     }
-    for step, rule in rules.items():
+    for step_kind, rule in rules.items():
         for (slot, value), (by_ns, event) in checker.vote_index.first_steps.items():
-            if slot[0] == step:
+            if slot[0] == step_kind:
                 rule(event, slot, value, by_ns)
     checker.check_single_proposer()
     checker.check_round_entries()
@@ -145,17 +155,15 @@ class QuorumRuleChecker:
                     f"decided {_format_height_and_round(event)} with weight {weight} of {total_weight},"
                     " which is no majority"
                 )
-                self._report_violation(event, detail, "precommitted")
+                # The other boards' precommits are no evidence: it may have decided before they reached it.
+                self._report_violation(event, detail, note=_describe_majority(total_weight))
 
     def check_decision(self, event: BoardEvent, slot: VoteSlot, value: Any, by_ns: float) -> None:
         """Line 49: a majority precommitted the value in one round."""
         precommit_slot = ("precommitted", *slot[1:])
         if minority_text := self._describe_minority(precommit_slot, value, by_ns):
-            self._report_violation(
-                event,
-                f"decided {_format_height_and_round(event)}, and only {minority_text} can have precommitted it",
-                "precommitted",
-            )
+            detail = f"decided {_format_height_and_round(event)}, and only {minority_text} can have precommitted it"
+            self._report_minority(event, detail, precommit_slot, value, by_ns)
         votes = self.vote_index.votes[precommit_slot]
         self.recounted_decision_count += self.run.piece.has(event.received_ns) and all(
             board in votes or self._has_all_votes(board, slot[1]) for board in self.run.voters
@@ -168,9 +176,8 @@ class QuorumRuleChecker:
             minority_text := self._describe_minority(("prevoted", slot[1], valid_round), value, by_ns)
         ):
             reason = f"for a majority of round {valid_round}, where only {minority_text} can have prevoted it"
-            self._report_violation(
-                event, f"proposed {value} at {_format_height_and_round(event)}, {reason}", "prevoted"
-            )
+            detail = f"proposed {value} at {_format_height_and_round(event)}, {reason}"
+            self._report_minority(event, detail, ("prevoted", slot[1], valid_round), value, by_ns)
 
     def check_prevote(self, event: BoardEvent, slot: VoteSlot, value: Any, by_ns: float) -> None:
         """Lines 22 and 28: a board prevotes only the value that the round's proposer proposed."""
@@ -182,11 +189,8 @@ class QuorumRuleChecker:
             proposals is None or board in proposals
             for board in self.vote_index.possible_voters(proposal_slot, value, by_ns)
         ):
-            self._report_violation(
-                event,
-                f"prevoted {value} at {_format_height_and_round(event)}, which no board had proposed there",
-                "proposed",
-            )
+            detail = f"prevoted {value} at {_format_height_and_round(event)}, which no board had proposed there"
+            self._report_violation(event, detail, self._find_steps(proposal_slot, by_ns).values())
 
     def check_precommit(self, event: BoardEvent, slot: VoteSlot, value: Any, by_ns: float) -> None:
         """Line 36: a precommit for a value needs a majority of prevotes for it.
@@ -201,13 +205,9 @@ class QuorumRuleChecker:
             else self._describe_minority(prevote_slot, value, by_ns)
         )
         if minority_text:
-            value_label = "nothing" if value is None else value
-            self._report_violation(
-                event,
-                f"precommitted {value_label} at {_format_height_and_round(event)},"
-                f" when only {minority_text} can have prevoted",
-                "prevoted",
-            )
+            detail = f"precommitted {_name_value(value)} at {_format_height_and_round(event)},"
+            detail += f" when only {minority_text} can have prevoted" + ("" if value is None else " it")
+            self._report_minority(event, detail, prevote_slot, ANY_VALUE if value is None else value, by_ns)
 
     def check_catch_up(self, event: BoardEvent, slot: VoteSlot, value: Any, _by_ns: float) -> None:
         """A value that a board adopts while catching up was decided by votes on another board."""
@@ -215,7 +215,8 @@ class QuorumRuleChecker:
         if (height, value) not in self._decided_values and all(
             self._has_all_votes(board, height) for board in self.run.voters
         ):
-            self._report_violation(event, f"adopted {value} at height {height}, which no board had decided", "decided")
+            decisions = (other for other in self.run.at_height(height, "decided") if not other.fields["caught_up"])
+            self._report_violation(event, f"adopted {value} at height {height}, which no board had decided", decisions)
 
     def check_single_proposer(self) -> None:
         """Line 14: a round has one proposer, and every board knows which."""
@@ -246,12 +247,13 @@ class QuorumRuleChecker:
             for round in sorted(rounds, reverse=True):
                 if rounds[round][0] < by_ns:
                     by_ns, event = rounds[round]
-                minority_text = self._describe_unsettled_vote(("precommitted", height, round - 1), by_ns)
+                slot = ("precommitted", height, round - 1)
+                minority_text = self._describe_unsettled_vote(slot, by_ns)
                 if minority_text and height < hand_over_height:
                     reason = f"when only {minority_text} can have precommitted in round {round - 1}"
-                    self._report_violation(
-                        event, f"{event.kind} at {_format_height_and_round(event)}, {reason}", "precommitted"
-                    )
+                    action = "entered" if event.kind == "round" else f"{event.kind} at"
+                    detail = f"{action} {_format_height_and_round(event)}, {reason}"
+                    self._report_minority(event, detail, slot, ANY_VALUE, by_ns)
                     break
 
     def _describe_minority(self, slot: VoteSlot, value: Any, by_ns: float) -> str:
@@ -288,13 +290,51 @@ class QuorumRuleChecker:
         """Whether one boot's record covers this height from before the board's first vote there to after its last."""
         return any(first <= height <= last for first, last in self._complete_heights[board])
 
-    def _report_violation(self, event: BoardEvent, detail: str, evidence_kind: str) -> None:
-        """Reports at most one finding for each height and kind of step."""
-        height = event.fields["height"]
-        if (event.kind, height) not in self._reported_steps and event.received_ns >= self.run.past.horizon_ns:
-            self._reported_steps.add((event.kind, height))
-            votes = islice(self.run.at_height(height, evidence_kind), MAX_EVIDENCE_VOTES)
-            self._findings.wrong(f"{event.board} {detail}", event, *votes)
+    def _find_steps(self, slot: VoteSlot, by_ns: float) -> dict[str, BoardEvent]:
+        """Board -> the event of its step in this slot, for the boards that may have taken it by then."""
+        kind, height, round = slot
+        votes = self.vote_index.votes.get(slot, {})
+        steps: dict[str, BoardEvent] = {}
+        for event in self.run.at_height(height, kind):
+            if event.fields["round"] == round and votes.get(event.board, (None, inf))[1] <= by_ns:
+                steps.setdefault(event.board, event)
+        return steps
+
+    def _report_minority(self, event: BoardEvent, detail: str, slot: VoteSlot, value: Any, by_ns: float) -> None:
+        """Reports a step that too few votes allow. The evidence has the votes that were cast by then, and no others."""
+        if self._is_reported(event):
+            return
+        steps = self._find_steps(slot, by_ns)
+        # A board also counts if a power cut may have swallowed the event of its vote.
+        unseen_votes = [
+            {"board": board, "note": f"may have {slot[0]}; no event shows it"}
+            for board in self.vote_index.possible_voters(slot, value, by_ns)
+            if board not in steps
+        ]
+        note = _describe_majority(self._voting_weight_and_total((), slot[1])[1])
+        self._report_violation(event, detail, [*steps.values(), *unseen_votes], note)
+
+    def _is_reported(self, event: BoardEvent) -> bool:
+        """There is at most one finding for each height and kind of step. Earlier pieces have had theirs."""
+        is_old = event.received_ns < self.run.past.horizon_ns
+        return is_old or (event.kind, event.fields["height"]) in self._reported_steps
+
+    def _report_violation(
+        self, event: BoardEvent, detail: str, others: Iterable[EvidenceSource] = (), note: str | None = None
+    ) -> None:
+        """others: the steps of other boards that bear out the detail. The event itself dates the violation."""
+        if not self._is_reported(event):
+            self._reported_steps.add((event.kind, event.fields["height"]))
+            offence = step(event, note)
+            self._findings.wrong(f"{event.board} {detail}", offence, *others, causes=[offence])
+
+
+def _describe_majority(total_weight: int) -> str:
+    return f"a majority needs {total_weight // 2 + 1} of {total_weight}"
+
+
+def _name_value(value_id: Any) -> str:
+    return "nothing" if value_id is None else str(value_id)
 
 
 def _parse_step(event: BoardEvent) -> tuple[VoteSlot, Any]:

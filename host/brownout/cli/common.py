@@ -68,6 +68,7 @@ NO_POWER_SWITCH_MESSAGE = (
     "the boards have no power switch: each needs an `outlet` of a [power.NAME] (docs/guides/boards.md)"
 )
 RIG_META_KEY, PLAIN_META_KEY = "brownout rig", "brownout plain"  # keys of click's `Context.meta`
+ALL_CHECKS_META_KEY = "brownout all checks"
 RIG_ADVICE_META_KEY = "brownout rig advice"  # what to say if the rig that the command chose by itself fails
 
 
@@ -80,7 +81,20 @@ plain_option = click.option(
     is_flag=True,
     expose_value=False,
     callback=_store_plain_flag,
-    help="Show progress as plain lines of text instead of progress bars.",
+    help="Print as for a script: progress as plain lines instead of bars and, after a run, a line for each check.",
+)
+
+
+def _store_all_checks_flag(context: click.Context, _parameter: click.Parameter, is_set: bool) -> None:
+    context.meta[ALL_CHECKS_META_KEY] = is_set
+
+
+all_checks_option = click.option(
+    "--all-checks",
+    is_flag=True,
+    expose_value=False,
+    callback=_store_all_checks_flag,
+    help="After a run, list every check and anomaly. Otherwise a terminal shows only the reason for the verdict.",
 )
 json_option = click.option(
     "--json", "as_json", is_flag=True, help="Print the result as a JSON document instead of text."

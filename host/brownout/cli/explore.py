@@ -14,6 +14,7 @@ from click.core import ParameterSource
 from ..errors import UsageError
 from .common import (
     NEW_FILE,
+    all_checks_option,
     complete_campaigns,
     fixed_rig_option,
     json_option,
@@ -66,6 +67,7 @@ PLOT_WIDTH, PLOT_HEIGHT = 60, 6  # size of the plotted curve, in characters
 @firmware_option("Search this firmware instead of the built-in one")
 @out_option
 @plain_option
+@all_checks_option
 @json_option
 def explore(
     campaign: str, seeds: str, seed: int | None, jobs: int | None, time_limit: str | None, collect_all: bool,

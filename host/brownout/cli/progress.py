@@ -6,8 +6,11 @@ Must not know what work is being done.
 from __future__ import annotations
 
 import os
+import re
+import shutil
 import signal
 import sys
+import textwrap
 import threading
 import time
 from collections.abc import Iterator
@@ -90,13 +93,14 @@ class LiveProgress:
         if self._use_bars:
             from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, TimeElapsedColumn
 
+            console = rich_console(err=True)
             self._bars = Progress(
                 TextColumn("{task.description}", markup=False),
                 BarColumn(),
                 TaskProgressColumn(),
                 TimeElapsedColumn(),
                 TextColumn("{task.fields[note]}", markup=False),
-                console=rich_console(err=True),
+                console=console,
             )
             self._bars.start()
         else:
@@ -129,11 +133,19 @@ class LiveProgress:
             self._print_interval_s = self._max_silence_s = RARE_INTERVAL_S
             self._print_line(text)
         else:
-            self._bars.console.print(text, markup=False, highlight=False, soft_wrap=True)
+            console = self._bars.console
+            console.print(fit_line(text, console.width), markup=False, highlight=False, soft_wrap=True)
+
+    def print_notice(self, notice: bytes) -> None:
+        """For a signal handler, which may have interrupted any printing."""
+        if self._bars is None:
+            os.write(2, notice)
+        else:  # the next redraw of the bars would erase it; a thread can wait for its turn to print above them
+            threading.Thread(target=self.print_above, args=(notice.decode().strip(),), name="notice").start()
 
     def _print_line(self, text: str) -> None:
         self._last_print_s = time.monotonic()
-        echo_line(text, err=True)
+        echo_line(fit_line(text, shutil.get_terminal_size().columns) if sys.stderr.isatty() else text, err=True)
 
     def _run_heartbeat(self) -> None:
         """Prints the current tasks whenever nothing else has been printed for a while."""
@@ -150,16 +162,24 @@ class LiveProgress:
             self._bars.stop()
 
 
+def fit_line(text: str, width: int) -> str:
+    """Fits a line of columns to a terminal: first by narrowing the gaps, then by breaking it between words."""
+    if len(text) <= width:
+        return text
+    text = re.sub(" {3,}", "  ", text)
+    return textwrap.fill(text, width, subsequent_indent=" " * min(10, width // 4), break_on_hyphens=False)
+
+
 @contextmanager
-def announce_interrupt(notice: bytes) -> Iterator[None]:
-    """On the first Ctrl-C, prints the notice at once. Does nothing outside the main thread."""
+def announce_interrupt(notice: bytes, progress: LiveProgress | None = None) -> Iterator[None]:
+    """On the first Ctrl-C, prints the notice at once, above any bars. Does nothing outside the main thread."""
     if threading.current_thread() is not threading.main_thread() or signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         yield
         return
 
     def on_first_interrupt(_signal_number: int, _frame: FrameType | None) -> None:
         signal.signal(signal.SIGINT, previous_handler)
-        os.write(2, notice)  # not `print`, which the signal may have interrupted
+        (progress or LiveProgress(live=False)).print_notice(notice)
         raise KeyboardInterrupt
 
     previous_handler = signal.signal(signal.SIGINT, on_first_interrupt)

@@ -7,14 +7,16 @@ import sys
 from contextlib import nullcontext, redirect_stdout
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
 from ..errors import RigError, UsageError
+from .closing import print_verdict
 from .common import (
     NEW_FILE,
     PATH,
+    all_checks_option,
     choose_default_rig,
     combine_options,
     complete_campaigns,
@@ -33,9 +35,8 @@ from .common import (
 )
 from .firmware import firmware_option, import_firmware
 from .live import serve_live_page
-from .printing import align_columns, echo_line, print_path, print_result, rich_console, styled_text
+from .printing import echo_line, print_path, print_result
 from .progress import HEALING_NOTICE, LiveProgress, announce_interrupt
-from .runs import VERDICT_COLOURS
 
 if TYPE_CHECKING:
     from .. import Campaign, RunResult
@@ -43,9 +44,6 @@ if TYPE_CHECKING:
 REPORT_FORMATS = ("html", "md", "json", "junit", "github")
 EXIT_CODES = {"valid": 0, "invalid": 1, "unknown": 3}
 EXIT_USAGE, EXIT_RIG_FAILURE, EXIT_INTERRUPTED = 2, 4, 130
-MAX_EVIDENCE_LINES = 5  # counterexample lines shown on the terminal; the report has all of them
-MAX_FAULTS_SHOWN = 10
-MAX_ANOMALIES_SHOWN = 5
 DEMO_SEED = "1"
 MIN_SIMULATED_NEWS_S = 120  # a shorter simulated run is over before its news would come
 
@@ -86,6 +84,7 @@ plain_option_with_aliases = combine_options(plain_option, _legacy_plain_option) 
 @firmware_option("Run this firmware instead of the built-in one")
 @json_option
 @plain_option_with_aliases
+@all_checks_option
 @live_page_option
 @live_port_option
 def demo(
@@ -159,6 +158,7 @@ def demo(
 @force_run_option
 @json_option
 @plain_option_with_aliases
+@all_checks_option
 @live_page_option
 @live_port_option
 def run(
@@ -239,7 +239,7 @@ def run(
     expectations, news = Expectations(), NewsPrinter(None if stop_at_violation else notify, as_json=as_json)
 
     def run_once(name: str, seed_number: int) -> RunResult:
-        with protect_json, LiveProgress(live=not live_less) as progress, announce_interrupt(HEALING_NOTICE):
+        with protect_json, LiveProgress(live=not live_less) as progress, announce_interrupt(HEALING_NOTICE, progress):
             has_news = not rig.place.imports_firmware or campaigns[name].duration_s >= MIN_SIMULATED_NEWS_S
             result = runner.run(
                 campaigns[name],
@@ -309,108 +309,14 @@ def _firmware_to_flash(firmware: Path | None, rig_name: str) -> Path | None:
 
 
 def print_run_result(result: RunResult, campaign: Campaign | None = None) -> None:
-    """Prints the verdict, the report's path, and the command that repeats the run.
+    """Prints the verdict with its reasons, the report's path, and the commands that may come next.
 
     campaign: if it expects a violation, also prints whether that occurred. The verdict and exit code are unaffected.
     """
     from ..checkers.expected_violations import describe_outcomes, find_expected_violations
-    from ..execution.recording import rerun_command
 
-    print_verdict(result.document)
-    console = rich_console()
-    for line in describe_outcomes(
-        find_expected_violations(campaign.expects if campaign else (), result.document["checks"])
-    ):
-        console.print(line)
-    console.print(f"report    {result.folder / 'report.html'}")
-    if (command := rerun_command.command_for_run(result.folder, relative=True)) is not None:
-        console.print(f"run again {command}")
-
-
-def _print_node_metrics(metrics: dict[str, Any]) -> None:
-    """Prints the metrics by which Maelstrom nodes are compared."""
-    console = rich_console()
-    console.print(f"messages   {metrics['messages_per_operation']:g} per operation, between nodes and with services")
-    if (stable_latency := metrics.get("stable_latency_ms", {})).get("count"):
-        console.print(
-            f"latency    median {stable_latency['p50']:.0f} ms,"
-            f" maximum {stable_latency['max']:.0f} ms until all nodes have a value"
-        )
-        if metrics["starved"]:
-            console.print("           nodes had to wait for a processor, so both figures may be too high")
-
-
-def _print_convergence(metrics: dict[str, Any]) -> None:
-    """Prints the main convergence figures: a line for the whole run, and one for each fault."""
-    from ..output.report import convergence
-
-    console = rich_console()
-    if summary := convergence.describe_convergence(metrics["overall"]):
-        console.print(f"spread     {console.wrap_with_hanging_indent(summary, 11, 11)}")
-    kinds = convergence.fault_kind_table(metrics["faults"], ("log outage", "store catch-up"))
-    faults = convergence.fault_table(metrics["faults"], convergence.TERMINAL_COLUMNS)
-    for header, rows in (kinds, (faults.header, faults.rows[:MAX_FAULTS_SHOWN])):
-        for line in align_columns([header, *rows]) if rows else ():
-            echo_line(line)
-    if (omitted_count := len(faults.rows) - MAX_FAULTS_SHOWN) > 0:
-        echo_line(f"these are the worst faults; {omitted_count} more are in faults.csv, beside the report")
-
-
-def print_verdict(document: dict[str, Any]) -> None:
-    """Prints each check's result, the evidence of checks that are not valid, and the overall verdict."""
-    from ..checkers.evidence import MAX_EVIDENCE_ENTRIES
-    from ..history.types import NOT_TESTED, check_status
-    from ..output.report.evidence import format_evidence_line
-
-    console = rich_console()
-    untested_checks = [check for check in document["checks"] if check_status(check) == NOT_TESTED]
-    for check in (check for check in document["checks"] if check not in untested_checks):
-        verdict = check["verdict"]
-        wrapped_text = console.wrap_with_hanging_indent(f"{check['name']:16} {check['detail']}", 11, 28)
-        console.print(styled_text(f"{verdict:10}", VERDICT_COLOURS[verdict]), wrapped_text)
-        if verdict != "valid":
-            for entry in check["evidence"][:MAX_EVIDENCE_LINES]:
-                console.print(f"           {console.wrap_with_hanging_indent(format_evidence_line(entry), 11, 13)}")
-            omitted_count = len(check["evidence"]) - MAX_EVIDENCE_LINES
-            if len(check["evidence"]) >= MAX_EVIDENCE_ENTRIES:  # the verdict itself holds only the first ones
-                console.print("           and more, in the report")
-            elif omitted_count > 0:
-                console.print(f"           and {omitted_count} more, in the report")
-    for check in untested_checks:
-        console.print(
-            styled_text(NOT_TESTED, "dim"),
-            console.wrap_with_hanging_indent(f"{check['name']:16} {check['detail']}", 11, 28),
-        )
-    for anomaly in document.get("metrics", {}).get("anomalies", {}).get("found", ())[:MAX_ANOMALIES_SHOWN]:
-        wrapped_text = console.wrap_with_hanging_indent(
-            f"{anomaly['board']:16} {anomaly['kind']}: {anomaly['detail']}", 11, 28
-        )
-        console.print(styled_text("anomaly   ", "yellow"), wrapped_text)
-    omitted_count = document.get("metrics", {}).get("anomalies", {}).get("count", 0) - MAX_ANOMALIES_SHOWN
-    if omitted_count > 0:
-        console.print(f"           and {omitted_count} more anomalies; see the report")
-    if node_metrics := document.get("metrics", {}).get("nodes"):
-        _print_node_metrics(node_metrics)
-    if "overall" in document.get("metrics", {}) and "provisions" not in document:
-        _print_convergence(document["metrics"])
-    if "outages" in document:
-        from .outage_table import print_outage_table
-
-        print_outage_table(document["outages"])
-    if "provisions" in document:
-        provision_texts = [
-            f"{row['provision']} {'shown' if row['shown'] else 'not shown'}" for row in document["provisions"]
-        ]
-        console.print(f"EN 303 645  {'   '.join(provision_texts)}        table in report.html")
-    verdict = document["verdict"]
-    seed_text = f"(campaign {document['campaign']}, seed {document['seed']})" if "campaign" in document else ""
-    console.print(styled_text(verdict.upper(), f"bold {VERDICT_COLOURS[verdict]}"), seed_text)
-    if first_violation := document.get("first"):
-        time_text = (
-            "" if first_violation["at_s"] is None else f" at {first_violation['at_s']:.3f} s, {first_violation['when']}"
-        )
-        violation_text = f"{first_violation['check']}{time_text}: {first_violation['detail']}"
-        console.print(f"first     {console.wrap_with_hanging_indent(violation_text, 10, 10)}")
+    expected = find_expected_violations(campaign.expects if campaign else (), result.document["checks"])
+    print_verdict(result.document, result.folder, list(describe_outcomes(expected)))
 
 
 @click.command()

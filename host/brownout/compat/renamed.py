@@ -135,7 +135,7 @@ RENAMED = {
     " print_position(follower=stepper) show_difference=print_difference show_place=print_position"
     " show_state=print_board_state",
     "cli.replay_prompt": "ReplayPrompt.follower=stepper",
-    "cli.run": "MOST_ANOMALIES=MAX_ANOMALIES_SHOWN MOST_EVIDENCE=MAX_EVIDENCE_LINES REPORTS=REPORT_FORMATS"
+    "cli.run": "REPORTS=REPORT_FORMATS"
     " live_option=plain_option_with_aliases page_option=live_page_option port_option=live_port_option"
     " show_verdict=print_verdict",
     "cli.shrink": "DEFAULT_LIMIT=DEFAULT_TIME_LIMIT",

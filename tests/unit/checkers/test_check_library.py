@@ -71,7 +71,7 @@ def test_findings_can_merge_other_checks() -> None:
     assert check.verdict is Verdict.INVALID
     assert (
         check.detail
-        == "key 'k' is not linearizable: no order explains the value None that client 1000 got from b1 (and 1 more)"
+        == "key 'k' is not linearizable: no order explains the empty answer that client 1000 got from b1 (and 1 more)"
     )
 
 

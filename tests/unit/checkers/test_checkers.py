@@ -312,7 +312,7 @@ def test_voting_detects_violated_lock() -> None:
     builder.prevote("b1", "ab" * 8, round=1)
     builder.precommit("b1", "ab" * 8, round=1)
     builder.prevote("b1", "cd" * 8, round=2)
-    assert_check_fails(voting.check, builder, "b1 was locked on abab", "valid round -1")
+    assert_check_fails(voting.check, builder, "b1 was locked on abab", "without a later majority")
     builder = build_healthy_run()
     builder.prevote("b1", "ab" * 8, round=1)
     builder.precommit("b1", "ab" * 8, round=1)

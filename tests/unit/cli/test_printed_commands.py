@@ -88,7 +88,7 @@ def test_terminal_and_report_commands_reproduce_run(
     page_commands = [
         html.unescape(code) for code in re.findall(r"<code>(brownout .*?)</code>", (run / "report.html").read_text())
     ]
-    assert [shlex.split(page_command)[1] for page_command in page_commands] == ["run", "check"]
+    assert [shlex.split(page_command)[1] for page_command in page_commands] == ["shrink", "replay", "run", "check"]
     assert main(["report", str(run), "--format", "junit"]) == 0
     junit = ElementTree.fromstring(capsys.readouterr().out)
     failures = [str(failure.text) for failure in junit.iter("failure")]
@@ -97,9 +97,12 @@ def test_terminal_and_report_commands_reproduce_run(
     (markdown_command,) = re.findall(r"`(brownout run .*)`", capsys.readouterr().out)
     # Reports are read elsewhere: they name the same files from the root.
     absolute_argv = [str(workdir / arg) if (workdir / arg).exists() else arg for arg in shlex.split(command)]
-    rerun_commands = {page_commands[0], markdown_command, *(text.rpartition("\nagain: ")[2] for text in failures)}
+    rerun_commands = {page_commands[2], markdown_command, *(text.rpartition("\nagain: ")[2] for text in failures)}
     assert [shlex.split(rerun) for rerun in rerun_commands] == [absolute_argv]
-    assert_commands_reproduce_violation(workdir, [command, page_commands[1]])
+    assert_commands_reproduce_violation(workdir, [command, page_commands[3]])
+    (replay_command,) = re.findall(r"^replay    brownout (.*)$", output, re.MULTILINE)
+    replayed = subprocess.run([*BROWNOUT_ARGV, *shlex.split(replay_command)], cwd=workdir, capture_output=True)
+    assert replayed.returncode == 0 and b"vote.total_weight = 4" in replayed.stdout
 
 
 def test_explore_command_reproduces_seed(workdir: Path) -> None:
@@ -112,7 +115,9 @@ def test_explore_command_reproduces_seed(workdir: Path) -> None:
     (command,) = re.findall(r"^run again (.*)$", output, re.MULTILINE)
     assert command == violation["replay"]
     (run,) = (workdir / "drawn").iterdir()
-    (page_command, _check) = re.findall(r"<code>(brownout .*?)</code>", (run / "report.html").read_text())
+    (_shrink, _replay, page_command, _check) = re.findall(
+        r"<code>(brownout .*?)</code>", (run / "report.html").read_text()
+    )
     absolute_argv = [str(workdir / arg) if (workdir / arg).exists() else arg for arg in shlex.split(command)]
     assert shlex.split(html.unescape(page_command)) == absolute_argv
     assert "invalid    voting" in output

@@ -91,6 +91,7 @@ def test_every_command_escapes_hostile_text(hostile_dir: Path, capsys: pytest.Ca
 def test_terminal_gets_colours_but_no_injected_codes(hostile_dir: Path) -> None:
     program = "import sys; from brownout.cli import main; sys.exit(main(sys.argv[1:]))"
     argv = [sys.executable, "-c", program, "run", str(hostile_dir / "c.toml"), "--rig", "sim", "--seed", "1"]
+    argv.append("--all-checks")
     master_fd, slave_fd = pty.openpty()
     environment = {**os.environ, "TERM": "xterm-256color", "COLUMNS": "200"}
     with subprocess.Popen(argv, stdout=slave_fd, stderr=slave_fd, stdin=slave_fd, env=environment):

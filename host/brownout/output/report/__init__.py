@@ -19,6 +19,7 @@ from ...history.folder import REPORT
 from ...history.gc_tuning import disable_gc
 from ...subjects.protocols.registry import filter_protocols
 from ...util.atomic_write import write_text
+from ..story import tell_story
 from . import convergence, curves, diagram, long_run, page, timelines, transcript
 from .fault_csv import write_fault_csv
 
@@ -46,7 +47,7 @@ def write_report(folder: Path) -> Path:
 def _render_run_report(database: RunDatabase, verdict: dict[str, Any], folder: Path) -> str:
     run, figures = database.run, database.figures
     verdict = {**verdict, "metrics": build_metrics(figures)}  # those of an earlier release may be wrong
-    checks = page.check_table_rows(verdict)
+    checks, story = page.check_table_rows(verdict, run.history), tell_story(verdict, run.history)
     evidence = page.failed_check_evidence(checks)
     metric_samples, analysis = compute_samples_and_analysis(database)
     write_fault_csv(folder, run, analysis["faults"])
@@ -56,7 +57,9 @@ def _render_run_report(database: RunDatabase, verdict: dict[str, Any], folder: P
         "operations": timelines.operations_chart(run),
         "waits": timelines.latency_chart(run),
         "faults": timelines.faults_chart(run, violation_times),
-        "lanes": timelines.board_lanes_chart(database, evidence),
+        "lanes": timelines.board_lanes_chart(
+            database, [step.entry for step in story.steps if step.is_offence] if story else []
+        ),
         "current": curves.electric_current_chart(run, energy.read_power_samples(database)),
         "convergence": curves.convergence_chart(figures),
         "lag": convergence.lag_chart(figures.run),
@@ -71,7 +74,7 @@ def _render_run_report(database: RunDatabase, verdict: dict[str, Any], folder: P
     if not run.history.events:
         charts = dict.fromkeys(charts)
     diagram_data = {
-        **diagram.build_diagram_data(database, evidence),
+        **diagram.build_diagram_data(database, evidence, proof=story.proof if story else ()),
         "transcript": transcript.build_transcript_data(folder, run, verdict),
     }
     boards = page.board_rows(database)
@@ -115,7 +118,7 @@ def _render_run_report(database: RunDatabase, verdict: dict[str, Any], folder: P
         operations=page.operation_outcome_rows(run),
         counters=page.board_counter_rows(folder),
         drawings=charts,
-        **long_run.build_long_run_context(run, verdict),
+        **long_run.build_long_run_context(folder, run, verdict, story),
     )
 
 

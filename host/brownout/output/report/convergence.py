@@ -6,7 +6,8 @@ Takes its numbers from checkers/analysis/figures.py. Must not compute any, and m
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping, Sequence
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from markupsafe import Markup
@@ -24,6 +25,13 @@ MARKS_NOTE = (
     "“>” marks a case that had not finished, “≤” an upper bound that comes from digests alone, and “?” a figure that"
     " lost events or the date of a fault make uncertain."
 )
+# The pattern of each mark in a figure, and its meaning.
+MARK_MEANINGS = {
+    r"> \d": "> had not finished",
+    r"≤ \d": "≤ an upper bound, from digests alone",
+    r"[s%\d]\?": "? uncertain, by lost events or the date of a fault",
+    rf"  {NO_VALUE}": f"{NO_VALUE} nothing to measure",
+}
 MIN_COUNTS = {"min": 1, "p50": 1, "p90": 10, "p99": 100, "max": 1}  # the 99th percentile of ten values is their maximum
 MAX_FAULTS_IN_ORDER = 10  # more are listed worst first, after a summary of each kind
 Figures = Mapping[str, Any]
@@ -53,6 +61,12 @@ def mark_figure(text: str, marks: Figures) -> str:
     """marks: any table of a report or a study that has the keys of `Figure.marks`."""
     bound = "> " if marks.get("more_than") else "≤ " if marks.get("at_most") else ""
     return f"{bound}{text}{'?' if marks.get('uncertain') else ''}"
+
+
+def explain_marks(lines: Iterable[str]) -> str:
+    """What the marks in these lines of figures mean; empty if they have none."""
+    text = "\n".join(lines)
+    return "; ".join(meaning for pattern, meaning in MARK_MEANINGS.items() if re.search(pattern, text))
 
 
 def format_time(duration: Figures | None) -> str:

@@ -38,7 +38,7 @@ def electric_current_chart(run: Run, samples_by_board: Mapping[str, Sequence[Pow
         return None
     scale = run_time_scale(run)
     peak_ma = max(1e3 * sample.amperes for samples in samples_by_board.values() for sample in samples)
-    row_height, top = 46.0, 6.0
+    row_height, top = 46.0, 18.0
     bottom = top + row_height * len(samples_by_board)
     parts = [draw_fault_shading(run, scale, top, bottom), svg.time_axis(scale, top, bottom)]
     for index, (board, samples) in enumerate(samples_by_board.items()):

@@ -178,12 +178,12 @@ class Diagram {
   }
 
   showEvidence() {
-    const times = this.data.evidence.map((place) => this.data.at[place]);
+    const times = this.data.proof.map((place) => this.data.at[place]);
     if (!times.length) return;
     const first = times.reduce((a, b) => Math.min(a, b)), last = times.reduce((a, b) => Math.max(a, b));
     const margin = Math.max(50000, (last - first) * 0.15);
     this.view(first - margin, last + margin);
-    this.choose(this.data.evidence[0]);
+    this.choose(this.data.proof[0]);
   }
 
   choose(place) {

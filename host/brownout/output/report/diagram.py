@@ -57,21 +57,22 @@ def pack_for_embedding(diagram_data: Mapping[str, Any]) -> str:
 
 
 def build_diagram_data(
-    database: RunDatabase, evidence: Sequence[Mapping[str, Any]], max_events: int = MAX_EVENTS
+    database: RunDatabase,
+    evidence: Sequence[Mapping[str, Any]],
+    max_events: int = MAX_EVENTS,
+    proof: Sequence[Mapping[str, Any]] = (),
 ) -> dict[str, Any]:
     """Returns the names of boards, kinds and groups, the event columns, the links as pairs of events, and the faults.
 
     Times are those of the record, and `at_us` is delta-encoded. The page shows `zero_us` as 0 and starts at `from_us`.
 
     evidence: entries from the verdict. The result's `evidence` lists the indexes of the events among them.
+    proof: those of the first violation. The result's `proof` lists them, and "Show the evidence" goes there.
     """
     run = database.run
     board_indexes = {name: index for index, name in enumerate(run.boards)}
-    evidence_keys = {
-        (entry["board"], entry["boot"], entry["sequence"])
-        for entry in evidence
-        if "step" in entry and entry["sequence"] is not None
-    }
+    proof_keys = _identify_events(proof)
+    evidence_keys = _identify_events(evidence) | proof_keys
     sampling_ratio = max(1, -(-database.event_count // max_events))
     groups = _group_name_by_event_kind(database)
     rows = [
@@ -101,8 +102,14 @@ def build_diagram_data(
         "text": [_format_event_fields(event_fields) for event_fields in fields],
         "links": _causal_links(rows, fields, database),
         "evidence": [index for index, row in enumerate(rows) if row[:3] in evidence_keys],
+        "proof": [index for index, row in enumerate(rows) if row[:3] in (proof_keys or evidence_keys)],
         "faults": [_fault_to_json(row, board_indexes) for row in fault_rows(run)],
     }
+
+
+def _identify_events(entries: Sequence[Mapping[str, Any]]) -> set[tuple[Any, ...]]:
+    events = (entry for entry in entries if "step" in entry and entry["sequence"] is not None)
+    return {(entry["board"], entry["boot"], entry["sequence"]) for entry in events}
 
 
 def _group_name_by_event_kind(database: RunDatabase) -> dict[str, str]:

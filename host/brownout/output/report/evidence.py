@@ -5,17 +5,21 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from .proof_text import describe_fault_proof, format_fields
-from .time_format import format_timestamp
+from ..story.clock import RunClock
+from ..story.words import format_fields, name_codes
+from .proof_text import describe_fault_proof
 
 
-def evidence_table_row(entry: Mapping[str, Any]) -> dict[str, Any]:
+def evidence_table_row(
+    entry: Mapping[str, Any], board_names: Mapping[int, str] = {}, clock: RunClock | None = None
+) -> dict[str, Any]:
     """Splits an entry (a step, an operation or a fault) into who, what, when, where, and the rest."""
-    remaining_fields = dict(entry)
+    format_time = (clock or RunClock()).format
+    remaining_fields = name_codes(entry, board_names) if "step" in entry else dict(entry)
     note = remaining_fields.pop("note", None)
     cells = {"who": remaining_fields.pop("board", ""), "what": "", "at": "", "where": ""}
     if isinstance(remaining_fields.get("at_s"), int | float):  # a user's own check may give an int or a float
-        cells["at"] = f"{format_timestamp(remaining_fields.pop('at_s'))} s"
+        cells["at"] = format_time(remaining_fields.pop("at_s"))
     if "step" in entry:
         boot, sequence = remaining_fields.pop("boot"), remaining_fields.pop("sequence")
         cells |= {"event": f"{entry['board']} {boot} {sequence}", "where": f"boot {boot}, event {sequence}"}
@@ -23,10 +27,7 @@ def evidence_table_row(entry: Mapping[str, Any]) -> dict[str, Any]:
     elif "request" in entry:
         invoked_s, finished_s = remaining_fields.pop("invoked_s"), remaining_fields.pop("finished_s")
         cells["what"] = remaining_fields.pop("operation")
-        cells["at"] = (
-            f"{format_timestamp(invoked_s)} s to"
-            f" {'no answer' if finished_s is None else f'{format_timestamp(finished_s)} s'}"
-        )
+        cells["at"] = f"{format_time(invoked_s)} to {'no answer' if finished_s is None else format_time(finished_s)}"
         cells["request"] = f"{remaining_fields['client']} {remaining_fields['request']}"
         cells["where"] = f"client {remaining_fields.pop('client')}, request {remaining_fields.pop('request')}"
     elif "fault" in entry:

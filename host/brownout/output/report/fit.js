@@ -37,6 +37,7 @@ function fitted(svg) {
       svg.setAttribute("viewBox", `0 0 ${width} ${height}`);
       thin(svg, width);
       turn(svg, width);
+      space(svg, width);
     },
   };
 }
@@ -68,6 +69,25 @@ function turn(svg, width) {
   }
 }
 
+// Where the names of faults would touch, a name is cut down to its id, or else hidden. The guilty fault keeps its name.
+function space(svg, width) {
+  const taken = [], texts = [...svg.querySelectorAll("text.fault")];
+  for (const text of [...texts.filter((one) => one.matches(".guilty")), ...texts.filter((one) => !one.matches(".guilty"))]) {
+    const name = text.dataset.name ??= text.textContent, x = Number(text.getAttribute("x"));
+    const next = Math.min(Infinity, ...texts.map((other) => Number(other.getAttribute("x"))).filter((other) => other > x + 30));
+    text.style.display = "";
+    const fits = (label) => {
+      text.textContent = label;
+      const from = Math.min(x, width - long(text)), until = from + long(text) + 5;
+      const crowds = label === name && until > next && !text.matches(".guilty");
+      if (crowds || taken.some((other) => from < other.until && other.from < until)) return false;
+      text.setAttribute("x", from);
+      return taken.push({ from, until });
+    };
+    if (![name, name.split(" ")[0]].some(fits)) text.style.display = "none";
+  }
+}
+
 function fitAll() {
   const found = [...document.querySelectorAll("figure .wide > svg")].map(fitted);
   const lay = () => {
@@ -76,11 +96,12 @@ function fitAll() {
       return Math.floor(svg.parentElement.clientWidth - parseFloat(style.paddingLeft) - parseFloat(style.paddingRight));
     };
     const gutter = (one) => one.gutter(width(one) < NARROW_PX);
-    // The timeline's drawings share one axis, so that an outage can be followed down the page.
-    const timed = Math.max(0, ...found.filter(({ svg }) => svg.closest("#timeline")).map(gutter));
+    // All drawings over time share one axis, so that an outage can be followed down the page.
+    const isTimed = ({ svg }) => svg.querySelector(".time-axis");
+    const timed = Math.max(0, ...found.filter(isTimed).map(gutter));
     for (const one of found) {
       one.svg.classList.add("fitted");
-      one.lay(width(one), one.svg.closest("#timeline") ? timed : gutter(one));
+      one.lay(width(one), isTimed(one) ? timed : gutter(one));
     }
   };
   lay();

@@ -20,6 +20,7 @@ from ...execution.recording import rerun_command
 from ...history.folder import MANIFEST, REPORT, count_events, read_json_object
 from ...history.runs import describe_first_finding
 from ...history.types import NOT_TESTED, check_status
+from ..story import Story, read_story
 from . import convergence, evidence
 from .page import MAX_EVIDENCE_ROWS
 
@@ -39,6 +40,8 @@ MAX_SUMMARY_LINES = 40  # in GitHub's job summary: one screen
 MAX_FINDING_LENGTH = 300  # in that summary
 ANNOTATION_LEVELS = {"invalid": "error", "unknown": "warning"}
 ANOMALY_KEYS = ("kind", "board", "at_s", "detail")
+# Markdown leaves an underscore within a word alone. The last alternatives would make a link of an address.
+MARKDOWN_SYNTAX_PATTERN = re.compile(r"[\\`*\[\]<|~$]|&(?=#?\w+;)|(?<![^\W_])_|_(?![^\W_])|:(?=//)|(?<=www)\.|@")
 TitledTable = tuple[str, Sequence[str], Sequence[Sequence[Any]]]  # title, header, rows
 
 
@@ -150,10 +153,12 @@ def _sanitize_for_xml(text: str) -> str:
 
 def _render_markdown(run_folder: Path, verdict: dict[str, Any], analysis: dict[str, Any]) -> str:
     parts = [f"# {_markdown_cell(run_folder.resolve().name)}: {verdict['verdict']}"]
+    if (story := read_story(verdict, run_folder)) is not None:
+        parts += _markdown_story(story)
     failed_checks = [check for check in verdict["checks"] if check["verdict"] != "valid"]
     for check in failed_checks:
         entries = check["evidence"]
-        parts.append(f"**{check['name']}: {check['verdict']}.** {_markdown_cell(check['detail'])}")
+        parts.append(f"**{_markdown_cell(check['name'])}: {check['verdict']}.** {_markdown_cell(check['detail'])}")
         table_rows = [
             [evidence.evidence_table_row(entry)[key] for key in EVIDENCE_KEYS] for entry in entries[:MAX_EVIDENCE_ROWS]
         ]
@@ -161,11 +166,21 @@ def _render_markdown(run_folder: Path, verdict: dict[str, Any], analysis: dict[s
         if len(entries) > MAX_EVIDENCE_ROWS:
             parts.append(f"And {len(entries) - MAX_EVIDENCE_ROWS} more in verdict.json.")
     if (command := rerun_command.command_for_run(run_folder)) is not None:
-        parts.append(f"Repeat the same faults: `{command}`")
+        parts.append(f"Repeat the same faults: {_markdown_code_span(command)}")
     parts += _markdown_sections(_verdict_tables(verdict, analysis))
     parts.append(f"In these tables, {convergence.MARKS_NOTE}")
     parts += _markdown_sections(_analysis_tables(verdict, analysis))
     return "\n\n".join(parts)
+
+
+def _markdown_story(story: Story) -> list[str]:
+    lines = []
+    for number, step in enumerate(story.steps, start=1):
+        time_text = "" if step.at_s is None else story.clock.format(step.at_s)
+        text = _markdown_cell(" ".join([time_text, *step.boards, step.text]))
+        lines.append(f"{number}. **{text}**" if step.is_offence else f"{number}. {text}")
+    headline = f"First violation, of {_markdown_cell(story.check)}: {_markdown_cell(story.headline)}."
+    return [headline, "\n".join(lines)] if lines else [headline]
 
 
 def _verdict_tables(verdict: dict[str, Any], analysis: dict[str, Any]) -> list[TitledTable]:
@@ -234,7 +249,8 @@ def _markdown_table(header: Sequence[str], rows: Iterable[Sequence[Any]]) -> str
 
 
 def _markdown_cell(value: Any) -> str:
-    return "" if value is None else " ".join(str(value).split()).replace("|", "\\|")
+    """One line in which Markdown shows no tag, link, image, emphasis or code: users' text stays text."""
+    return "" if value is None else MARKDOWN_SYNTAX_PATTERN.sub(r"\\\g<0>", " ".join(str(value).split()))
 
 
 # For a GitHub Actions job: annotations in its log, and a job summary.
@@ -282,8 +298,12 @@ def _job_summary_lines(
         )
         for check in failed_checks
     ]
-    rows = [f"| {' | '.join(map(_markdown_cell, row))} |" for row in cells]
+    rows = [f"| {' | '.join(map(_escape_table_pipes, row))} |" for row in cells]
     return lines + rows[: MAX_SUMMARY_LINES - len(lines) - len(footer_lines) - 1] + ["", *footer_lines]
+
+
+def _escape_table_pipes(cell: str) -> str:
+    return cell.replace("|", "\\|")
 
 
 def _markdown_code_span(value: Any, max_length: int | None = None) -> str:

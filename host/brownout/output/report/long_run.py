@@ -15,12 +15,15 @@ from ...checkers.analysis.fault_summary import pick_headline_figures
 from ...checkers.analysis.run import Run
 from ...history.folder import read_faults, read_manifest_and_plan
 from ...history.types import History
+from ..story import Story, tell_story
 from . import convergence, page, svg, timelines
 from .curves import CURVE_STYLES
 from .fault_csv import write_fault_csv
+from .minute import draw_minute
 
 FAULTS_BEFORE_VIOLATION = 8
-CHART_TOP, CHART_BOTTOM = 12.0, 150.0
+MIN_ZOOMED_RUN_S = 120.0  # in a shorter run, the charts of the whole run show the minute of a violation well enough
+CHART_TOP, CHART_BOTTOM = 18.0, 156.0
 TREND_TITLES = {"spread": "Median spread of an update", "log_latency": "Median latency of an operation"}
 
 Curves = Mapping[str, Sequence[tuple[float, float]]]  # name -> (seconds since the campaign began, value)
@@ -30,7 +33,7 @@ def render_long_run_report(folder: Path, verdict: Mapping[str, Any]) -> str:
     manifest, plan = read_manifest_and_plan(folder)
     run, metrics = Run(History([], [], read_faults(folder), [], manifest, plan)), verdict["metrics"]
     write_fault_csv(folder, run, metrics["faults"])
-    checks = page.check_table_rows(verdict)
+    checks = page.check_table_rows(verdict, run.history)
     for row in (row for check in checks for row in check["shown"]):
         row.pop("event", None)  # this page has no diagram to link to
     return page.render_run_page(
@@ -49,12 +52,12 @@ def render_long_run_report(folder: Path, verdict: Mapping[str, Any]) -> str:
         marks_note=convergence.MARKS_NOTE,
         latencies=page.latency_rows(verdict),
         anomalies=metrics["anomalies"],
-        **build_long_run_context(run, verdict),
+        **build_long_run_context(folder, run, verdict, tell_story(verdict, run.history)),
     )
 
 
-def build_long_run_context(run: Run, verdict: Mapping[str, Any]) -> dict[str, Any]:
-    """For the macros `lead_up` and `trends` of findings.html."""
+def build_long_run_context(folder: Path, run: Run, verdict: Mapping[str, Any], story: Story | None) -> dict[str, Any]:
+    """For the macro `first_violation` of story.html, and for `lead_up` and `trends` of findings.html."""
     trend = verdict["metrics"].get("trend", ())
     middles_s = [(row["from_s"] + row["until_s"]) / 2 for row in trend]
     rows = list(zip(middles_s, trend, strict=True))
@@ -70,9 +73,16 @@ def build_long_run_context(run: Run, verdict: Mapping[str, Any]) -> dict[str, An
         ("Free heap", "KiB", heaps, "The most that each board reported in a period, so garbage counts as free.")
     )
     return {
+        "bug": page.build_story_context(story, folder),
+        "minute": draw_minute(folder, run, story) if story and run.since_s(run.ended_ns) > MIN_ZOOMED_RUN_S else None,
         "faults_before": _list_faults_before_violation(run, verdict),
         "trend_charts": [
-            {"title": title, "drawing": _draw_trend(title, unit, curves), "legend": _list_legend(curves), "note": note}
+            {
+                "title": title,
+                "drawing": _draw_trend(run, story, title, unit, curves),
+                "legend": _list_legend(curves),
+                "note": note,
+            }
             for title, unit, curves, note in charts
             if any(len(points) > 1 for points in curves.values())
         ],
@@ -105,15 +115,20 @@ def _list_legend(curves: Curves) -> list[tuple[str, str]]:
     return list(zip(CURVE_STYLES, curves, strict=False)) if 1 < len(curves) <= len(CURVE_STYLES) else []
 
 
-def _draw_trend(title: str, unit: str, curves: Curves) -> Markup:
-    times_s, values = zip(*(point for points in curves.values() for point in points), strict=True)
-    x_scale = svg.time_scale(round((max(times_s) + min(times_s)) * 1e9))
+def _draw_trend(run: Run, story: Story | None, title: str, unit: str, curves: Curves) -> Markup:
+    values = [value for points in curves.values() for _at_s, value in points]
+    x_scale = timelines.run_time_scale(run)
     y_scale = svg.AxisScale(0, 1.1 * max(values) or 1, CHART_BOTTOM, CHART_TOP)
     parts = [
         svg.time_axis(x_scale, CHART_TOP, CHART_BOTTOM),
         svg.horizontal_grid(y_scale, y_scale.ticks(5), lambda value: f"{svg.format_tick(value)} {unit}"),
     ]
     for index, (name, points) in enumerate(curves.items()):
-        pixels = [(x_scale(at_s), y_scale(value)) for at_s, value in points]
+        pixels = [(x_scale(x_scale.zero + at_s), y_scale(value)) for at_s, value in points]
         parts.append(svg.polyline(pixels, f"curve {CURVE_STYLES[index % len(CURVE_STYLES)]}", name))
+    if story is not None and story.at_s is not None:
+        x, label = x_scale(x_scale.zero + story.at_s), f"{story.check} broke"
+        label += f" after {story.fault.name}" if story.fault else ""
+        parts.append(svg.line(x, 2, x, CHART_BOTTOM, "break"))
+        parts.append(svg.point_label(x, CHART_TOP - 5, label, "break", svg.CHART_WIDTH / 2, 5))
     return svg.chart(CHART_BOTTOM + 24, f"{title} over the run", parts)

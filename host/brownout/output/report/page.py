@@ -6,7 +6,6 @@ import math
 import shlex
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -18,8 +17,12 @@ from ...checkers.analysis.run_database import RunDatabase
 from ...checkers.analysis.tables import BOARD_METRIC_NAMES, board_metrics, count_events_by_board
 from ...execution.recording import rerun_command
 from ...history.in_progress import is_run_in_progress
-from ...history.types import check_status
-from . import convergence, evidence, templates, timelines
+from ...history.types import History, check_status
+from ..story import Story
+from ..story.clock import RunClock
+from ..story.commands import list_next_commands, suggest_remedy
+from ..story.steps import select_steps
+from . import convergence, evidence, picture, templates, timelines
 from .consoles import console_excerpts
 from .narrative import describe_run
 from .time_format import format_timestamp
@@ -27,7 +30,7 @@ from .time_format import format_timestamp
 VERDICT_ORDER = {"invalid": 0, "unknown": 1, "valid": 2}
 VERDICT_SENTENCES = {
     "valid": "Every check that had something to test passed, and the record is complete.",
-    "invalid": "A guarantee was violated. The evidence is below.",
+    "invalid": "A guarantee was violated.",
     "unknown": "No violation was found, but the record is too incomplete to rule one out.",
 }
 # The next height of each boot; the SQL equivalent of `implied_next_height` in checkers/analysis/run.py.
@@ -58,9 +61,12 @@ def render_run_page(
 ) -> str:
     """Renders a page about one run. context: this template's values, in addition to the common ones."""
     faults = timelines.fault_rows(run)
+    clock = RunClock.for_run(run.history.manifest, run.history.plan)
     environment = templates.create_environment()
     environment.filters |= {
-        "seconds": partial(run.moment, digits=2),
+        "seconds": lambda at_ns: "–" if at_ns is None else clock.format(run.since_s(at_ns), 2),
+        "moment": clock.format,
+        "remedy": suggest_remedy,
         "told": format_timestamp,
         "brief": format_value_briefly,
         "statistic": convergence.format_statistic,
@@ -78,6 +84,27 @@ def render_run_page(
         shades={timelines.fault_css_class(fault["kind"]) for fault in faults},
         **context,
     )
+
+
+def build_story_context(story: Story | None, folder: Path) -> dict[str, Any] | None:
+    """For the macro `first_violation` of story.html."""
+    if story is None:
+        return None
+    steps = select_steps(story.steps, picture.MAX_STEPS)
+    legend = [f"{len(story.steps) - len(steps)} more steps are in the evidence"] * (len(steps) < len(story.steps))
+    legend += [", ".join(f"{name} is {value}" for value, name in story.names.hashes.items())] * bool(story.names.hashes)
+    legend += ["T1, T2 and so on are logical stamps, the oldest first"] * bool(story.names.stamps)
+    legend += [f"Times of day are {story.clock.zone}"] * (story.clock.zero_unix_s is not None)
+    commands = list_next_commands(story, folder.absolute())
+    if again := rerun_command.command_for_run(folder):
+        commands["run again"] = again
+    return {
+        "story": story,
+        "steps": steps,
+        "picture": picture.draw_story(story, steps),
+        "legend": "".join(f"{sentence}. " for sentence in legend).strip(),
+        "commands": commands,
+    }
 
 
 def failed_check_evidence(checks: Sequence[Mapping[str, Any]]) -> list[Any]:
@@ -138,8 +165,13 @@ def first_violation_times(checks: Sequence[Mapping[str, Any]]) -> list[tuple[str
     return [(check["name"], violation_time_s(check)) for check in violated if violation_time_s(check) < math.inf]
 
 
-def check_table_rows(verdict: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Returns the checks, worst verdict first and then by time of violation, with their evidence formatted."""
+def check_table_rows(verdict: Mapping[str, Any], history: History | None = None) -> list[dict[str, Any]]:
+    """Returns the checks, worst verdict first and then by time of violation, with their evidence formatted.
+
+    history: has the names of the boards, and the clock.
+    """
+    board_names = history.board_names() if history else {}
+    clock = RunClock.for_run(history.manifest, history.plan) if history else RunClock()
     rows = []
     for check in verdict.get("checks", ()):
         entries = list(check.get("evidence", ()))
@@ -148,7 +180,9 @@ def check_table_rows(verdict: Mapping[str, Any]) -> list[dict[str, Any]]:
                 **check,
                 "status": check_status(check),
                 "evidence": entries,
-                "shown": [evidence.evidence_table_row(entry) for entry in entries[:MAX_EVIDENCE_ROWS]],
+                "shown": [
+                    evidence.evidence_table_row(entry, board_names, clock) for entry in entries[:MAX_EVIDENCE_ROWS]
+                ],
                 "more": max(0, len(entries) - MAX_EVIDENCE_ROWS),
             }
         )

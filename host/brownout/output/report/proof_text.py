@@ -1,7 +1,6 @@
-"""Puts evidence into words: what proved a fault, and the fields of a step in a counterexample.
+"""Puts evidence into words: what proved a fault.
 
-Reads the evidence that `faults/` records and the fields of events; an unknown key is shown under its own name. Must not
-judge.
+Reads the evidence that `faults/` records; an unknown key is shown under its own name. Must not judge.
 """
 
 from __future__ import annotations
@@ -10,6 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from ...history.types import CHANGES, NOTHING_TO_ACT_ON, UNDONE_NS
+from ..story.words import format_fields
 
 EvidenceFields = Mapping[str, Any]
 
@@ -67,25 +67,6 @@ OMITTED_KEYS = {
     UNDONE_NS,
     CHANGES,
 }
-
-
-def format_fields(fields: EvidenceFields) -> str:
-    """Lists the fields of an event or operation as names and values, leaving out empty and false ones."""
-    parts = []
-    for name, value in fields.items():
-        label = name.replace("_", " ").removesuffix(" id")
-        if value is None or value is False or value == "" or value == [] or value == {}:
-            continue
-        parts.append(label if value is True else f"{label} {_format_value(value)}")
-    return ", ".join(parts)
-
-
-def _format_value(value: Any) -> str:
-    if isinstance(value, Mapping):
-        return f"({format_fields(value)})"
-    if isinstance(value, list | tuple):
-        return " ".join(_format_value(part) for part in value)
-    return f"{value:g}" if isinstance(value, float) and abs(value) < 1e15 else str(value)
 
 
 def describe_fault_proof(

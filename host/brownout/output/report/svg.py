@@ -8,15 +8,34 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from markupsafe import Markup
+
+from ..story.clock import RunClock
 
 CHART_WIDTH = 1040  # of every chart, in user units; the page scales it
 LEFT_GUTTER = 132  # on the left, for names
 RIGHT_MARGIN = 16
+TIME_AXIS_GROUP = Markup('<g class="time-axis">{}</g>')  # fit.js lines up all drawings that have one
 # for a time axis: name, seconds, and the span above which it is used
 TIME_UNITS = (("h", 3600, 14_400), ("min", 60, 600))
+CLOCK_STEPS_S = (
+    1,
+    2,
+    5,
+    10,
+    30,
+    60,
+    120,
+    300,
+    600,
+    1800,
+    3600,
+    7200,
+    21_600,
+    43_200,
+)  # between ticks of the time of day
 
 
 def nice_tick_step(value_span: float, max_ticks: int) -> float:
@@ -41,6 +60,11 @@ class AxisScale:
     end_px: float
     is_logarithmic: bool = False
     zero: float = 0.0
+    clock: RunClock = field(default_factory=RunClock)  # how `time_axis` names its ticks
+
+    def between(self, low: float, high: float) -> AxisScale:
+        """The same axis, for a part of its values."""
+        return replace(self, low=low, high=max(high, low + 0.001))
 
     def __call__(self, value: float) -> float:
         low, high = self.low, self.high
@@ -154,12 +178,26 @@ def horizontal_grid(y_scale: AxisScale, ticks: Iterable[float], format_label: Ca
 
 
 def time_axis(scale: AxisScale, top: float, bottom: float) -> Markup:
-    """A time axis in seconds or, for a long run, in minutes or hours."""
+    """A time axis with the time of day, if the scale's clock has one; otherwise in seconds, minutes or hours."""
+    if scale.clock.zero_unix_s is not None:
+        return _time_of_day_axis(scale, scale.clock.zero_unix_s - scale.zero, top, bottom)
     unit, unit_s = next(
         ((unit, unit_s) for unit, unit_s, min_span_s in TIME_UNITS if scale.high - scale.low > min_span_s), ("s", 1)
     )
     unit_scale = replace(scale, low=scale.low / unit_s, high=scale.high / unit_s, zero=scale.zero / unit_s)
-    return vertical_grid(unit_scale, top, bottom, unit, 12)
+    return TIME_AXIS_GROUP.format(vertical_grid(unit_scale, top, bottom, unit, 12))
+
+
+def _time_of_day_axis(scale: AxisScale, offset_s: float, top: float, bottom: float) -> Markup:
+    """offset_s: turns the scale's values into Unix time."""
+    step_s = next((step_s for step_s in CLOCK_STEPS_S if (scale.high - scale.low) / step_s <= 12), CLOCK_STEPS_S[-1])
+    parts = []
+    for count in range(math.ceil((scale.low + offset_s) / step_s), math.floor((scale.high + offset_s) / step_s) + 1):
+        value = count * step_s - offset_s
+        label = scale.clock.format(value - scale.zero, 0)
+        parts.append(line(scale(value), top, scale(value), bottom, "grid"))
+        parts.append(text(scale(value), bottom + 16, label if step_s < 60 else label[:-3], "tick", "middle"))
+    return TIME_AXIS_GROUP.format(Markup("").join(parts))
 
 
 def chart(height: float, title: str, parts: Iterable[Markup], role: str = "img") -> Markup:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from markupsafe import Markup
@@ -21,6 +22,7 @@ from ...checkers.analysis.run_index import BROKER_KINDS, POWER_OFF_KINDS
 from ...config.faults.kinds import CABLE_KINDS, FLICKER_KINDS
 from ...history.types import FaultRecord, FaultStage, Operation, Outcome
 from ...subjects.protocols.votes import DECISION, PROPOSAL, ordered_vote_names
+from ..story.clock import RunClock
 from . import svg
 from .proof_text import describe_fault_proof
 from .svg import CHART_WIDTH, LEFT_GUTTER, RIGHT_MARGIN, AxisScale
@@ -48,7 +50,8 @@ def fault_css_class(kind: str) -> str:
 def run_time_scale(run: Run) -> AxisScale:
     """The time axis that all drawings of a run share. It starts at the first boot."""
     first_ns, ended_ns = chart_time_range_ns(run)
-    return svg.time_scale(ended_ns, first_ns, run.zero_ns)
+    clock = RunClock.for_run(run.history.manifest, run.history.plan)
+    return replace(svg.time_scale(ended_ns, first_ns, run.zero_ns), clock=clock)
 
 
 # Client operations.
@@ -68,7 +71,7 @@ def operations_chart(run: Run) -> Markup | None:
         index = min(column_count - 1, int((operation.invoked_ns - first_ns) / span_ns * column_count))
         bins[max(0, index)][_outcome_label(operation)] += 1
     max_count = max(sum(outcome_counts.values()) for outcome_counts in bins)
-    height, top, bottom = 128.0, 10.0, 104.0
+    height, top, bottom = 136.0, 18.0, 112.0
     parts = [draw_fault_shading(run, scale, top, bottom), svg.time_axis(scale, top, bottom)]
     for tick in AxisScale(0, max_count, 0, 1).ticks(3):
         y = bottom - (bottom - top) * tick / max_count
@@ -104,7 +107,7 @@ def latency_chart(run: Run) -> Markup | None:
     if not latencies:
         return None
     all_latencies_ms = [latency_ms for samples in latencies.values() for _, latency_ms in samples]
-    height, top, bottom = 214.0, 10.0, 190.0
+    height, top, bottom = 222.0, 18.0, 198.0
     scale = run_time_scale(run)
     y_scale = AxisScale(
         10.0 ** math.floor(math.log10(min(all_latencies_ms))),
@@ -131,11 +134,29 @@ def _format_milliseconds(ms: float) -> str:
 
 
 def draw_fault_shading(run: Run, scale: AxisScale, top: float, bottom: float) -> Markup:
+    """Shades each fault, and names it in the line above `top`."""
     parts = []
     for outage in run.outages:
         start, end = scale(outage.from_ns / 1e9), scale((outage.until_ns or run.ended_ns) / 1e9)
-        parts.append(svg.rectangle(start, top, end - start, bottom - top, f"shade {fault_css_class(outage.kind)}"))
+        style = f"shade {fault_css_class(outage.kind)}"
+        parts.append(svg.rectangle(start, top, end - start, bottom - top, style, f"{outage.fault} {outage.kind}"))
+    return Markup("").join([*parts, draw_fault_names(run, scale, top - 4)])
+
+
+def draw_fault_names(run: Run, scale: AxisScale, y: float, guilty_id: str | None = None) -> Markup:
+    """Names each fault in view where it begins. Names that would overlap are left out, but never the guilty fault's."""
+    parts, free_x = [], 0.0
+    for outage in sorted(_list_outages_in_view(run, scale), key=lambda outage: outage.from_ns):
+        x = scale(outage.from_ns / 1e9)
+        if x >= free_x or outage.fault == guilty_id:
+            name = f"{outage.fault} {outage.kind.replace('_', ' ')}"
+            parts.append(svg.text(x, y, name, "fault guilty" if outage.fault == guilty_id else "fault"))
+            free_x = x + CHARACTER_WIDTH * (len(outage.fault) + 1)  # fit.js drops the kind where it has no room
     return Markup("").join(parts)
+
+
+def _list_outages_in_view(run: Run, scale: AxisScale) -> list[Outage]:
+    return [outage for outage in run.outages if outage.overlaps(round(scale.low * 1e9), round(scale.high * 1e9))]
 
 
 # Faults.
@@ -263,20 +284,20 @@ def _draw_bar_label(label: str, start: float, end: float, y: float) -> Markup:
 
 
 def board_lanes_chart(database: RunDatabase, evidence: Sequence[Mapping[str, Any]]) -> Markup | None:
-    """One lane per board: boots, votes and decisions, shaded by the faults that affected it; evidence is circled."""
+    """One lane per board: boots, votes and decisions, shaded by the faults that affected it. `evidence` is circled."""
     run = database.run
     if not run.boards:
         return None
     scale = run_time_scale(run)
     vote_names = reported_vote_names(database)
     row_height = 30.0 + 6 * max(0, len(vote_names) - 2) if len(run.boards) <= 16 else 15.0
-    top = 6.0
+    top = 18.0
     bottom = top + row_height * len(run.boards)
     shades, marks = [], []
     mark_positions = _vote_mark_positions(database, scale)
     for index, board in enumerate(run.boards):
         y = top + row_height * index
-        shades.append(_draw_lane_shading(run, board, scale, y, row_height))
+        shades.append(draw_lane_shading(run, board, scale, y, row_height))
         marks.append(_draw_board_lane(run, board, vote_names, mark_positions[board], scale, y, row_height))
         for entry in evidence:
             if entry.get("board") == board and "step" in entry:
@@ -284,7 +305,7 @@ def board_lanes_chart(database: RunDatabase, evidence: Sequence[Mapping[str, Any
                 title = f"{board} {entry['step']}, boot {entry['boot']}, event {entry['sequence']}"
                 ring_template = '<circle cx="{}" cy="{}" r="{}" class="ring"><title>{}</title></circle>'
                 marks.append(Markup(ring_template).format(x, y + row_height / 2, row_height * 0.42, title))
-    parts = [*shades, svg.time_axis(scale, top, bottom), *marks]
+    parts = [*shades, svg.time_axis(scale, top, bottom), draw_fault_names(run, scale, top - 4), *marks]
     return svg.chart(bottom + 24, "One lane per board: boots, votes and decisions over time", parts)
 
 
@@ -310,9 +331,9 @@ def _vote_mark_positions(database: RunDatabase, scale: AxisScale) -> dict[str, d
     return positions
 
 
-def _draw_lane_shading(run: Run, board: str, scale: AxisScale, y: float, row_height: float) -> Markup:
+def draw_lane_shading(run: Run, board: str, scale: AxisScale, y: float, row_height: float) -> Markup:
     parts = []
-    for outage in run.outages:
+    for outage in _list_outages_in_view(run, scale):
         if board in outage.boards or outage.kind in BROKER_KINDS:
             start, end = scale(outage.from_ns / 1e9), scale(_outage_end_ns(run, outage, board) / 1e9)
             title = f"{outage.fault} {outage.kind}"

@@ -1,0 +1,294 @@
+"""Prints the end of a run: why it has its verdict, the verdict, and what to type next.
+
+On a terminal this fits one screen: the first violation is told in full, and the other checks are folded into a line.
+Scripts read the output of a pipe or of --plain, so there each check keeps a line of its own.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+import textwrap
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from ..util.terminal_escape import escape_for_terminal
+from .common import ALL_CHECKS_META_KEY, PLAIN_META_KEY
+from .printing import align_columns, rich_console, styled_text
+from .runs import VERDICT_COLOURS
+
+if TYPE_CHECKING:
+    from ..output.story import Story
+    from ..output.story.steps import Step
+
+Document = Mapping[str, Any]
+Line = tuple[str, str]  # text, style
+
+SCREEN_LINES = 23  # of 24; the shell's prompt takes the last
+LABEL_WIDTH = 10
+MAX_HEADLINE_LINES, MAX_STEP_LINES = 5, 3
+MAX_EVIDENCE_LINES = 5  # of a check that is listed in full; the report has all of them
+MAX_FAULTS_SHOWN, MAX_FOLDED_FAULTS_SHOWN = 10, 5
+MAX_ANOMALIES_SHOWN = 5
+MAX_UNKNOWNS_SHOWN = 3
+OFFENCE_MARK = ">"
+
+
+class Layout:
+    """Breaks text into lines that fit the terminal. width: None keeps each text on one line, for grep."""
+
+    def __init__(self, width: int | None) -> None:
+        self.width = width
+
+    def wrap(self, head: str, text: str, style: str = "", max_lines: int | None = None) -> list[Line]:
+        """The text after `head`, with further lines indented as far."""
+        head, text = (escape_for_terminal(part.replace("\n", " ")) for part in (head, text))
+        if self.width is None:
+            return [(head + text, style)]
+        indent = " " * (len(head) if 2 * len(head) < self.width else 2)
+        lines = textwrap.wrap(
+            text,
+            max(self.width, len(head) + LABEL_WIDTH),
+            initial_indent=head,
+            subsequent_indent=indent,
+            break_on_hyphens=False,
+            max_lines=max_lines,
+            placeholder=" …",
+        )
+        return [(line, style) for line in lines]
+
+    def label(self, label: str, text: str, style: str = "", max_lines: int | None = None) -> list[Line]:
+        return self.wrap(f"{label:{LABEL_WIDTH - 1}} ", text, style, max_lines)
+
+    def command(self, label: str, command: str) -> list[Line]:
+        """A command that can be pasted: it is broken only between arguments, and with a backslash."""
+        # An option stays with its value, and a quoted argument stays whole.
+        word = r"""(?:'[^']*'|"[^"]*"|[^\s'"])+"""
+        first, *others = re.findall(rf"(?:--[\w-]+ (?!--))?{word}", command)
+        lines = [f"{label:{LABEL_WIDTH - 1}} {first}"]
+        for index, part in enumerate(others, start=1):
+            needed = len(lines[-1]) + len(part) + (1 if index == len(others) else 3)
+            if self.width is None or needed <= self.width:
+                lines[-1] += f" {part}"
+            else:
+                lines[-1] += " \\"
+                lines.append(f"{'':{max(0, min(LABEL_WIDTH + 2, self.width - len(part) - 2))}}{part}")
+        return [(line, "") for line in lines]
+
+
+def print_verdict(document: Document, folder: Path | None = None, notes: Sequence[str] = ()) -> None:
+    """folder: the run's, for the faults of its story and for the commands. notes: lines that follow the verdict."""
+    from ..output.story import read_story
+
+    console, context = rich_console(), click.get_current_context(silent=True)
+    options = context.meta if context else {}
+    layout = Layout(console.width if sys.stdout.isatty() else None)
+    is_folded = sys.stdout.isatty() and not (options.get(PLAIN_META_KEY) or options.get(ALL_CHECKS_META_KEY))
+    story = read_story(document, folder)
+    if not is_folded:
+        _print_each_check(document)
+    if not is_folded or document["verdict"] == "valid":
+        _print_lines(_describe_figures(document, layout, MAX_FOLDED_FAULTS_SHOWN if is_folded else MAX_FAULTS_SHOWN))
+    _print_outage_results(document)
+
+    # The story gets the lines that everything after it leaves free.
+    ending = [
+        *(_fold_checks(document, story, layout) if is_folded else ()),
+        *_describe_verdict(document, layout, is_folded),
+        *(line for note in notes for line in layout.wrap("", note)),
+        *(_list_next_steps(folder, story, layout) if folder else ()),
+    ]
+    if story is not None:
+        _print_lines(_tell_story(story, layout, SCREEN_LINES - len(ending)))
+    elif is_folded:
+        _print_lines(_explain_unknown(document, layout))
+    _print_lines(ending)
+
+
+def _print_lines(lines: Sequence[Line]) -> None:
+    console = rich_console()
+    for text, style in lines:
+        console.print(styled_text(text, style), soft_wrap=True)
+
+
+# The story.
+
+
+def _tell_story(story: Story, layout: Layout, max_lines: int) -> list[Line]:
+    from ..output.story.steps import select_steps
+
+    headline = layout.wrap("", f"{story.check}: {story.headline}", "bold", MAX_HEADLINE_LINES)
+    for count in range(min(len(story.steps), max_lines), 0, -1):
+        lines = [*headline, *_list_steps(story, select_steps(story.steps, count), layout)]
+        if count < len(story.steps):
+            lines.append((f"  and {len(story.steps) - count} more steps, in the report", "dim"))
+        if len(lines) <= max_lines or count <= 2:
+            return lines
+    return headline
+
+
+def _list_steps(story: Story, steps: Sequence[Step], layout: Layout) -> list[Line]:
+    times = ["" if step.at_s is None else story.clock.format(step.at_s) for step in steps]
+    actors = [" ".join(step.boards) if len(step.boards) <= 5 else f"{len(step.boards)} boards" for step in steps]
+    time_width = max(map(len, times))
+    # A list of boards would push all other lines to the right, so only single names make a column.
+    actor_width = max((len(actor) for actor in actors if " " not in actor), default=0)
+    lines = []
+    for step, time, actor in zip(steps, times, actors, strict=True):
+        mark, style = (OFFENCE_MARK, "red") if step.is_offence else (" ", "yellow" if step.fault else "")
+        column, text = ("", f"{actor} {step.text}") if " " in actor else (actor, step.text)
+        head = f"{mark} " + "".join(f"{cell}  " for cell in (time.rjust(time_width), column.ljust(actor_width)) if cell)
+        lines += layout.wrap(head, text, style, MAX_STEP_LINES)
+    return lines
+
+
+def _explain_unknown(document: Document, layout: Layout) -> list[Line]:
+    unknown = [check for check in document["checks"] if check["verdict"] == "unknown"]
+    # A run that was cut short leaves many checks open, so the check of the record, which says so, comes first.
+    unknown.sort(key=lambda check: check["name"] != "telemetry")
+    return [
+        line
+        for check in unknown[:MAX_UNKNOWNS_SHOWN]
+        for line in layout.wrap("", f"{check['name']}: {check['detail']}", "yellow", MAX_HEADLINE_LINES - 1)
+    ]
+
+
+def _fold_checks(document: Document, story: Story | None, layout: Layout) -> list[Line]:
+    """`later, agreement failed too; 13 other checks hold`."""
+    from ..history.types import NOT_TESTED, check_status
+
+    names: dict[str, list[str]] = {"valid": [], "unknown": [], NOT_TESTED: []}
+    for check in document["checks"]:
+        names.setdefault(check_status(check), []).append(check["name"])
+    parts = [f"later, {_join_names(story.later_checks)} failed too"] if story and story.later_checks else []
+    if names["unknown"] and (story or len(names["unknown"]) > MAX_UNKNOWNS_SHOWN):
+        parts.append(f"{_join_names(names['unknown'])} could not tell")
+    count, other = len(names["valid"]), "" if document["verdict"] == "valid" else "other "
+    parts.append(f"{count} {other}check holds" if count == 1 else f"{count} {other}checks hold")
+    if names[NOT_TESTED]:
+        parts.append(f"{len(names[NOT_TESTED]) if story else _join_names(names[NOT_TESTED])} had nothing to test")
+    if count := document.get("metrics", {}).get("anomalies", {}).get("count"):
+        parts.append(f"{count} anomal{'y' if count == 1 else 'ies'}")
+    return layout.wrap("", f"{'; '.join(parts)} (--all-checks lists them)")
+
+
+def _join_names(names: Sequence[str]) -> str:
+    return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
+
+
+# The verdict, and what to do next.
+
+
+def _describe_verdict(document: Document, layout: Layout, is_folded: bool) -> list[Line]:
+    from ..output.story.commands import suggest_remedy
+
+    verdict = document["verdict"]
+    seed_text = f" (campaign {document['campaign']}, seed {document['seed']})" if "campaign" in document else ""
+    lines = layout.wrap("", verdict.upper() + seed_text, f"bold {VERDICT_COLOURS[verdict]}")
+    if (first := document.get("first")) and not is_folded:
+        time_text = "" if first["at_s"] is None else f" at {first['at_s']:.3f} s, {first['when']}"
+        lines += layout.label("first", f"{first['check']}{time_text}: {first['detail']}")
+    if verdict == "unknown":
+        unknown = [check for check in document["checks"] if check["verdict"] == "unknown"]
+        lines += layout.label("to do", suggest_remedy(min(unknown, key=lambda check: check["name"] != "telemetry")))
+    return lines
+
+
+def _list_next_steps(folder: Path, story: Story | None, layout: Layout) -> list[Line]:
+    from ..execution.recording import rerun_command
+    from ..history.folder import REPORT
+    from ..output.story.commands import list_next_commands
+
+    lines = [(f"{'report':{LABEL_WIDTH}}{folder / REPORT}", "")] if (folder / REPORT).exists() else []
+    commands = {"run again": rerun_command.command_for_run(folder, relative=True)}
+    for label, command in (commands | (list_next_commands(story, folder) if story else {})).items():
+        lines += layout.command(label, command) if command else ()
+    return lines
+
+
+# Figures, and the full list of checks.
+
+
+def _describe_figures(document: Document, layout: Layout, max_faults: int) -> list[Line]:
+    """The main figures: a line for the whole run, one for each fault, and what their marks mean."""
+    from ..output.report import convergence
+
+    metrics = document.get("metrics", {})
+    lines = _describe_node_metrics(metrics["nodes"], layout) if metrics.get("nodes") else []
+    if "overall" not in metrics or "provisions" in document:
+        return lines
+    if summary := convergence.describe_convergence(metrics["overall"]):
+        lines += layout.wrap("spread     ", summary)
+    kinds = convergence.fault_kind_table(metrics["faults"], ("log outage", "store catch-up"))
+    faults = convergence.fault_table(metrics["faults"], convergence.TERMINAL_COLUMNS)
+    if max_faults < MAX_FAULTS_SHOWN and kinds.rows:  # one screen has room for one table
+        kinds = kinds._replace(rows=[])
+    elif len(faults.rows) <= convergence.MAX_FAULTS_IN_ORDER:
+        max_faults = len(faults.rows)
+    for header, rows in (kinds, (faults.header, faults.rows[:max_faults])):
+        lines += [(line, "") for line in _fit_table([header, *rows], layout.width)] if rows else ()
+    if (omitted_count := len(faults.rows) - max_faults) > 0:
+        lines += layout.wrap(
+            "", f"these are the worst faults; {omitted_count} more are in faults.csv, beside the report"
+        )
+    if note := convergence.explain_marks(text for text, _style in lines):
+        lines += layout.wrap("", note, "dim")
+    return lines
+
+
+def _fit_table(rows: Sequence[Sequence[str]], width: int | None) -> list[str]:
+    """Leaves out the last columns until the table fits; the report has them all."""
+    lines = align_columns(rows)
+    if width is None or len(rows[0]) <= 2 or max(map(len, lines)) <= width:
+        return lines
+    return _fit_table([row[:-1] for row in rows], width)
+
+
+def _describe_node_metrics(metrics: Document, layout: Layout) -> list[Line]:
+    """The metrics by which Maelstrom nodes are compared."""
+    per_operation = metrics["messages_per_operation"]
+    lines = layout.wrap("messages   ", f"{per_operation:g} per operation, between nodes and with services")
+    if (latency := metrics.get("stable_latency_ms", {})).get("count"):
+        text = f"median {latency['p50']:.0f} ms, maximum {latency['max']:.0f} ms until all nodes have a value"
+        lines += layout.wrap("latency    ", text)
+        if metrics["starved"]:
+            lines += layout.wrap(" " * 11, "nodes had to wait for a processor, so both figures may be too high")
+    return lines
+
+
+def _print_outage_results(document: Document) -> None:
+    if "outages" in document:
+        from .outage_table import print_outage_table
+
+        print_outage_table(document["outages"])
+    if "provisions" in document:
+        texts = [f"{row['provision']} {'shown' if row['shown'] else 'not shown'}" for row in document["provisions"]]
+        rich_console().print(f"EN 303 645  {'   '.join(texts)}        table in report.html")
+
+
+def _print_each_check(document: Document) -> None:
+    """A line for each check and each anomaly. An unknown check has its evidence; a violation's is in the story."""
+    from ..history.types import NOT_TESTED, check_status
+    from ..output.report.evidence import format_evidence_line
+
+    console = rich_console()
+
+    def print_row(status: str, style: str, name: str, text: str) -> None:
+        console.print(styled_text(f"{status:10}", style), console.wrap_with_hanging_indent(f"{name:16} {text}", 11, 28))
+
+    for check in sorted(document["checks"], key=lambda check: check_status(check) == NOT_TESTED):
+        status = check_status(check)
+        print_row(status, VERDICT_COLOURS.get(status, "dim"), check["name"], check["detail"])
+        evidence = check["evidence"] if status == "unknown" else []
+        for entry in evidence[:MAX_EVIDENCE_LINES]:
+            console.print(f"           {console.wrap_with_hanging_indent(format_evidence_line(entry), 11, 13)}")
+        if len(evidence) > MAX_EVIDENCE_LINES:
+            console.print("           and more, in the report")
+    anomalies = document.get("metrics", {}).get("anomalies", {})
+    for anomaly in anomalies.get("found", ())[:MAX_ANOMALIES_SHOWN]:
+        print_row("anomaly", "yellow", anomaly["board"], f"{anomaly['kind']}: {anomaly['detail']}")
+    if (omitted_count := anomalies.get("count", 0) - MAX_ANOMALIES_SHOWN) > 0:
+        console.print(f"           and {omitted_count} more anomalies; see the report")

@@ -1,0 +1,183 @@
+"""Tells a run's first violation as a story: one sentence, the fault before it, and the steps that prove it.
+
+The terminal, the report's picture and Markdown all show this one story. It is made from the verdict and the fault
+records alone, so it works for every check, a user's too, and costs the same for a night. Must not judge.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from ...checkers.analysis.first_violation import violation_time_s
+from ...checkers.evidence import OFFENCE_NOTES
+from ...history.folder import MANIFEST, PLAN, read_faults, read_json_object
+from ...history.types import History
+from .clock import RunClock
+from .faults import FaultSpan, find_fault_before, list_fault_spans
+from .steps import Role, Step, build_fault_steps, build_step, order_steps
+from .words import ShortNames
+
+MOMENT_PATTERN = re.compile(r"\b(at|from|until|since) (\d+\.\d+) s\b")  # as checks name a moment of the run
+MAX_CITED_FAULTS = 2  # besides the one before the violation
+
+
+@dataclass(frozen=True)
+class Story:
+    check: str
+    sentence: str  # the rule that was broken, and by whom
+    when: str  # its relation to the faults; empty if the violation has no time
+    at_s: float | None
+    board: str  # the one that took the offending step; empty if no board did
+    named_boards: Sequence[str]  # those in the sentence
+    fault: FaultSpan | None
+    steps: Sequence[Step]
+    proof: Sequence[Mapping[str, Any]]  # the evidence from which the steps are made
+    later_checks: Sequence[str]  # the others that failed, the earliest first
+    names: ShortNames
+    clock: RunClock
+
+    @property
+    def headline(self) -> str:
+        return f"{self.sentence}; {self.when}" if self.when else self.sentence
+
+
+def read_story(verdict: Mapping[str, Any], folder: Path | None) -> Story | None:
+    """None if no check failed. Without the run's folder, the story lacks its faults."""
+    if not any(check["verdict"] == "invalid" for check in verdict["checks"]):
+        return None
+    if folder is None:
+        return tell_story(verdict, History([], [], [], [], {}, {}))
+    plan = read_json_object(folder, PLAN) if (folder / PLAN).exists() else {}
+    return tell_story(verdict, History([], [], read_faults(folder), [], read_json_object(folder, MANIFEST), plan))
+
+
+def tell_story(verdict: Mapping[str, Any], history: History) -> Story | None:
+    """None if no check failed. history: needs no events and no operations."""
+    failed = sorted((check for check in verdict["checks"] if check["verdict"] == "invalid"), key=violation_time_s)
+    if not failed:
+        return None
+    summary = verdict.get("first") or {}
+    check = next((check for check in failed if check["name"] == summary.get("check")), failed[0])
+    first = check.get("first") or {}
+    sentence = str(summary.get("detail") or first.get("detail") or check["detail"])
+    board_names, clock = history.board_names(), RunClock.for_run(history.manifest, history.plan)
+
+    # Verdicts of earlier releases have no proof, and a user's check need not have a first finding.
+    proof = [entry for entry in first.get("proof") or check["evidence"] if isinstance(entry, Mapping)]
+    cited_faults = [entry["fault"] for entry in proof if "fault" in entry and "stage" in entry]
+    steps = [build_step(entry, board_names) for entry in proof if not ("fault" in entry and "stage" in entry)]
+    named_boards = [word for word in re.findall(r"[\w-]+", sentence) if word in board_names.values()]
+    steps, board = _mark_offence(steps, sentence, named_boards)
+
+    at_s, spans = first.get("at_s"), list_fault_spans(history)
+    fault, when = None, str(summary.get("when") or "")
+    if at_s is not None and spans:
+        began_s = _find_start_of_delay(steps, board)
+        cause_s = at_s if began_s is None else began_s
+        boards = {*named_boards, *(name for step in steps for name in step.boards)}
+        fault = find_fault_before(spans, cause_s, board, boards, _has_rebooted(steps, board))
+        when = "before the first fault" if fault is None else _end_at_boot(fault, steps).relate_to(cause_s)
+        when = when if began_s is None else f"this began {when}"
+        steps += _tell_faults(spans, fault, cited_faults, steps, at_s)
+
+    steps = order_steps(steps)
+    names = ShortNames([sentence, *(step.text for step in steps)], board_names)
+    if clock.zero_unix_s is not None:
+        sentence = MOMENT_PATTERN.sub(lambda match: f"{match[1]} {clock.format(float(match[2]), 1)}", sentence)
+    shorten = names.shorten
+    steps = [
+        replace(one, text=shorten(one.text), label=shorten(one.label), answer=shorten(one.answer)) for one in steps
+    ]
+    later_checks = [other["name"] for other in failed if other is not check]
+    return Story(
+        check["name"],
+        shorten(sentence),
+        when,
+        at_s,
+        board,
+        named_boards,
+        fault,
+        steps,
+        proof,
+        later_checks,
+        names,
+        clock,
+    )
+
+
+def _mark_offence(steps: Sequence[Step], sentence: str, named_boards: Sequence[str]) -> tuple[list[Step], str]:
+    """Marks the step that breaks the rule, and those of a board that was ahead. Also returns the offending board."""
+    # "b2 forgot ..." accuses b2, while "b1 and b2 differ ..." leaves it to the steps who was wrong.
+    is_accusation = bool(named_boards) and re.match(rf"{re.escape(named_boards[0])}(?![\w,]| and )", sentence)
+    accused = named_boards[0] if is_accusation else ""
+
+    def rank(step: Step) -> tuple[bool, bool, bool, float]:
+        return step.role is Role.DEADLINE, step.entry.get("note") in OFFENCE_NOTES, accused in step.boards, step.last_s
+
+    # Of steps at the same time, the first in the proof is the one that the check was looking at.
+    offence = max(steps, key=rank, default=None)
+    if accused and (offence is None or (offence.boards and accused not in offence.boards)):
+        offence = Step(Role.EVENT, None, (accused,), "the check fails here", "the check fails here")
+        steps = [*steps, offence]
+    board = accused or next(iter((offence.boards if offence else ()) or named_boards), "")
+
+    # A sentence such as "b2, b3 hold something else than b1" names the board that was ahead last.
+    is_lagging = offence is not None and offence.role is Role.DEADLINE and bool(board) and sentence.startswith(board)
+    others = [name for name in named_boards if name != board][-1:]
+    return [
+        replace(
+            step,
+            is_offence=step is offence,
+            is_ahead=is_lagging
+            and "step" in step.entry
+            and board not in step.boards
+            and others in ([], [*step.boards]),
+        )
+        for step in steps
+    ], board
+
+
+def _find_start_of_delay(steps: Sequence[Step], board: str) -> float | None:
+    """For a missed deadline: the late board's last step before the time limit began. None for other violations."""
+    deadline = next((step for step in steps if step.role is Role.DEADLINE), None)
+    if deadline is None:
+        return None
+    since_s = deadline.first_s - float(deadline.entry["limit_s"])
+    own_steps = (step for step in steps if board in step.boards and "step" in step.entry)
+    return max((step.first_s for step in own_steps if step.first_s <= since_s), default=since_s)
+
+
+def _has_rebooted(steps: Sequence[Step], board: str) -> bool:
+    """Whether the proof shows the board in two boots, or at the start of a later one."""
+    events = [step.entry for step in steps if board in step.boards and "step" in step.entry]
+    is_later_boot = any(event["step"] == "boot" and event.get("boot") != 1 for event in events)
+    return is_later_boot or len({event.get("boot") for event in events}) > 1
+
+
+def _end_at_boot(span: FaultSpan, steps: Sequence[Step]) -> FaultSpan:
+    """A power cut is recorded as healed once its boards are back. One that a step shows running had power by then."""
+    signs_s = [
+        step.at_s
+        for step in steps
+        if step.entry.get("step") == "boot" and step.at_s is not None and step.boards[0] in span.boards
+    ]
+    signs_s = [at_s for at_s in signs_s if span.takes_power and span.is_active_at(at_s)]
+    return replace(span, until_s=min(signs_s)) if signs_s else span
+
+
+def _tell_faults(
+    spans: Sequence[FaultSpan], fault: FaultSpan | None, cited_ids: Sequence[str], proof: Sequence[Step], at_s: float
+) -> list[Step]:
+    """The steps of the fault before the violation, and of those that the check cites."""
+    cited = [span for span in spans if span.id in cited_ids and span is not fault][-MAX_CITED_FAULTS:]
+    until_s = max([at_s, *(step.last_s for step in proof if step.at_s is not None)])
+    steps = []
+    for span in filter(None, (*cited, fault)):
+        ended = _end_at_boot(span, proof)
+        start, *end = build_fault_steps(ended, until_s)
+        steps += [start, *end] if ended is span else [start]  # otherwise the boot tells its end
+    return steps

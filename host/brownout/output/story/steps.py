@@ -1,0 +1,132 @@
+"""Turns the proof of a violation into steps in the order of time, and picks those that fit a screen."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from enum import Enum, auto
+from typing import Any
+
+from . import words
+from .faults import FaultSpan
+
+MAX_MERGED_SPAN_S = 0.5  # boards that did the same within this time share a step
+
+
+class Role(Enum):
+    EVENT = auto()
+    OPERATION = auto()
+    FAULT_START = auto()
+    FAULT_END = auto()
+    DEADLINE = auto()
+
+
+@dataclass(frozen=True)
+class Step:
+    """One line of a story, and one row of its picture."""
+
+    role: Role
+    at_s: float | None  # None if the evidence has no time
+    boards: tuple[str, ...]
+    text: str  # what happened, without the boards
+    label: str  # the same in a word or two
+    until_s: float | None = None  # when an operation was answered
+    answer: str = ""  # to an operation
+    fault: FaultSpan | None = None
+    entry: Mapping[str, Any] = field(default_factory=dict)  # the evidence; that of the first board if there are several
+    is_offence: bool = False
+    is_ahead: bool = False  # it shows a board that had what the offender lacked when a deadline passed
+
+    @property
+    def first_s(self) -> float:
+        """For sorting. Without a time, an offence comes last and any other step first."""
+        if self.at_s is None:
+            return math.inf if self.is_offence else -math.inf
+        return self.at_s
+
+    @property
+    def last_s(self) -> float:
+        return self.until_s or self.first_s
+
+
+def build_step(entry: Mapping[str, Any], board_names: Mapping[int, str]) -> Step:
+    """The step of an entry that is no fault."""
+    at_s = entry["at_s"] if isinstance(entry.get("at_s"), int | float) else None
+    boards = (str(entry["board"]),) if entry.get("board") else ()
+    note = str(entry.get("note") or "")
+    if "step" in entry:
+        text = "; ".join(filter(None, (words.describe_event(entry, board_names), note))).replace("; with ", ", with ")
+        return Step(Role.EVENT, at_s, boards, text, words.label_event(entry), entry=entry)
+    if "request" in entry and "invoked_s" in entry:
+        return _build_operation_step(entry)
+    if entry.keys() == {"limit_s", "at_s"}:
+        return Step(Role.DEADLINE, at_s, (), f"the limit of {entry['limit_s']:g} s ran out", "deadline", entry=entry)
+    text = "; ".join(filter(None, (words.describe_other(entry), note))) or "the check fails here"
+    return Step(Role.EVENT, at_s, boards, text, text, entry=entry)
+
+
+def _build_operation_step(entry: Mapping[str, Any]) -> Step:
+    request, answer = words.describe_request(entry), words.describe_answer(entry)
+    until_s = None if entry.get("outcome") == "info" else entry.get("finished_s")
+    client = f"client {entry.get('client')}, request {entry['request']}"
+    if until_s is None:
+        text = f"left {request} unanswered ({client})"
+    else:
+        height = f" at height {entry['height']}" if entry.get("height") else ""
+        text = (
+            f"answered {request} with {answer}{height} ({client}, after {format_elapsed(until_s - entry['invoked_s'])})"
+        )
+    text += f"; {entry['note']}" if entry.get("note") else ""
+    boards = (str(entry.get("answered") or entry.get("board") or ""),)
+    return Step(Role.OPERATION, entry["invoked_s"], boards, text, request, until_s, answer, entry=entry)
+
+
+def format_elapsed(seconds: float) -> str:
+    return f"{seconds * 1000:.0f} ms" if seconds < 1 else f"{seconds:.1f} s"
+
+
+def build_fault_steps(span: FaultSpan, until_s: float) -> list[Step]:
+    """The start of a fault, and its end if that came by then."""
+    if span.takes_power:
+        start_text, end_text = f"lost power ({span.name})", f"had power again ({span.id})"
+    else:
+        start_text, end_text = f"{span.name} began{': ' * bool(span.targets)}{span.targets}", f"{span.name} ended"
+    boards = span.boards if span.takes_power else ()
+    steps = [Step(Role.FAULT_START, span.from_s, boards, start_text, span.name, fault=span)]
+    if span.until_s is not None and span.until_s <= until_s:
+        steps.append(Step(Role.FAULT_END, span.until_s, boards, end_text, f"{span.id} ends", fault=span))
+    return steps
+
+
+def order_steps(steps: Sequence[Step]) -> list[Step]:
+    """Sorts steps by time, and makes one of those in which several boards did the same."""
+    ordered: list[Step] = []
+    for step in sorted(steps, key=lambda step: (step.first_s, step.is_offence)):
+        twins = (index for index, earlier in enumerate(ordered) if _are_twins(earlier, step))
+        if (index := next(twins, None)) is None:
+            ordered.append(step)
+        else:
+            boards = tuple(sorted({*ordered[index].boards, *step.boards}, key=lambda name: (len(name), name)))
+            ordered[index] = replace(ordered[index], boards=boards)
+    return ordered
+
+
+def _are_twins(earlier: Step, later: Step) -> bool:
+    if earlier.text != later.text or earlier.role is not later.role or earlier.is_offence or later.is_offence:
+        return False
+    return abs((later.at_s or 0) - (earlier.at_s or 0)) <= MAX_MERGED_SPAN_S
+
+
+def select_steps(steps: Sequence[Step], count: int) -> list[Step]:
+    """At most so many of the steps, in their order: the offence, the first of the proof, a fault, then the latest."""
+    is_proof = [step.role not in (Role.FAULT_START, Role.FAULT_END) for step in steps]
+    latest_first = list(reversed(range(len(steps))))
+    by_importance = [
+        *(index for index in latest_first if steps[index].is_offence),
+        *[index for index in range(len(steps)) if is_proof[index] and not steps[index].is_offence][:1],
+        *[index for index in latest_first if steps[index].role is Role.FAULT_START][:1],
+        *(index for index in latest_first if is_proof[index]),
+        *latest_first,
+    ]
+    return [steps[index] for index in sorted(list(dict.fromkeys(by_importance))[:count])]

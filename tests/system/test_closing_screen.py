@@ -1,0 +1,62 @@
+"""For each known bug, the end of a run fits a terminal of 24 by 80, in words, and its proof bears out its sentence."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from pathlib import Path
+
+import mutants
+import pytest
+from patched_firmware import copy_firmware_with_bug
+from proofs import require_proof
+from terminal_screen import closing_lines, run_on_terminal
+
+# No command gives the voters other weights, so the bugs that need them cannot be shown on a terminal.
+NAMES = [mutant.name for mutant in mutants.read_catalogue() if not mutant.weights]
+SAMPLE = ("lock-not-persisted", "quorum-of-the-living", "vector-jumps-gaps", "stale-read", "idle-voter-never-polls")
+RAW_CODE_PATTERN = re.compile(
+    r"\b(operation|status|state|journal|cause|type|board|writer|proposer|coordinator|origin) \d+\b(?! of|\))"
+    r"|round -1|\b(None|True|False)\b|\b[0-9a-f]{16}\b|stamp \d|\['|\b[a-z]+_(id|ns)\b"
+)
+
+
+def run_known_bug(name: str, folder: Path) -> list[str]:
+    """Runs the seed that finds the bug on a terminal, and returns the lines. The run is saved in `folder`/runs."""
+    mutant = mutants.read_mutant(name)
+    copy_firmware_with_bug(folder / "bug", name)
+    own_campaign = mutants.CAMPAIGNS_FOLDER / f"{mutant.campaign}.toml"
+    if own_campaign.exists():
+        (folder / own_campaign.name).write_text(own_campaign.read_text())
+    campaign = own_campaign.name if own_campaign.exists() else mutant.campaign
+    seed = mutants.parse_table_rows(mutants.MUTANTS_PAGE.read_text())[name].split("|")[5].strip()
+    exit_code, lines = run_on_terminal("explore", campaign, "--seed", seed, "--firmware", "bug", folder=folder)
+    if exit_code != 1:  # the page of known bugs is older than the search
+        seed = str(mutants.hunt_until_confirmed(mutant, 10_000, 240).seeds)
+        exit_code, lines = run_on_terminal("explore", campaign, "--seed", seed, "--firmware", "bug", folder=folder)
+    assert exit_code == 1, lines
+    return lines
+
+
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=pytest.mark.rest if name in SAMPLE else pytest.mark.long) for name in NAMES]
+)
+def test_known_bug_explains_itself_on_one_screen(name: str, tmp_path: Path) -> None:
+    lines = closing_lines(run_known_bug(name, tmp_path))
+    text = "\n".join(lines)
+    verdict = json.loads((max((tmp_path / "runs").iterdir()) / "verdict.json").read_text())
+    assert len(lines) < 24 and max(map(len, lines)) <= 80, text
+    assert lines[0].startswith(f"{verdict['first']['check']}: "), text
+    assert not RAW_CODE_PATTERN.search(text), text
+    # The last words of two wrapped steps may be the same, so steps are compared whole.
+    entries = re.split(r"\n(?! {9,}\S)", text)
+    assert len(set(entries)) == len(entries), text
+    assert sum(line.startswith(">") for line in lines) <= 1, text
+    for label, command in (("smaller", "shrink"), ("replay", "replay")):
+        (entry,) = (entry for entry in entries if entry.startswith(f"{label:10}"))
+        words = shlex.split(entry.replace("\\\n", ""))
+        assert words[1:3] == ["brownout", command] and (tmp_path / words[3]).is_dir()
+    for check in verdict["checks"]:
+        if check["name"] in ("voting", "promises", "durability") and check["verdict"] == "invalid":
+            require_proof(check["first"])

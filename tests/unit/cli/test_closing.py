@@ -1,0 +1,126 @@
+"""How a run ends on a terminal, in a pipe and in Markdown, for each verdict and for a check of one's own."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from pathlib import Path
+
+import pytest
+from brownout.cli.closing import Layout
+from brownout.cli.progress import fit_line
+from brownout.output.report.convergence import explain_marks
+from cli_runner import run_brownout
+from terminal_screen import closing_lines, run_on_terminal
+
+CAMPAIGN = """
+[campaign]
+name = "own"
+duration_s = 3
+voters = 3
+[[fault]]
+kind = "cut"
+select = ["b2"]
+at_s = 1
+for_s = 0.5
+"""
+OWN_CHECK = """
+from brownout import Findings
+def check(run):
+    findings = Findings("own\\n# name")
+    boot = run.boots["b2"][-1].events[0]
+    decision = [event for event in run.of("decided") if event.board == "b2" and event.boot == 1][-1]
+    findings.wrong("b2 printed <h1>up</h1> ![logo](logo.png) *now* at https://x.test", decision, boot)
+    return findings.check("fine")
+"""
+RUN_ARGS = ("run", "own.toml", "--rig", "sim", "--seed", "1")
+
+
+@pytest.fixture(scope="module")
+def failed_run(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("own")
+    (folder / "own.py").write_text(OWN_CHECK)
+    (folder / "own.toml").write_text(f'{CAMPAIGN}[checks]\nfile = "own.py"\n')
+    run_brownout(*RUN_ARGS, folder=folder, code=1)
+    return folder
+
+
+def test_own_check_gets_story_and_picture(failed_run: Path) -> None:
+    output = run_brownout("check", folder=failed_run, code=1).stdout
+    story = r"right after the power of b2 returned \(f01 cut\)\n.* b2  decided A .*\n.* lost power .*\n> .* b2  booted"
+    assert re.search(story, output), output
+    (page,) = failed_run.glob("runs/*/report.html")
+    picture = re.search(r'<svg class="picture".*?</svg>', page.read_text())[0]
+    assert "f01 cut: b2" in picture and "decided A" in picture and picture.count('r="7" class="offence"') == 1
+    assert "<h1>up" not in page.read_text()
+
+
+def test_markdown_shows_users_text_as_text(failed_run: Path) -> None:
+    text = run_brownout("report", "--format", "md", folder=failed_run, code=0).stdout
+    assert r"\<h1>up\</h1> !\[logo\](logo.png) \*now\* at https\://x.test" in text
+    assert not re.search(r"(?<!\\)(<h1>|\[logo)|^# name", text, re.MULTILINE)
+
+
+@pytest.mark.rest
+def test_terminal_folds_checks_unless_asked(failed_run: Path) -> None:
+    folded = run_on_terminal("check", folder=failed_run)[1]
+    assert not any(line.startswith("valid ") for line in folded)
+    (count,) = re.findall(r"(\d+) other checks hold", " ".join(folded))
+    piped = run_brownout("check", folder=failed_run).stdout.splitlines()
+    for lines in (
+        piped,
+        *(run_on_terminal("check", flag, folder=failed_run)[1] for flag in ("--plain", "--all-checks")),
+    ):
+        assert sum(line.startswith("valid ") for line in lines) == int(count)
+        assert "INVALID (campaign own, seed 1)" in lines
+
+
+@pytest.mark.rest
+@pytest.mark.parametrize("columns", [60, 80])
+def test_valid_run_ends_with_its_figures(tmp_path: Path, columns: int) -> None:
+    exit_code, lines = run_on_terminal("run", "demo", "--rig", "sim", "--seed", "1", folder=tmp_path, columns=columns)
+    lines = closing_lines(lines)
+    assert exit_code == 0 and len(lines) <= 16 and max(map(len, lines)) <= columns, lines
+    assert lines[0].startswith("spread ") and sum(line.startswith("f0") for line in lines) == 3
+
+
+@pytest.mark.rest
+def test_unknown_run_ends_with_reason_and_remedy(tmp_path: Path) -> None:
+    (tmp_path / "own.toml").write_text(f"{CAMPAIGN}[checks]\noperations_at_least = 100000\n")
+    exit_code, lines = run_on_terminal(*RUN_ARGS, folder=tmp_path)
+    text = " ".join(" ".join(closing_lines(lines)).split())
+    assert exit_code == 3 and re.match(r"telemetry: only \d+ operations were done.* UNKNOWN .* to do raise `dur", text)
+
+
+@pytest.mark.rest
+def test_ctrl_c_leaves_its_notice_and_says_that_the_rig_is_healed(tmp_path: Path) -> None:
+    arguments = ("run", "soak", "--rig", "sim", "--seed", "1", "--for", "2h")
+    exit_code, lines = run_on_terminal(*arguments, folder=tmp_path, press_ctrl_c=lambda output: "f03 " in output)
+    assert exit_code == 130 and lines[-1] == "the rig is healed: no fault is left", lines
+    assert sum("healing the faults" in line for line in lines) == 1
+    assert sum(line.startswith("campaign soak") for line in lines) == 1
+    assert max(len(line.removesuffix("^C")) for line in lines) <= 80, lines
+
+
+@pytest.mark.parametrize("width", range(40, 100, 7))
+def test_wrapped_command_can_be_pasted(width: int) -> None:
+    words = ["brownout", "replay", "runs/it's a night-7", "--board", "b4", "--until", "4351.4s", "--firmware", "a  b"]
+    lines = [text for text, _style in Layout(width).command("replay", shlex.join(words))]
+    assert max(map(len, lines)) <= width
+    assert shlex.split("\n".join(lines).replace("\\\n", "")) == ["replay", *words]
+
+
+def test_news_line_breaks_between_words() -> None:
+    line = (
+        f"00:00:07  {'f02 split b1 b2 / b3 b4 b5':30}   outage 1.20 s   spread 300 ms   caught up 2 ms   valid so far"
+    )
+    assert fit_line(line, 200) == line
+    for width in (50, 80, 100):
+        assert (
+            max(map(len, fit_line(line, width).split("\n"))) <= width and fit_line(line, width).split() == line.split()
+        )
+
+
+def test_only_marks_that_occur_are_explained() -> None:
+    assert explain_marks(["f01 cut   1.20 s   300 ms"]) == ""
+    assert [part[0] for part in explain_marks(["f01 cut   > 1.20 s   300 ms?"]).split("; ")] == [">", "?"]
