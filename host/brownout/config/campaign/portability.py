@@ -21,7 +21,8 @@ REQUEST_COUNT = 30
 
 
 def list_portability_problems(campaign: Campaign) -> list[PortabilityProblem]:
-    sources = {file: text for file, text in campaign.sources.items() if file != campaign.checker}
+    sources = {file: text for file, text in campaign.sources.items() if Path(file).stem in campaign.protocols}
+    sources.pop(campaign.checker or "", None)
     if not sources:
         return []
     load_custom_code(campaign.checker, campaign.sources, campaign.program)
