@@ -4,14 +4,17 @@ There are two terminals because the board's is recreated at each power cycle, wh
 USB device, the port (a symbolic link) exists only while the cable is plugged in and the board has power. A host that
 holds it open reads nothing during a power cut, and end-of-file when the cable is unplugged. As with USB, output that
 nobody reads is dropped, oldest first. Must not inspect the bytes, except for Ctrl-C, which has to reach a board that
-has stopped reading.
+has stopped reading. With `console_bytes`, the board has no flow control, and input beyond that much is lost.
 """
 
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import os
+import select
 import signal
+import sys
 import termios
 from collections.abc import Callable
 from pathlib import Path
@@ -24,6 +27,8 @@ MAX_TO_HOST = 65536  # beyond that the oldest bytes are dropped
 MAX_TO_BOARD = 65536  # beyond that the host has to wait
 PIECE_S = 0.01  # a cable with a limited speed sends this much time's worth of data at once
 INTERRUPTS_APART_S = 0.05
+ESP32_BYTES_PER_S = 11_520  # 115,200 baud
+ESP32_CONSOLE_BYTES = 259  # MicroPython's ring buffer for standard input
 
 
 def board_terminal() -> tuple[int, int]:
@@ -103,6 +108,8 @@ class Cable:
         self._is_host_paused = False  # reading from the host is paused until the board catches up
         self.bytes_per_s: int | None = None  # in each direction; None: unlimited
         self.dropped_bytes = 0
+        self.console_bytes: int | None = None  # how much unread input the board holds; None: the host waits
+        self.overrun_bytes = 0  # input that was lost for that reason, after the board had started
 
     # The host's side.
 
@@ -229,6 +236,8 @@ class Cable:
             self._send_to_board(self._board_end, data)
         else:
             self._board_end.write_buffer += data
+            if self.console_bytes is not None:  # the newest input is kept, since it may be a Ctrl-C
+                del self._board_end.write_buffer[: -self.console_bytes]
         if len(self._board_end.write_buffer) > MAX_TO_BOARD:
             self._host_end.pause()
             self._is_host_paused = True
@@ -237,8 +246,32 @@ class Cable:
         if CTRL_C in data and termios.tcgetattr(board_end.fd)[LFLAG] & termios.ISIG:
             # otherwise the board is at its REPL, and reads the byte itself
             data = self._deliver_ctrl_c(board_end, data)
+        if self.console_bytes is not None:
+            data = self._drop_overrun(data, self.console_bytes - len(board_end.write_buffer) - self._count_unread())
         board_end.write_buffer += data
         board_end.flush()
+
+    def _drop_overrun(self, data: bytes, room_bytes: int) -> bytes:
+        """Returns what fits into the board's console. Its driver acts on a Ctrl-C even when there is no room."""
+        kept, lost = data[: max(0, room_bytes)], data[max(0, room_bytes) :]
+        self.overrun_bytes += len(lost) - lost.count(CTRL_C)
+        return kept + CTRL_C if CTRL_C in lost else kept
+
+    def _count_unread(self) -> int:
+        """How many bytes wait in the board's terminal."""
+        try:
+            terminal = os.open(self._terminal_path, os.O_RDWR | os.O_NOCTTY | os.O_NONBLOCK)
+        except OSError:  # the board has just ended
+            return 0
+        try:
+            poller = select.poll()
+            poller.register(terminal, select.POLLIN)
+            poller.poll(0)  # makes the kernel pass on what has been written, which it otherwise does a little later
+            return int.from_bytes(fcntl.ioctl(terminal, termios.FIONREAD, bytes(4)), sys.byteorder)
+        except OSError:
+            return 0
+        finally:
+            os.close(terminal)
 
     def _deliver_ctrl_c(self, board_end: _TerminalEnd, data: bytes) -> bytes:
         """Delivers one Ctrl-C even if the board has stopped reading, like real hardware. Returns the rest to send.

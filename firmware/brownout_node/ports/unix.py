@@ -147,6 +147,7 @@ class Port:
                 self._console = Terminal(termios.tcgetattr(0))
             except (ImportError, OSError):  # a pipe
                 self._console = common.Console(1024, 8192)
+            self._console.overruns = self.memory is not None  # it has an ESP32's console, too
         return self._console
 
     def power_off(self):

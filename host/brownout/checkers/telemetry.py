@@ -26,6 +26,11 @@ from .evidence import Findings, step
 DEFAULT_MIN_OPERATIONS = 10
 NON_SAFETY_MARKER = "none of them a safety event"  # marks a gap that can hide only membership and metrics
 BOOT_SLACK_NS = 15_000_000_000  # a boot that sent nothing may end this long after the fault that ended it
+LOST_FRAME_PLACES = {
+    "on_the_way_to_board": "damaged on the way to the board",
+    "waiting_at_host": "to the board, because the cable was too slow",
+    "waiting_at_board": "from the board, because the cable was too slow",
+}
 
 
 def check(run: Run) -> Check:
@@ -59,7 +64,8 @@ def check(run: Run) -> Check:
         detail=result.detail
         + console_note
         + _describe_dropped_events(run, findings)
-        + _describe_malformed_events(run, findings),
+        + _describe_malformed_events(run, findings)
+        + _describe_lost_frames(run, findings),
     )
 
 
@@ -111,6 +117,19 @@ def _describe_malformed_events(run: Run, findings: Findings) -> str:
         return ""
     findings.metrics["malformed"] = malformed["count"]
     return f"; {malformed['count']} malformed events were refused, first {malformed['first'][0]}"
+
+
+def _describe_lost_frames(run: Run, findings: Findings) -> str:
+    """Describes the frames that serial cables lost without a fault. To the protocols, they are lost messages."""
+    counts_by_board = run.history.manifest.get("lost_frames")
+    if not counts_by_board:
+        return ""
+    findings.metrics["lost_frames"] = sum(sum(counts.values()) for counts in counts_by_board.values())
+    return "".join(
+        f"; the cable of {board} lost frames: "
+        + " and ".join(f"{count} {LOST_FRAME_PLACES.get(place, place)}" for place, count in counts.items())
+        for board, counts in counts_by_board.items()
+    )
 
 
 def _report_host_lag(run: Run, findings: Findings) -> None:

@@ -56,12 +56,14 @@ def lab() -> None:
     show_default=True,
     help="The size of each board's MicroPython heap, from 64k to 256m (KiB and MiB). Virtual boards are 64-bit, so a "
     "program needs more heap on them than on a 32-bit chip, where the built-in firmware takes about 70 % as much. "
-    "The value `esp32` models an ESP32's memory.",
+    "The value `esp32` models an ESP32's memory and console: 115,200 baud, and room for 259 unread bytes. "
+    "With --bench the default is 320k.",
 )
 @click.option(
     "--real-timings",
     is_flag=True,
-    help="Slow the flash down to resemble a real one: 0.4 ms per page written, and 45 ms per block erased.",
+    help="Slow the flash down to resemble a real one: 0.4 ms per page written, and 45 ms per block erased. "
+    "The ESP32s of a mock bench are that slow unless you give --instant.",
 )
 @click.option("--erase", is_flag=True, help="Erase any flash contents that an earlier lab left.")
 @click.option("--local-gateway", is_flag=True, help="Switch power and links with local commands instead of over SSH.")
@@ -135,8 +137,8 @@ def up(
     if bare and (not bench or weak_hub):
         raise UsageError("--bare needs --bench, and cannot be used with --weak-hub")
     if bench:
-        warn_of_idle_options(("serial_only", "heap", "erase", "local_gateway"), "--bench brings its own boards")
-        warn_of_idle_options(["gateways"] if bare else [], "--bare has one gateway")
+        warn_of_idle_options(("serial_only", "erase", "local_gateway"), "--bench brings its own boards")
+        warn_of_idle_options(["gateways", "heap"] if bare else [], "--bare has one gateway, and boards like ESP32s")
         features: dict[str, Any] = {
             "computers": split_names(computers),
             "liar": liar,
@@ -144,6 +146,8 @@ def up(
             "real_timings": real_timings,
             "instant": instant,
         }
+        if click.get_current_context().get_parameter_source("heap") is not click.core.ParameterSource.DEFAULT:
+            features["heap"] = heap
         features |= {"bare": True, "heap": "esp32"} if bare else {}
         _start_bench(
             _parse_boards_option(boards), 1 if bare else gateways, features, _lab_directory(directory), as_json

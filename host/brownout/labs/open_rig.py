@@ -15,7 +15,13 @@ from typing import Any, Self
 
 from ..config.faults.kinds import HOST
 from ..config.faults.planned import PlannedFault, link_rules
-from ..config.rig.boards import SMALL_HEAP_FETCH_BYTES, SMALL_HEAP_PLATFORM, BoardModel, load_board_model
+from ..config.rig.boards import (
+    SMALL_HEAP_FETCH_BYTES,
+    SMALL_HEAP_PLATFORM,
+    BoardModel,
+    load_board_model,
+    with_uart_window,
+)
 from ..config.rig.file import PlannedBoard, Rig, choose_boards
 from ..config.rig.ledger import format_set_aside_advice, read_set_aside_boards
 from ..contracts import Progress, Support, quiet
@@ -216,8 +222,7 @@ class OpenRig:
         local_port = self._local_port(board)
         if NATIVE_USB_NAME in self.rig.board(board).port or (local_port and GatewayPort(local_port).has_native_usb()):
             return model
-        uart_model = load_board_model(SMALL_HEAP_PLATFORM)
-        return replace(model, block_bytes=uart_model.block_bytes, window_bytes=uart_model.window_bytes)
+        return with_uart_window(model)
 
     def _local_port(self, board: str) -> str:
         """The board's serial port on this machine; empty if it is connected to another one."""

@@ -188,6 +188,8 @@ class Testbed(WatchedRig):
     def last_facts(self) -> dict[str, Any]:
         """Also names real boards that have fallen silent for good, although their serial adapters are still there."""
         metadata, now_ns = super().last_facts(), self.now_ns()
+        if (hub := getattr(self, "hub", None)) is not None and (lost_frames := hub.lost_frame_counts()):
+            metadata["lost_frames"] = lost_frames
         if self.network is not None:
             metadata[NETWORK_KEY] = count_network_effects(self.link, self._network_rules)
         silent_since_ns = now_ns - int(DEAD_AFTER_S * self.rig.pace[1] * 1e9)

@@ -89,7 +89,7 @@ class Bench(BenchComponents):
             self.paths.rom,
             self.settings.geometry,
             self.settings.heap_bytes,
-            real_timings=self.settings.real_timings,
+            real_timings=self.settings.real_timings or not (self.settings.heap_bytes or self.settings.instant),
             niceness=niceness_of(len(self.settings.boards)),
         )
         await self._start_boards(model)
@@ -223,7 +223,9 @@ class Bench(BenchComponents):
         access_list = certificates.format_access_list(self.settings.bed, self.settings.boards)
         self.broker = BenchBroker(node, folder, self.secrets, access_list, BoundedLog(self.paths.log / "broker.log"))
         await self.broker.start()
-        settings = links_service.proxy_settings(self.settings.bed, self.link_ports(), node.address, PLAIN_PORT)
+        settings = links_service.proxy_settings(
+            self.settings.bed, self.link_ports(), node.address, PLAIN_PORT, self.settings.plain_boards
+        )
         await LinkServer(
             self.units[node.name], self.gateway_folder(node.name) / "links", self.secrets, settings
         ).start()
@@ -244,7 +246,8 @@ class Bench(BenchComponents):
             command_prefix = (program("nsenter"), f"--net=/run/netns/{namespace}")
             port, on_power = Path(self.serial_port_path(name)), partial(self._on_chip_power, name)
             self.chips[name] = WiredChip(name, model, image, port, command_prefix, on_power)
-            self.chips[name].cable.bytes_per_s = self.settings.port_bytes_per_s
+            if self.settings.port_bytes_per_s is not None:
+                self.chips[name].cable.bytes_per_s = self.settings.port_bytes_per_s
             self.chips[name].power_on()
             self.chips[name].boot_s = self.settings.delays.chip_boot_s
         template.unlink()

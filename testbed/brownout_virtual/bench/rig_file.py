@@ -94,6 +94,8 @@ def write_rig(bench: BenchComponents) -> None:
         board_keys = {"name": name, "address": node.address, "mqtt_port": ports[name], "outlet": outlets[name]}
         if name in bench.settings.serial_only:
             board_keys["mesh"] = "serial"
+        if name in bench.settings.plain_boards:
+            board_keys["tls"] = False
         if name in bench.computers:
             lines += _toml_table_lines("[[board]]", **board_keys, model="raspberry-pi")
             lines += _toml_table_lines("[board.ssh]", **ssh_settings(name, node.address))

@@ -36,5 +36,10 @@ class Settings:
         return INSTANT if self.instant else Delays()
 
     @property
+    def plain_boards(self) -> tuple[str, ...]:
+        """The boards that connect without TLS, for which an ESP32 has no memory."""
+        return tuple(board for board in self.boards if not self.heap_bytes and board not in self.computers)
+
+    @property
     def boards(self) -> tuple[str, ...]:
         return tuple(board for boards in self.gateways.values() for board in boards)

@@ -47,6 +47,7 @@ MAX_BOARDS = 200
 MAX_SIMULATED_BOARDS = 1000
 FIRST_LINK_PORT = 9001  # for boards without an mqtt_port
 MESHES = ("mqtt", "serial")
+VIRTUAL_MODEL = "virtual"
 COMPUTER_MODEL = "raspberry-pi"  # the model of boards that are computers, reached by SSH
 # such a board's serial port, under its tools folder; see on_gateway/board_agent.py
 COMPUTER_CONSOLE_PATH = "board/run/console"
@@ -455,6 +456,12 @@ def load_board_model(name: str) -> BoardModel:
     if name not in resources.toml_names_in(directory):
         raise UsageError(f"unknown board model {name!r}; allowed: {', '.join(resources.toml_names_in(directory))}")
     return read_board_model(directory / f"{name}.toml")
+
+
+def with_uart_window(model: BoardModel) -> BoardModel:
+    """The model with the small pieces that an ESP32 behind a UART adapter can take while it is flashed."""
+    uart_model = load_board_model(SMALL_HEAP_PLATFORM)
+    return replace(model, block_bytes=uart_model.block_bytes, window_bytes=uart_model.window_bytes)
 
 
 def read_board_model(path: Path) -> BoardModel:

@@ -28,6 +28,7 @@ The board answers each block with `.`, and each command with `ok ...`, `no WHY` 
 system's errno, or the reason why there is no place for a journal.
 """
 
+HEAP_LIMIT_LINE = "import brownout_rom;print(brownout_rom.heap_limit)"  # prints 0 on a virtual ESP32
 # Frees the heap that the interrupted firmware used, and makes terminal reads block again (that setting outlives the
 # process). Only for boards that are processes; chips are reset instead, which a virtual ESP32 imitates for its system's
 # memory. The second part is wrapped in exec() so that it is compiled only after the memory is freed.

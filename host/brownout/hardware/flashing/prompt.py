@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import itertools
 import re
 import threading
 import time
@@ -358,7 +359,8 @@ class BoardPrompt(SerialTransport):
         """
         data = program.encode()
         loader = f"{preamble}\nimport sys;exec(sys.stdin.buffer.read({len(data)}))".encode()
-        for attempt_s in self._interrupt_until_prompt(PROMPT_TIMEOUT_S):
+        at_prompt = [START_TIMEOUT_S] if self.in_raw_repl else []
+        for attempt_s in itertools.chain(at_prompt, self._interrupt_until_prompt(PROMPT_TIMEOUT_S)):
             self.serial.write(b"\r\x01" + loader + CTRL_D + data)
             # An apparent prompt may be part of one of the firmware's frames, in which case no banner follows.
             if self._skip_output_until((RAW_BANNER,), max(BANNER_TIMEOUT_S, attempt_s)) and self._skip_output_until(
@@ -366,6 +368,11 @@ class BoardPrompt(SerialTransport):
             ):
                 self.in_raw_repl = True
                 return
+
+    def run_line(self, line: str) -> bytes:
+        """Runs one short line at the raw prompt, in one round trip, and returns what it has printed."""
+        self.serial.write(line.encode() + CTRL_D)
+        return self.read_until(1, CTRL_D + b">").partition(b"OK")[2].partition(CTRL_D)[0].strip()
 
     def expect_character(self, expected: str) -> None:
         """Reads one character, and raises UnresponsiveError if it is not `expected`."""

@@ -24,7 +24,7 @@ from typing import Any
 
 from mpremote.transport import TransportError
 
-from ...config.rig.boards import BoardModel
+from ...config.rig.boards import VIRTUAL_MODEL, BoardModel, with_uart_window
 from ...errors import RigError
 from ...subjects.protocols.registry import DEFAULT_PROTOCOLS
 from . import romfs
@@ -36,6 +36,7 @@ from .flash_program import (
     DISK_USAGE_CODE,
     ENABLE_RADIO_CODE,
     FREE_HEAP_CODE,
+    HEAP_LIMIT_LINE,
     LIST_FILES_CODE,
     REMOVE_JOURNAL_CODE,
     WRITE_FILES_CODE,
@@ -189,6 +190,11 @@ class FlashSession:
     def _start_flash_program(self) -> None:
         """Frees the heap that the previous program used, and starts the flash program."""
         model, prompt = self.target.model, self.prompt
+        if model.name == VIRTUAL_MODEL:
+            prompt.enter_raw_repl()
+            if prompt.run_line(HEAP_LIMIT_LINE) == b"0":  # it imitates an ESP32, whose console has no flow control
+                model = with_uart_window(model)
+                self.target = replace(self.target, model=model)
         if model.platform != COMPUTER_PLATFORM:
             prompt.enter_raw_repl()
             # immediately, because the interrupted program no longer feeds its watchdog
@@ -205,7 +211,8 @@ class FlashSession:
             prompt.interrupt_and_start_program(LIST_FILES_CODE + COMMAND_LOOP_CODE, preamble=FREE_HEAP_CODE)
             return
         else:
-            prompt.enter_raw_repl()
+            if not prompt.in_raw_repl:
+                prompt.enter_raw_repl()
             prompt.start_program(FREE_HEAP_CODE + LIST_FILES_CODE + WRITE_FILES_CODE + COMMAND_LOOP_CODE)
         self._has_write_code = True
 

@@ -17,13 +17,14 @@ from typing import IO
 
 import serial
 from brownout_node.core import codec, schema
-from brownout_node.transport.serial import CLIENT, EVENTS, MESH, HostDecoder, encode_to_board, read_events
+from brownout_node.transport.serial import CLIENT, EVENTS, MESH, RECEIPT, HostDecoder, encode_to_board, read_events
 
 from ...errors import RigError
 from ...history.consoles.lines import ConsoleLineReader
 from ...util.serial_path import control_line_states
 from .bridge import BoardBridge
 from .outbox import Outbox
+from .pacing import RECEIPT_BYTES, Pacer
 from .telemetry import Telemetry
 
 FRAME_SEARCH_BYTES = 16_384
@@ -32,6 +33,9 @@ ACKNOWLEDGE_AFTER_EVENTS = 48  # a board keeps about 160
 IDLE_FLUSH_S = 1.0  # after this much silence, an incomplete frame or line is treated as text
 SILENCE_TIMEOUT_S = 5.0  # a bridged board that is silent for this long counts as gone
 MAX_WAITING_BYTES = 16 * 1024  # for a board that is not reading; outbox.py decides what to drop beyond that
+# The same for board-to-board messages on a paced cable, which carries this in 0.2 s. Answers that come later are asked
+# for again, which only lengthens the queue.
+MAX_PACED_WAITING_BYTES = 2048
 HOST_SOURCE = 1_000_000  # the controller's client number
 READ_BYTES = 65536
 MAX_FINAL_READS = 16  # enough for a port's buffers; a board whose switch does not work may never stop printing
@@ -108,6 +112,8 @@ class Cable:
         self._decoder = HostDecoder()
         self._line_reader = ConsoleLineReader()
         self._outbox = Outbox(MAX_WAITING_BYTES)
+        self._pacer = Pacer()
+        self._overflow_count = 0  # frames for which the outbox had no room
         self._acknowledge_timer: asyncio.TimerHandle | None = None
         self._unacknowledged_count = 0
         self._resend_requested_position: tuple[int, int] | None = None
@@ -180,6 +186,7 @@ class Cable:
         self._port.close()
         self._port = None
         self._outbox.clear()
+        self._pacer.forget_port()
         self.port_loss_count += 1
         self.damaged_frame_count += self._decoder.damaged
         self._on_text(self._decoder.flush())
@@ -223,6 +230,12 @@ class Cable:
         if not payload:
             return
         self.received_frames += 1
+        if payload[0] == RECEIPT:
+            if len(payload) == RECEIPT_BYTES:
+                self._pacer.on_receipt(payload, time.monotonic())
+                self._outbox.max_droppable_bytes = MAX_PACED_WAITING_BYTES
+                self._flush_outbox()
+            return
         if self.bridge is not None and (payload[0] == MESH or not self.bridge.is_fallback):
             self.bridge.attach()
         if payload[0] == EVENTS and len(payload) > 5:
@@ -330,26 +343,42 @@ class Cable:
         if self._port is None:
             self.dropped_frame_count += 1
             return False
-        if not self._outbox:
-            asyncio.get_running_loop().add_writer(self._port.fileno(), self._flush_outbox)
         dropped_frames = self._outbox.put(frame, droppable=droppable)
         self.dropped_frame_count += len(dropped_frames)
+        if time.monotonic() - self.last_byte_s < IDLE_FLUSH_S:  # a board that is off or halted loses them anyway
+            self._overflow_count += len(dropped_frames)
         self._flush_outbox()
         return all(other is not frame for other in dropped_frames)
 
     def _flush_outbox(self) -> None:
         if self._port is None:
             return
-        try:
-            written_bytes = os.write(self._port.fileno(), self._outbox.next_bytes())
-        except BlockingIOError:
-            return
-        except OSError as error:
-            self._close_port(f"port lost: {error.strerror}")
-            return
-        self._outbox.mark_sent(written_bytes)
-        if not self._outbox:
-            asyncio.get_running_loop().remove_writer(self._port.fileno())
+        loop, descriptor = asyncio.get_running_loop(), self._port.fileno()
+        if data := self._outbox.next_bytes()[: self._pacer.room_bytes]:
+            try:
+                written_bytes = os.write(descriptor, data)
+            except BlockingIOError:
+                written_bytes = 0
+            except OSError as error:
+                self._close_port(f"port lost: {error.strerror}")
+                return
+            self._pacer.record_write(written_bytes, time.monotonic())
+            for frame in self._outbox.mark_sent(written_bytes):
+                self._pacer.record_frame(frame)
+        # If it is the board that has no room, its next receipt continues the writing.
+        if self._outbox and self._pacer.room_bytes:
+            loop.add_writer(descriptor, self._flush_outbox)
+        else:
+            loop.remove_writer(descriptor)
+
+    def lost_frame_counts(self) -> dict[str, int]:
+        """The frames that were lost while the board ran, by where; only those counts that are not 0."""
+        counts = {
+            "on_the_way_to_board": self._pacer.lost_frame_count,
+            "waiting_at_host": self._overflow_count,
+            "waiting_at_board": self._pacer.dropped_by_board_count,
+        }
+        return {place: count for place, count in counts.items() if count}
 
     def traffic_counts(self) -> dict[str, int]:
         counts = {

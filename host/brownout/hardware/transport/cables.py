@@ -197,6 +197,10 @@ class SerialHub:
         """board -> bytes, frames, damaged and dropped frames, losses of the port; relayed messages if bridged."""
         return self._call_in_thread(lambda: {board: cable.traffic_counts() for board, cable in self.cables.items()})
 
+    def lost_frame_counts(self) -> dict[str, dict[str, int]]:
+        """board -> where -> how many frames were lost, for the boards that lost any. Works after `close`, too."""
+        return {board: counts for board, cable in self.cables.items() if (counts := cable.lost_frame_counts())}
+
     # In the thread.
 
     def _notify_port_change(self) -> None:

@@ -16,6 +16,7 @@ class Outbox:
 
     def __init__(self, max_bytes: int) -> None:
         self._max_bytes = max_bytes
+        self.max_droppable_bytes = max_bytes  # a board-to-board frame waits behind no more than this
         self._frames: deque[tuple[bytes, bool]] = deque()  # (frame, whether it may be dropped)
         self._sent_offset = 0  # bytes of the first frame that have been sent
         self._total_bytes = 0
@@ -26,7 +27,8 @@ class Outbox:
 
     def put(self, frame: bytes, *, droppable: bool) -> list[bytes]:
         """Queues a frame. Returns the frames dropped to make room, or the frame itself if there is no room."""
-        dropped = self._drop_frames(len(self) + len(frame) - self._max_bytes)
+        max_bytes = self.max_droppable_bytes if droppable else self._max_bytes
+        dropped = self._drop_frames(len(self) + len(frame) - max_bytes)
         if dropped is None:
             return [frame]
         self._frames.append((frame, droppable))
@@ -61,13 +63,16 @@ class Outbox:
                 break
         return b"".join(parts)[self._sent_offset :]
 
-    def mark_sent(self, count: int) -> None:
-        """Records that `count` bytes have been sent."""
+    def mark_sent(self, count: int) -> list[bytes]:
+        """Records that `count` bytes have been sent. Returns the frames that are complete now."""
+        sent_frames = []
         self._sent_offset += count
         while self._frames and self._sent_offset >= len(self._frames[0][0]):
             frame, _ = self._frames.popleft()
             self._sent_offset -= len(frame)
             self._total_bytes -= len(frame)
+            sent_frames.append(frame)
+        return sent_frames
 
     def clear(self) -> None:
         self._frames.clear()
