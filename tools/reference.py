@@ -382,22 +382,31 @@ def _format_key_default(value: Any) -> str:
 
 
 def rig_file_page() -> str:
-    from brownout.config.rig.boards import load_board_model
-    from brownout.util import resources
+    from brownout.config.rig.boards import load_board_models
+    from brownout.config.rig.usb_ports import USB_PORT_KINDS
     from brownout.util.toml_keys import MODEL_FILE, RIG_FILE
 
-    rows = [
-        (inline_code(model.name), model.description, model.image, inline_code(model.chip), f"{model.boots_within_s:g}")
-        for model in map(load_board_model, resources.toml_names_in(resources.board_models_directory()))
-    ]
+    rows = []
+    for model in load_board_models():
+        kinds = [USB_PORT_KINDS[name] for name in model.usb]
+        resets = "; ".join(
+            f"{kind.description}: {'by RTS' if kind.resets_by_rts else 'at its prompt'}" for kind in kinds
+        )
+        command = f"chip uf2 {model.image}.uf2" if model.platform == "rp2" else f"chip write {model.image}.bin"
+        writing = model.chip and inline_code(command + ("" if model.platform == "rp2" else f" --chip {model.chip}"))
+        banner = model.machine and inline_code(model.machine)
+        rows.append((inline_code(model.name), model.description, banner, writing, resets, f"{model.boots_within_s:g}"))
     return (
         f"# Rig files\n\n{GENERATED_NOTE}\n<!-- Source: each `TableKeys` in host/brownout/. -->\n\n"
         f"{RIG_INTRODUCTION}{FILE_INTRODUCTION}"
         "The rule for relative paths does not cover serial ports, `tools`, or the commands of jigs and switches.\n"
         f"{_format_key_tables(RIG_FILE)}\n## Board models\n\n"
-        "These are the values of a board's `model`. Each row gives the name of the image at micropython.org/download, "
-        "the value of `--chip` in `brownout chip write`, and the time that the board is allowed for a boot.\n\n"
-        + markdown_table(("`model`", "boards", "MicroPython image", "`--chip`", "boots within, s"), rows)
+        "These are the values of a board's `model`. `brownout rig new` recognises it by the end of MicroPython's "
+        "banner. The images are at micropython.org/download. A reset by RTS needs `reset` in `[jig]`, which "
+        "`rig new --bench` writes; without it, every board is reset at its prompt.\n\n"
+        + markdown_table(
+            ("`model`", "boards", "banner matches", "written with", "USB port: reset", "boots within, s"), rows
+        )
         + "\nEach model is defined by a file in `host/brownout/subjects/bundled/models/`, with this table:\n"
         + _format_key_tables(MODEL_FILE).replace("\n## ", "\n### ")
     )

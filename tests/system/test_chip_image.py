@@ -6,11 +6,13 @@ import json
 import os
 import random
 import subprocess
+import sys
 import threading
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+from boot_button import board_with_boot_button
 from brownout.cli import main
 from brownout.config.rig.lock import hold_bench_lock
 from brownout.errors import UsageError
@@ -19,13 +21,11 @@ from brownout.hardware.flashing.chip_image import (
     ImageResult,
     ImageTarget,
     WrittenImages,
-    esptool_command,
-    esptool_write_and_verify_commands,
     picotool_command,
     write_images,
 )
 from brownout.hardware.flashing.prompt import RAW_BANNER
-from cli_runner import run_brownout
+from cli_runner import BROWNOUT_ARGV, run_brownout
 from esp32_images import stock_micropython_image
 from esp32_mock_bootloader import mock_bootloader
 from thoroughness import quick_or_long
@@ -92,24 +92,13 @@ def test_replaced_board_is_written_again(
     ] == [True, False]
 
 
-def test_board_resets_only_after_verification() -> None:
-    """MicroPython makes a file system at its first start, where an image with a journal has blank flash."""
-    target = ImageTarget("b1", "/dev/x", "esp32", Path("firmware.bin"), reset=True)
-    after_options = [argv[argv.index("--after") + 1] for argv in esptool_write_and_verify_commands(target).values()]
-    assert after_options == ["no-reset", "hard-reset"]
-
-
 def test_pico_stays_in_boot_loader_without_reset(tmp_path: Path) -> None:
     pico = ImageTarget("b1", "e66038b7", "rp2040", tmp_path / "firmware.uf2", None, reset=False)
     assert not {"-x", "-f"} & set(picotool_command(pico))
 
 
-def test_image_is_written_at_given_offset(tmp_path: Path) -> None:
+def test_pico_image_is_written_at_given_offset(tmp_path: Path) -> None:
     image = tmp_path / "b1.littlefs"
-    target = ImageTarget("b1", "/dev/x", "esp32s3", image, 0x200000, reset=True)
-    argv = esptool_command(target, "write-flash")
-    assert argv[-3:] == ["write-flash", "0x200000", str(image)]
-    assert argv[argv.index("--before") + 1] == "default-reset"
     pico = ImageTarget("b1", "e66038b7", "rp2040", image, 0x10100000, reset=True)
     assert picotool_command(pico) == [
         "picotool", "load", "-v", "-x", str(image), "-t", "bin", "-o", "0x10100000", "--ser", "E66038B7", "-f",
@@ -199,7 +188,8 @@ def test_other_firmware_is_cleared_but_files_stay(tmp_path: Path, has_files: boo
         target = ImageTarget("b1", mock.url(), "esp32", image)
         assert write_images([ImageTarget("b1", mock.url(), "esp32", earlier, 0x200000)])[0].error is None
         assert write_images([target]) == [ImageResult("b1", cleared=not has_files)]
-        subprocess.run(esptool_command(target, "read-flash", "0x200000", "4096", str(head)), check=True)
+        esptool = [sys.executable, "-m", "esptool", "--port", mock.url(), "--before", "no-reset", "--after", "no-reset"]
+        subprocess.run([*esptool, "--no-stub", "read-flash", "0x200000", "4096", str(head)], check=True)
     assert head.read_bytes() == (earlier.read_bytes()[:4096] if has_files else b"\xff" * 4096)
 
 
@@ -209,3 +199,17 @@ def test_board_of_a_locked_rig_is_not_written(tmp_path: Path) -> None:
     with hold_bench_lock(str(tmp_path / "rig.toml"), "a long run"):
         command = ("chip", "write", "firmware.bin", f"b1={tmp_path}/port", "--chip", "esp32")
         assert "a long run" in run_brownout(*command, code=4, folder=tmp_path).stderr
+
+
+@pytest.mark.parametrize("chip", ["esp32", pytest.param("esp32s3", marks=pytest.mark.rest)])
+def test_boot_button_may_be_let_go_when_the_writing_begins(tmp_path: Path, chip: str) -> None:
+    image = tmp_path / "micropython.bin"
+    image.write_bytes(stock_micropython_image(size=0x1000) if chip == "esp32" else bytes(8192))
+    with board_with_boot_button(chip) as (board, url):
+        command = ["chip", "write", "--chip", chip, str(image), f"b1={url}", "--done", str(tmp_path / "done")]
+        with subprocess.Popen([*BROWNOUT_ARGV, *command], stderr=subprocess.PIPE, text=True) as process:
+            for line in process.stderr:
+                board.is_boot_held &= "the writing begins" not in line
+        assert (process.returncode, board.is_boot_held) == (0, False)
+        # One reset led into the boot loader. The only other one came last, and started the image.
+        assert board.resets_into_loader == [True, False]

@@ -129,3 +129,17 @@ def test_gateway_releases_configured_modem_lines(bench: NamespaceBench, tmp_path
             )
     finally:
         server.stop()
+
+
+@pytest.mark.needs("socat")
+def test_socket_console_works_through_a_gateway(bench: NamespaceBench) -> None:
+    device, url = bench.folder / "serial" / "b1", f"socket://127.0.0.1:{PORT + 1}"
+    rig = str(bench.write_modified_rig("socket", f'port = "{device}"', f'port = "{url}"'))
+    command = ["socat", "-d", "-d", f"TCP-LISTEN:{PORT + 1},bind=127.0.0.1,reuseaddr", f"FILE:{device},raw,echo=0"]
+    with subprocess.Popen(["ip", "netns", "exec", bench.namespace("east"), *command], stderr=subprocess.PIPE) as server:
+        try:
+            assert b"listening" in server.stderr.readline()
+            program = "print(6 * 7, chr(255))"
+            assert run_brownout("console", "b1", "--exec", program, "--rig", rig, code=0).stdout.split() == ["42", "ÿ"]
+        finally:
+            server.kill()

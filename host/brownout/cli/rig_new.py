@@ -140,6 +140,8 @@ def new(
     for identity in identities:
         if identity.model:
             echo_line(f"{identity.port}: {identity.model}, MicroPython {identity.version.split('MicroPython ')[-1]}")
+            if identity.has_radio and not identity.has_room_for_wifi:
+                echo_line(f"{identity.port}: too little memory for Wi-Fi, so it will use its USB cable", err=True)
         elif identity.is_foreign:
             echo_line(
                 f"{identity.port}: its own firmware,"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -25,10 +26,12 @@ from ..config.faults.kinds import kinds_where
 from ..config.faults.planned import PlannedFault
 from ..config.rig.file import Rig
 from ..config.rig.ledger import read_set_aside_boards
+from ..config.rig.usb_ports import USB_PORT_KINDS
 from ..contracts import Gateway, Switches
 from ..errors import RigError
 from ..execution.faults.injector import FaultInjector, execute_fault
 from ..execution.faults.lifecycle import ActiveFault
+from ..hardware.flashing.chip_image import ESP32_IMAGE_OFFSETS, ImageTarget
 from ..history.events import BootArrivals
 from ..history.folder import RunFolder
 from ..history.types import BoardEvent, Operation
@@ -279,3 +282,17 @@ AWAY_KINDS = frozenset(kinds_where(lambda kind: kind.power_effect or kind.separa
     kinds.PAUSE,
     kinds.UPTIME,
 }
+
+
+MODELS_BY_VENDOR = tuple((part, kind.likely_model) for kind in USB_PORT_KINDS.values() for part in kind.name_parts)
+
+
+def esptool_command(target: ImageTarget, verb: str, *arguments: str, start_board: bool = True) -> list[str]:
+    """Returns an esptool command. write-flash and verify-flash get the target's image as their arguments."""
+    before = "default-reset" if target.reset else "no-reset"
+    after = "hard-reset" if target.reset and start_board else "no-reset"
+    options = ["--chip", target.chip, "--port", target.port, "--before", before, "--after", after]
+    if verb not in ("write-flash", "verify-flash"):
+        return [sys.executable, "-m", "esptool", *options, verb, *arguments]
+    offset = ESP32_IMAGE_OFFSETS[target.chip] if target.offset is None else target.offset
+    return [sys.executable, "-m", "esptool", *options, verb, hex(offset), str(target.image.absolute())]

@@ -48,7 +48,8 @@ NAMES = expand_rows(
         " live.picture.VOTED_LOGS mqtt_connection.REFUSED mqtt_connection.SILENT_PINGS"
         " report.comparison.PARTS report.figures.seconds rig.BENCH_TABLES rig.SHAPES sim.bed.SimBed"
         " sim.board.MAINTAIN_TICKS sim.exhaustive.Local sim.exhaustive.Member sim.flight.RecordedSimBed"
-        " switches.open_switches upgrade.prepare upgrade.reconnect watch.CONVERGENT",
+        " switches.open_switches upgrade.prepare upgrade.reconnect watch.CONVERGENT"
+        " chip_image.command=esptool_command discover.MODELS=MODELS_BY_VENDOR",
         "compat.measured": "bench.decision.delays_figure bench.event_load.Batch bench.event_load.batches"
         " bench.event_load.send bench.fleet.ideal_rounds bench.heap.GROWTH bench.heap.LOGS"
         " bench.ingest.measure=take_events bench.protocols.BYZANTINE bench.protocols.COMMIT"

@@ -324,8 +324,8 @@ RENAMED = {
     "hardware.flashing.chip_image": "Done=WrittenImages FAMILY=ESP32_IMAGE_OFFSETS PICO=RP2_CHIPS"
     " WITHIN_S=TOOL_TIMEOUT_S WrittenImages.digest=image_digest"
     " WrittenImages.forget=remove_entry WrittenImages.has=has_image"
-    " WrittenImages.keep=record_image command=esptool_command"
-    " esptool_command(verb=subcommand) write_images(done=written)",
+    " WrittenImages.keep=record_image"
+    " write_images(done=written)",
     "hardware.flashing.console": "LEAVE=EXIT_KEY QUIET_S=SILENCE_TIMEOUT_S execute=execute_program"
     " interact=run_console",
     "hardware.flashing.flash": "SETTLE_S=BOOT_SETTLE_S Session=FlashSession WORKERS=MAX_PARALLEL_BOARDS"
@@ -492,7 +492,7 @@ RENAMED = {
     " WORDS=ACTION_ARGUMENTS",
     "labs.cluster_file": "FILE=FILE_NAME Incarnation.settings=board_settings forget=remove_incarnation"
     " read=read_incarnation write=write_incarnation",
-    "labs.desk.discover": "BY_ID=BY_ID_FOLDER Found=DiscoveredBoard MODELS=MODELS_BY_VENDOR PI_MAKERS=PI_MAC_PREFIXES"
+    "labs.desk.discover": "BY_ID=BY_ID_FOLDER Found=DiscoveredBoard PI_MAKERS=PI_MAC_PREFIXES"
     " discover=discover_boards discover_boards(known=known_addresses)"
     " format_board_tables(found=boards) model_of=guess_model_from_port_name"
     " parse_pi_addresses(neighbours=neighbour_table) pi_addresses=parse_pi_addresses"

@@ -5,7 +5,6 @@ from __future__ import annotations
 from ..config.campaign.file import Campaign
 from ..config.campaign.fit import fault_support, fit_campaign_to_rig
 from ..config.campaign.planner import Plan, plan
-from ..config.rig.boards import SMALL_HEAP_PLATFORM
 from ..config.rig.file import Rig
 from ..contracts import Support
 from ..errors import RigError, UsageError
@@ -14,6 +13,8 @@ from ..hardware.flashing.heap_needs import required_heap_kib
 from . import outage
 from .bench import BenchSpec
 from .kinds import lab_kind_for
+
+STOCK_HEAP_MODELS = ("esp32", "esp32-c3")  # without PSRAM, they have about the same memory
 
 
 def find_what_rig_lacks(campaign: Campaign, rig: Rig) -> tuple[list[str], tuple[str, ...]]:
@@ -48,12 +49,12 @@ def find_what_rig_lacks(campaign: Campaign, rig: Rig) -> tuple[list[str], tuple[
 
 
 def _find_lack_of_heap(run_plan: Plan, campaign: Campaign, rig: Rig) -> list[str]:
-    """Takes the model `esp32` for a stock board. The flasher measures each board, and has the last word."""
+    """Takes an ESP32 or C3 for a stock board. The flasher measures each board, and has the last word."""
     for board in run_plan.boards:
         is_on_bench = isinstance(rig.place, BenchSpec)
         mqtt = {"tls": is_on_bench and rig.board(board.name).tls}
         imitates_esp32 = is_on_bench and board.model == "virtual" and not mqtt["tls"]  # on the mock bench
-        if (board.model == SMALL_HEAP_PLATFORM or imitates_esp32) and board.mesh == "mqtt" and rig.boards:
+        if (board.model in STOCK_HEAP_MODELS or imitates_esp32) and board.mesh == "mqtt" and rig.boards:
             try:
                 require_enough_heap(
                     board.name, STOCK_ESP32_HEAP, required_heap_kib, campaign.protocols, campaign.boards, ("", ""), mqtt

@@ -24,6 +24,7 @@ from ..config.rig.boards import (
 )
 from ..config.rig.file import PlannedBoard, Rig, choose_boards
 from ..config.rig.ledger import format_set_aside_advice, read_set_aside_boards
+from ..config.rig.usb_ports import find_usb_port_kind
 from ..contracts import Progress, Support, quiet
 from ..errors import HealError, RigError, UsageError
 from ..hardware.flashing.build import Firmware, build_firmware
@@ -41,7 +42,6 @@ from .kinds import lab_kind_for
 from .lab import Lab, LabSetup
 
 MAX_VOTERS = 7  # among boards that `brownout flash` flashes
-NATIVE_USB_NAME = "/usb-Espressif_"  # in the by-id name of an ESP32's own USB port
 
 
 @dataclass(frozen=True)
@@ -220,7 +220,8 @@ class OpenRig:
         if model.platform != SMALL_HEAP_PLATFORM or not self.rig.boards:
             return model
         local_port = self._local_port(board)
-        if NATIVE_USB_NAME in self.rig.board(board).port or (local_port and GatewayPort(local_port).has_native_usb()):
+        kind = find_usb_port_kind(self.rig.board(board).port)
+        if (kind and not kind.is_bridge) or (local_port and GatewayPort(local_port).has_native_usb()):
             return model
         return with_uart_window(model)
 

@@ -5,8 +5,9 @@
     brownout-serial look PORT            checks that the port is open or can be opened
     brownout-serial reset PORT           pulls EN low by RTS, with IO0 high by DTR, as esptool does
 
-A PORT is a device path, or rfc2217://HOST:PORT for a server that this gateway can reach (ser2net, esp_rfc2217_server);
-both are carried in the same way. A reset goes through the process that holds the port.
+A PORT is a device path, or rfc2217://HOST:PORT for a server that this gateway can reach (ser2net, esp_rfc2217_server),
+or socket://HOST:PORT for one that passes on bare bytes. All are carried in the same way. A reset goes through the
+process that holds the port.
 
 A frame is `port number, kind, length` (one byte, one byte, two bytes, big-endian), followed by the data. Kinds to the
 host: 0 data, 1 port opened, 2 port gone, 3 port there but refused (why, as text). From the host: 0 data, 1 DTR and RTS
@@ -38,7 +39,7 @@ MAX_PENDING_BYTES = 2 * 1024 * 1024  # bytes buffered for a board that is not re
 TERMIOS_SPEED, BAUD = termios.B115200, 115200
 TERMIOS2, TCGETS2, TCSETS2, BOTHER = struct.Struct("8sI24sII"), 0x802C542A, 0x402C542B, 0o10000
 RESET_PULSE_S = 0.1
-RFC2217_PREFIX = "rfc2217://"
+RFC2217_PREFIX, SOCKET_PREFIX = "rfc2217://", "socket://"
 CONNECT_TIMEOUT_S = 0.3
 RECONNECT_INTERVAL_S = 0.5  # between two attempts to reach a server
 NEGOTIATION_TIMEOUT_S = 3.0
@@ -50,6 +51,7 @@ SET_BAUD, SET_DATA, SET_PARITY, SET_STOP, SET_CONTROL = 1, 2, 3, 4, 5
 NO_FLOW_CONTROL, BREAK_ON, BREAK_OFF, DTR_ON, DTR_OFF, RTS_ON, RTS_OFF = 1, 5, 6, 8, 9, 11, 12
 BREAK_S = 0.25
 NO_RESET_MESSAGE = "the chip has native USB, so DTR and RTS cannot reset it: wire its RUN or EN pin"
+NO_LINES_MESSAGE = "it has no DTR and RTS"
 
 
 # USB vendor ids of chips with native USB (Raspberry Pi, Espressif) -> the product ids that RTS can still reset.
@@ -212,9 +214,9 @@ class NetworkPort(GatewayPort):
 
     def __init__(self, path):
         super().__init__(path)
-        host, _, port_text = path[len(RFC2217_PREFIX) :].rpartition(":")
+        host, _, port_text = path.partition("://")[2].rpartition(":")
         if not host or not port_text.isdigit() or not 0 < int(port_text) < 65536:
-            raise SystemExit("brownout-serial: %r is not rfc2217://HOST:PORT" % path)
+            raise SystemExit("brownout-serial: %r is not %s://HOST:PORT" % (path, path.partition(":")[0]))
         self.address = (host.strip("[]"), int(port_text))
         self.connection = None
         self.deadline_s = 0.0
@@ -246,9 +248,12 @@ class NetworkPort(GatewayPort):
         self.connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         self.connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 5)
         self.descriptor = self.connection.fileno()
+        self.begin_negotiation()
+        return None
+
+    def begin_negotiation(self):
         for verb, option in ((WILL, BINARY), (DO, BINARY), (DO, SUPPRESS_GO_AHEAD), (WILL, COM_PORT)):
             self.send_telnet_option(verb, option)
-        return None
 
     def has_disappeared(self):
         return False
@@ -336,7 +341,31 @@ class NetworkPort(GatewayPort):
         self.flush()
 
 
+class SocketPort(NetworkPort):
+    """A port on a server that passes on bare bytes. Its speed is set there, and it has no control lines."""
+
+    read, write = GatewayPort.read, GatewayPort.write
+
+    def begin_negotiation(self):
+        self.is_negotiated = True
+
+    def poll(self):
+        # It has to be reported as open before its first bytes are, so a new connection is looked at again at once.
+        return super().poll() or (super().poll() if self.descriptor is not None else None)
+
+    def set_baud_rate(self, baud_rate):
+        pass
+
+    def send_break(self):
+        pass
+
+    def set_lines(self, dtr, rts):
+        raise OSError("a socket:// console carries only data")
+
+
 def create_port(path):
+    if path.startswith(SOCKET_PREFIX):
+        return SocketPort(path)
     return NetworkPort(path) if path.startswith(RFC2217_PREFIX) else GatewayPort(path)
 
 
@@ -400,7 +429,7 @@ def reset_board(port):
         time.sleep(RESET_PULSE_S)
         port.set_lines(False, False)
     except OSError as error:
-        return ("it has no DTR and RTS: %s" % error).encode()
+        return ("%s: %s" % (NO_LINES_MESSAGE, error)).encode()
     return b""
 
 

@@ -83,7 +83,12 @@ def test_generated_rig_file_reflects_probe_results(tmp_path: Path) -> None:
     [
         ("Generic ESP32 module with ESP32", "esp32"),
         ("LILYGO TTGO LoRa32 with ESP32-PICO-D4", "esp32"),
-        ("Generic ESP32S2 module with ESP32S2", "esp32"),
+        ("Generic ESP32S2 module with ESP32S2", "esp32-s2"),
+        ("Raspberry Pi Pico2 with RP2350", "pico-2"),
+        ("Raspberry Pi Pico2 with RP2350-RISCV", "pico-2"),
+        ("Raspberry Pi Pico 2 W with RP2350", "pico-2-w"),
+        ("Pimoroni Pico LiPo 4MB with RP2040", "pico"),
+        ("ESP module with ESP8266", ""),
         ("ESP32C3 module with ESP32C3", "esp32-c3"),
         ("ESP32-S3-DevKit with ESP32S3", "esp32-s3"),
         ("Raspberry Pi Pico W with RP2040", "pico-w"),

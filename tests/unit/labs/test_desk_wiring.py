@@ -34,3 +34,16 @@ def test_board_with_an_outlet_is_switched(tmp_path):
 def test_jig_resets_a_board_without_an_outlet(outlet, tmp_path):
     assert write_desk(tmp_path, outlet)("reset", "b2").returncode == 0
     assert [path.name for path in tmp_path.glob("*.reset")] == ["b2.reset"]
+
+
+@pytest.mark.parametrize("scheme", ["socket", "rfc2217"])
+@pytest.mark.parametrize(
+    "command", ["rig doctor", "power reset b1", "console b1 --exec pass", "rig new --force --port"]
+)
+def test_console_on_the_network_is_refused_by_name(tmp_path, scheme, command):
+    url = f"{scheme}://127.0.0.1:1"
+    (tmp_path / "rig.toml").write_text(f'[[board]]\nname = "b1"\nmodel = "pico"\nmesh = "serial"\nport = "{url}"\n')
+    result = run_in_process(*command.split(), *([url] if "new" in command else ["--rig", "rig.toml"]), folder=tmp_path)
+    assert result.returncode in (2, 4)
+    assert url in result.stdout + result.stderr
+    assert "can only be reached through a gateway" in result.stdout + result.stderr

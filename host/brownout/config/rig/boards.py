@@ -42,6 +42,7 @@ _DEVICE_PATTERN = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.@:-]{0,14}", re.ASCII)
 _HEX_PATTERN = re.compile(r"([0-9a-f]{2})+", re.ASCII)
 RESERVED_NAMES = ("all", "voters", "host")  # these have a special meaning in topics
 RFC2217_PREFIX = "rfc2217://"  # a serial port on a network server, reached from the board's gateway
+NETWORK_PORT_PREFIXES = (RFC2217_PREFIX, "socket://")  # the second passes on bare bytes
 _RFC2217_PATTERN = re.compile(r"rfc2217://[A-Za-z0-9._:\[\]-]{1,255}:[0-9]{1,5}", re.ASCII)
 MAX_BOARDS = 200
 MAX_SIMULATED_BOARDS = 1000
@@ -87,6 +88,10 @@ class BoardModel:
         "how long Brownout waits, after a fault has restarted a board, for the firmware to report its boot", 15.0)
     image: str = declare(text_up_to(64), "the name of the board's MicroPython image at micropython.org/download", "")
     chip: str = declare(text_up_to(16), "the value of `--chip` for these boards in `brownout chip write`", "")
+    machine: str = declare(text_up_to(200),
+        "a regular expression that recognises these boards in the machine name that MicroPython's banner ends with", "")
+    usb: tuple[str, ...] = declare(TEXTS,
+        "the kinds of USB port that such boards have: `bridge`, `serial-jtag`, `otg` or `rp2`", ())
     slower: float = declare(number_in(1, 100),
         "the factor by which a campaign's times are stretched on slow real boards. The largest value among a rig's"
         " models applies; if that is 1, the boards' measured speed decides. A campaign is not stretched if it sets a"
@@ -219,7 +224,8 @@ BOARD_KEYS = TableKeys(RIG_FILE, "[[board]]",
         " and is not flashed", ""),
     "port": Key(TEXT,
         "the board's serial port, preferably a stable name under /dev/serial/by-id or by-path. "
-        "`rfc2217://HOST:PORT` is a port on a serial server, and needs a `gateway` that uses SSH"),
+        "`rfc2217://HOST:PORT` is a port on a serial server, and `socket://HOST:PORT` one that passes on bare bytes,"
+        " without DTR and RTS. Both need a `gateway` that uses SSH"),
     "gateway": Key(TEXT,
         "the `[gateway.NAME]` that the board's USB cable is plugged into. A bench needs one that uses SSH; at a "
         "desk the default is this machine", None),
@@ -228,8 +234,9 @@ BOARD_KEYS = TableKeys(RIG_FILE, "[[board]]",
         "over its USB cable, with your computer passing them on. A campaign's `serial_only` can make an `mqtt` board "
         "use its cable instead", "mqtt"),
     "tls": Key(BOOLEAN,
-        "whether the board connects to a bench's broker with TLS. With Brownout's firmware, an original ESP32 without"
-        " PSRAM lacks the memory, and needs false; see [security](../concepts/security.md#boards-without-tls)", True),
+        "whether the board connects to a bench's broker with TLS. With Brownout's firmware, an ESP32 without"
+        " PSRAM or an ESP32-C3 lacks the memory, and needs false; see"
+        " [security](../concepts/security.md#boards-without-tls)", True),
     "mqtt_port": Key(TCP_PORT,
         "the TCP port to which the board connects for MQTT. The default is 1883. On a bench each board needs its own"
         " port, so if two or more boards lack this key, they get unused ports from 9001 up, in file order. A desk uses"
@@ -456,6 +463,10 @@ def load_board_model(name: str) -> BoardModel:
     if name not in resources.toml_names_in(directory):
         raise UsageError(f"unknown board model {name!r}; allowed: {', '.join(resources.toml_names_in(directory))}")
     return read_board_model(directory / f"{name}.toml")
+
+
+def load_board_models() -> list[BoardModel]:
+    return [load_board_model(name) for name in resources.toml_names_in(resources.board_models_directory())]
 
 
 def with_uart_window(model: BoardModel) -> BoardModel:

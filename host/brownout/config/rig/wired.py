@@ -99,8 +99,8 @@ JIG_KEYS = TableKeys(RIG_FILE, "[jig]",
     " `raspberry-pi` do not use these commands.", {
     "reset": Key(COMMAND,
         'the command that pulses the reset pin. On a gateway, `[".brownout/bin/brownout-serial", "reset", "{port}"]`'
-        " resets an ESP32 through the RTS line. Picos, and all boards if this key is missing, are reset at their"
-        " prompt", None),
+        " resets an ESP32 through the RTS line. Boards whose [port](#board-models) has no such line, and all boards"
+        " if this key is missing, are reset at their prompt", None),
     "unplug": Key(COMMAND,
         "the command that disconnects the data lines of the board's USB cable, and leaves its power on", None),
     "plug": Key(COMMAND, "the command that reconnects the data lines after `unplug`", None),
@@ -165,7 +165,7 @@ def desk_fault_support(
 ) -> dict[str, Support]:
     """The support for each fault on boards at this machine. Their links and broker are created for each run."""
     best_support = {kind: Support.INJECTED if kind in DESK_KINDS else Support.PHYSICAL for kind in KINDS}
-    if all(board.outlet for board in boards):
+    if "reset" in jig or all(board.outlet for board in boards):
         best_support["reset"] = Support.PHYSICAL
     best_support |= dict.fromkeys(("bitrot",) if "wipe" in jig else PROMPT_KINDS, Support.INJECTED)
     return {

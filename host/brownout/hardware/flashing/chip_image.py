@@ -12,26 +12,25 @@ from __future__ import annotations
 
 import hashlib
 import json
-import re
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from pathlib import Path
+from typing import Any
 
 from mpremote.transport import TransportError
 
 from ...contracts import Progress, quiet
 from ...errors import RigError, UsageError
 from ...util.atomic_write import write_text
-from .board_image import BLOCK_BYTES
+from . import esptool_session
+from .esptool_session import REPORT_PREFIX, WriteRequest
 from .partitions import ESP32_IMAGE_OFFSETS as ESP32_IMAGE_OFFSETS
-from .partitions import FILE_SYSTEM_HEAD_BYTES, can_micropython_start, find_file_system_offset
 from .prompt import BoardPrompt, UnresponsiveError
 from .tool_errors import explain_tool_failure
 
@@ -41,7 +40,6 @@ PORTS_FOLDER = Path("/dev/serial/by-id")  # port names in this folder include th
 NO_DEVICE_EXIT_CODE = 249  # picotool's exit code if no board is in its boot loader
 BOOT_LOADER_TIMEOUT_S = 15.0
 POLL_INTERVAL_S = 0.5
-_MAC_PATTERN = re.compile(r"^MAC: +([0-9a-f:]+)", re.MULTILINE)
 
 
 @dataclass(frozen=True)
@@ -91,9 +89,14 @@ class WrittenImages:
         header = f"{target.chip} {target.offset} ".encode()
         return hashlib.sha256(header + target.image.read_bytes()).hexdigest()
 
-    def has_image(self, target: ImageTarget, hardware_id: str = "") -> bool:
+    def find_board_with_image(self, target: ImageTarget) -> str | None:
+        """The hardware id of the board of this name that got this image; None if none did."""
         digest, _, recorded_id = self._digests.get(_image_record_key(target), "").partition(" ")
-        return digest == self.image_digest(target) and hardware_id in ("", recorded_id)
+        return recorded_id if digest == self.image_digest(target) else None
+
+    def has_image(self, target: ImageTarget, hardware_id: str = "") -> bool:
+        recorded_id = self.find_board_with_image(target)
+        return recorded_id is not None and hardware_id in ("", recorded_id)
 
     def remove_entry(self, target: ImageTarget) -> None:
         self._update_and_save_entry(target, None)
@@ -135,30 +138,10 @@ def write_images(
             raise UsageError(f"board {target.board}: no image {target.image}")
     progress("writing images", 0, len(targets))
     with ThreadPoolExecutor(max(1, min(jobs, len(targets)))) as pool:
-        futures = [pool.submit(_write_image_if_changed, target, written, ports_folder) for target in targets]
+        futures = [pool.submit(_write_image_if_changed, target, written, ports_folder, progress) for target in targets]
         for finished_count, _future in enumerate(as_completed(futures), 1):
             progress("writing images", finished_count, len(targets))
     return [future.result() for future in futures]
-
-
-def esptool_command(target: ImageTarget, subcommand: str, *arguments: str, start_board: bool = True) -> list[str]:
-    """Returns an esptool command. write-flash and verify-flash get the target's image as their arguments."""
-    before = "default-reset" if target.reset else "no-reset"
-    after = "hard-reset" if target.reset and start_board else "no-reset"
-    options = ["--chip", target.chip, "--port", target.port, "--before", before, "--after", after]
-    options += ["--no-stub"] if (subcommand, target.chip) == ("read-flash", "esp32") else []  # only its ROM can read
-    if subcommand not in ("write-flash", "verify-flash"):
-        return [sys.executable, "-m", "esptool", *options, subcommand, *arguments]
-    offset = ESP32_IMAGE_OFFSETS[target.chip] if target.offset is None else target.offset
-    return [sys.executable, "-m", "esptool", *options, subcommand, hex(offset), str(target.image.absolute())]
-
-
-def esptool_write_and_verify_commands(target: ImageTarget) -> dict[str, list[str]]:
-    """Returns esptool's commands in order: subcommand -> arguments."""
-    return {
-        subcommand: esptool_command(target, subcommand, start_board=subcommand == "verify-flash")
-        for subcommand in ("write-flash", "verify-flash")
-    }
 
 
 def picotool_command(target: ImageTarget) -> list[str]:
@@ -192,67 +175,61 @@ def enter_boot_loader(target: ImageTarget, ports_folder: Path = PORTS_FOLDER) ->
 
 
 def _write_image_if_changed(
-    target: ImageTarget, written_images: WrittenImages | None, ports_folder: Path
+    target: ImageTarget, written_images: WrittenImages | None, ports_folder: Path, progress: Progress
 ) -> ImageResult:
-    if written_images is None:
-        return _write_image(target, ports_folder)
-    hardware_id = _read_hardware_id(target, start_board=False)
-    if written_images.has_image(target, hardware_id):
-        _read_hardware_id(target)  # a second query, which also starts the board
-        return ImageResult(target.board, skipped=True)
-    written_images.remove_entry(target)  # from now on the board may hold a partial image
-    result = _write_image(target, ports_folder)
-    if result.error is None:
+    known_id = None if written_images is None else written_images.find_board_with_image(target)
+    if written_images is not None and known_id is None:
+        written_images.remove_entry(target)  # from now on the board may hold a partial image
+    if target.chip in RP2_CHIPS:
+        hardware_id = target.port.upper()
+        is_same_board = written_images is not None and written_images.has_image(target, hardware_id)
+        result = ImageResult(target.board, skipped=True) if is_same_board else _write_rp2(target, ports_folder)
+    else:
+        result, hardware_id = _write_esp32(target, known_id or "", progress)
+        if known_id is not None and not hardware_id:  # it does not answer, so it is taken for the one that was written
+            return ImageResult(target.board, skipped=True)
+    if written_images is not None and result.error is None:
         written_images.record_image(target, hardware_id)
+    elif written_images is not None:
+        written_images.remove_entry(target)
     return result
 
 
-def _read_hardware_id(target: ImageTarget, *, start_board: bool = True) -> str:
-    """Returns a board's MAC or USB serial number; empty if it does not answer."""
-    if target.chip in RP2_CHIPS:
-        return target.port.upper()
+def _write_rp2(target: ImageTarget, ports_folder: Path) -> ImageResult:
     try:
-        match = _MAC_PATTERN.search(run_flash_tool(esptool_command(target, "read-mac", start_board=start_board)).stdout)
-    except (OSError, subprocess.TimeoutExpired):
-        return ""
-    return match[1] if match else ""
-
-
-def _write_image(target: ImageTarget, ports_folder: Path) -> ImageResult:
-    try:
-        if target.chip in RP2_CHIPS:
-            is_restarting = target.reset and enter_boot_loader(target, ports_folder)
-            _run_step(target, "load", picotool_command(target), BOOT_LOADER_TIMEOUT_S if is_restarting else 0.0)
-            return ImageResult(target.board)
-        commands = esptool_write_and_verify_commands(target)
-        _run_step(target, "write-flash", commands["write-flash"])
-        was_cleared = _clear_foreign_data(target)
-        _run_step(target, "verify-flash", commands["verify-flash"])
+        is_restarting = target.reset and enter_boot_loader(target, ports_folder)
+        _run_step(target, "load", picotool_command(target), BOOT_LOADER_TIMEOUT_S if is_restarting else 0.0)
     except RigError as error:
         return ImageResult(target.board, str(error))
-    return ImageResult(target.board, cleared=was_cleared)
+    return ImageResult(target.board)
 
 
-def _clear_foreign_data(target: ImageTarget) -> bool:
-    """Erases what would keep MicroPython from making a file system, and returns whether there was any. Files stay."""
-    if target.offset not in (None, ESP32_IMAGE_OFFSETS[target.chip]):
-        return False
-    offset = find_file_system_offset(target.image.read_bytes(), target.chip)
-    if offset is None:
-        return False
-    if can_micropython_start(lambda block: _read_flash(target, offset + block * BLOCK_BYTES, BLOCK_BYTES)):
-        return False
-    region = (hex(offset), hex(FILE_SYSTEM_HEAD_BYTES))
-    _run_step(target, "erase-region", esptool_command(target, "erase-region", *region, start_board=False))
-    return True
-
-
-def _read_flash(target: ImageTarget, offset: int, size: int) -> bytes:
-    with tempfile.TemporaryDirectory() as folder:
-        path = Path(folder) / "read.bin"
-        argv = esptool_command(target, "read-flash", hex(offset), hex(size), str(path), start_board=False)
-        _run_step(target, "read-flash", argv)
-        return path.read_bytes()
+def _write_esp32(target: ImageTarget, skip_mac: str, progress: Progress) -> tuple[ImageResult, str]:
+    """Returns the result and the chip's MAC address, which is empty if it did not answer."""
+    offset = ESP32_IMAGE_OFFSETS[target.chip] if target.offset is None else target.offset
+    request = WriteRequest(target.port, target.chip, str(target.image.absolute()), offset, target.reset, skip_mac)
+    argv = [sys.executable, "-P", "-m", esptool_session.__name__, json.dumps(asdict(request))]
+    facts: dict[str, Any] = {"step": "connect"}
+    output = ""
+    with subprocess.Popen(
+        argv, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace"
+    ) as process:
+        timer = threading.Timer(TOOL_TIMEOUT_S, process.kill)
+        timer.start()
+        for line in process.stdout or ():
+            if not line.startswith(REPORT_PREFIX):
+                output += line
+                continue
+            facts |= (report := json.loads(line.removeprefix(REPORT_PREFIX)))
+            if report.get("step") == "write-flash":  # from here on, nobody needs to hold BOOT
+                progress(f"{target.board}: the writing begins", 1, 1)
+        is_late = not timer.is_alive()
+        timer.cancel()
+    error = None
+    if process.returncode:
+        reason = f"took over {TOOL_TIMEOUT_S:.0f} s" if is_late else explain_tool_failure(output, "")
+        error = f"board {target.board} at {target.port}: {facts['step']}: {reason}"
+    return ImageResult(target.board, error, "skipped" in facts, "cleared" in facts), facts.get("mac", "")
 
 
 def _run_step(target: ImageTarget, step: str, argv: list[str], retry_for_s: float = 0.0) -> None:

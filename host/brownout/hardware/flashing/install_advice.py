@@ -12,8 +12,7 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from ...config.rig.boards import BoardModel, load_board_model
-from ...util import resources
+from ...config.rig.boards import BoardModel, load_board_models
 from .chip_image import RP2_CHIPS, run_flash_tool
 from .uf2 import MOUNT_ROOTS, find_uf2_drives
 
@@ -55,7 +54,7 @@ def format_erase_advice(model: BoardModel | None, port: str) -> str:
 
 def describe_drives_awaiting_image(roots: Sequence[Path] = MOUNT_ROOTS) -> list[str]:
     """Returns a message for each RP2 board that is mounted as a drive, waiting for an image."""
-    models = [load_board_model(name) for name in resources.toml_names_in(resources.board_models_directory())]
+    models = load_board_models()
     messages = []
     for drive, chip in find_uf2_drives(roots).items():
         images = " or ".join(model.image for model in models if model.chip == chip)
@@ -75,5 +74,4 @@ def detect_esp32_model(port: str) -> BoardModel | None:
         return None
     match = _CHIP_PATTERN.search(output)
     chip = match[1].replace("-", "").lower() if match else ""
-    models = map(load_board_model, resources.toml_names_in(resources.board_models_directory()))
-    return next((model for model in models if chip and model.chip == chip), None)
+    return next((model for model in load_board_models() if chip and model.chip == chip), None)

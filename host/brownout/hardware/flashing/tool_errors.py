@@ -28,5 +28,7 @@ def explain_tool_failure(stdout: str, stderr: str) -> str:
     *before, after = _FATAL_ERROR_PATTERN.split(output)
     lines = [line.strip() for line in after.splitlines() if line.strip() and not line.startswith(_POINTER_PREFIXES)]
     reason = " ".join(lines if before else lines[-1:]).rstrip(".") or output
-    advice = next((advice for pattern, advice in ADVICE_BY_REASON if re.search(pattern, output, re.IGNORECASE)), "")
+    # What went well before the error must not choose the advice.
+    text = after if before else output
+    advice = next((advice for pattern, advice in ADVICE_BY_REASON if re.search(pattern, text, re.IGNORECASE)), "")
     return f"{reason}; {advice}" if advice else reason

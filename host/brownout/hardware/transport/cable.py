@@ -60,11 +60,23 @@ class InputKeepingSerial(serial.Serial):
             super()._reset_input_buffer()
 
 
+def require_local_port(path: str) -> None:
+    """Raises RigError for a console on the network, which only the program on a gateway can carry."""
+    scheme, is_address, address = path.partition("://")
+    if is_address:
+        bridge = f"; or give it a local port with: socat PTY,link=$HOME/console,raw,echo=0 TCP:{address}"
+        raise RigError(
+            f"{path}: a {scheme}:// console can only be reached through a gateway. Give the board a `gateway` that "
+            f"uses SSH, which may be localhost{bridge if scheme == 'socket' else ''}"
+        )
+
+
 def open_port(path: str, baud_rate: int, *, keep_input: bool = False) -> serial.Serial:
     """Opens a port exclusively. Raises RigError if it is missing, in use, or not accessible to this user.
 
     keep_input: keep input that is already buffered, instead of discarding it.
     """
+    require_local_port(path)
     port = (InputKeepingSerial if keep_input else serial.Serial)(None, baud_rate, timeout=0, exclusive=True)
     port.port = path
     port.dtr, port.rts = control_line_states(path)  # pyserial sets DTR first, so a chip leaves reset with IO0 released

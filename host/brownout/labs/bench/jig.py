@@ -15,7 +15,10 @@ from types import MappingProxyType
 
 from ...contracts import Gateway
 from ...drivers.command import fill_template
-from ...errors import RigError
+from ...errors import GatewayToolError, RigError
+from ...on_gateway.serial_agent import NO_LINES_MESSAGE, NO_RESET_MESSAGE
+
+NO_RESET_LINE_MESSAGES = (NO_RESET_MESSAGE, NO_LINES_MESSAGE)
 
 
 class Jig:
@@ -58,9 +61,15 @@ class Jig:
                 raise RigError(f"board {board}: {command_source} has no command `{action}`")
         for board in boards:
             template = self._computer_templates.get(board, self._templates)[action]
-            self._board_gateways[board].run(
-                fill_template(template, {"board": board, "port": self._ports[board], **values})
-            )
+            try:
+                self._board_gateways[board].run(
+                    fill_template(template, {"board": board, "port": self._ports[board], **values})
+                )
+            except GatewayToolError as error:
+                # Only the gateway can tell what is behind a port whose name does not say so.
+                if self.restart_boards is None or not any(text in str(error) for text in NO_RESET_LINE_MESSAGES):
+                    raise
+                self.restart_boards([board])
 
 
 class JigCable:

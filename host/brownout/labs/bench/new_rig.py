@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from ...config.faults.kinds import BROKER_FAULTS
 from ...config.rig.boards import COMPUTER_MODEL, FIRST_LINK_PORT, BoardSpec, GatewaySpec, load_board_model
+from ...config.rig.usb_ports import can_reset_by_rts
 from ...config.rig.wired import desk_fault_support
 from ...contracts import Gateway, Support
 from ...errors import RigError
@@ -97,6 +98,7 @@ def format_bench_rig_file(
     wired_boards = [BoardSpec(board.name, outlet=outlets.get(board.name, "")) for board in boards]
     support = desk_fault_support(wired_boards or [BoardSpec("pi", outlet="any/1")], (), {})
     support |= dict.fromkeys((*BROKER_FAULTS, *(["isolate"] if uses_nftables else [])), Support.PHYSICAL)
-    support["reset"] = Support.PHYSICAL if platforms == {"esp32"} and not pis else Support.INJECTED
+    has_only_reset_pins = platforms == {"esp32"} and not pis and all(map(can_reset_by_rts, boards))
+    support["reset"] = Support.PHYSICAL if has_only_reset_pins else Support.INJECTED
     faults = {kind: str(level) for kind, level in support.items() if level is not Support.ABSENT}
     return "\n".join([*sections, FAULTS_COMMENT + format_table("[faults]", faults)])

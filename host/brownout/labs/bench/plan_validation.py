@@ -6,10 +6,11 @@ from typing import cast
 
 from ...config.campaign.planner import Plan
 from ...config.faults.kinds import CHIP_ONLY_KINDS, SUPPLY_KINDS
-from ...config.rig.boards import COMPUTER_MODEL, load_board_model
+from ...config.rig.boards import COMPUTER_MODEL
 from ...config.rig.file import Rig
 from ...config.rig.ledger import SafetySpec
 from ...config.rig.outlets import open_outlets
+from ...config.rig.usb_ports import can_reset_by_rts
 from ...config.rig.wired import PROMPT_KINDS, find_board_voltage_supply, needs_outlet
 from ...contracts import Adjustable
 from ...errors import UsageError
@@ -87,7 +88,7 @@ def require_safe_voltages(plan: Plan, rig: Rig) -> None:
 
 
 def boards_without_reset_pin(rig: Rig) -> set[str]:
-    """The boards that the jig would reset by serial control lines, which a chip with native USB does not have."""
+    """The boards that the jig would reset by serial control lines, which their USB ports do not have."""
     if not any(argument.rpartition("/")[2] == SERIAL_TOOL for argument in rig.place.jig.get("reset", ())):
         return set()
-    return {board.name for board in rig.boards if load_board_model(board.model).platform == "rp2"}
+    return {board.name for board in rig.boards if can_reset_by_rts(board) is False}

@@ -14,21 +14,12 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from ...config.rig.boards import COMPUTER_MODEL
+from ...config.rig.usb_ports import find_usb_port_kind
 from ...contracts import Gateway
 from ...util.toml_writer import format_table
 
 BY_PATH_COMMENT = "# This adapter has no serial number, so it is named by its USB port: leave it plugged in there.\n"
 BY_ID_FOLDER = "/dev/serial/by-id"  # by-path is in the same folder
-# Vendor text in the port's name -> model; the first match wins. A CP2102 or CH340 may be on any ESP32.
-MODELS_BY_VENDOR = (
-    ("Espressif_USB_JTAG", "esp32-c3"),
-    ("Espressif", "esp32-s3"),
-    ("Raspberry_Pi_Pico", "pico-w"),
-    ("MicroPython_Board_in_FS_mode", "pico-w"),
-    ("CP210", "esp32"),
-    ("1a86", "esp32"),
-    ("FTDI", "esp32"),
-)
 
 
 # https://standards-oui.ieee.org: Raspberry Pi Foundation, Raspberry Pi (Trading) Ltd
@@ -97,7 +88,8 @@ def parse_pi_addresses(neighbour_table: str) -> list[str]:
 
 
 def guess_model_from_port_name(port: str) -> str | None:
-    return next((model for vendor_text, model in MODELS_BY_VENDOR if vendor_text.lower() in port.lower()), None)
+    kind = find_usb_port_kind(port)
+    return None if kind is None else kind.likely_model
 
 
 def format_board_tables(boards: list[DiscoveredBoard]) -> str:

@@ -26,12 +26,13 @@ from ...errors import RigError, UsageError
 from ...hardware.flashing.board_image import JOURNAL_BLOCKS
 from ...hardware.flashing.restart import restart_board, restart_with_borrowed_ports, try_pin_reset
 from ...hardware.gateway.connection import LocalGateway
-from ...hardware.transport.cable import open_port
+from ...hardware.transport.cable import open_port, require_local_port
 from ...hardware.transport.cables import SerialHub
 from ...on_gateway.links.rule import LinkRule
 from ...on_gateway.serial_agent import GatewayPort
 from ...util.atomic_write import write_bytes
 from ..bench.jig import Jig, JigCable, JigStorage
+from ..bench.plan_validation import boards_without_reset_pin
 from ..bench.power import PowerFeed
 from ..bench.qualify import boards_with_self_powered_ports
 from ..bench.supply import AdjustablePower
@@ -115,7 +116,10 @@ class DeskLab(Lab):
     def _locate_ports(self) -> dict[str, str]:
         """board -> its local port. Ports on other machines are forwarded here."""
         remote_gateways = {name: spec for name, spec in self.rig.gateways.items() if spec.transport != "local"}
-        ports = locate_boards([board for board in self.rig.boards if board.gateway not in remote_gateways])
+        local_boards = [board for board in self.rig.boards if board.gateway not in remote_gateways]
+        for board in local_boards:
+            require_local_port(board.port)
+        ports = locate_boards(local_boards)
         for name, spec in remote_gateways.items():
             remote_ports = {board.name: board.port for board in self.rig.boards if board.gateway == name}
             ports |= self._forwarder.forward_ports(spec, remote_ports) if remote_ports else {}
@@ -245,6 +249,7 @@ class DeskLab(Lab):
         unswitched_power = UnswitchedPower(self.rig, self._ports, lambda: self._hub, self._runs_custom_firmware)
         jig = Jig(self.spec.jig, dict.fromkeys(self._ports, local_gateway), self._ports)
         jig.restart_boards = unswitched_power.reset
+        jig.pinless_boards = boards_without_reset_pin(self.rig)
         power: Power = replace(unswitched_power, jig=jig)
         adjustable_supply: AdjustablePower | None = None
         if self.ledger is not None:

@@ -7,7 +7,6 @@ no model. Must not change a board's files.
 from __future__ import annotations
 
 import json
-import math
 import re
 import threading
 import time
@@ -22,9 +21,10 @@ from pathlib import Path
 from brownout_node.transport.serial import HostDecoder
 from mpremote.transport import TransportError
 
-from ...config.rig.boards import COMPUTER_MODEL, BoardSpec, GatewaySpec
+from ...config.rig.boards import COMPUTER_MODEL, NETWORK_PORT_PREFIXES, BoardSpec, GatewaySpec, load_board_models
 from ...contracts import Gateway
 from ...errors import RigError
+from ...hardware.flashing.board_heap import STOCK_ESP32_RAM_BYTES, BoardHeap, has_room_for_connection
 from ...hardware.flashing.install_advice import detect_esp32_model, format_install_advice
 from ...hardware.flashing.prompt import (
     BLANK_CHIP_MESSAGES,
@@ -37,7 +37,7 @@ from ...hardware.flashing.prompt import (
     NoPromptError,
 )
 from ...hardware.gateway.connection import LocalGateway
-from ...hardware.transport.cable import open_port
+from ...hardware.transport.cable import open_port, require_local_port
 from ...history.consoles.lines import ConsoleLineReader
 from ...on_gateway.serial_agent import GatewayPort
 from ...util.serial_path import SerialPath, control_line_states
@@ -46,9 +46,10 @@ from .discover import discover_boards
 from .port_forwarding import PortForwarder
 
 IDENTIFY_SCRIPT = """
-import json, sys
+import gc, json, sys
 from binascii import hexlify
 said = {"platform": sys.platform, "machine": sys.implementation._machine, "version": sys.version, "radio": False}
+said["heap"], said["bits"] = gc.mem_alloc() + gc.mem_free(), 64 if sys.maxsize >> 31 else 32
 try:
     import machine
     said["id"] = hexlify(machine.unique_id()).decode()
@@ -78,20 +79,8 @@ name = "desk"
 rung = "bench"
 description = "boards at this machine"
 """
-EXTERNAL_RAM_BYTES = 1 << 20  # an original ESP32 with less has no PSRAM, and so no room for TLS
 LISTEN_S = 1.5  # how long to listen to a port before sending anything
 SEARCH_LISTEN_S, POLL_S = 9.0, 0.2  # Brownout's firmware repeats an event that nobody has acknowledged every 8 s
-# MicroPython's machine name -> model; the first match wins. An S2 is treated as a single-core ESP32. Other chips of the
-# family (C2, C5, H2, P4) need other images, and are recognised by the letter and number after "ESP32".
-MODELS_BY_MACHINE = (
-    ("ESP32C3", "esp32-c3"),
-    ("ESP32C6(?!1)", "esp32-c6"),
-    ("ESP32S3", "esp32-s3"),
-    ("ESP32(?![CHPS][013-9]|[CHP]2)", "esp32"),
-    ("Pico 2 W", "pico-2-w"),
-    ("Pico W", "pico-w"),
-    ("RP2040", "pico"),
-)
 
 
 @dataclass(frozen=True)
@@ -107,19 +96,25 @@ class PortIdentity:
     console_line: str = ""  # a line that the user's own firmware printed
     is_foreign: bool = False  # it keeps its own firmware
     has_room_for_tls: bool = True
+    has_room_for_wifi: bool = True  # beside the default protocols
 
 
 def list_ports(paths: Sequence[str] = (), gateway: Gateway | None = None) -> list[str]:
     """Lists the ports of a gateway (default: this machine) by stable names, or those in `paths` (ports or folders)."""
     if gateway is None:
+        for path in paths:
+            require_local_port(path)
         gateway, paths = LocalGateway(), [str(Path(path).absolute()) for path in paths]
         if missing := [path for path in paths if not Path(path).exists()]:
             raise RigError(f"port {', '.join(missing)} does not exist; is the board plugged in?")
     if not paths:
         discovered = discover_boards({gateway.name: gateway})
         return [port.port for port in discovered if port.model != COMPUTER_MODEL]
+    servers = [path for path in paths if path.startswith(NETWORK_PORT_PREFIXES)]
+    if not (paths := [path for path in paths if path not in servers]):
+        return servers
     listing = gateway.run(["find", "-H", *paths, "-maxdepth", "1", "-not", "-type", "d", "-print0"]).stdout
-    return list(dict.fromkeys(sorted(port for port in listing.split("\0") if port)))
+    return list(dict.fromkeys([*sorted(port for port in listing.split("\0") if port), *servers]))
 
 
 def is_micropython(port: str, output: bytes) -> bool:
@@ -183,6 +178,10 @@ def identify_by_prompt(port: str, *, try_boot_loader: bool = True) -> PortIdenti
         return PortIdentity(port, problem=f"port {port}: {error or type(error).__name__}")
     model = "virtual" if description["platform"] == "virtual" else model_for_machine(description["machine"])
     problem = "" if model else f"port {port}: {description['machine']} is not a board that Brownout knows"
+    ram_bytes = description.get("ram")
+    if model == "virtual" and ram_bytes is not None:  # it imitates a stock ESP32
+        ram_bytes = STOCK_ESP32_RAM_BYTES
+    heap = BoardHeap(description["heap"], description["bits"])
     return PortIdentity(
         port,
         model,
@@ -190,15 +189,19 @@ def identify_by_prompt(port: str, *, try_boot_loader: bool = True) -> PortIdenti
         str(description.get("id", "")),
         str(description["version"]),
         problem,
-        has_room_for_tls=model not in ("esp32", "virtual") or description.get("ram", math.inf) > EXTERNAL_RAM_BYTES,
+        has_room_for_tls=has_room_for_connection(heap, ram_bytes, tls=True),
+        has_room_for_wifi=has_room_for_connection(heap, ram_bytes, tls=False),
     )
 
 
 def model_for_machine(machine: str) -> str:
     """Parses a machine name such as `Generic ESP32P4 module with WIFI module of external ESP32C6 with ESP32P4`."""
-    chip = machine.rpartition(" with ")[2].replace("ESP32-", "ESP32")  # some names have a dash
-    searched_text = chip if chip.startswith("ESP32") else machine
-    return next((model for pattern, model in MODELS_BY_MACHINE if re.search(pattern, searched_text)), "")
+    # Only the last "with" names the board's own chip, so a match must reach into that part.
+    chip_offset = machine.rfind(" with ")
+    for model in load_board_models():
+        if model.machine and any(match.end() > chip_offset + 1 for match in re.finditer(model.machine, machine)):
+            return model.name
+    return ""
 
 
 def _probe_for_install_advice(port: str) -> str:
@@ -335,4 +338,4 @@ def format_rig_file(
 
 def is_networked(identity: PortIdentity, wifi: Mapping[str, str] | None) -> bool:
     """Whether the board can reach the link proxy by itself. A virtual board uses this machine's network."""
-    return identity.model == "virtual" or (identity.has_radio and wifi is not None)
+    return identity.model == "virtual" or (identity.has_radio and identity.has_room_for_wifi and wifi is not None)

@@ -24,7 +24,6 @@ from brownout.config.campaign.planner import plan
 from brownout.config.rig.file import load_rig, read_rig
 from brownout.config.rig.ledger import SafetySpec, WearLedger
 from brownout.errors import RigError, UsageError
-from brownout.hardware.flashing import chip_image
 from brownout.hardware.gateway.certificates import format_access_list
 from brownout.hardware.gateway.connection import LocalGateway, interactive_shell_line
 from brownout.hardware.gateway.leases import GatewayLeases
@@ -305,19 +304,6 @@ def test_labctl_arguments_pass_through_unchanged(args: list[str]) -> None:
         assert LabControlClient(shell, str(shell.programs_folder / "labctl")).request(*args) == []
         assert shell.executed_commands == [["labctl", *args]]
         shell.assert_no_files_created()
-
-
-@FEW_EXAMPLES
-@given(port=HOSTILE_TEXT, image=HOSTILE_TEXT)
-def test_esptool_gets_one_port_and_one_file(port: str, image: str) -> None:
-    """No shell reads it; what must not happen is that a word is split or becomes another option's."""
-    argv = chip_image.esptool_command(chip_image.ImageTarget("b1", port, "esp32", Path("/x") / image), "write-flash")
-    assert argv[argv.index("--port") + 1] == port
-    assert argv[-1] == str(Path("/x") / image)
-    assert not argv[-1].startswith("-")
-    assert len(argv) == len(
-        chip_image.esptool_command(chip_image.ImageTarget("b1", "p", "esp32", Path("f")), "write-flash")
-    )
 
 
 RIG_FIELDS = [
