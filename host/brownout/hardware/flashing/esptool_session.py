@@ -48,14 +48,7 @@ def write_image(request: WriteRequest) -> None:
     if mac == request.skip_mac:
         _report(skipped=True)
     else:
-        _report(step="write-flash")
-        loader = cmds.run_stub(loader)
-        cmds.attach_flash(loader)
-        cmds.write_flash(loader, [(request.offset, request.image)])
-        _clear_foreign_data(loader, request)
-        # MicroPython makes its file system at the first start, which may be inside the image. So this comes first.
-        _report(step="verify-flash")
-        cmds.verify_flash(loader, [(request.offset, request.image)])
+        loader = _write_and_verify(loader, request)
     _report(step="restart")
     cmds.reset_chip(loader, _choose_reset(loader) if request.reset else "no-reset")
 
@@ -66,20 +59,41 @@ def _choose_reset(loader: Any) -> str:
     return "watchdog-reset" if is_serial_jtag else "hard-reset"
 
 
-def _clear_foreign_data(loader: Any, request: WriteRequest) -> None:
-    """Erases what would keep MicroPython from making a file system. Its files stay."""
+def _write_and_verify(loader: Any, request: WriteRequest) -> Any:
+    """Returns the loader that is running afterwards: esptool replaces the chip's own with a faster one, its stub."""
     from esptool import cmds
 
-    if request.offset != ESP32_IMAGE_OFFSETS[request.chip]:
-        return
-    offset = find_file_system_offset(Path(request.image).read_bytes(), request.chip)
-    if offset is None:
-        return
-    _report(step="read-flash")
-    if not can_micropython_start(lambda block: cmds.read_flash(loader, offset + block * BLOCK_BYTES, BLOCK_BYTES)):
+    # The original ESP32's ROM can read flash by itself. Later chips need the stub for that.
+    if request.chip != "esp32" or loader.sync_stub_detected:
+        loader = cmds.run_stub(loader)
+    cmds.attach_flash(loader)
+    foreign_offset = _find_foreign_data(loader, request)
+    _report(step="write-flash")
+    if not loader.IS_STUB:
+        loader = cmds.run_stub(loader)
+        cmds.attach_flash(loader)
+    cmds.write_flash(loader, [(request.offset, request.image)])
+    if foreign_offset is not None:
         _report(step="erase-region")
-        cmds.erase_region(loader, offset, FILE_SYSTEM_HEAD_BYTES)
+        cmds.erase_region(loader, foreign_offset, FILE_SYSTEM_HEAD_BYTES)
         _report(cleared=True)
+    # MicroPython makes its file system at the first start, which may be inside the image. So this comes before that.
+    _report(step="verify-flash")
+    cmds.verify_flash(loader, [(request.offset, request.image)])
+    return loader
+
+
+def _find_foreign_data(loader: Any, request: WriteRequest) -> int | None:
+    """The offset of data that would keep MicroPython from making a file system, if there is any. Its own files stay."""
+    from esptool import cmds
+
+    image = Path(request.image).read_bytes()
+    offset = find_file_system_offset(image, request.chip)
+    if request.offset != ESP32_IMAGE_OFFSETS[request.chip] or offset is None:
+        return None
+    _report(step="read-flash")
+    can_start = can_micropython_start(lambda block: cmds.read_flash(loader, offset + block * BLOCK_BYTES, BLOCK_BYTES))
+    return None if can_start else offset
 
 
 def main() -> int:
