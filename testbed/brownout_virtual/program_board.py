@@ -16,10 +16,16 @@ from typing import Any
 from brownout.history.consoles import notices
 from brownout.subjects.projects.project import PICO_W, Project
 
-from .chip import BOOT, ESP32_HEAP_BYTES, Chip, ChipModel
+from .chip import BOOT, Chip, ChipModel
 from .flash_image import ROM
 
-STAND_IN_HEAP_BYTES = 192 * 1024  # for the stand-ins and libraries, which a real board has in its flash
+# What a program finds free on the stock image of each platform. The same objects take 1 / 0.7 as much with 64 bits.
+FREE_BYTES_BY_PLATFORM = {"esp32": 140 * 1024, "rp2": 190 * 1024}
+SIZE_WITH_32_BITS = 0.7
+STAND_IN_HEAP_BYTES = 76 * 1024  # what the stand-ins take before the program starts; a real board has them in its flash
+SPARE_HEAP_BYTES = 192 * 1024  # for stand-ins and libraries, on top of a size that the rig file chooses
+DEFAULT_HEAP_BYTES = 224 * 1024
+MAX_MEMORY_SAMPLES = 48
 VOLATILE_SETTINGS = ("clock_ahead_ns", "rtc_memory")
 DEEP_SLEEP = "deep sleep"
 PROGRAM_BOOT = BOOT.replace(
@@ -51,6 +57,31 @@ def describe_board(project: Project, board: str, number: int, port: int, *, has_
     }
 
 
+class MemoryLog:
+    """The free heap that a board reports when it logs in at its broker, and now and then while it stays connected."""
+
+    def __init__(self) -> None:
+        self._logins: list[tuple[int, int]] = []  # (time in ms, free bytes), in this boot
+        self._most_logins: list[tuple[int, int]] = []  # the same, in the boot that had the most
+        self._first_while_connected: tuple[int, int] | None = None
+        self._longest_connection = 0, 0  # (its duration in ms, the bytes lost meanwhile)
+
+    def begin_boot(self) -> None:
+        self._logins, self._first_while_connected = [], None
+
+    def add_sample(self, is_login: int, now_ms: int, free_bytes: int) -> None:
+        if is_login:
+            self._logins = [*self._logins, (now_ms, free_bytes)][-MAX_MEMORY_SAMPLES:]
+            self._most_logins = max(self._logins, self._most_logins, key=len)
+            self._first_while_connected = None
+        else:
+            first_ms, first_bytes = self._first_while_connected = self._first_while_connected or (now_ms, free_bytes)
+            self._longest_connection = max(self._longest_connection, (now_ms - first_ms, first_bytes - free_bytes))
+
+    def to_json(self) -> dict[str, Any]:
+        return {"logins": self._most_logins, "longest_connection": self._longest_connection}
+
+
 class ProgramBoard(Chip):
     boot_code = PROGRAM_BOOT
 
@@ -61,6 +92,7 @@ class ProgramBoard(Chip):
         self._wifi_gone_ms = 0
         self._settings = {**settings, "wifi_file": str(self._wifi_file)}
         self._stand_ins: set[str] = set()
+        self._memory_log = MemoryLog()
 
     def set_wifi(self, is_there: bool, has_uplink: bool = True) -> None:
         with self._wifi_file.open("r+b") as file:
@@ -73,7 +105,12 @@ class ProgramBoard(Chip):
             self._wifi_gone_ms = 0 if is_there else now_ms
 
     def _heap_bytes(self) -> tuple[int, int]:
-        heap_bytes = (self.model.heap_bytes or ESP32_HEAP_BYTES) + STAND_IN_HEAP_BYTES
+        """The memory of the board's model, unless the rig file chooses a size, as for a board with PSRAM."""
+        if self.model.heap_bytes not in (0, DEFAULT_HEAP_BYTES):
+            heap_bytes = self.model.heap_bytes + SPARE_HEAP_BYTES
+        else:
+            free_bytes = FREE_BYTES_BY_PLATFORM[self._settings["platform"]] / SIZE_WITH_32_BITS
+            heap_bytes = int(free_bytes) + STAND_IN_HEAP_BYTES
         return heap_bytes, heap_bytes
 
     def _environment(self) -> dict[str, str]:
@@ -83,6 +120,7 @@ class ProgramBoard(Chip):
     def _start_process(self, cause: str) -> None:
         for name in VOLATILE_SETTINGS if cause == "power on" else ():
             self._settings.pop(name, None)
+        self._memory_log.begin_boot()
         super()._start_process(cause)
 
     def _banner(self, cause: str) -> bytes:
@@ -93,6 +131,8 @@ class ProgramBoard(Chip):
     def _handle_rom_request(self, request: str, argument: str) -> None:
         if request == "uses":
             self._stand_ins.add(argument)
+        elif request == "free":
+            self._memory_log.add_sample(*map(int, argument.split()))
         elif request == "keep":
             name, value = json.loads(argument)
             self._settings[name] = value
@@ -106,4 +146,4 @@ class ProgramBoard(Chip):
             super()._handle_rom_request(request, argument)
 
     def state(self) -> dict[str, Any]:
-        return {**super().state(), "stand_ins": sorted(self._stand_ins)}
+        return {**super().state(), "stand_ins": sorted(self._stand_ins), "memory": self._memory_log.to_json()}

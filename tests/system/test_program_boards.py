@@ -13,6 +13,7 @@ import textwrap
 from pathlib import Path
 
 import pytest
+from brownout.checkers.outage.leaks import measure_leak
 from virtual_lab_helpers import TIMEOUT_S, start_lab
 
 pytestmark = pytest.mark.system
@@ -280,3 +281,33 @@ def test_program_reaches_nothing_but_the_lab(tmp_path):
     assert said == [48, {}, True]
     assert of_board == {"sent_to": lab_addresses, "unroutable": 0, "has_server": False}
     assert of_probes == {"sent_to": ["127.0.0.9:1883"], "unroutable": 1}
+
+
+@pytest.mark.parametrize(("board", "free_kib"), [("esp32", 140), ("pico-w", 190)])
+def test_board_has_its_models_memory_and_reports_a_leak(tmp_path, board, free_kib):
+    source = """
+        gc.collect()
+        say(gc.mem_free())
+        kept = []
+        for count in range(24):
+            log_in().close()
+            kept += [bytearray(1024)] if count >= 12 else []
+        say()
+        time.sleep(1000)
+    """
+    with run_program(tmp_path, source, board=board) as (device,):
+        assert device.next_said()[0] * 0.7 / 1024 == pytest.approx(free_kib, rel=0.1)
+        device.next_said()
+        memory = device.lab.power_state("b1")["memory"]
+        assert measure_leak({**memory, "logins": memory["logins"][:12]}) is None
+        assert measure_leak({**memory, "logins": memory["logins"][12:]}) == pytest.approx(1024, rel=0.2)
+
+
+def test_broadcast_by_udp_is_named_as_a_stand_in(tmp_path):
+    source = """
+        socket.socket(socket.AF_INET, socket.SOCK_DGRAM).sendto(b"hello", ("255.255.255.255", 5000))
+        say()
+    """
+    with run_program(tmp_path, source) as (board,):
+        board.next_said()
+        assert board.lab.power_state("b1")["stand_ins"] == ["UDP"]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -93,6 +94,11 @@ NO_POWER_SWITCH_NOTE = (
 @click.option("--night", is_flag=True, help="Plan eight hours of random faults, about one a minute.")
 @click.option("--works", help="A regular expression for the console line that shows a board is working.")
 @click.option(
+    "--alone",
+    help="A regular expression for the console line that shows the work which must go on without a network. By "
+    "default, a line that virtual boards were seen to print without one.",
+)
+@click.option(
     "--promised",
     help="A regular expression for the console line that reports a stored value, with the groups `(?P<key>...)` and "
     "`(?P<value>...)`.",
@@ -134,6 +140,7 @@ def outage(
     certificate: Path | None = None,
     key: Path | None = None,
     long_outage_min: float | None = None,
+    alone: str | None = None,
 ) -> None:
     """Create a campaign for your own firmware.
 
@@ -157,7 +164,7 @@ def outage(
     if path.exists() and not force:
         raise UsageError(f"--out: {path} already exists; allowed: another name, or --force")
     require_writable_file(path)
-    given_patterns = wizard.PatternOptions(works, promised, found)
+    given_patterns = wizard.PatternOptions(works, promised, found, alone)
     if program is None and (library or board_kind):
         raise UsageError("--library and --board need --program")
     if (certificate is None) != (key is None):
@@ -251,6 +258,7 @@ def _interview_user(observations: OutputCapture, given_patterns: PatternOptions)
     from ..labs.outage.health import describe_unsupported_protocol
     from ..labs.outage.storage_patterns import describe_stored_value_coverage
     from ..labs.outage.wizard import interview_user
+    from ..subjects.projects.imitated_links import IMITATED_LINK_NOTE, list_imitated_links
 
     for protocol in sorted(observations.unsupported_protocols):
         echo_line(f"note      {describe_unsupported_protocol(protocol)}", err=True)
@@ -262,6 +270,14 @@ def _interview_user(observations: OutputCapture, given_patterns: PatternOptions)
         notes.append("the pauses around `isolate` are too short to show endless reconnects at this keep-alive")
     if observations.stand_ins:
         notes.append(f"the program used stand-ins, with steady values: {', '.join(observations.stand_ins)}")
+    if links := list_imitated_links(observations.stand_ins):
+        consequence = "" if observations.clients else ". With no other link, a run cannot be valid"
+        notes.append(f"not tested: {' and '.join(links)} {IMITATED_LINK_NOTE}{consequence}")
+    if line := interview.possible_local_work:
+        notes.append(
+            f"no line was seen to go on without a network; if {line.example!r} should, add"
+            f" --alone {shlex.quote(line.health_check[1])}"
+        )
     if observations.is_harmed_by_requests:
         notes.append("each test message made the program raise an exception; put a message that it accepts in `ask`")
     if any(map(interview.under_test.works_by_delivery, observations.lines)):

@@ -15,6 +15,8 @@ from ..analysis.uptime import event_time_ns, sorted_board_events
 from ..analysis.work_timeline import WorkTimeline
 
 CAUSE, REMEDY = "; usual cause: ", "; to fix: "  # how a finding ends
+GUIDE = "docs/guides/reconnecting.md"
+MIN_FUTILE_ATTEMPTS = 3
 STARTS_ONCE = "it subscribes or starts its work only once, at startup"
 FRAME = re.compile(r'  File "([^"]+)", line (\d+), in (\S+)')
 LIBRARY_FILE = re.compile(
@@ -70,12 +72,47 @@ def describe_unnoticed_dead_connection(run: Run, board: str, from_ns: int, deadl
     if cut.fields.get("at_login"):
         detail = f"{board} waited {waited_s:.0f} s for a CONNACK that never came, from {run.moment(cut_ns)}"
         return detail + advise("it connects without a timeout", "give the socket a timeout before it logs in")
-    cause = "it does not ping, or ignores a missing answer"
-    sends = sorted_board_events(run, board, MqttEventKind.UNANSWERED)
-    if any(cut.received_ns <= event.received_ns <= deadline_ns for event in sends):
-        cause = f"it sends but never misses an answer, and TCP gives up only after {GIVES_UP_AFTER_S / 60:.0f} min"
     detail = f"{board} did not notice a dead connection in {waited_s:.0f} s, from {run.moment(cut_ns)}"
-    return detail + advise(cause, PING_REMEDY)
+    return detail + _advise_on_dead_connection(run, board, cut.received_ns, deadline_ns)
+
+
+def _advise_on_dead_connection(run: Run, board: str, cut_ns: int, deadline_ns: int) -> str:
+    """A program that pings already is told what is still missing."""
+    sends = sorted_board_events(run, board, MqttEventKind.UNANSWERED, MqttEventKind.STILL_SENDING)
+    send_times_ns = [event.received_ns for event in sends if cut_ns <= event.received_ns <= deadline_ns]
+    pings = sorted_board_events(run, board, MqttEventKind.PING)
+    if not any(ping.received_ns <= deadline_ns for ping in pings):
+        if not send_times_ns:
+            return advise("it does not ping, or ignores a missing answer", PING_REMEDY)
+        cause = f"it sends but never misses an answer, and TCP gives up only after {GIVES_UP_AFTER_S / 60:.0f} min"
+        return advise(cause, PING_REMEDY)
+    if not send_times_ns:  # what a real board sends into a dead connection is not seen
+        return advise(
+            "it pings, but waits for the answer without a timeout, or does not miss it",
+            f"give every wait a timeout, and reconnect when the broker has long been silent, as in {GUIDE}",
+        )
+    # It has fallen silent if it sent nothing in the last two thirds of its time.
+    if 3 * (max(send_times_ns) - min(send_times_ns)) < deadline_ns - min(send_times_ns):
+        return advise(
+            "it pings, but then waits for the answer without a timeout",
+            f"set the timeout before each wait, since umqtt's wait_msg() and check_msg() remove it; see {GUIDE}",
+        )
+    return advise(
+        "it pings, but goes on although no answer comes",
+        f"note when the broker was last heard, and reconnect when that is too long ago, as in {GUIDE}",
+    )
+
+
+def advise_on_futile_attempts(run: Run, board: str, from_ns: int, until_ns: int) -> str:
+    """For a board that tried the broker again after an outage, and so needs no advice to do that. Else empty."""
+    events = sorted_board_events(run, board, MqttEventKind.ATTEMPT, MqttEventKind.LOGIN)
+    kinds = [event.kind for event in events if from_ns <= event_time_ns(event) <= until_ns]
+    if len(kinds) < MIN_FUTILE_ATTEMPTS or MqttEventKind.LOGIN in kinds:
+        return ""
+    return f", although it tried {len(kinds)} times" + advise(
+        "it keeps trying, but its attempts end before they log in",
+        f"make a new client and socket for each attempt, and give it time to log in, as in {GUIDE}",
+    )
 
 
 def describe_uncaught_exception(run: Run, board: str, at_ns: int, error: str) -> str:

@@ -34,6 +34,7 @@ from .causes import (
     REMEDY,
     STARTS_ONCE,
     advise,
+    advise_on_futile_attempts,
     describe_unnoticed_dead_connection,
     explain_outage,
     find_last_faults,
@@ -208,7 +209,8 @@ class SilenceReporter:
         detail = f"{board} did not work again within {round(silence.allowed_ns / 1e9, 1):g} s of {reference}"
         late_text = f", only after {(silence.until_ns - silence.from_ns) / 1e9:.1f} s"
         late_text += f"{REMEDY}retry sooner, or raise `back_within_s` if that time is acceptable"
-        ending = late_text if silence.ends_with_work else explain_outage(faults)
+        advice = advise_on_futile_attempts(run, board, silence.from_ns, silence.until_ns) or explain_outage(faults)
+        ending = late_text if silence.ends_with_work else advice
         if not silence.ends_with_work and FLICKER_KINDS.isdisjoint(fault_kinds) and self._has_logged_in_during(silence):
             ending = ", although it connected to the broker" + advise(STARTS_ONCE, "do that after every connect")
         return f"{detail} at {run.moment(silence.from_ns)}{ending}"

@@ -26,6 +26,7 @@ from ..analysis.expectations import CONNECT, BoardExpectations
 from ..analysis.run import Run
 from ..analysis.uptime import NETWORK, POWER, event_time_ns, sorted_board_events, under_test_config
 from .causes import CAUSE, REMEDY, STARTS_ONCE, describe_uncaught_exception, list_planned_faults
+from .leaks import LEAK_CAUSE, LEAK_REMEDY
 from .logged_tracebacks import find_logged_tracebacks
 
 NOT_TRIED, NOT_APPLICABLE = "not tried", "not applicable"
@@ -118,8 +119,10 @@ def find_kind_results(run: Run, checks: Sequence[Check]) -> Iterator[KindResult]
             if "still listens" in violations and STARTS_ONCE in violations.get("comes back", ""):
                 del violations["comes back"]  # it only guesses what the other has seen
             crash_text = _explain_crash(run, kind, since_ns, until_ns) if "crashes" in violations else ""
+            if LEAK_CAUSE in violations.get("reconnects", ""):  # a crash or a silence only follows from that
+                crash_text = _shorten_finding(("reconnects", violations["reconnects"]))
             detail = crash_text or ". Also: ".join(dict.fromkeys(map(_shorten_finding, violations.items())))
-            if result.has_ended and "crashes" not in violations:
+            if result.has_ended and "crashes" not in violations and not crash_text:
                 detail = "the program ended by itself; keep trying to connect instead of giving up"
             yield replace(result, result="invalid", detail=detail)
         elif doubts := _find_findings(checks, Verdict.UNKNOWN, since_ns, until_ns, with_undated=is_trial):
@@ -162,6 +165,8 @@ def _explain_crash(run: Run, kind: str, from_ns: int, until_ns: int) -> str:
         if text := describe_uncaught_exception(run, crash["board"], crash["at_ns"], crash["error"]):
             if crash["error"].startswith(PROGRAMMING_ERRORS):
                 return f"{text}; correct the code: {crash['error']}"
+            if crash["error"].startswith("MemoryError") and kind == MANY_RECONNECTS:
+                return f"{text}; probably {LEAK_CAUSE}; {LEAK_REMEDY}"
             remedy = "catch it and connect again"
             boots = sorted_board_events(run, crash["board"], "boot")
             is_after_boot = not any(crash["at_ns"] < boot.received_ns < until_ns for boot in boots)

@@ -12,16 +12,27 @@ from functools import partial
 from ...config.campaign.under_test import TOPIC
 from ...config.faults.kinds import kind_named, kinds_where
 from ...history.types import Check, MqttEventKind
+from ...subjects.projects.imitated_links import IMITATED_LINK_NOTE, list_imitated_links
 from ..analysis.expectations import ALL_CONNECTIONS, CONNECT, BoardExpectations, Expectation
 from ..analysis.run import Run
 from ..analysis.uptime import event_time_ns, sorted_board_events, under_test_config
 from ..evidence import Findings
 from . import lockstep
-from .causes import advise, describe_unnoticed_dead_connection, explain_outage, find_last_faults
+from .causes import (
+    advise,
+    advise_on_futile_attempts,
+    describe_unnoticed_dead_connection,
+    explain_outage,
+    find_last_faults,
+)
+from .leaks import report_leak
 from .overdue import report_if_overdue
 from .restless import report_restless_connections
 
-WRONG = "a board did not connect to its broker again, never stopped reconnecting, or retried too fast or in lockstep"
+WRONG = (
+    "a board did not connect to its broker again, never stopped reconnecting, lost memory with each reconnect, or "
+    "retried too fast or in lockstep"
+)
 SECOND_NS = 1_000_000_000
 PORT_CLOSING_KINDS = frozenset(kinds_where(lambda kind: kind.closes_port))
 
@@ -32,6 +43,10 @@ def check(run: Run) -> Check:
         board: sorted(map(event_time_ns, sorted_board_events(run, board, MqttEventKind.ATTEMPT)))
         for board in run.boards
     }
+    imitated_links = " and ".join(list_imitated_links(run.history.manifest.get("stand_ins", ())))
+    if imitated_links and not any(attempts_by_board.values()):
+        findings.open(f"the program's only link was not tested: {imitated_links} {IMITATED_LINK_NOTE}")
+        return findings.check("")
     if not any(attempts_by_board.values()):
         return findings.not_tested("no attempt to connect to the broker was counted")
     max_attempts = under_test_config(run).attempts_per_s
@@ -45,6 +60,7 @@ def check(run: Run) -> Check:
             )
         _report_missing_connections(run, board, findings)
         report_restless_connections(run, board, findings)
+        report_leak(run, board, findings)
     all_times_ns = sorted(at_ns for times_ns in attempts_by_board.values() for at_ns in times_ns)
     peak_count, from_ns = busiest_second(all_times_ns)
     findings.metrics |= {"attempts": len(all_times_ns), "most_in_a_second": peak_count}
@@ -52,6 +68,7 @@ def check(run: Run) -> Check:
     notes = [
         _report_lockstep(run, attempts_by_board, findings),
         _report_uncounted_attempts(run, findings),
+        imitated_links and f"not tested: {imitated_links} {IMITATED_LINK_NOTE}",
     ]
     return findings.check("; ".join([f"{summary}, at {run.moment(from_ns)}", *filter(None, notes)]))
 
@@ -79,9 +96,12 @@ def _describe_missing_connection(
     run: Run, expectations: BoardExpectations, expectation: Expectation, from_ns: int
 ) -> str:
     board, timeout_ns = expectation.cause.board, expectation.timeout_ns
+    advice = advise_on_futile_attempts(run, board, from_ns, from_ns + timeout_ns) or explain_outage(
+        find_last_faults(run, expectations.timeline, from_ns)
+    )
     return describe_unnoticed_dead_connection(run, board, from_ns, from_ns + timeout_ns) or (
         f"{board} did not connect to its broker again within {timeout_ns / 1e9:g} s, from {run.moment(from_ns)}"
-        + explain_outage(find_last_faults(run, expectations.timeline, from_ns))
+        + advice
     )
 
 

@@ -80,6 +80,7 @@ class OutputCapture:
     request_times_s: list[float] = field(default_factory=list)
     is_harmed_by_requests: bool = False  # each text that was tried made the program raise an exception
     stand_ins: list[str] = field(default_factory=list)  # those that a MicroPython program used
+    offline_lines: dict[str, list[str]] = field(default_factory=dict)  # by board: those printed without a network
     processor_share: float = 0.0  # what a lab with these boards uses, once it has started
     _shape_counts: Counter[str] = field(default_factory=Counter)
 

@@ -20,6 +20,8 @@ from ...history.consoles.systems import BOOT_LOADER_LINES, ROM_LINES
 from .listening import ObservedMqttClient, TimedTexts
 
 MIN_REPEATING_S = 0.5  # lines that end sooner are a burst
+MAX_LOCAL_PERIOD_S = 10.0  # a rarer line is not waited for without a network
+MIN_OFFLINE_LINES = 2  # a line that comes so often without a network shows local work
 MIN_LONE_GAP_S = 10.0  # two signs this far apart count as a rhythm; waiting for a third would take long
 MAX_ANSWER_DELAY_S = 0.6
 TRACEBACK_LINE = re.compile(r'Traceback \(most recent|\s+File ".*", line \d|Use Ctrl-D to exit|Type "help\(\)"')
@@ -64,6 +66,13 @@ class Suggestion:
     @property
     def mentions_failure(self) -> bool:
         return FAILURE_WORDS.search(self.example) is not None
+
+    @property
+    def may_show_local_work(self) -> bool:
+        """Whether it is a line that recurs by itself, and does not speak of the network."""
+        is_prompted = self.is_answer or self.needs_requests
+        is_line = self.health_check[0] == LINE and bool(self.periods_s)
+        return is_line and not (is_prompted or self.mentions_failure or NETWORK_WORDS.search(self.example))
 
     @property
     def is_about_writing(self) -> bool:

@@ -227,9 +227,12 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
                     self.observer.record_probe_answer(board.name, name)
 
     def last_facts(self) -> dict[str, Any]:
-        boards = self._query_lab_state().get("boards", {}).values()
-        stand_ins = sorted({name for board in boards for name in board.get("stand_ins", ())})
-        return {**super().last_facts(), "sign_errors": dict(self.observer.probe_errors), "stand_ins": stand_ins}
+        boards = self._query_lab_state().get("boards", {})
+        return super().last_facts() | {
+            "sign_errors": dict(self.observer.probe_errors),
+            "stand_ins": sorted({name for board in boards.values() for name in board.get("stand_ins", ())}),
+            "memory": {name: board["memory"] for name, board in boards.items() if "memory" in board},
+        }
 
     def facts(self) -> dict[str, Any]:
         """Adds `counts_connections`. If it is true, network faults never reached a board that has no connections."""

@@ -25,15 +25,17 @@ from ...hardware.transport.mqtt import MqttConnection
 from ...hardware.transport.telemetry import Telemetry
 from ...history.consoles import notices
 from ...history.consoles.tracebacks import TRACEBACK_HEADER, without_lab_frames
+from ...on_gateway.links.rule import LinkRule
+from ...on_gateway.links.rules import HOST
 from ...subjects.projects.missing import explain_missing_part
 from ..lab import Lab, LabSetup
 from ..virtual.kind import VirtualKind
 from ..virtual.switches import fetch_link_events
 from . import command_topics
 from .health import describe_unsupported_protocol, require_capable_broker
-from .listening import OutputCapture
+from .listening import MAX_ENTRIES, OutputCapture
 from .requests import request_lateness
-from .suggestions import Suggestion, build_suggestions
+from .suggestions import MAX_LOCAL_PERIOD_S, MIN_OFFLINE_LINES, Suggestion, build_suggestions
 from .testbed import create_console_hub
 
 POLL_INTERVAL_S = 0.1
@@ -41,6 +43,7 @@ POLLS_PER_LOOK = 5  # looking for repetitions takes longer than a poll
 LAB_START_PROCESSOR_S = 3.0
 MAX_TRIED_TOPICS = 3
 STARTUP_S = 2.5  # a write in this time, such as a boot counter's, is none that a cut could wait for
+OFFLINE_RULE, OFFLINE_MARGIN_S = "offline", 1.0
 QUOTED_LINE_COUNT = 5  # of a program that has ended; a traceback is quoted whole
 # Without --listen: how long a boot may take to show each of these.
 LOGIN_TIMEOUT_S = 45.0
@@ -98,7 +101,9 @@ class TrialRun:
         self._lab, self._names, self._options, self._notify = lab, names, options, notify
         self._is_command = not options.under_test.program
         self._capture = OutputCapture({name: [] for name in names})
-        self._power = stack.enter_context(closing(lab.open_switches())).power
+        switches = stack.enter_context(closing(lab.open_switches()))
+        self._power, self._link = switches.power, switches.link
+        self._offline_lines: dict[str, list[str]] | None = None  # takes the lines while the network is gone
         self._hub = create_console_hub(rig, lab, names, Telemetry(""), on_line=self._on_line, starting=names)
         stack.enter_context(closing(self._hub)).start()
         mqtt = lab.description["mqtt"]
@@ -107,7 +112,10 @@ class TrialRun:
         self._has_announced_wait = False
 
     def _on_line(self, board: str, text: str) -> None:
-        self._capture.on_console_line(board, text)
+        if (offline_lines := self._offline_lines) is None:
+            self._capture.on_console_line(board, text)
+        elif len(offline_lines[board]) < MAX_ENTRIES:
+            offline_lines[board].append(text)
 
     def run(self) -> OutputCapture:
         self._boot(self._has_started)
@@ -219,11 +227,32 @@ class TrialRun:
                 if elapsed_s >= options.listen_s / 2 and (not options.is_patient or self._should_stop(is_enough)):
                     break
             capture.record_end_time()
+            if len(capture.start_times_s) > 1:
+                self._listen_without_network()
         finally:
             self._power.off(self._names)
             for name in self._names:
                 self._hub.finish_output(name)
+            if self._offline_lines is not None:
+                self._link.clear([OFFLINE_RULE])
+                self._offline_lines = None
         capture.has_written_flash = self._digest_flash() != started_digest
+
+    def _listen_without_network(self) -> None:
+        """Takes the network away, to see which of the recurring lines go on."""
+        signs = [sign for sign in self._find_signs() if sign.may_show_local_work]
+        periods_s = [
+            period_s for sign in signs for period_s in sign.periods_s.values() if period_s <= MAX_LOCAL_PERIOD_S
+        ]
+        if not periods_s or not self._capture.clients:
+            return
+        self._offline_lines = {name: [] for name in self._names}
+        self._link.apply([LinkRule(OFFLINE_RULE, "reset", tuple(self._names), (HOST,))])
+        # A round of work that began with the network may still end as usual, so its lines do not count.
+        time.sleep(max(periods_s))
+        self._offline_lines = {name: [] for name in self._names}
+        time.sleep(MIN_OFFLINE_LINES * max(periods_s) + OFFLINE_MARGIN_S)
+        self._capture.offline_lines = deepcopy(self._offline_lines)
 
     def _should_stop(self, is_enough: Callable[[float], bool]) -> bool:
         elapsed_s = self._capture.elapsed_s - (self._capture.powered_s or 0.0)

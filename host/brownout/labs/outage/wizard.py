@@ -45,8 +45,10 @@ class PatternOptions:
     works: str | None = None
     promised: str | None = None
     found: str | None = None
+    alone: str | None = None
 
     def __post_init__(self) -> None:
+        suggestions.validate_pattern(self.alone or "")
         suggestions.validate_pattern(self.works or "")
         for expression in filter(None, (self.promised, self.found)):
             suggestions.validate_pattern(expression, "key", "value")
@@ -60,6 +62,7 @@ class Interview:
     idle_boards: list[str]
     retained_command: tuple[str, str] | None
     period_s: float = 1.0
+    possible_local_work: Suggestion | None = None  # a line that may be such, but was not seen without a network
 
 
 def interview_user(capture: OutputCapture, options: PatternOptions, prompt: PromptFunction) -> Interview:
@@ -71,9 +74,9 @@ def interview_user(capture: OutputCapture, options: PatternOptions, prompt: Prom
     all_suggestions += _suggest_delivery(capture, all_suggestions)
     suggestion_by_board = _choose_health_checks(all_suggestions, capture, options, prompt)
     first_choice = next(iter(suggestion_by_board.values()))
+    local_work = _choose_local_work(suggestion_by_board, all_suggestions, capture, clients, options)
     health_checks = {
-        board: (suggestion.health_check, _offline_health_check(board, suggestion, all_suggestions, clients))
-        for board, suggestion in suggestion_by_board.items()
+        board: (suggestion.health_check, local_work[board]) for board, suggestion in suggestion_by_board.items()
     }
     default_checks = health_checks[next(iter(suggestion_by_board))]
     overrides_by_board = {}
@@ -91,6 +94,8 @@ def interview_user(capture: OutputCapture, options: PatternOptions, prompt: Prom
         for board in suggestion_by_board
         if suggestion.health_check in health_checks[board]
     ]
+    if options.alone is not None:
+        periods_s += _suggestion_from_pattern(options.alone, all_suggestions).periods_s.values()
     period_s = max([*periods_s, *first_choice.periods_s.values()], default=1.0)
     margin_s = (PERIOD_MARGIN_FACTOR - 1) * min(period_s, STEADY_PERIOD_S) + max(0, period_s - STEADY_PERIOD_S) / 5
     every_s = round(max(0.5, period_s + margin_s), 1)
@@ -110,7 +115,9 @@ def interview_user(capture: OutputCapture, options: PatternOptions, prompt: Prom
     working_clients = {board: client for board, client in clients.items() if board in suggestion_by_board}
     under_test, retained_command = add_requests(under_test, working_clients, prompt_unless_given, capture)
     idle_boards = [board for board in capture.lines if board not in suggestion_by_board]
-    return Interview(under_test, idle_boards, retained_command, period_s)
+    local_lines = [suggestion for suggestion in all_suggestions if suggestion.may_show_local_work]
+    unproven = None if any(local_work.values()) else next(iter(local_lines), None)
+    return Interview(under_test, idle_boards, retained_command, period_s, unproven)
 
 
 def _suggest_delivery(capture: OutputCapture, others: Sequence[Suggestion]) -> list[Suggestion]:
@@ -258,24 +265,35 @@ def _suggestion_from_pattern(expression: str, all_suggestions: Sequence[Suggesti
     )
 
 
-def _offline_health_check(
-    board: str, work_suggestion: Suggestion, all_suggestions: Sequence[Suggestion], clients: Collection[str]
-) -> HealthCheckSpec | None:
-    """Returns a line of this board that seems to need no network. A board that never connected has none to lose."""
-    if board not in clients:
-        return None if clients else work_suggestion.health_check
-    max_period_s = max(STEADY_PERIOD_S / 2, 1.5 * work_suggestion.periods_s.get(board, 0))  # `every_s` is for both
-    lines = [
-        suggestion
-        for suggestion in (work_suggestion, *all_suggestions)
-        if suggestion.health_check[0] == LINE
-        and 0 < suggestion.periods_s.get(board, 0) <= max_period_s
-        and not (suggestion.mentions_failure or suggestion.is_answer or suggestion.needs_requests)
-    ]
-    return next(
-        (suggestion.health_check for suggestion in lines if not suggestions.NETWORK_WORDS.search(suggestion.example)),
-        None,
-    )
+def _choose_local_work(
+    suggestion_by_board: Mapping[str, Suggestion],
+    all_suggestions: list[Suggestion],
+    capture: OutputCapture,
+    clients: Collection[str],
+    options: PatternOptions,
+) -> dict[str, HealthCheckSpec | None]:
+    """Maps each board to its sign of local work: the user's, or a line that was seen to go on without a network."""
+    if options.alone is not None:
+        return dict.fromkeys(suggestion_by_board, (LINE, options.alone))
+    signs: dict[str, HealthCheckSpec | None] = {}
+    for board, work in suggestion_by_board.items():
+        if board not in clients:  # it never had a network
+            signs[board] = None if clients else work.health_check
+            continue
+        max_period_s = max(STEADY_PERIOD_S / 2, 1.5 * work.periods_s.get(board, 0))  # `every_s` is for both
+        candidates = [
+            suggestion.health_check
+            for suggestion in (work, *all_suggestions)
+            if suggestion.may_show_local_work and 0 < suggestion.periods_s.get(board, 0) <= max_period_s
+        ]
+        offline_lines = capture.offline_lines.get(board, ())
+        signs[board] = next((sign for sign in candidates if _is_repeated(sign[1], offline_lines)), None)
+    return signs
+
+
+def _is_repeated(expression: str, lines: Sequence[str]) -> bool:
+    pattern = TimeLimitedPattern(expression)
+    return sum(bool(pattern.search(line)) for line in lines) >= suggestions.MIN_OFFLINE_LINES
 
 
 def _add_storage_patterns(

@@ -19,6 +19,8 @@ class MqttEventKind(str, Enum):  # Python 3.9 has no StrEnum
     WILL = "mqtt_will"
     CUT = "mqtt_cut"  # a fault reset or silenced its connection
     UNANSWERED = "mqtt_unanswered"  # it sent on a silenced connection for the first time; seen only of virtual boards
+    STILL_SENDING = "mqtt_still_sending"  # it sent there again, seconds later; likewise
+    PING = "mqtt_ping"  # its first ping on a connection
     RESUMED = "mqtt_resumed"  # a silenced connection carries data again
     RESET = "mqtt_reset"  # a silenced connection was reset, now that packets pass again
     EXPIRED = "mqtt_expired"  # the lab ended a dead connection `early_s` before the board's TCP would have

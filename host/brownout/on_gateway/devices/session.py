@@ -14,7 +14,16 @@ from typing import TYPE_CHECKING, Any, Protocol, cast
 from brownout.on_gateway.links.rules import HOST
 from brownout.on_gateway.links.session import HIGH_WATER_BYTES, RelaySession, SessionOwner, SessionSide
 from brownout.on_gateway.links.stream import ImpairedStream
-from brownout.on_gateway.mqtt_packets import CONNACK, CONNECT, PUBLISH, SUBSCRIBE, PacketError, packet_bounds
+from brownout.on_gateway.mqtt_packets import (
+    CONNACK,
+    CONNECT,
+    PING_PACKET,
+    PINGREQ,
+    PUBLISH,
+    SUBSCRIBE,
+    PacketError,
+    packet_bounds,
+)
 
 from . import lwip, packets
 from .events import MAX_TEXT_BYTES, MqttEventKind
@@ -24,6 +33,7 @@ if TYPE_CHECKING:
     from .websocket import WebSocketFraming
 
 RETAIN_FLAG = 0x01
+STILL_SENDING_INTERVAL_S = 3.0  # at first; it grows with the time for which a connection has been silent
 TLS_HANDSHAKE, HTTP_GET = 0x16, ord("G")  # the first bytes of other protocols
 
 
@@ -94,6 +104,8 @@ class DeviceSession(RelaySession):
         self._muted_data: list[tuple[DeviceSide, bytes]] = []
         self._muted_bytes = 0
         self._unanswered_since_s: float | None = None  # when the board first sent on the muted connection
+        self._still_sending_due_s = 0.0  # from when a packet on the muted connection is reported again
+        self._has_pinged = False
         self._has_path = False  # its next packet ends the silence
         self._retransmission: asyncio.TimerHandle | None = None
         self.is_login_under_way = False  # the broker has yet to answer
@@ -187,7 +199,9 @@ class DeviceSession(RelaySession):
                 inspect(cast("packets.Login", self.login), first_byte, body)
 
     def _inspect_board_packet(self, login: packets.Login, first_byte: int, body: bytes) -> None:
-        if first_byte >> 4 == SUBSCRIBE:
+        if first_byte >> 4 == PINGREQ:
+            self._record_first_ping()
+        elif first_byte >> 4 == SUBSCRIBE:
             for topic_filter, options in packets.parse_subscribe(body, login.level):
                 self.proxy.record_event(self, MqttEventKind.SUBSCRIBE, topic=_decode(topic_filter))
                 if options & packets.NO_LOCAL_OPTION:
@@ -201,6 +215,11 @@ class DeviceSession(RelaySession):
                 self.proxy.record_feature(self, packets.TOPIC_ALIASES)
             if topic and topic == login.will_topic and payload != login.will_payload:
                 self.proxy.record_event(self, MqttEventKind.ONLINE, topic=_decode(topic), text=_decode(payload))
+
+    def _record_first_ping(self) -> None:
+        if not self._has_pinged:
+            self._has_pinged = True
+            self.proxy.record_event(self, MqttEventKind.PING)
 
     # What the broker sends.
 
@@ -267,9 +286,21 @@ class DeviceSession(RelaySession):
             return
         if self._has_path:
             self._end_silence()
-        elif self._unanswered_since_s is None and self.proxy.imitates_lwip:
-            self._unanswered_since_s = time.monotonic()
+        elif self.proxy.imitates_lwip:
+            self._record_unanswered_data(data)
+
+    def _record_unanswered_data(self, data: bytes) -> None:
+        now_s = time.monotonic()
+        if data.startswith(PING_PACKET) or data.endswith(PING_PACKET):
+            self._record_first_ping()
+        if self._unanswered_since_s is None:
+            self._unanswered_since_s = now_s
             self.proxy.record_event(self, MqttEventKind.UNANSWERED)
+        elif now_s >= self._still_sending_due_s:
+            self.proxy.record_event(self, MqttEventKind.STILL_SENDING)
+        else:
+            return
+        self._still_sending_due_s = now_s + max(STILL_SENDING_INTERVAL_S, (now_s - self._unanswered_since_s) / 4)
 
     def restore_path(self) -> None:
         """The board's next packet on the muted connection gets through if that can resume, or else draws a reset."""

@@ -177,3 +177,70 @@ def test_restart_is_put_down_to_the_latest_command(obeys_retained, verdict):
             script.at(at_s + 3).report_link_event("b1", "mqtt_delivery", topic="dev/b1/set", retained=False)
     check = run_checks(script)["retained"]
     assert (check.verdict, check.tested) == (verdict, True)
+
+
+@pytest.mark.parametrize(
+    ("send_times_s", "advice"),
+    [
+        (
+            (6,),
+            "without a timeout; to fix: set the timeout before each wait, since umqtt's wait_msg",
+        ),
+        ((6, 20, 60, 110), "goes on although no answer comes; to fix: note when the broker was last heard"),
+        ((), "it pings, but waits for the answer without a timeout, or does not miss it"),
+    ],
+)
+def test_program_that_pings_is_told_what_is_still_missing(send_times_s, advice):
+    script = OutageScript()
+    log_in(script.print_heartbeats("b1", 0, 5)).report_link_event("b1", "mqtt_ping")
+    script.set_network(False, "b1", cause="isolated")
+    script.report_link_event("b1", "mqtt_cut", for_good=True, keep_alive_s=10)
+    for second in range(5, 150):
+        script.print_heartbeats("b1", second, second + 0.5).observer.on_link_events([])
+        if second == 8:
+            script.set_network(True, "b1", cause="isolated")
+        if second in send_times_s:
+            script.report_link_event("b1", "mqtt_unanswered" if second == 6 else "mqtt_still_sending")
+    detail = run_checks(script)["reconnects"].detail
+    assert advice in detail and "docs/guides/reconnecting.md" in detail and "ping, and reconnect" not in detail
+
+
+def test_program_that_retries_is_not_told_to_retry():
+    script = log_in(OutageScript(alone=None).print_heartbeats("b1", 0, 5))
+    script.set_network(False, "b1").at(8).set_network(True, "b1")
+    for second in range(9, 30):
+        script.at(second).report_link_event("b1", "attempt")
+    assert "its attempts end before they log in" in run_checks(script)["comes back"].detail
+
+
+def log_memory(lost_by_login, lost_per_s=0):
+    """A login each second, with the noise of a conservative collector."""
+    random = Random(1)
+    logins = [
+        (1000 * count, 200_000 - lost_by_login(count) - lost_per_s * count - random.choice((0, 0, 96, 640)))
+        for count in range(26)
+    ]
+    return {"b1": {"logins": logins, "longest_connection": (10_000, 10 * lost_per_s)}}
+
+
+@pytest.mark.parametrize(
+    ("memory", "verdict"),
+    [
+        (log_memory(lambda count: 1024 * count), "invalid"),
+        (log_memory(lambda count: 500 * count, lost_per_s=300), "invalid"),
+        (log_memory(lambda count: 3000 * (count // 3)), "invalid"),
+        (log_memory(lambda count: 0), "valid"),
+        (log_memory(lambda count: 2000 * min(count, 10)), "valid"),  # a list of the last ten errors
+        (log_memory(lambda count: 0, lost_per_s=800), "valid"),  # a buffer of readings that is filling
+    ],
+)
+def test_memory_that_falls_with_each_reconnect_is_a_finding(memory, verdict):
+    check = run_checks(log_in(OutageScript().print_heartbeats("b1", 0, 30)), memory=memory)["reconnects"]
+    assert (check.verdict, "fell with each reconnect" in check.detail) == (verdict, verdict == "invalid")
+
+
+@pytest.mark.parametrize(("has_broker", "verdict"), [(False, "unknown"), (True, "valid")])
+def test_imitated_link_alone_makes_no_run_valid(has_broker, verdict):
+    script = OutageScript().print_heartbeats("b1", 0, 30)
+    check = run_checks(log_in(script) if has_broker else script, stand_ins=["ESPNow", "Pin"])["reconnects"]
+    assert check.verdict == verdict and "not tested: ESP-NOW" in check.detail

@@ -207,3 +207,20 @@ def test_duration_override_repeats_faults_and_extends_nemesis() -> None:
     assert 40 < len(plan(with_duration(load_campaign("endurance"), 3600), rig, 1).faults) < 90
     with pytest.raises(UsageError, match="nemesis"):
         with_duration(outage, 86_400)
+
+
+@pytest.mark.parametrize(
+    ("offline_lines", "option", "expected"),
+    [
+        ([], None, None),
+        (["measured 1"], None, None),
+        (["measured 1"] * 2, None, "^measured -?[0-9.]+"),
+        ([], "^m", "^m"),
+    ],
+)
+def test_local_work_is_named_by_the_user_or_seen_without_a_network(offline_lines, option, expected):
+    client = ObservedMqttClient("", ["b1"], [(number / 2, "shed/degrees") for number in range(12)])
+    capture = OutputCapture({"b1": repeated_lines("measured %")}, {"b1": client}, offline_lines={"b1": offline_lines})
+    interview = wizard.interview_user(capture, wizard.PatternOptions(alone=option), lambda *question: question[-1])
+    assert interview.under_test.alone == (expected and ("line", expected))
+    assert (interview.possible_local_work is None) == bool(expected)

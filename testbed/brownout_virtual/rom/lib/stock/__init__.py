@@ -5,6 +5,7 @@ modules of this package replace built-in ones that would reach the host or diffe
 those that the unix port lacks. Must not imitate a library that a project could have a bug with, such as umqtt.
 """
 
+import gc
 import json
 import sys
 
@@ -26,6 +27,12 @@ def use(name):
     if name not in _used:
         _used.add(name)
         brownout_rom.power.write("uses %s\n" % name)
+
+
+def report_free_memory(is_login):
+    """Tells the lab how much heap is free, so that it can find a leak."""
+    gc.collect()
+    brownout_rom.power.write("free %d %d %d\n" % (is_login, host_time.ticks_ms(), gc.mem_free()))
 
 
 def keep(name, value):

@@ -18,7 +18,7 @@ import struct
 
 import usocket as host_socket
 
-from . import IS_PICO, host_files, host_time, rest, settings, use
+from . import IS_PICO, host_files, host_time, report_free_memory, rest, settings, use
 from .wifi import has_uplink, station
 
 AF_INET, AF_INET6, SOCK_STREAM, SOCK_DGRAM, SOCK_RAW = 2, 10, 1, 2, 3
@@ -27,9 +27,10 @@ IPPROTO_IP, IPPROTO_TCP, IPPROTO_UDP, IP_ADD_MEMBERSHIP, IP_DROP_MEMBERSHIP, TCP
 MSG_PEEK, MSG_DONTWAIT = 2, 0x40  # Linux's, since they are passed on
 _MAX_SOCKETS = 10  # an ESP32's
 _CONNECT_TIMEOUT_S = 18  # when lwIP gives up
+_REPORT_INTERVAL_MS = 900
 _WEB_PORTS = (80, 443, 8080, 8086)
 _ANY_HOST = "192.0.2.1"  # what every name resolves to
-_NTP_PORT, _NTP_EPOCH_S = 123, 2208988800
+_DNS_PORT, _NTP_PORT, _NTP_EPOCH_S = 53, 123, 2208988800
 _MQTT_CONNECT, _ENFILE = 0x10, 23
 _POLL, _GET_FILENO, _POLL_IN, _POLL_OUT, _POLL_INVALID = 3, 10, 1, 4, 32
 _BROKER = host_socket.getaddrinfo("127.0.0.1", settings["port"])[0][-1]
@@ -93,6 +94,7 @@ class socket(io.IOBase):
         self._link = 0  # the one on which it connected
         self._is_undecided = self._is_listening = False  # the former: it has "connected" to a web port
         self._datagram = b""
+        self._reported_ms = None  # when it last reported the free memory
 
     def _usable(self):
         if self._raw is None:
@@ -163,6 +165,10 @@ class socket(io.IOBase):
                 self._raw = _WebServer()
             else:
                 self._connect_to_broker(None)
+        now_ms = host_time.ticks_ms()
+        if self._is_real() and (self._reported_ms is None or now_ms - self._reported_ms >= _REPORT_INTERVAL_MS):
+            report_free_memory(self._reported_ms is None)
+            self._reported_ms = now_ms
         return self._usable()
 
     def write(self, data, *limits):
@@ -180,6 +186,8 @@ class socket(io.IOBase):
         self._usable()
         self._require_link()
         self._peer = address
+        if address[1] not in (_NTP_PORT, _DNS_PORT):
+            use("UDP")
         if address[1] == _NTP_PORT and has_uplink():
             use("NTP server")
             now = struct.pack("!II", (int(host_time.time()) + _NTP_EPOCH_S) & 0xFFFFFFFF, 0)
@@ -220,7 +228,9 @@ class socket(io.IOBase):
         raise OSError(errno.ETIMEDOUT if self._timeout_s else errno.EAGAIN)
 
     def bind(self, address):
-        """Does nothing: no port of the host is opened."""
+        """No port of the host is opened."""
+        if not self._is_stream:
+            use("UDP")
 
     def listen(self, backlog=2):
         use("a server without visitors")
