@@ -56,6 +56,8 @@ if TYPE_CHECKING:
     from .runner import RunResult as RunResult
     from .runner import run as run
     from .search.regression import violations as violations
+    from .search.sweep.notebook import StudyResult as StudyResult
+    from .search.sweep.notebook import run_study as run_study
 
 # Maps each public name to the module that defines it.
 MODULE_BY_NAME = {
@@ -74,6 +76,7 @@ MODULE_BY_NAME = {
         "config.rig.file": "Rig load_rig read_rig",
         "runner": "RunResult run",
         "search.regression": "violations",
+        "search.sweep.notebook": "StudyResult run_study",
         "labs.simulated.runs": "Simulated simulate",
     }.items()
     for name in names.split()

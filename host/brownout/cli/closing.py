@@ -217,7 +217,8 @@ def _describe_figures(document: Document, layout: Layout, max_faults: int) -> li
     from ..output.report import convergence
 
     metrics = document.get("metrics", {})
-    lines = _describe_node_metrics(metrics["nodes"], layout) if metrics.get("nodes") else []
+    lines = _describe_own_metrics(document["checks"], layout)
+    lines += _describe_node_metrics(metrics["nodes"], layout) if metrics.get("nodes") else []
     if "overall" not in metrics or "provisions" in document:
         return lines
     if summary := convergence.describe_convergence(metrics["overall"]):
@@ -245,6 +246,17 @@ def _fit_table(rows: Sequence[Sequence[str]], width: int | None) -> list[str]:
     if width is None or len(rows[0]) <= 2 or max(map(len, lines)) <= width:
         return lines
     return _fit_table([row[:-1] for row in rows], width)
+
+
+def _describe_own_metrics(checks: Sequence[Document], layout: Layout) -> list[Line]:
+    """What the campaign's own check has measured: `consensus 3.25 s, hops 2 (median)`."""
+    from ..output.report.convergence import format_number
+
+    texts = []
+    for name, measure in (entry for check in checks for entry in check.get("measures", {}).items()):
+        remark = "(last)" if "points" in measure else "(median)" if "quantiles" in measure else ""
+        texts.append(" ".join(filter(None, [name, format_number(measure["value"], 3), measure.get("unit"), remark])))
+    return layout.wrap("measured   ", ", ".join(texts), max_lines=MAX_STEP_LINES) if texts else []
 
 
 def _describe_node_metrics(metrics: Document, layout: Layout) -> list[Line]:

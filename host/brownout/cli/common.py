@@ -5,7 +5,6 @@ Standard output carries only results, so that `--json` can be piped. Must not kn
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from functools import partial, reduce
@@ -14,6 +13,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from ..util.seeds import MAX_SEEDS as MAX_SEEDS
+from ..util.seeds import parse_seeds
 from .printing import echo_line
 
 if TYPE_CHECKING:
@@ -24,7 +25,6 @@ if TYPE_CHECKING:
     from ..labs.open_rig import OpenRig
 
 CommandFunction = TypeVar("CommandFunction", bound=Callable[..., Any])
-MAX_SEEDS = 10**9
 
 PATH = click.Path(path_type=Path)
 
@@ -402,12 +402,5 @@ require_expected_option = click.option(
 
 def parse_seed_range(text: str) -> tuple[int, int]:
     """Parses A..B or A-B into the first and the last seed."""
-    from ..errors import UsageError
-
-    match = re.fullmatch(r"([0-9]{1,18})(?:(?:\.\.|-)([0-9]{1,18}))?", text)
-    if match is None:
-        raise UsageError(f"--seeds: {text!r}; allowed: A..B or A-B, two integers from 0, such as 1..1000")
-    first, last = int(match[1]), int(match[2] or match[1])
-    if last < first or last - first >= MAX_SEEDS:
-        raise UsageError(f"--seeds: {text!r}; allowed: A..B with A <= B, and at most {MAX_SEEDS} seeds")
-    return first, last
+    seeds = parse_seeds(text)
+    return seeds[0], seeds[-1]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -43,6 +43,12 @@ def _parse_percent(_context: click.Context, _parameter: click.Parameter, text: s
     "runs are invalid than in the first group. Exit with 3 if there is too little data to tell.",
 )
 @click.option("--metric", "metrics", metavar="NAME", multiple=True, help="Compare only this metric. May be repeated.")
+@click.option(
+    "--all",
+    "shows_all",
+    is_flag=True,
+    help="Print every metric. By default only the main ones and those that changed significantly are printed.",
+)
 @click.option("--out", "page", type=PATH, help="Write an HTML page with charts to this file.")
 @json_option
 def compare(
@@ -52,6 +58,7 @@ def compare(
     as_json: bool,
     fail_above: float | None = None,
     metrics: tuple[str, ...] = (),
+    shows_all: bool = False,
 ) -> int:
     """Show what a change did to the figures.
 
@@ -71,7 +78,7 @@ def compare(
     firmware, each version is a group. If you name several studies, each study is a group. If you name one study that
     varies a single setting, each value of that setting is a group.
     """
-    from ..checkers.analysis.compare import compare_groups, explain_inconclusive, find_regressions
+    from ..checkers.analysis.compare import compare_groups, explain_inconclusive, find_regressions, select_main_rows
     from ..checkers.analysis.groups import read_groups, select_metrics
     from ..output.report.comparison import name_row, write_comparison
 
@@ -97,7 +104,8 @@ def compare(
             result = f"no significant regression above {fail_above:g} %"
         document["caveats"] = _list_caveats(document, fail_above)
         last_lines += [*document["caveats"], result]
-    print_result(as_json, document, lambda: _print_comparison(document, last_lines))
+    rows = document["metrics"] if shows_all or metrics else select_main_rows(document["metrics"], groups)
+    print_result(as_json, document, lambda: _print_comparison(document, rows, last_lines))
     return exit_code
 
 
@@ -134,7 +142,7 @@ def _find_groups_with_more(document: Mapping[str, Any], verdict: str) -> list[st
     return [name for name, share in shares.items() if share > next(iter(shares.values()))]
 
 
-def _print_comparison(document: Mapping[str, Any], last_lines: Iterable[str]) -> None:
+def _print_comparison(document: Mapping[str, Any], rows: Sequence[Any], last_lines: Iterable[str]) -> None:
     from ..checkers.analysis.compare import format_verdict_summary
     from ..output.report.comparison import comparison_tables
     from ..output.report.convergence import MARKS_NOTE
@@ -144,8 +152,10 @@ def _print_comparison(document: Mapping[str, Any], last_lines: Iterable[str]) ->
         echo_line(f"skipped {name}: {reason}", err=True)
     lines = [format_verdict_summary(document), *filter(None, [document["too_few"]])]
     lines += ["runs with equal seeds are paired"] if any(row["paired"] for row in document["metrics"]) else []
-    for table in comparison_tables(document):
+    for table in comparison_tables({**document, "metrics": rows}):
         lines += ["", *align_columns([table.header, *table.rows])]
-    lines += [MARKS_NOTE] if any(map(_is_marked, document["metrics"])) else []
+    if hidden_count := len(document["metrics"]) - len(rows):
+        lines.append(f"{hidden_count} more rows show no significant change; --all prints them")
+    lines += [MARKS_NOTE] if any(map(_is_marked, rows)) else []
     for line in (*lines, *last_lines):
         echo_line(line)

@@ -35,7 +35,6 @@ if TYPE_CHECKING:
     from ..search.sweep.grid import Study
     from ..search.sweep.runs import StudyRun
 
-STUDIES_FOLDER = Path("studies")
 MAX_SILENCE_S = 60.0  # finished runs show the progress, and one on real boards takes about this long
 STOPPING_NOTICE = b"\nbrownout: interrupted; ending the current runs and saving the results so far\n"
 MAX_FINDINGS_SHOWN = 3
@@ -119,15 +118,13 @@ def sweep(
     partition (catch-up).
     """
     from ..checkers.expected_violations import is_any_missed
-    from ..config.campaign.file import find_campaign_file
     from ..config.campaign.settings import parse_settings
-    from ..config.campaign.sweep import read_sweep
-    from ..history.study_folder import FIRMWARE, RIG, ResultStore
+    from ..config.campaign.sweep import read_campaign_sweep
+    from ..history.study_folder import FIRMWARE, RIG, STUDIES_FOLDER, ResultStore
     from ..search.sweep.grid import plan_study, require_known_metrics
     from ..search.sweep.runs import list_missing_runs, require_rigs_ready
-    from ..util.toml_reader import TomlTable
 
-    spec, grid = read_sweep(TomlTable.read(find_campaign_file(campaign))), parse_settings(settings)
+    spec, grid = read_campaign_sweep(campaign), parse_settings(settings)
     grid |= {key: [*grid.get(key, ()), *names] for key, names in ((RIG, rigs), (FIRMWARE, firmwares)) if names}
     if RIG not in grid and RIG not in spec.grid:
         grid[RIG] = [choose_default_rig("sim")]
@@ -223,8 +220,8 @@ def _print_summary(summary: Mapping[str, Any], folder: Path) -> None:
 
     lines = []
     for name in summary["main_metrics"]:
-        table = study.metric_table(summary, name)
-        lines += [study.describe_metric(summary, name), *align_columns([table.header, *table.rows]), ""]
+        for title, table in study.list_metric_tables(summary, name):
+            lines += [title, *align_columns([table.header, *table.rows]), ""]
     lines += [study.MARKS_NOTE] if {">", "≤", "?"} & set("".join(lines)) else []
     lines += filter(None, [study.describe_precision(summary), study.describe_verdicts(summary)])
     cell_count = len(summary["cells"])

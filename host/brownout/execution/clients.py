@@ -34,6 +34,7 @@ from ..consistency.workloads import operation_definition, operation_id, planned_
 from ..errors import RigError
 from ..hardware.transport.mqtt import BrokerConnection, Connector
 from ..history.types import CLOSING, WITNESS, Operation, Outcome
+from ..subjects.programs.protocol import PROGRAM
 from ..subjects.protocols.operations import (
     GOSSIP_KEY_COUNT,
     LOG_OPERATIONS,
@@ -250,6 +251,8 @@ class Workload:
     def final_read_keys(self) -> list[tuple[str, str]]:
         """Returns (operation, key) for each final read, covering the keys that clients use."""
         plan = self.plan
+        if not plan.operations and not plan.mix and PROGRAM in self._protocols:
+            return []
         if not plan.operations:
             return planned_final_reads(plan.model, self._protocols, numbered_keys(plan.keys))
         names = supported_operations(plan.model, self._protocols) if plan.model else LOG_OPERATIONS

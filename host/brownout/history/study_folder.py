@@ -27,6 +27,7 @@ MARK_COLUMNS = ("lower_bounds", "uncertain", "upper_bounds")  # each names the m
 TEXT_COLUMNS = (*MARK_COLUMNS[:2], "found", "folder", "command", *MARK_COLUMNS[2:])
 SLOWDOWN = "slowdown"
 FIXED_COLUMNS = (RIG, FIRMWARE, BOARDS, SLOWDOWN, "seed", "verdict", *TEXT_COLUMNS)
+STUDIES_FOLDER = Path("studies")
 CURVES_CSV = "curves.csv"
 FAILED = "failed"  # the verdict of a run that could not be carried out
 

@@ -25,7 +25,9 @@ from .confidence import (
 from .groups import Groups, Trial, group_run_folders
 from .own_metrics import HIGHER, LOWER
 from .permutation import compute_p_values
-from .run_summary import summarise_runs
+from .run_summary import MAIN_METRICS, summarise_runs
+
+MAX_MAIN_METRICS = 6
 
 
 def compare_runs(runs: Sequence[Path], group_by: str, progress: Progress = quiet) -> dict[str, Any]:
@@ -115,6 +117,20 @@ def _measure_change(
         **dict(zip(("shift", "low", "high"), map(round_significant, shift), strict=True)),
         "percent": round_significant(100 * shift[0] / abs(base)) if base else None,
     }
+
+
+def select_main_rows(rows: Sequence[Mapping[str, Any]], groups: Groups) -> list[Mapping[str, Any]]:
+    """The rows of the metrics that matter for the campaign, and those that changed. In each table, the former lead."""
+    present = {row["metric"] for row in rows}
+    latencies = sorted(name for name in present if re.fullmatch(r"operation_.*(?<!_p\d\d)_ms", name))
+    usual = [*groups.own_metrics, *MAIN_METRICS, *latencies, "messages_sent"]
+    names = [name for name in groups.main_metrics or usual if name in present]
+    del names[max(MAX_MAIN_METRICS, len(groups.main_metrics), len(groups.own_metrics)) :]
+    tables = list(dict.fromkeys((row["group"], row["cell"]) for row in rows))
+    return sorted(
+        (row for row in rows if row["moved"] or row["metric"] in names or not names),
+        key=lambda row: (tables.index((row["group"], row["cell"])), [*names, row["metric"]].index(row["metric"])),
+    )
 
 
 def find_regressions(document: Mapping[str, Any], above_percent: float) -> list[Mapping[str, Any]]:

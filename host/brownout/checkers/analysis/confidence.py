@@ -1,8 +1,8 @@
-"""Confidence intervals for medians, and tests of whether two groups differ. All are deterministic.
+"""Confidence intervals for medians and means, and tests of whether two groups differ. All are deterministic.
 
-They assume only that the values are independent, as those of different runs are, and nothing about their distribution.
-The intervals lie between values that were measured (order statistics), and hold the truth in at least 95 % of cases.
-That takes six values. This module must not know where the values come from.
+They assume that the values are independent, as those of different runs are. Except for the mean's, they assume nothing
+about their distribution: the intervals lie between values that were measured (order statistics), and hold the truth in
+at least 95 % of cases. That takes six values. This module must not know where the values come from.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ CONFIDENCE = 0.95
 MAX_EXACT_WORK_BYTES = 1_000_000_000
 MAX_EXACT_PAIRS = 100
 MIN_VALUES = 6  # with fewer, even the smallest and the largest miss the median too often
+MIN_VALUES_FOR_MEAN = 10  # fewer do not show how skewed they are
 NORMAL_QUANTILE = 1.959964
 
 
@@ -71,6 +72,44 @@ def _count_within_tail(frequencies: Sequence[int], confidence: float = CONFIDENC
     """How many of a symmetric distribution's lowest outcomes together are no likelier than one tail may be."""
     total, tail_per_million = sum(frequencies), round((1 - confidence) / 2 * 1e6)
     return sum(cumulative * 1_000_000 <= total * tail_per_million for cumulative in accumulate(frequencies))
+
+
+def mean_interval(values: Sequence[float]) -> tuple[float, float, float]:
+    """(the mean, low, high). With too few values, low and high are -inf and inf.
+
+    Student's interval misses too often if the values have a long tail, as times do. So on the side of the tail it is
+    widened by Hall's transformation ("On the removal of skewness by transformation", 1992).
+    """
+    count = len(values)
+    mean = math.fsum(value / count for value in values)
+    if count < MIN_VALUES_FOR_MEAN:
+        return mean, -math.inf, math.inf
+    if set(values) == {0, 1}:
+        return mean, *_share_interval(mean, count)
+    deviation = math.hypot(*(value - mean for value in values)) / math.sqrt(count - 1)
+    if min(values) == max(values) or not deviation:
+        return values[0], values[0], values[0]
+    skewness = math.fsum(((value - mean) / deviation) ** 3 for value in values) * count / (count - 1) / (count - 2)
+    quantile, bend = _student_quantile(count - 1), skewness / 6 / math.sqrt(count)
+    factors = [-quantile, quantile]
+    if abs(bend) > 1e-9:
+        factors += [(math.cbrt(1 + 6 * bend * (factor - bend)) - 1) / (2 * bend) for factor in factors]
+    bounds = [mean - factor * deviation / math.sqrt(count) for factor in factors]
+    return mean, min(bounds), max(bounds)
+
+
+def _share_interval(share: float, count: int) -> tuple[float, float]:
+    """Wilson's interval, for values that are either 0 or 1."""
+    weight = NORMAL_QUANTILE**2 / count
+    half_width = math.sqrt(weight * share * (1 - share) + weight**2 / 4)
+    return (share + weight / 2 - half_width) / (1 + weight), (share + weight / 2 + half_width) / (1 + weight)
+
+
+def _student_quantile(degrees: int) -> float:
+    """Of Student's t, for 95 %. This series (Cornish and Fisher) gives three digits from nine degrees on."""
+    z = NORMAL_QUANTILE
+    terms = (z, (z**3 + z) / 4, (5 * z**5 + 16 * z**3 + 3 * z) / 96, (3 * z**7 + 19 * z**5 + 17 * z**3 - 15 * z) / 384)
+    return sum(term / degrees**power for power, term in enumerate(terms))
 
 
 # Two groups.

@@ -35,12 +35,16 @@ class Trial(NamedTuple):
 
 
 class Groups(NamedTuple):
-    """skipped: a run or a cell -> why it is left out. own_metrics: those of a user's check -> `unit` and `better`."""
+    """skipped: a run or a cell -> why it is left out. own_metrics: those of a user's check -> `unit` and `better`.
+
+    main_metrics: those that the studies show first.
+    """
 
     key: str
     trials: dict[str, list[Trial]]
     skipped: dict[str, str]
     own_metrics: Mapping[str, Mapping[str, Any]] = {}
+    main_metrics: Sequence[str] = ()
 
 
 def read_groups(paths: Sequence[Path], key: str | None, progress: Progress) -> Groups:
@@ -98,7 +102,7 @@ def _group_studies(folders: Sequence[Path], key: str | None) -> Groups:
     }
     if len(skipped) == len(all_cells):
         raise UsageError(f"these studies have no cell in common; they vary {', '.join(varied_keys)}")
-    summaries = (read_json_object(folder, SUMMARY) for folder in folders if (folder / SUMMARY).exists())
+    summaries = [read_json_object(folder, SUMMARY) for folder in folders if (folder / SUMMARY).exists()]
     own_metrics = {name: entry for summary in summaries for name, entry in summary.get("own_metrics", {}).items()}
     trials = {
         name: _join_by_seed(
@@ -106,7 +110,8 @@ def _group_studies(folders: Sequence[Path], key: str | None) -> Groups:
         )
         for name, cells in cells_by_group.items()
     }
-    return Groups(key, trials, skipped, own_metrics)
+    main_metrics = dict.fromkeys(name for summary in summaries for name in summary.get("main_metrics", ()))
+    return Groups(key, trials, skipped, own_metrics, list(main_metrics))
 
 
 def _list_varied_keys(rows: Sequence[Mapping[str, Any]]) -> list[str]:

@@ -6,6 +6,7 @@ The numbers come from figures.py and traffic.py; this module only picks their me
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
@@ -13,7 +14,7 @@ from statistics import fmean
 from typing import Any
 
 from ...history.study_folder import FIXED_COLUMNS
-from .confidence import median_interval, round_significant
+from .confidence import mean_interval, median_interval, round_significant
 from .distribution import Duration, Figure, duration_percentile
 from .figures import STALENESS_DELAYS_MS, RunFigures
 from .node_traffic import node_metrics
@@ -21,6 +22,8 @@ from .own_metrics import Measure, pick_quantiles
 from .run_database import RunDatabase
 from .traffic import measure_traffic
 
+# What a study or a comparison shows first, after the metrics of the user's own check.
+MAIN_METRICS = ("rumour_to_all_ms", "heal_to_agreement_ms", "heal_to_log_catch_up_ms", "fault_unavailable_ms")
 TAIL_PERCENTILES = (90, 99)
 METRICS_WITH_MEAN = ("rumour_to_all_ms", "first_suspicion_ms", "failover_takeover_ms")  # as in the literature
 # Besides the operations' latencies.
@@ -190,6 +193,22 @@ def summarise_runs(figures: Sequence[Figure]) -> dict[str, Any]:
     is_upper_bound = not is_lower_bound and any(figure.is_upper_bound for figure in figures)
     median = Figure(interval.median, is_lower_bound, any(figure.is_uncertain for figure in figures), is_upper_bound)
     return {**interval.to_json(), "high": round_significant(worst_case.high), **median.marks}
+
+
+def summarise_mean(figures: Sequence[Figure]) -> dict[str, Any]:
+    """The mean of one value from each run, and its interval. One value that is a lower bound leaves no `high`."""
+    values = [figure.value for figure in figures]
+    mean, low, high = mean_interval(values)
+    if min(values) >= 0 and math.isfinite(low):  # times and counts are not negative
+        low = max(0.0, low)
+    _, is_lower_bound, is_uncertain, is_upper_bound = map(any, zip(*figures, strict=True))
+    return {
+        "mean": round_significant(mean),
+        "low": round_significant(low),
+        "high": None if is_lower_bound else round_significant(high),
+        "count": len(values),
+        **Figure(mean, is_lower_bound, is_uncertain, is_upper_bound and not is_lower_bound).marks,
+    }
 
 
 def _mark(value: float | None, is_uncertain: object, is_upper_bound: bool = False) -> Figure | None:

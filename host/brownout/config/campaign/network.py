@@ -15,8 +15,9 @@ from random import Random
 from typing import Any
 
 from ...errors import UsageError
-from ...on_gateway.links.rule import LinkRule
+from ...on_gateway.links.rule import DISTRIBUTIONS, UNIFORM, LinkRule
 from ...util.toml_keys import (
+    BOOLEAN,
     CAMPAIGN_FILE,
     TEXTS,
     Key,
@@ -38,6 +39,8 @@ MESH, LISTED = "mesh", "listed"
 TOPOLOGIES = (MESH, "line", "ring", "star", "tree", "grid", "random", LISTED)
 NETWORK_KEY = "network"  # in plan.json; in the manifest, what the links did to messages
 DELAY, LOSS = number_in(0, LINK_LIMITS["delay_ms"]), number_in(0, LINK_LIMITS["loss_percent"])
+JITTER = Need("`jitter_ms`", lambda use: use.get("jitter_ms"))
+LONG_JITTER_FACTOR = 3  # 95 % of exponential delays, and nearly all normal ones, stay within so many `jitter_ms`
 
 
 def _topology(name: str) -> Need:
@@ -66,6 +69,13 @@ class Network:
         " links of a tree", 4, needs=_topology("random"))
     seed: int | None = declare(integer_in(0, MAX_SEED),
         "draws the `random` graph; by default the run's seed", None, needs=_topology("random"))
+    jitter_ms: float = declare(DELAY,
+        "the part of the delay that is drawn for each message: the width of a `uniform` one, the mean of an"
+        " `exponential` one, or the standard deviation of a `normal` one around `delay_ms`", 0.0)
+    distribution: str = declare(one_of(DISTRIBUTIONS), "how that part is drawn", UNIFORM, needs=JITTER)
+    overtaking: bool = declare(BOOLEAN,
+        "whether a message with a shorter delay passes earlier ones on its link, instead of waiting behind them",
+        False, needs=JITTER)
     # fmt: on
     links: tuple[Link, ...] = ()
     neighbours: Mapping[str, Sequence[str]] = field(default_factory=dict, compare=False)
@@ -122,13 +132,22 @@ class Network:
         return conditions
 
     def conditions(self, source: str, target: str) -> tuple[float, float]:
-        """The delay of a link in ms, and its loss in percent."""
+        """The delay in ms that few messages on a link exceed, and its loss in percent."""
+        delay_ms, loss_percent = self.fixed_conditions(source, target)
+        return delay_ms + self._long_jitter_ms, loss_percent
+
+    @property
+    def _long_jitter_ms(self) -> float:
+        return self.jitter_ms * (1 if self.distribution == UNIFORM else LONG_JITTER_FACTOR)
+
+    def fixed_conditions(self, source: str, target: str) -> tuple[float, float]:
+        """The same without the jitter."""
         return self._listed_conditions.get((source, target)) or (self.delay_ms, self.loss_percent)
 
     @property
     def worst_conditions(self) -> tuple[float, float]:
         delays_ms, losses = zip((self.delay_ms, self.loss_percent), *self._listed_conditions.values(), strict=True)
-        return max(delays_ms), max(losses)
+        return max(delays_ms) + self._long_jitter_ms, max(losses)
 
     def board_config(self, board: str, numbers: Mapping[str, int]) -> dict[str, Any]:
         """Its entries in a board's config.json."""
@@ -141,12 +160,18 @@ class Network:
             if not self.has_link(source, target):
                 targets[source, "drop", None].append(target)
                 continue
-            for action, amount in zip(("delay", "loss"), self.conditions(source, target), strict=True):
-                if amount:
+            for action, amount in zip(("delay", "loss"), self.fixed_conditions(source, target), strict=True):
+                if amount or (action == "delay" and self.jitter_ms):
                     targets[source, action, amount].append(target)
-        return [
+        rules = [
             LinkRule(f"{NETWORK_KEY}.{number}", action, (source,), tuple(names), amount=amount)
             for number, ((source, action, amount), names) in enumerate(targets.items(), 1)
+        ]
+        return [
+            replace(rule, jitter_ms=self.jitter_ms, distribution=self.distribution, overtakes=self.overtaking)
+            if rule.action == "delay"
+            else rule
+            for rule in rules
         ]
 
     def to_toml(self) -> dict[str, Any]:

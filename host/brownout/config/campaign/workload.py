@@ -9,6 +9,7 @@ from typing import Any
 
 from ...consistency import workloads
 from ...errors import UsageError
+from ...subjects.programs.protocol import PROGRAM
 from ...subjects.protocols.operations import ClientOperation
 from ...subjects.protocols.registry import DEFAULT_PROTOCOLS, default_mix
 from ...util.toml_keys import (
@@ -137,6 +138,11 @@ class WorkloadPlan:
         " to keep its runs short", False)
     # fmt: on
 
+    @property
+    def has_load(self) -> bool:
+        """Whether clients make any request while the campaign lasts."""
+        return bool(self.operations or self.rumours_per_s or (self.clients and self.mix and self.operations_per_s))
+
     def operation_spec(self, operation: str) -> ClientOperation:
         return workloads.operation_definition(self.model, operation)
 
@@ -174,7 +180,10 @@ def read_workload(
     types = {} if "gossip" in protocols else {"rumours_per_s": ValueType("anything")}
     values = keys.read(table, consistency=TEXT.read_by(_read_consistency_level, model=model), **types)
     mix = _read_operation_mix(values["mix"], model, protocols) if "mix" in table else None
-    values |= {"mix": mix or workloads.default_mix(model, protocols), **dict.fromkeys(types, 0.0)}
+    # A program does not declare its operations. Without clients, nothing suggests that it has any.
+    is_idle = not (operations or model or (values["clients"] and values["operations_per_s"]))
+    usual_mix = {} if is_idle and PROGRAM in protocols else workloads.default_mix(model, protocols)
+    values |= {"mix": mix or usual_mix, **dict.fromkeys(types, 0.0)}
     return WorkloadPlan(**values, operations=operations)
 
 

@@ -48,7 +48,7 @@ class TrafficShaper(LinkMechanism):
 
     def can_apply(self, rule: LinkRule) -> bool:
         """Accepts rules for all traffic to boards that have a device, unless another rule already uses that device."""
-        if rule.action not in self._actions or not applies_to_all_messages(rule):
+        if rule.action not in self._actions or rule.jitter_ms or not applies_to_all_messages(rule):
             return False
         sources, targets = set(rule.sources), set(rule.targets)
         already_shaped = {board for other_rule in list(self._rules.values()) for board in other_rule.targets}

@@ -20,7 +20,7 @@ from random import Random
 from ...config.campaign.network import Network
 from ...config.rig.sites import Sites
 from ...contracts import LinkCount
-from ...on_gateway.links.rule import LinkRule
+from ...on_gateway.links.rule import LinkRule, draw_delay_ms
 from ...on_gateway.links.rules import HOST, MAX_HELD_BY_RULE, RuleBook, read_kind_and_height
 from ...subjects.programs.bodies import has_matching_body
 from ...subjects.protocols.registry import MESSAGES
@@ -137,6 +137,7 @@ class SimNetwork:
         self.rules = RuleBook(boards, MESSAGES, seed, has_matching_body)
         self._links = links if links is not None and any(links.worst_conditions) else None
         self._loss_random = Random(f"{seed} links")
+        self._jitter_random = Random(f"{seed} jitter")
         self.link_effects = {"blocked": 0, "delayed": 0, "lost": 0, "spared": 0}  # what the campaign's [network] did
         if links is not None:
             self.rules.has_link = links.has_link
@@ -208,15 +209,18 @@ class SimNetwork:
         last_arrival_ns, bridged_sites = self._last_arrival_ns[source], via[1:]
         links = None if source == HOST else self._links
         for target, deliver in targets:
-            arrive_ns = depart_ns + sample_latency_ns()
+            arrive_ns, keeps_order = depart_ns + sample_latency_ns(), True
             if links is not None and target != HOST:
-                delay_ms, loss_percent = links.conditions(source, target)
+                delay_ms, loss_percent = links.fixed_conditions(source, target)
                 if loss_percent:
                     is_lost = self._loss_random.random() * 100 < loss_percent
                     self.link_effects["lost" if is_lost else "spared"] += 1
                     if is_lost:
                         self.lost_count += 1
                         continue
+                if links.jitter_ms:
+                    delay_ms = draw_delay_ms(delay_ms, links.jitter_ms, links.distribution, self._jitter_random)
+                    keeps_order = not links.overtaking
                 if delay_ms:
                     self.link_effects["delayed"] += 1
                     arrive_ns += int(delay_ms * 1e6)
@@ -229,7 +233,7 @@ class SimNetwork:
             ):
                 continue
             earliest_ns = last_arrival_ns.get(target, 0) + 1
-            if arrive_ns < earliest_ns:
+            if arrive_ns < earliest_ns and keeps_order:
                 arrive_ns = earliest_ns
             last_arrival_ns[target] = arrive_ns
             engine.order = order = engine.order + 1  # call_at inlined; this time cannot be in the past

@@ -22,7 +22,7 @@ import os
 import socket
 from collections.abc import Collection, Sequence
 from contextlib import ExitStack
-from dataclasses import asdict, astuple
+from dataclasses import astuple
 from pathlib import Path
 from typing import Any
 
@@ -184,7 +184,7 @@ class VirtualLinkSwitch(_VirtualSwitch):
     def apply(self, rules: Sequence[LinkRule]) -> None:
         if not rules:
             return
-        rules_json = json.dumps([asdict(rule) for rule in rules])
+        rules_json = json.dumps([rule.to_json() for rule in rules])
         active_ids = {
             count.rule
             for count in self._parse_counts(self._control.request("link", "apply", rules_json, *self._lease_args))

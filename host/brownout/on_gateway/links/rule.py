@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
+from random import Random
+from typing import Any
+
+DISTRIBUTIONS = UNIFORM, EXPONENTIAL, NORMAL = ("uniform", "exponential", "normal")
 
 
 @dataclass(frozen=True)
@@ -16,6 +20,8 @@ class LinkRule:
     nth: apply only to the n-th match, counting from 1.
     amount: loss in percent, delay in ms, bandwidth in bytes per second, or number of duplicates, by action.
     body: a JSON pattern that a program's message must match.
+    jitter_ms, distribution: the part of a delay that varies; see `draw_delay_ms`.
+    overtakes: a message with a shorter delay passes earlier ones, instead of waiting behind them.
     """
 
     id: str
@@ -27,3 +33,20 @@ class LinkRule:
     nth: int | None = None
     amount: float | None = None
     body: str | None = None
+    jitter_ms: float = 0.0
+    distribution: str = UNIFORM
+    overtakes: bool = False
+
+    def to_json(self) -> dict[str, Any]:
+        """A lab of an earlier release refuses the keys of a varying delay, so only such a rule has them."""
+        keys_of_jitter = () if self.jitter_ms else ("jitter_ms", "distribution", "overtakes")
+        return {key: value for key, value in asdict(self).items() if key not in keys_of_jitter}
+
+
+def draw_delay_ms(fixed_ms: float, jitter_ms: float, distribution: str, random: Random) -> float:
+    """jitter_ms: the width of a uniform part, the mean of an exponential one, or the deviation of a normal one."""
+    if distribution == EXPONENTIAL:
+        return fixed_ms + jitter_ms * random.expovariate(1.0)
+    if distribution == NORMAL:
+        return max(0.0, random.gauss(fixed_ms, jitter_ms))
+    return fixed_ms + jitter_ms * random.random()

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from typing import Any
 
-from .rule import LinkRule
+from .rule import DISTRIBUTIONS, LinkRule, draw_delay_ms
 
 HOST = "host"
 WILDCARD = "*"
@@ -60,6 +60,7 @@ class MessageVerdict:
     holding_rules: set[str] | None = None
     delay_s: float = 0.0
     copies: int = 0  # beyond the first
+    overtakes: bool = False
 
 
 def parse_rule(rule_json: Mapping[str, Any], boards: Iterable[str], messages: Mapping[int, MessageRow]) -> LinkRule:
@@ -88,6 +89,8 @@ def parse_rule(rule_json: Mapping[str, Any], boards: Iterable[str], messages: Ma
             raise ValueError(f"{error_prefix}: unknown kind {kind!r}; allowed: {', '.join(sorted(known_kinds))}")
     if rule.action in ACTIONS_WITH_AMOUNT and (rule.amount is None or rule.amount < 0):
         raise ValueError(f"{error_prefix}: {rule.action} needs an amount of 0 or more")
+    if rule.jitter_ms < 0 or rule.distribution not in DISTRIBUTIONS:
+        raise ValueError(f"{error_prefix}: jitter needs 0 ms or more, and one of {', '.join(DISTRIBUTIONS)}")
     if rule.action == "bandwidth" and not rule.amount:
         raise ValueError(f"{error_prefix}: bandwidth needs an amount above 0")
     return rule
@@ -219,7 +222,8 @@ class RuleBook:
                 continue
             if active.inspects_payload and header is None:
                 header = read_kind_and_height(payload, self._messages)
-            if state.random is None and active.rule.action == "loss":  # late, since most pairs of many boards are idle
+            is_random = active.rule.action == "loss" or active.rule.jitter_ms
+            if state.random is None and is_random:  # late, since most pairs of many boards are idle
                 state.random = random.Random(f"{self._seed} {active.rule.id} {source} {target}")
             pattern = active.rule.body
             has_other_body = pattern is not None and not self._has_body(payload, pattern)
@@ -244,7 +248,7 @@ class RuleBook:
         state.candidate_count += 1
         if active.rule.nth is not None and state.candidate_count != active.rule.nth:
             return False
-        if state.random is not None:
+        if state.random is not None and active.rule.action == "loss":
             return state.random.random() * 100.0 < (active.rule.amount or 0.0)
         return True
 
@@ -258,6 +262,10 @@ class RuleBook:
             verdict.holding_rules = (verdict.holding_rules or set()) | {rule.id}
         elif rule.action == "duplicate":
             verdict.copies += 1 if rule.amount is None else int(rule.amount)
+        elif rule.action == "delay" and state.random is not None:
+            delay_ms = draw_delay_ms(rule.amount or 0.0, rule.jitter_ms, rule.distribution, state.random)
+            verdict.delay_s += delay_ms / 1000.0
+            verdict.overtakes |= rule.overtakes
         elif rule.action == "delay":
             verdict.delay_s += (rule.amount or 0.0) / 1000.0
         elif rule.action == "bandwidth" and rule.amount:

@@ -8,10 +8,11 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import product
 from pathlib import Path
 from typing import Any
 
-from ...checkers.analysis.confidence import MIN_VALUES
+from ...checkers.analysis.confidence import MIN_VALUES, MIN_VALUES_FOR_MEAN
 from ...checkers.analysis.run_summary import metric_label
 from ...history.folder import REPORT
 from ...history.study_folder import BOARDS, FIRMWARE, RIG
@@ -24,6 +25,9 @@ from .study_chart import MAX_LINES, ChartLine, ChartPoint, draw_curve_chart, dra
 CHARTS_FOLDER = "charts"
 MAX_COLUMN_VALUES = 4  # a key with more values goes into the rows of a table
 KEY_LABELS = {"timing.gossip_fanout": "fan-out", "fault.loss.percent": "loss, %", "network.loss_percent": "loss, %"}
+MEDIAN, MEAN = "median", "mean"
+STATISTIC_TABLES = {MEDIAN: "metrics", MEAN: "means"}  # where a cell has each
+MAX_LEGEND_LENGTH = 50  # of a formula that is written out in a chart
 Summary = Mapping[str, Any]
 Cell = Mapping[str, Any]
 
@@ -35,6 +39,9 @@ def list_varied_keys(summary: Summary) -> list[str]:
 
 
 def _format_key(summary: Summary, key: str) -> str:
+    labels = summary.get("labels", {})
+    if label := labels.get(key) or (key == "campaign.boards" and labels.get(BOARDS)):
+        return str(label)
     if key == "campaign.voters" and all(cell["values"][key] == cell[BOARDS] for cell in summary["cells"]):
         return BOARDS
     return KEY_LABELS.get(key, key.removeprefix("campaign.").removeprefix("timing.").removeprefix("network."))
@@ -61,52 +68,79 @@ def _count_seeds(summary: Summary) -> int:
 # Tables and sentences.
 
 
-def describe_metric(summary: Summary, name: str) -> str:
+def describe_metric(summary: Summary, name: str, statistics: Sequence[str] = (MEDIAN,)) -> str:
     count = _count_seeds(summary)
-    method = "one run" if count == 1 else f"median of {count} runs{' [95 % interval]' if count >= MIN_VALUES else ''}"
+    has_interval = count >= (MIN_VALUES if MEDIAN in statistics else MIN_VALUES_FOR_MEAN)
+    method = (
+        "one run" if count == 1 else f"{' and '.join(statistics)} of {count} runs{' [95 % interval]' * has_interval}"
+    )
     better = summary.get("own_metrics", {}).get(name, {}).get("better")
     return f"{_label_metric(summary, name)}{f' ({better} is better)' if better else ''}: {method}"
 
 
 def _label_metric(summary: Summary, name: str) -> str:
-    return summary["metrics"].get(name) or metric_label(name) or name
+    return summary.get("labels", {}).get(name) or summary["metrics"].get(name) or metric_label(name) or name
 
 
-def metric_table(summary: Summary, name: str) -> Table:
+def list_metric_tables(summary: Summary, name: str) -> list[tuple[str, Table]]:
+    """(title, table): one with medians and means side by side, or one for each if a varied key makes the columns."""
+    if _count_seeds(summary) == 1:
+        parts = [[MEDIAN]]
+    else:
+        parts = [[MEDIAN], [MEAN]] if _divide_keys(summary, name)[1] else [[MEDIAN, MEAN]]
+    return [(describe_metric(summary, name, part), metric_table(summary, name, part)) for part in parts]
+
+
+def _divide_keys(summary: Summary, name: str) -> tuple[list[str], list[str]]:
+    """(the keys of the rows, the key of the columns if there is one). With a formula, each cell has a row."""
+    *keys, last_key = list_varied_keys(summary)
+    has_columns = keys and len(_group_cells(summary, [last_key])) <= MAX_COLUMN_VALUES
+    return (keys, [last_key]) if has_columns and name not in summary.get("formulas", ()) else ([*keys, last_key], [])
+
+
+def metric_table(summary: Summary, name: str, statistics: Sequence[str] = (MEDIAN,)) -> Table:
     """The last varied key makes the columns. The theory gets one too, if it is the same for all of them."""
-    row_keys = list_varied_keys(summary)
-    has_columns = len(row_keys) > 1 and len(_group_cells(summary, row_keys[-1:])) <= MAX_COLUMN_VALUES
-    column_keys = [row_keys.pop()] if has_columns else []
-    groups = _group_cells(summary, row_keys)
+    row_keys, column_keys = _divide_keys(summary, name)
+    groups, seed_count = _group_cells(summary, row_keys), _count_seeds(summary)
     columns = [(_format_key(summary, key), [str(cells[0]["values"][key]) for cells in groups]) for key in row_keys]
     if summary["against"] == BOARDS and row_keys[0] == "campaign.learners":
-        columns[0] = BOARDS, [str(cells[0][BOARDS]) for cells in groups]
-    for column_cells in zip(*groups, strict=True):
-        heading = describe_cell(summary, column_cells[0], column_keys) or "measured"
-        columns.append((heading, [_format_cell(cell, name, _count_seeds(summary)) for cell in column_cells]))
+        columns[0] = _format_key(summary, BOARDS), [str(cells[0][BOARDS]) for cells in groups]
+    for column_cells, statistic in product(zip(*groups, strict=True), statistics):
+        heading = describe_cell(summary, column_cells[0], column_keys) or (statistic if seed_count > 1 else "measured")
+        columns.append((heading, [_format_cell(cell, name, seed_count, statistic) for cell in column_cells]))
+    if len(statistics) > 1:
+        columns.append(("10 % to 90 % of runs", [_format_spread(cell, name) for (cell,) in groups]))
     predictions = [{_predicted_value(cell, name) for cell in cells} for cells in groups]
     if all(len(values) == 1 for values in predictions) and any(values != {None} for values in predictions):
-        columns.append(("theory", [format_number(values.pop(), 3) for values in predictions]))
+        heading = "formula" if name in summary.get("formulas", ()) else "theory"
+        columns.append((heading, [format_number(values.pop(), 3) for values in predictions]))
     rows = zip(*(texts for _, texts in columns), strict=True)
     return Table([heading for heading, _ in columns], [list(row) for row in rows])
+
+
+def _format_spread(cell: Cell, name: str) -> str:
+    if (spread := cell.get("over_runs", {}).get(name)) is None:
+        return NO_VALUE
+    is_open = not spread["points"] or spread["points"][-1][1] < 0.9  # the others are lower bounds
+    return f"{format_number(spread['p10'], 3)} to {'> ' * is_open}{format_number(spread['p90'], 3)}"
 
 
 def _predicted_value(cell: Cell, name: str) -> float | None:
     return float(cell["theory"][name]["value"]) if name in cell["theory"] else None
 
 
-def _format_cell(cell: Cell, name: str, seed_count: int) -> str:
-    text, figure = NO_VALUE, cell["metrics"].get(name)
+def _format_cell(cell: Cell, name: str, seed_count: int, statistic: str) -> str:
+    text, figure = NO_VALUE, cell.get(STATISTIC_TABLES[statistic], {}).get(name)
     remarks = [f"{count} {verdict}" for verdict, count in sorted(cell["verdicts"].items()) if verdict != "valid"]
     if figure:
-        text = mark_figure(format_number(figure["median"], 3), figure)
+        text = mark_figure(format_number(figure[statistic], 3), figure)
         if figure["low"] is not None:
             high = "∞" if figure["high"] is None else format_number(figure["high"], 3)
             text += f" [{format_number(figure['low'], 3)}, {high}]"
         if one_count := cell.get("ones", {}).get(name):
             remarks.insert(0, f"1 in {one_count} of {figure['count']} runs")
         remarks += [f"from {figure['count']} of the runs"] if figure["count"] < seed_count else []
-    return f"{text} ({', '.join(remarks)})" if remarks else text
+    return f"{text} ({', '.join(remarks)})" if remarks and statistic == MEDIAN else text
 
 
 def describe_verdicts(summary: Summary) -> str:
@@ -150,39 +184,44 @@ def describe_precision(summary: Summary) -> str:
 # Charts and the page.
 
 
-def _list_chart_lines(summary: Summary, name: str) -> tuple[str, list[ChartLine]]:
+def _list_chart_lines(summary: Summary, name: str, statistic: str) -> tuple[str, list[ChartLine]]:
     """Returns the label of the x axis, and one line for each combination of the keys after the first."""
     x_key, *line_keys = list_varied_keys(summary)
     against, unit = summary["against"] if summary["against"] != name else None, time_unit_of_key(x_key)
     x_label = _format_key(summary, x_key).removesuffix(f"_{unit}") + (f", {unit}" if unit else "")
-    lines = []
+    x_label = summary.get("labels", {}).get(x_key, x_label)
+    formula = summary.get("formulas", {}).get(name, "theory")
+    lines, table = [], STATISTIC_TABLES[statistic]
     for cells in _group_cells(summary, line_keys):
-        line = ChartLine(describe_cell(summary, cells[0], line_keys or [RIG] * (x_key != RIG)) or "measured", [], [])
+        line_name = describe_cell(summary, cells[0], line_keys or [RIG] * (x_key != RIG)) or "measured"
+        line = ChartLine(line_name, [], [], formula if len(formula) <= MAX_LEGEND_LENGTH else "formula")
         for cell in cells:
             x = theory_x = cell[BOARDS] if against == BOARDS else cell["values"][x_key]
             if against not in (None, BOARDS):
-                x, theory_x = cell["metrics"].get(against, {}).get("median"), _predicted_value(cell, str(against))
-            if (figure := cell["metrics"].get(name)) and x is not None:
+                x, theory_x = cell[table].get(against, {}).get(statistic), _predicted_value(cell, str(against))
+            if (figure := cell.get(table, {}).get(name)) and x is not None:
                 marks = mark_figure("", figure)
-                line.points.append(ChartPoint(x, figure["median"], figure["low"], figure["high"], marks))
+                line.points.append(ChartPoint(x, figure[statistic], figure["low"], figure["high"], marks))
             if (prediction := _predicted_value(cell, name)) is not None and theory_x is not None:
                 line.theory.append(ChartPoint(theory_x, prediction))
         lines += [line] if line.points else []
     return _label_metric(summary, against) if against else x_label, lines
 
 
-def _draw_metric_charts(summary: Summary, name: str) -> dict[str, str]:
+def draw_metric_charts(summary: Summary, name: str) -> dict[str, str]:
     """File name -> chart. A study with many lines gets several."""
-    x_label, lines = _list_chart_lines(summary, name)
+    x_label, lines = _list_chart_lines(summary, name, MEDIAN)
     stem = re.sub(r"[^\w-]", "_", name)
     label = _label_metric(summary, name)
     charts: dict[str, str] = {file: draw_study_chart(part, x_label, label) for file, part in _divide_lines(stem, lines)}
+    if _count_seeds(summary) > 1 and name in (*summary["main_metrics"], *summary.get("own_metrics", ())):
+        charts |= _draw_mean_and_spread(summary, name, stem)
     cells = [cell for cell in summary["cells"] if cell.get("curves", {}).get(name, {}).get("points")]
     keys, series_x_label = list_varied_keys(summary), summary.get("own_metrics", {}).get(name, {}).get("x_label")
     curves = [
         ChartLine(
             f"{describe_cell(summary, cell, keys)} {mark_figure('', cell['metrics'][name])}".strip(),
-            [ChartPoint(*point) for point in cell["curves"][name]["points"]],
+            _list_curve_points(cell["curves"][name]),
             [],
         )
         for cell in cells
@@ -194,6 +233,28 @@ def _draw_metric_charts(summary: Summary, name: str) -> dict[str, str]:
         file: draw_curve_chart(part, label, "share of the cases up to this value (CDF)", is_cumulative=True)
         for file, part in _divide_lines(f"{stem}-cdf", curves)
     }
+
+
+def _draw_mean_and_spread(summary: Summary, name: str, stem: str) -> dict[str, str]:
+    """The chart of the means, and the cumulative distribution over the runs of each cell."""
+    (x_label, lines), label = _list_chart_lines(summary, name, MEAN), _label_metric(summary, name)
+    charts: dict[str, str] = {
+        file: draw_study_chart(part, x_label, f"mean {label}") for file, part in _divide_lines(f"{stem}-mean", lines)
+    }
+    curves = [
+        ChartLine(describe_cell(summary, cell, list_varied_keys(summary)), _list_curve_points(spread), [])
+        for cell in summary["cells"]
+        if (spread := cell.get("over_runs", {}).get(name)) and spread["points"]
+    ]
+    return charts | {
+        file: draw_curve_chart(part, label, "share of the runs up to this value (CDF)", is_cumulative=True)
+        for file, part in _divide_lines(f"{stem}-runs", curves)
+    }
+
+
+def _list_curve_points(curve: Mapping[str, Any]) -> list[ChartPoint]:
+    band = {x: bounds for x, *bounds in curve.get("band", ())}
+    return [ChartPoint(x, y, *band.get(x, ())) for x, y in curve["points"]]
 
 
 def _divide_lines(stem: str, lines: Sequence[ChartLine]) -> list[tuple[str, Sequence[ChartLine]]]:
@@ -210,9 +271,8 @@ def write_study_report(summary: Summary, folder: Path) -> Path:
         {
             "name": name,
             "is_main": name in summary["main_metrics"],
-            "title": describe_metric(summary, name),
-            "table": metric_table(summary, name),
-            "charts": _draw_metric_charts(summary, name),
+            "tables": list_metric_tables(summary, name),
+            "charts": draw_metric_charts(summary, name),
             "models": sorted({cell["theory"][name]["model"] for cell in summary["cells"] if name in cell["theory"]}),
         }
         for name in dict.fromkeys([*summary["main_metrics"], *summary["metrics"]])

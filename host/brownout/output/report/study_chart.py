@@ -1,4 +1,4 @@
-"""Draws one metric of a study against one key: medians, their intervals, and the theory.
+"""Draws one metric of a study against one key: medians or means, their intervals, and the theory.
 
 A chart carries its own style and legend, so that it also works as a file. It stays readable in one column of a paper,
 and in grey: its text is large, and each line has its own marker. Must not know what the numbers mean.
@@ -27,6 +27,7 @@ STYLE = Markup(
     "<style>.plot text{{font:24px Helvetica,Arial,sans-serif;fill:#1d1f22}} .plot .sheet{{fill:#fff}}"
     " .plot .grid{{stroke:#ddd}} .plot .axis{{stroke:#1d1f22;stroke-width:1.5}} {}"
     " .plot .tick{{transform:translate(-4px,4px)}}"
+    " .plot .band{{stroke:none;fill-opacity:.18}}"
     " .plot .trace{{fill:none}} .plot .model{{fill:none;stroke-dasharray:9 8;stroke-width:2}}</style>"
 ).format(" ".join(f".plot .s{index}{{stroke:{rgb};fill:{rgb};stroke-width:3}}" for index, rgb in enumerate(COLOURS)))
 TOP, BOTTOM, RIGHT = 64.0, 470.0, CHART_WIDTH - RIGHT_MARGIN
@@ -50,11 +51,13 @@ class ChartLine(NamedTuple):
     name: str
     points: list[ChartPoint]
     theory: list[ChartPoint]
+    theory_name: str = "theory"
 
 
 def draw_study_chart(lines: Sequence[ChartLine], x_label: str, y_label: str) -> Markup:
     points = [point for line in lines for point in (*line.points, *line.theory)]
     is_steep = all(0 < min(ys := [point.y for point in line.points]) * LOGARITHMIC_Y_FROM <= max(ys) for line in lines)
+    is_steep &= all(point.y > 0 for point in points)  # a formula may be 0
     (place_x, x_ticks), y_scale = _choose_x_axis([point.x for point in points]), _choose_y_scale(points, is_steep)
     parts = []
     for index, line in enumerate(lines):
@@ -68,16 +71,20 @@ def draw_study_chart(lines: Sequence[ChartLine], x_label: str, y_label: str) -> 
 
 
 def draw_curve_chart(lines: Sequence[ChartLine], x_label: str, y_label: str, *, is_cumulative: bool = False) -> Markup:
-    """Draws lines of many points, each with a few markers: series, or cumulative distributions as steps."""
+    """Draws lines of many points, with a few markers: series with bands, or cumulative distributions as steps."""
     points = [point for line in lines for point in line.points]
     xs, ys = [point.x for point in points], [point.y for point in points]
     low_x = min(0, *xs) if is_cumulative else min(xs)
     x_scale = AxisScale(low_x, max(xs) if max(xs) > low_x else low_x + 1, LEFT_GUTTER, RIGHT - X_INSET)
+    ys += [point.low for point in points if point.low is not None]
     is_steep = 0 < min(ys) * LOGARITHMIC_Y_FROM <= max(ys)
     y_scale = AxisScale(0, 1, BOTTOM, TOP) if is_cumulative else _choose_y_scale(points, is_steep)
-    parts = []
+    parts: list[Markup] = []
     for index, line in enumerate(lines):
         curve = [(x_scale(point.x), y_scale(point.y)) for point in line.points]
+        if band := [point for point in line.points if point.low is not None and point.high is not None]:
+            edge = [*((point.x, point.low) for point in band), *((point.x, point.high) for point in reversed(band))]
+            parts.insert(0, svg.polyline([(x_scale(x), y_scale(y or 0)) for x, y in edge], f"s{index} band"))
         spacing = ceil(len(curve) / MARKERS_PER_CURVE)
         parts += [_draw_marker(index, *point) for point in curve[spacing * (index + 1) // (len(lines) + 1) :: spacing]]
         if is_cumulative:
@@ -146,7 +153,9 @@ def _draw_line(line: ChartLine, index: int, positions: Sequence[float], y_scale:
     parts = [] if has_categories else [svg.polyline(curve, f"{style} trace", line.name)]
     for x, point in placed:
         if point.low is not None:
-            ends_y = [y_scale(end) for end in (point.low, point.high) if end is not None]
+            # A mean's interval may reach down to 0, which a logarithmic axis lacks.
+            low_y = BOTTOM if y_scale.is_logarithmic and point.low <= 0 else y_scale(point.low)
+            ends_y = [low_y] if point.high is None else [low_y, y_scale(point.high)]
             parts.append(svg.line(x, ends_y[0], x, TOP if point.high is None else ends_y[1], f"{style} range"))
             parts += [svg.line(x - 8, y, x + 8, y, style) for y in ends_y]
         parts.append(_draw_marker(index, x, y_scale(point.y)))
@@ -162,7 +171,8 @@ def _draw_legend(lines: Sequence[ChartLine], y: float) -> tuple[list[Markup], fl
     """Returns its parts, and where the chart ends."""
     parts: list[Markup] = []
     x = LEFT_GUTTER
-    for index, name in enumerate([line.name for line in lines] + ["theory"] * any(line.theory for line in lines)):
+    theory_names = [line.theory_name for line in lines if line.theory][:1]
+    for index, name in enumerate([line.name for line in lines] + theory_names):
         width = 84 + len(name) * LETTER_WIDTH
         if x > LEFT_GUTTER and x + width > CHART_WIDTH:
             x, y = LEFT_GUTTER, y + LEGEND_ROW_HEIGHT

@@ -29,6 +29,7 @@ from ...history.study_folder import BOARDS, FIRMWARE, RIG
 from ...util import resources
 from ...util.toml_reader import TomlTable, spelling_hint
 from .code_files import list_code_files
+from .theory import apply_formulas
 
 MAX_CELLS, MAX_RUNS = 1000, 100_000
 MEASURING_FOLDERS = ("checkers", "execution", "labs/simulated")
@@ -114,6 +115,7 @@ def plan_study(
             fingerprint = hashlib.sha256(ascii(inputs).encode()).hexdigest()[:12]
             cells.append(Cell(settings, campaign, rig_name, rig, firmware, notes, files_hash, fingerprint))
             run_plan = cells[-1].plan_run(seeds[0])
+            apply_formulas(spec.formulas, fitted_campaign, settings)
             if not force:
                 require_checkable_size(run_plan)
     if not any(cell.campaign.checker for cell in cells):  # only its runs show which metrics a check has
@@ -163,7 +165,8 @@ def _validate_spec(spec: SweepSpec, seeds: range) -> None:
 
 def require_known_metrics(spec: SweepSpec, own_names: Iterable[str] = ()) -> None:
     names = [*own_names, *METRIC_LABELS]
-    for name in (*spec.metrics, *filter(None, {spec.against} - {BOARDS})):
+    labelled = [name for name in spec.labels if "." not in name and name not in (BOARDS, RIG, FIRMWARE)]
+    for name in (*spec.metrics, *spec.formulas, *labelled, *filter(None, {spec.against} - {BOARDS})):
         if name not in names and metric_label(name) is None:
             raise UsageError(
                 f"unknown metric {name!r}{spelling_hint(name, names)}; allowed: {', '.join(names)},"

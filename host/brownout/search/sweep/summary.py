@@ -12,9 +12,10 @@ from typing import Any
 
 from ...checkers.analysis.confidence import round_significant
 from ...checkers.analysis.distribution import Figure
-from ...checkers.analysis.run_summary import metric_label, metric_sort_key, summarise_runs
+from ...checkers.analysis.run_summary import MAIN_METRICS, metric_label, metric_sort_key, summarise_mean, summarise_runs
 from ...checkers.expected_violations import merge_outcomes
 from ...config.campaign.fit import fit_campaign_to_rig
+from ...config.campaign.planner import load_custom_code
 from ...config.campaign.settings import format_setting_value, parse_setting_quantity
 from ...history.runs import BUNDLED_FIRMWARE
 from ...history.study_folder import (
@@ -31,11 +32,10 @@ from ...history.study_folder import (
     write_run_tables,
 )
 from ...util.atomic_write import write_text
-from .curves import combine_curves
+from .curves import combine_curves, summarise_spread
 from .grid import Cell, Study
-from .theory import predict_metrics
+from .theory import apply_formulas, predict_metrics
 
-MAIN_METRICS = ("rumour_to_all_ms", "heal_to_agreement_ms", "heal_to_log_catch_up_ms", "fault_unavailable_ms")
 MAX_LISTED_RUNS = 10  # of a cell's runs that are not valid; runs.csv has them all
 OWN_METRIC_KEYS = ("unit", "better", "x_label")
 
@@ -53,10 +53,12 @@ def write_study_tables(study: Study, store: ResultStore) -> dict[str, Any]:
         "keys": list(cells[0]["values"]),
         "against": study.spec.against,
         "main_metrics": list(study.spec.metrics)
-        or [name for name in (*own_metrics, *MAIN_METRICS) if name in names]
+        or [name for name in dict.fromkeys((*study.spec.formulas, *own_metrics, *MAIN_METRICS)) if name in names]
         or names[:1],
         "metrics": {name: metric_label(name) or labels[name] for name in names},
         "own_metrics": own_metrics,
+        "formulas": dict(study.spec.formulas),
+        "labels": dict(study.spec.labels),
         "cells": cells,
     }
     columns = {key: _column_type([cell["values"][key] for cell in cells]) for key in cells[0]["values"]}
@@ -83,6 +85,8 @@ def _summarise_cell(study: Study, cell: Cell, rows: Sequence[RunRow]) -> dict[st
         key: parse_setting_quantity(key, value) if type(value) in (int, float, str) else format_setting_value(value)
         for key, value in cell.settings.items()
     }
+    load_custom_code(campaign.checker, campaign.sources, campaign.program)
+    predictions = predict_metrics(campaign) | apply_formulas(study.spec.formulas, campaign, cell.settings)
     measured_factors = {row.slowdown or 1.0 for row in rows} - {1.0, cell.rig.pace[1]}
     surprises = [row for row in rows if not row.is_expected]
     return {
@@ -94,6 +98,8 @@ def _summarise_cell(study: Study, cell: Cell, rows: Sequence[RunRow]) -> dict[st
         "expected": merge_outcomes(row.expected for row in rows),
         "findings": [_describe_run(study, cell, row) for row in surprises[:MAX_LISTED_RUNS]],
         "metrics": {name: summarise_runs(run_values) for name, run_values in samples.items()},
+        "means": {name: summarise_mean(run_values) for name, run_values in samples.items()},
+        "over_runs": {name: summarise_spread(run_values) for name, run_values in samples.items()},
         "ones": {  # a median says little about a metric that is either 0 or 1
             name: sum(figure[0] == 1 for figure in figures)
             for name, figures in samples.items()
@@ -107,8 +113,7 @@ def _summarise_cell(study: Study, cell: Cell, rows: Sequence[RunRow]) -> dict[st
             if not metric_label(name)
         },
         "theory": {
-            name: {"value": round_significant(value), "model": model}
-            for name, (value, model) in predict_metrics(campaign).items()
+            name: {"value": round_significant(value), "model": model} for name, (value, model) in predictions.items()
         },
     }
 
@@ -135,8 +140,10 @@ def _iter_table_rows(study: Study, store: ResultStore, summaries: Sequence[Any])
 
 
 def _iter_curve_rows(summaries: Sequence[Any]) -> Iterator[list[Any]]:
-    yield [*summaries[0]["values"], "metric", "kind", "x", "y", "marks"]
+    yield [*summaries[0]["values"], "metric", "kind", "x", "y", "marks", "low", "high"]
     for summary in summaries:
         for name, curve in summary["curves"].items():
             marks = " ".join(mark for mark in ("uncertain", "at_most") if summary["metrics"][name].get(mark))
-            yield from ([*summary["values"].values(), name, curve["kind"], x, y, marks] for x, y in curve["points"])
+            band = {x: bounds for x, *bounds in curve.get("band", ())}
+            for x, y in curve["points"]:
+                yield [*summary["values"].values(), name, curve["kind"], x, y, marks, *band.get(x, (None, None))]

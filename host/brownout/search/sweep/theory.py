@@ -1,16 +1,21 @@
-"""Says what the literature predicts for the metrics of a cell. checkers/analysis/theory.py has the formulas.
+"""Says what the user's formulas, and those in checkers/analysis/theory.py, predict for the metrics of a cell.
 
 A prediction is left out if the campaign has a fault that its model does not know. Must not look at results.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from math import prod
 from typing import Any
 
 from ...checkers.analysis import theory
 from ...config.campaign.file import Campaign, FaultSpec
-from ...subjects.protocols.registry import single_board_config
+from ...config.campaign.formula import FormulaError, evaluate_formula
+from ...config.campaign.settings import parse_setting_quantity
+from ...config.campaign.sweep import iter_dotted_keys
+from ...errors import UsageError
+from ...subjects.protocols.registry import option_values, single_board_config
 
 PUSH = (
     "push gossip in rounds, which takes about log₂ n + ln n of them at fan-out 1 without loss. Boards are faster if"
@@ -23,6 +28,34 @@ PUSH_PULL = (
 DEMERS = "table 1 of Demers et al. (1987): rumour mongering with feedback and a counter, on 1,000 sites"
 SWIM = "SWIM's mean time to the first suspicion (Das, Gupta and Motivala, 2002)"
 Predictions = dict[str, tuple[float, str]]  # metric -> (its value, the model)
+
+
+def apply_formulas(formulas: Mapping[str, str], campaign: Campaign, settings: Mapping[str, Any]) -> Predictions:
+    """Evaluates the user's formulas for one cell. Raises UsageError if one is wrong."""
+    predictions, variables = {}, _list_variables(campaign, settings) if formulas else {}
+    for name, text in formulas.items():
+        try:
+            value = evaluate_formula(text, variables)
+        except FormulaError as error:
+            raise UsageError(f"{campaign.source}: sweep.formulas.{name}: {error}") from None
+        if value is not None:
+            predictions[name] = value, text
+    return predictions
+
+
+def _list_variables(campaign: Campaign, settings: Mapping[str, Any]) -> dict[str, float]:
+    """The campaign's numbers by their keys, and by the last parts of these, for which varied keys come first."""
+    written = iter_dotted_keys(campaign.document.values if campaign.document else {})
+    options = {f"protocol.{name}": option_values(name, campaign.options) for name in campaign.protocols}
+    own_options = {key: options[key] for key in options if key.partition(".")[2] + ".py" in campaign.sources}
+    values = {**dict(written), **dict(iter_dotted_keys(own_options)), **settings}
+    numbers = {
+        key: number
+        for key, value in values.items()
+        if type(value) in (int, float, str) and type(number := parse_setting_quantity(key, value)) in (int, float)
+    }
+    in_order = sorted(numbers, key=settings.__contains__)
+    return {key.rpartition(".")[2]: numbers[key] for key in in_order} | {"boards": campaign.boards} | numbers
 
 
 def predict_metrics(campaign: Campaign) -> Predictions:

@@ -156,7 +156,8 @@ SWEEP_VALUES = {"seeds": "7", "metrics": ["residue"], "against": "boards", "rig"
 def test_each_key_of_a_sweep_reaches_the_study(tmp_path):
     shutil.copy(resources.rigs_directory() / "sim.toml", tmp_path / "mine.toml")
     shutil.copytree(resources.firmware_package_directory().parent, tmp_path / "mine")
-    lines = [f"{name} = {json.dumps(SWEEP_VALUES[name])}" for name in SWEEP_KEYS]
+    lines = [f"{name} = {json.dumps(SWEEP_VALUES[name])}" for name in SWEEP_KEYS.without("formulas", "labels")]
+    lines += ['formulas.residue = "deletes * boards"', 'labels.residue = "left out"']
     (tmp_path / "c.toml").write_text("\n".join([GOSSIP, "[sweep]", 'workload.deletes = ["10%"]', *lines]))
     summary = json.loads(
         run_in_process("sweep", "c.toml", "--jobs", "1", "--out", "s", "--json", folder=tmp_path).stdout
@@ -164,6 +165,7 @@ def test_each_key_of_a_sweep_reaches_the_study(tmp_path):
     (row,) = read_study(tmp_path / "s")
     assert (row["seed"], row["rig"], row["firmware"], row["workload.deletes"]) == (7, "mine.toml", "mine", 0.1)
     assert (summary["main_metrics"][0], summary["against"]) == ("residue", "boards")
+    assert (summary["cells"][0]["theory"]["residue"]["value"], summary["labels"]) == (0.4, {"residue": "left out"})
 
 
 # A plan passes these tables on unread, so only a run shows that they take effect.
