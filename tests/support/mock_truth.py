@@ -59,7 +59,7 @@ class MockTruth:
                 continue
             from_ns = max(change.latest_ns for change in changes if change.is_taken) + IN_FLIGHT_NS
             until_ns = min(change.earliest_ns for change in changes if not change.is_taken)
-            faults = [fault for fault in self.figures.run.connectivity.link_faults if fault.fault == outage.fault]
+            faults = [fault for fault in self.figures.run.timeline.link_faults if fault.fault == outage.fault]
             cut_links = {link for fault in faults if fault.effect == "cut" for link in fault.links}
             for source, target in cut_links & readable if until_ns - from_ns > MIN_SILENCE_NS else ():
                 if {source, target} <= networked:

@@ -46,6 +46,7 @@ class Observation:
     def __init__(self):
         self.states, self.links, self.created_ns, self.event_times_ns = [], [], {}, {}
         self.stops = []  # (time, board) whenever one lost its power or halted, even while it was booting
+        self.boots = []  # for each boot: a dictionary of its board, and when it was `powered`, `booted` and `joined`
         self.held, self.history, self.causes, self.stopping = set(), None, {}, set()
 
 
@@ -66,6 +67,11 @@ class ObservedBoard(SimBoard):
     observation = note_links = None
     _state = _observed_generation = None
 
+    def power_on(self, cause="power"):
+        if not self.on:
+            self._boot = {"board": self.name, "powered": self.engine.now_ns, "cause": cause}
+        super().power_on(cause)
+
     def between_messages(self):
         """A step may overwrite an update that it has just written."""
         if isinstance(self.node, Node):
@@ -79,6 +85,9 @@ class ObservedBoard(SimBoard):
         if isinstance(node, Node) and is_new_boot and (gossip := node.protocol("gossip")):
             purge_key = gossip._purge_key
             gossip._purge_key = lambda key: (self.between_messages(), purge_key(key))
+        # A board dates its connection by the last step that had an input.
+        stepped_ns = self.engine.now_ns if is_new_boot else self._stepped_ns
+        self._stepped_ns = self.engine.now_ns if tick or self.inbox else stepped_ns
         super().work(tick=tick)
         if not isinstance(node, Node):
             return
@@ -86,6 +95,10 @@ class ObservedBoard(SimBoard):
         if is_new_boot:
             state = state._replace(is_wiped=node.condition != 0 or node.protocol("deltas") is not None)
             self._last_sequence = 0
+            self._boot |= {"booted": now_ns, "number": node.boot, "has_broker": self.mesh == "mqtt"}
+            observation.boots.append(self._boot)
+        if self.uplink.connected:
+            self._boot.setdefault("joined", stepped_ns)
         while self._last_sequence < node._event_sequence:
             self._last_sequence += 1
             observation.event_times_ns[self.name, node.boot, self._last_sequence] = now_ns
@@ -122,6 +135,8 @@ class ObservedBoard(SimBoard):
         return super()._stand_in(error)
 
     def _note(self, state):
+        if state is None:
+            self._boot.setdefault("stopped", self.engine.now_ns)
         if state != self._state:
             self._state = state
             self.observation.states.append((self.engine.now_ns, self.name, state))

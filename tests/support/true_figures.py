@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 MS = 1_000_000
 TOGETHER = 50 * MS
+JOIN_LIMIT = 15_000 * MS
 CLOCK_ERROR = 5 * MS
 NOTHING = (0, 0)
 REFUSALS = ("busy", "refused", "stale", "unsent")
@@ -185,6 +186,12 @@ class Truth:
                     stops = [stop for stop in observation.stops if stop[0] <= stages["proven"].at_ns]
                     begin = max(at for at, board in stops if board in stages["applied"].boards)
                 is_healed = "healed" in stages
+                reported = stages["healed"].evidence if is_healed else {}
+                boots = [
+                    boot
+                    for boot in observation.boots
+                    if isinstance(entry := reported.get(boot["board"]), dict) and entry.get("boot") == boot["number"]
+                ]
                 faults.append(
                     {
                         "id": fault_id,
@@ -198,6 +205,7 @@ class Truth:
                         "causes": observation.causes[fault_id],
                         "stops": fault_id in observation.stopping,
                         "is_healed": is_healed,
+                        "boots": boots,
                     }
                 )
         return faults
@@ -470,11 +478,27 @@ class Truth:
             },
         }
 
+    def join_end(self, boot):
+        return min(boot.get("joined", math.inf), boot.get("stopped", math.inf), boot["booted"] + JOIN_LIMIT, self.end)
+
+    def recovered(self, fault):
+        """When it was over, and the boards that it restarted had joined."""
+        return max([fault["end"], *(self.join_end(boot) for boot in fault["boots"] if boot["has_broker"])])
+
+    def boot_and_join(self, fault):
+        boots = [Time((boot["booted"] - boot["powered"]) / MS) for boot in fault["boots"]]
+        joins = [
+            Time((self.join_end(boot) - boot["booted"]) / MS, self.join_end(boot) != boot.get("joined"))
+            for boot in fault["boots"]
+            if boot["has_broker"]
+        ]
+        return {"boot": boots, "join": joins}
+
     def fault_row(self, fault):
         begin, end = fault["begin"], fault["end"]
         edges = [self.zero, self.end, *(other[edge] for other in self.faults for edge in ("begin", "end"))]
-        store = self.catch_up_store(end) if self.updates and fault["is_healed"] else None
-        log = self.catch_up_log(end) if "vote" in self.protocols and fault["is_healed"] else None
+        store = self.catch_up_store(self.recovered(fault)) if self.updates and fault["is_healed"] else None
+        log = self.catch_up_log(self.recovered(fault)) if "vote" in self.protocols and fault["is_healed"] else None
         unavailable = self.outage(self.requests["log"] or self.requests["gossip"], begin, end)
         views = {
             name: [time for _, time in self.wrong_views(fault, name == "heal")]
@@ -488,6 +512,10 @@ class Truth:
             "lasted_ms": (end - begin) / MS,
             "unavailable_ms": unavailable and unavailable.ms,
             "converged_ms": None if store is None or store.is_unfinished else store.ms,
+            **{
+                name: write_time(pick(times, 100)) if times else None
+                for name, times in self.boot_and_join(fault).items()
+            },
             "catch_up": {"store": write_time(store), "log": write_time(log)},
             "membership": {
                 name: {"first": write_time(pick(times, 0)), "last": write_time(pick(times, 100))} if times else None
@@ -518,7 +546,8 @@ class Truth:
         )
         answers = [until for planned, until, is_served, *_ in self.requests["log"] if is_served and planned >= healed]
         catch_up = self.catch_up_log if has_log else self.catch_up_store
-        times = {board: catch_up(healed, {board}) for board in fault["boards"]} if has_log or self.updates else {}
+        boards = fault["boards"] if has_log or self.updates else ()
+        times = {board: catch_up(self.recovered(fault), {board}) for board in boards}
         return {
             "fault": fault["id"],
             "kind": fault["kind"],

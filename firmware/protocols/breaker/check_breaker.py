@@ -6,7 +6,7 @@ It must not expect a board to open its breaker if the board may not have noticed
 from itertools import pairwise
 
 from brownout.checkers.analysis.boots import Boot, Outage
-from brownout.checkers.analysis.connectivity import CUT
+from brownout.checkers.analysis.link_faults import CUT
 from brownout.checkers.analysis.run import Run
 from brownout.checkers.evidence import Findings
 from brownout.checkers.membership import detection_bound_ns
@@ -138,7 +138,7 @@ def _is_cut_off_from_majority(run: Run, outage: Outage, board: str) -> bool:
     if board in outage.silenced:
         return 2 * run.weights[board] <= run.total_weight
     # The proof names only the links that happened to carry a message just then.
-    cuts = (cut.links for cut in run.connectivity.link_faults if cut.fault == outage.fault and cut.effect == CUT)
+    cuts = (cut.links for cut in run.timeline.link_faults if cut.fault == outage.fault and cut.effect == CUT)
     cut_links = outage.cut_pairs.union(*cuts)
 
     dark_boards = outage.boards if outage.kind in POWER_CUT_KINDS else frozenset()

@@ -74,8 +74,11 @@ def check(run: Run) -> Check:
     else:
         for key, account in sorted(accounts.items()):
             _check_balance_history(run, key, account, transfers, findings)
-        _check_money_is_conserved(run, findings)
-    _check_blocked_shards(run, wiped_boards, findings)
+        if run.lost_boards:
+            money_text = f"the money cannot be counted without {', '.join(sorted(run.lost_boards))}"
+        else:
+            _check_money_is_conserved(run, findings)
+    _check_blocked_shards(run, [*wiped_boards, *run.lost_boards], findings)
     committed_count = sum(transfer.is_committed for transfer in transfers.values())
     findings.metrics["transfers_committed"] = committed_count
     findings.metrics["transactions_aborted"] = sum(
@@ -368,8 +371,11 @@ def _ends_in_doubt(shard_event: BoardEvent, later_events: Iterable[BoardEvent]) 
     return bool(prepared or shard_event.fields["prepared"])
 
 
-def _check_blocked_shards(run: Run, wiped_boards: list[str], findings: Findings) -> None:
-    """Measures how long shards were in doubt, and checks that none still is once the bound after the faults is over."""
+def _check_blocked_shards(run: Run, forgetful_boards: list[str], findings: Findings) -> None:
+    """Measures how long shards were in doubt, and checks that none still is once the bound after the faults is over.
+
+    forgetful_boards: coordinators that can never tell an outcome, since they or their journals are lost.
+    """
     blocked_ms: Counter[tuple[str, TransactionId]] = Counter()
     for board, boots in run.boots.items():
         for boot in boots:
@@ -384,7 +390,7 @@ def _check_blocked_shards(run: Run, wiped_boards: list[str], findings: Findings)
             for transaction_id, event in unresolved.items():
                 blocked_ms[board, transaction_id] += event.fields["blocked_ms"] + boot.events[-1].now_ms - event.now_ms
                 is_running_at_end = boot is boots[-1] and not run.is_dark_at_end(board)
-                if is_running_at_end and run.names.get(transaction_id[0]) not in wiped_boards:
+                if is_running_at_end and run.names.get(transaction_id[0]) not in forgetful_boards:
                     _report_still_in_doubt(run, board, event, findings)
     findings.metrics["blocked"] = len(blocked_ms)
     findings.metrics["blocked_ms"] = sum(blocked_ms.values())

@@ -252,6 +252,7 @@ class HandOver:
         if now_ms < self._resend_ms:
             return
         if self.from_height and not self.done:
+            self._replace_silent_successor()
             self._announce_status(schema.VOTERS)
             return
         # Remind each absent board, in case its return went unheard, and its successor, in case it has forgotten.
@@ -262,6 +263,16 @@ class HandOver:
                 for to in (board, self._next_proposer(board)):
                     if to and to != self.node.board:
                         self._send(to, board, announcement)
+
+    def _replace_silent_successor(self):
+        # A successor that is down never promises. Its rounds time out anyway, so the next proposer takes its place.
+        waited_ms = self.node.now_ms - (self._resume_ms - self._timeout_ms)
+        if self.successor in self._promises or 3 * waited_ms < self._timeout_ms:
+            return
+        successor = self._next_proposer(self.successor)
+        if successor:
+            self.successor = successor
+            self._complete_if_safe()
 
     def _announce_return(self):
         # Cancels any hand-over by an earlier boot. This is announced at once, since the log may not have grown

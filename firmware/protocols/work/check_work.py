@@ -4,13 +4,14 @@ A block is final once it has the campaign's number of confirmations. Finality is
 block still counts as a violation: it means that the campaign's partitions were too long for its confirmations.
 """
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import pairwise
 
 from brownout.checkers.analysis.boots import Boot
+from brownout.checkers.analysis.mishaps import STALL_KINDS
 from brownout.checkers.analysis.run import Run
 from brownout.checkers.evidence import Findings
-from brownout.history.types import BoardEvent, Check, Operation, Outcome
+from brownout.history.types import BoardEvent, Check, Operation, Outcome, Verdict
 
 PLACE = 120
 HASH_RANGE = 1 << 30  # a block's work is this divided by its target
@@ -55,10 +56,22 @@ def check(run: Run) -> Check:
     )
     if not mined_count:
         return findings.not_tested("no block was mined")
-    return findings.check(
+    result = findings.check(
         f"boards agree on {max(final_heights, default=0)} final blocks;"
         f" {max(0, mined_count - top_height)} of {mined_count} are in no chain"
     )
+    return _doubt_after_long_outage(run, result, required_depth)
+
+
+def _doubt_after_long_outage(run: Run, result: Check, required_depth: int) -> Check:
+    """Boards that mine apart for long enough make different blocks final. If a mishap parted them, that is no bug."""
+    first_violation_ns = result.first["at_s"] * 1e9 if result.first else run.ended_ns
+    for mishap in run.timeline.mishaps_between(0, int(first_violation_ns)) if result.verdict is Verdict.INVALID else ():
+        times_ns = map(run.times.happened_ns, run.of("mined"))
+        if mishap.kind in STALL_KINDS and sum(mishap.overlaps(at_ns, at_ns) for at_ns in times_ns) >= required_depth:
+            detail = f"{result.detail}; {mishap.detail}, and the boards may have mined apart meanwhile"
+            return replace(result, verdict=Verdict.UNKNOWN, detail=detail)
+    return result
 
 
 def required_confirmations(run: Run) -> int:

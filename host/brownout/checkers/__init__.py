@@ -21,12 +21,13 @@ from ..history.types import EXAMINATION_KEY, Check, History, Verdict
 from ..subjects.protocols.operations import LOG_OPERATIONS
 from ..subjects.protocols.registry import PROTOCOLS
 from ..util import resources
-from . import crashes, lab_failure, telemetry, under_load, workload
+from . import crashes, telemetry, workload
 from .analysis import compute_coverage, compute_metrics
 from .analysis.figures import RunFigures
 from .analysis.first_violation import describe_first_violation
 from .analysis.run import Run
 from .analysis.timebase import CAMPAIGN_CLOCK, CLOCK_KEY, TimeConverter
+from .second_opinion import run_excusing_surroundings
 
 # The check modules, in the order in which the verdict lists them. Each runs if the boards have loaded one of the
 # protocols, or served one of the operations, listed with it; if none is listed it always runs. They load on demand.
@@ -130,12 +131,6 @@ def run_checks(history: History, run: Run | None = None) -> list[Check]:
     return downgrade_if_nothing_tested(checks) if run.piece.is_whole else checks
 
 
-def run_excusing_surroundings(run: Run, run_some_checks: Callable[[Run], list[Check]]) -> list[Check]:
-    """Runs checks so that a busy machine improves no verdict, and a failure of the lab is blamed on no board."""
-    checks = under_load.run_checks_allowing_for_load(run, run_some_checks)
-    return lab_failure.excuse_lab_failure(run, checks, run_some_checks)
-
-
 def downgrade_if_nothing_tested(checks: list[Check]) -> list[Check]:
     """Makes `telemetry`, and so the run, `unknown` if no check of the system under test had anything to test."""
     if overall_verdict(checks) is not Verdict.VALID or any(
@@ -236,6 +231,11 @@ def build_verdict(history: History, checks: list[Check], run: Run | None = None)
         "coverage": compute_coverage(history),
         CLOCK_KEY: CAMPAIGN_CLOCK,
     }
+    # How much was judged concerns the whole run, so it stands beside the verdict and not among one check's metrics.
+    for check_document in check_documents:
+        if check_document["name"] == "faults":
+            metrics = check_document["metrics"]
+            document |= {name: metrics.pop(name) for name in ("judged", "mishaps") if name in metrics}
     if is_outage_test:
         from .outage import kind_results, provisions
 

@@ -76,7 +76,7 @@ def check_spread_deadline(run: Run, findings: Findings, meter: SpreadMeter) -> N
     """Checks that the boards caught up in time after the last heal, and that each later update spread in time."""
     healed_ns, piece = run.last_heal_ns, run.piece
     if run.lost_boards:
-        meter = SpreadMeter(meter.holdings, run.connectivity.without(run.lost_boards), run.ended_ns)
+        meter = SpreadMeter(meter.holdings, run.timeline.without(run.lost_boards), run.ended_ns)
     cases = (
         [(healed_ns, meter.catch_up(healed_ns), "the updates that they had missed before the last heal")]
         if run.outages and piece.has(healed_ns)
@@ -103,6 +103,8 @@ def check_spread_deadline(run: Run, findings: Findings, meter: SpreadMeter) -> N
             last_merge = min(
                 run.of("merged"), key=lambda event: abs(run.times.happened_ns(event) - until_ns), default=None
             )
+            if run.timeline.is_deadline_void(from_ns, until_ns, run.converge_ns):
+                continue
             if duration.is_uncertain:
                 findings.open(f"{detail}, but events are missing", last_merge)
             else:

@@ -13,6 +13,7 @@ from dataclasses import replace
 from ..config.faults.kinds import kind_named, kinds_where
 from ..history.types import Check, FaultStage
 from .analysis.boots import Outage
+from .analysis.mishaps import MishapKind
 from .analysis.run import Run
 from .analysis.unplanned import DEGRADING_KINDS, SELF_RECOVERY_GRACE_NS
 from .evidence import Findings
@@ -60,8 +61,8 @@ def check(run: Run) -> Check:
             )
             continue
         if any(
-            failure.what == board and failure.from_ns <= at_ns <= failure.until_ns + RESUME_GRACE_NS
-            for failure in run.troubles
+            (mishap.kind, mishap.subject) == (MishapKind.BOARD_SUSPENDED, board)
+            for mishap in run.timeline.mishaps_between(at_ns - RESUME_GRACE_NS, at_ns)
         ):
             findings.open(f"{board} was suspended, which may explain {crash['error']}, at {run.moment(at_ns)}", entry)
             continue

@@ -68,7 +68,7 @@ def _check_quiet_time(run: Run, findings: Findings, protocol: str, state_label: 
     from_ns = until_ns - run.converge_ns
     is_quiet = workload["quiet_s"] * 1e9 >= run.converge_ns and not any(run.outages_in(from_ns, until_ns))
     is_changing = any(from_ns < update.at_ns < until_ns for update in meter.holdings.updates)
-    divergence = Divergence(meter.holdings, run.connectivity.without(run.lost_boards), run.ended_ns)
+    divergence = Divergence(meter.holdings, run.timeline.without(run.lost_boards), run.ended_ns)
     if not is_quiet or is_changing or divergence.is_blind(from_ns, until_ns):
         return
     if any(start_ns <= from_ns and until_ns <= end_ns for start_ns, end_ns in divergence.periods_ns):
@@ -84,7 +84,7 @@ def _check_deadline(run: Run, findings: Findings, protocol: str, state_label: st
         return
     writes_ns = (end_time_ns(operation) for operation in run.history.operations if operation.value is not None)
     quiet_since_ns = max([run.last_heal_ns, *writes_ns, *(update.at_ns for update in meter.holdings.updates[-1:])])
-    divergence = Divergence(meter.holdings, run.connectivity.without(run.lost_boards), run.ended_ns)
+    divergence = Divergence(meter.holdings, run.timeline.without(run.lost_boards), run.ended_ns)
     # A state that goes on changing by itself may differ again and again: the first agreement counts.
     agreed_ns = next(
         (until_ns for from_ns, until_ns in divergence.periods_ns if from_ns <= quiet_since_ns < until_ns),

@@ -126,6 +126,11 @@ class Findings:
         """The questions that the record leaves open, as text."""
         return [detail for detail, _ in self._findings_by_verdict[Verdict.UNKNOWN]]
 
+    @property
+    def questions(self) -> list[FindingEntry]:
+        """The same with their evidence."""
+        return list(self._findings_by_verdict[Verdict.UNKNOWN])
+
     def wrong(
         self,
         detail: str,
@@ -166,12 +171,16 @@ class Findings:
     ) -> None:
         """Reports a missed deadline: invalid if the boards had the whole time undisturbed, otherwise unknown.
 
-        until_ns: when it finally happened; None if it had not by the end of the run. context: as for `wrong`.
+        until_ns: when it finally happened; None if it had not by the end of the run. If it happened in time after a
+            mishap, the deadline is not judged. context: as for `wrong`.
         """
-        had_time = run.seen_ns(since_ns, run.ended_ns if until_ns is None else until_ns) >= bound_ns
-        if had_time and (run.finished or until_ns is not None):
-            self.wrong(detail, *evidence, causes=[deadline(since_ns, bound_ns)], context=context)
+        if until_ns is None:  # only the end of the run shows it, so the boards need the whole time before that end
+            stretches = [(run.ended_ns - run.seen_ns(since_ns, run.ended_ns), run.ended_ns)] if run.finished else []
         else:
+            stretches = run.timeline.clear_stretches(since_ns, until_ns)
+        if starts_ns := [start_ns for start_ns, end_ns in stretches if end_ns - start_ns >= bound_ns]:
+            self.wrong(detail, *evidence, causes=[deadline(starts_ns[0], bound_ns)], context=context)
+        elif until_ns is None or not run.timeline.is_deadline_void(since_ns, until_ns, bound_ns):
             self.open(f"{detail}; {run.reserve}", *evidence)
 
     def measure(self, name: str, value: Any, unit: str = "", better: str | None = "lower") -> None:

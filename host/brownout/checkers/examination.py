@@ -18,13 +18,13 @@ WRONG = (
 
 def check(run: Run) -> Check:
     findings, record = Findings("examination"), run.history.manifest[EXAMINATION_KEY]
-    if run.lacks_quorum:
-        return findings.not_tested("faults have taken too many voters for good")
+    if run.lacks_quorum or (run.lost_boards and run.whole.lacks_quorum):
+        return findings.not_tested("too many voters are gone for good")
     if "failures" not in record:
         return findings.not_tested("the run ended before its closing examination was over")
     whole = run.whole
     operations = {(one.client, one.request): one for one in whole.history.operations if one.purpose == CLOSING}
-    for failure in record["failures"]:
+    for failure in (failure for failure in record["failures"] if failure["board"] not in run.lost_boards):
         evidence = [operations[client, request] for client, request in failure["requests"]]
         board, limit_ns = failure["board"], int(failure["limit_s"] * 1e9)
         detail = f"after the last fault, {board} did not {failure['must']} within {failure['limit_s']:g} s"

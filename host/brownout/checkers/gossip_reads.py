@@ -43,7 +43,7 @@ def _compare_reads_of_boot(run: Run, boot: Boot, reads: Sequence[Operation], fin
         whole_events = (event for event in reversed(boot.events) if event.sequence <= boot.whole_until)
         until_ns = next((run.times.happened_ns(event) - CLOCK_ERROR_NS for event in whole_events), 0)
         reads = [read for read in reads if not run.was_late(read.invoked_ns, until_ns)]
-    elif not boot.is_whole or (run.is_time_unsure and not is_last):
+    elif not boot.is_whole or (not is_last and run.is_time_unsure_between(from_ns, until_ns or from_ns)):
         return 0
     changes_by_key: dict[str, list[BoardEvent]] = defaultdict(list)
     for event in boot.of(UPDATE_KINDS):
@@ -70,4 +70,5 @@ def _compare_reads_of_boot(run: Run, boot: Boot, reads: Sequence[Operation], fin
 
 def _may_precede(run: Run, event: BoardEvent, read: Operation) -> bool:
     """Whether a change whose report came after the request may have happened before the answer."""
-    return run.is_time_unsure or run.life_of(event).done_ns(event) <= (read.finished_ns or 0) + CLOCK_ERROR_NS
+    is_time_unsure = run.is_time_unsure_between(read.invoked_ns, event.received_ns)
+    return is_time_unsure or run.life_of(event).done_ns(event) <= (read.finished_ns or 0) + CLOCK_ERROR_NS

@@ -33,7 +33,7 @@ def describe_survivors(run: Run, findings: Findings) -> str:
     if not run.lost_boards:
         return ""
     cuts = (outage for outage in run.outages if outage.kind in POWER_OFF_KINDS and run.is_lasting(outage.fault))
-    cut_off = run.lost_boards.difference(*(cut.boards for cut in cuts))
+    cut_off = run.lost_boards.difference(*(cut.boards for cut in cuts), (absence.board for absence in run.absences))
     survivor_count = findings.metrics["survivors"] = len(run.boards) - len(run.lost_boards)
     if not survivor_count:
         findings.open("no board survived, so no final state can be judged")

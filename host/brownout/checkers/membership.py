@@ -156,14 +156,15 @@ def _is_suspicion_overlong(run: Run, suspicion: BoardEvent, death: BoardEvent) -
     overdue_ms = range(suspicion.now_ms + max_ms, death.now_ms - PROBE_SLACK_NS // 1_000_000)
     if not any(event.now_ms in overdue_ms for event in run.life_of(death).events):
         return False
-    return _is_judged_strictly(run, death) and not run.disturbed(death.board, suspicion.received_ns, death.received_ns)
+    since_ns = run.times.happened_ns(suspicion)
+    return _is_judged_strictly(run, death, since_ns) and not run.disturbed(death.board, since_ns, death.received_ns)
 
 
-def _is_judged_strictly(run: Run, event: BoardEvent) -> bool:
-    """Whether all earlier changes of that boot are known, and on time."""
+def _is_judged_strictly(run: Run, event: BoardEvent, since_ns: int) -> bool:
+    """Whether all earlier changes of that boot are known, and nothing has delayed the boards since that time."""
     boot = run.life_of(event)
     is_recorded = boot.whole_until >= event.sequence and "member" not in boot.left_out.values()
-    return is_recorded and not run.is_time_unsure and run.has_examination
+    return is_recorded and not run.is_time_unsure_between(since_ns, event.received_ns) and run.has_examination
 
 
 def _check_deaths_are_revoked(run: Run, views: dict[tuple[str, str], list[BoardEvent]], findings: Findings) -> None:
@@ -179,7 +180,7 @@ def _check_deaths_are_revoked(run: Run, views: dict[tuple[str, str], list[BoardE
                 continue
             boot = run.life_of(death)
             from_ns, until_ns = boot.done_ns(death), boot.done_ns(revival)
-            if until_ns - from_ns < bound_ns or not _is_judged_strictly(run, revival):
+            if until_ns - from_ns < bound_ns or not _is_judged_strictly(run, revival, until_ns - bound_ns):
                 continue
             calm_from_ns = max(
                 (
@@ -187,7 +188,12 @@ def _check_deaths_are_revoked(run: Run, views: dict[tuple[str, str], list[BoardE
                     run.past.horizon_ns,
                     find_noise_end_ns(run),
                     *(outage.until_ns or run.ended_ns for outage in run.outages_in(from_ns, until_ns)),
-                    *(start_ns for start_ns in run.begun(observed, from_ns) if start_ns <= until_ns),
+                    *(
+                        up.joined_ns
+                        for board in (observer, observed)
+                        for up in run.timeline.uptimes[board]
+                        if up.from_ns <= until_ns
+                    ),
                     *(until_ns for event in run.of("degraded") if event.board == observed),
                 )
             )
@@ -323,7 +329,8 @@ def _is_detection_late(run: Run, outage: Outage, death: BoardEvent) -> bool:
     """Counts from the fault's proof. News of the board's last incarnation may start the suspicion once more."""
     proofs_ns = (record.at_ns for record in run.fault_records[outage.fault] if record.stage is FaultStage.PROVEN)
     due_ns = max([outage.from_ns, find_noise_end_ns(run), *proofs_ns]) + 2 * detection_bound_ns(run)
-    return run.life_of(death).done_ns(death) > due_ns and not run.has_lasting_noise and _is_judged_strictly(run, death)
+    is_late = run.life_of(death).done_ns(death) > due_ns
+    return is_late and not run.has_lasting_noise and _is_judged_strictly(run, death, outage.from_ns)
 
 
 def _was_dead_when_due(run: Run, outage: Outage, view: list[tuple[int, BoardEvent]]) -> bool:

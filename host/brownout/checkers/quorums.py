@@ -1,4 +1,4 @@
-"""Says which voters could have made progress together for a whole span of time. It reads connectivity.py's timeline.
+"""Says which voters could have made progress together for a whole span of time. It reads the timeline.
 
 Gives no verdicts. Where the record leaves a doubt, a board or a link does not count.
 """
@@ -14,9 +14,10 @@ from itertools import permutations
 
 from ..config.faults.kinds import kinds_where
 from ..subjects.protocols.registry import ALL_VOTERS, HUB
+from .analysis.board_lives import NEVER_NS
 from .analysis.boots import Boot
-from .analysis.connectivity import CUT, DOUBTFUL, HOST, NEVER_NS, SLOWED, Link, LinkFault
 from .analysis.interval_index import IntervalIndex
+from .analysis.link_faults import CUT, DOUBTFUL, HOST, SLOWED, Link, LinkFault
 from .analysis.run import Run, implied_next_height
 
 # A board that one of these affects may run, but is not expected to keep up. The other kinds show in the timeline.
@@ -44,7 +45,7 @@ class QuorumTimeline:
         if noise_end_ns := find_noise_end_ns(run):
             absences += [(board, 0, noise_end_ns) for board in run.voters]
         self._absences = IntervalIndex(absences, lambda absence: absence[1:])
-        period_starts_ns = (period.from_ns for period in run.connectivity.periods)
+        period_starts_ns = (period.from_ns for period in run.timeline.periods)
         self._changes_ns = sorted({*period_starts_ns, *(until_ns for _, _, until_ns in absences)})
         self._links_impaired_by = cache(self._find_impaired_links)
         self._find_members = cache(self._find_members_uncached)
@@ -59,7 +60,7 @@ class QuorumTimeline:
         weights = run.weights_at(max(1, run.highest(from_ns)))
         if weights is None:
             return frozenset()
-        periods = run.connectivity.periods_between(from_ns, until_ns - 1)
+        periods = run.timeline.periods_between(from_ns, until_ns - 1)
         absent = {board for board, *span in self._absences.iter_overlapping(from_ns, until_ns - 1) if span[1] > from_ns}
         boards = frozenset(weights).intersection(*(period.running for period in periods)) - absent
         members = self._find_members(boards, self._faulty_links(from_ns, until_ns), tuple(weights.items()))
@@ -75,14 +76,14 @@ class QuorumTimeline:
 
     def boot_during(self, board: str, from_ns: int, until_ns: int) -> Boot | None:
         """The boot that ran for this whole span, if there is one."""
-        uptimes = self._run.connectivity.uptimes[board]
+        uptimes = self._run.timeline.uptimes[board]
         return next((up.boot for up in uptimes if up.from_ns <= from_ns and until_ns <= up.until_ns), None)
 
     def can_serve_clients(self, board: str, from_ns: int, until_ns: int) -> bool:
         return self._faulty_links(from_ns, until_ns).isdisjoint(((HOST, board), (board, HOST)))
 
     def _faulty_links(self, from_ns: int, until_ns: int) -> frozenset[Link]:
-        periods = self._run.connectivity.periods_between(from_ns, until_ns - 1)
+        periods = self._run.timeline.periods_between(from_ns, until_ns - 1)
         return frozenset().union(*(self._links_impaired_by(period.link_faults) for period in periods))
 
     def _find_impaired_links(self, faults: tuple[LinkFault, ...]) -> frozenset[Link]:

@@ -16,8 +16,9 @@ from ..consistency.workloads import MODELS
 from ..consistency.workloads.counter import COUNTER, parse_counter_value
 from ..consistency.workloads.data_flow import list_seen_values, list_written_values
 from ..history.types import CARRIED_KEY, Operation
-from .analysis.connectivity import CUT, Link, Period
+from .analysis.link_faults import CUT, Link
 from .analysis.run import Run
+from .analysis.timeline import Period
 from .evidence import Findings
 
 SLACK_NS = 50_000_000  # a fault is recorded as healed a moment after its rules were removed
@@ -27,7 +28,7 @@ def report_side_channel(run: Run, findings: Findings) -> list[str]:
     """Reports the first value that went from board to board without a message. Returns the faults that this voids."""
     if not run.history.plan.get("program"):
         return []
-    link_faults = [fault for fault in run.connectivity.link_faults if not fault.frozen]
+    link_faults = [fault for fault in run.timeline.link_faults if not fault.frozen]
     fault_ids = [
         outage.fault for outage in run.outages_in_piece if any(fault.fault == outage.fault for fault in link_faults)
     ]
@@ -62,17 +63,17 @@ class _MessagePaths:
     def is_restricted_at(self, read: Operation) -> bool:
         """Whether anything can be unexplained at this read: some board never sends, or some link is cut."""
         has_silent_board = len(self._senders | self._service_users) < len(self._run.boards)
-        return has_silent_board or bool(self._cut_links(self._run.connectivity.period_at(read.invoked_ns)))
+        return has_silent_board or bool(self._cut_links(self._run.timeline.period_at(read.invoked_ns)))
 
     def period_start_ns(self, read: Operation) -> int:
-        return self._run.connectivity.period_at(read.invoked_ns).from_ns
+        return self._run.timeline.period_at(read.invoked_ns).from_ns
 
     def can_explain(self, write: Operation, read: Operation) -> bool:
         assert read.finished_ns is not None
         if write.invoked_ns > read.finished_ns:
             return False
         # Only a link that was cut for the whole time between the two cannot have carried the value.
-        first, *others = self._run.connectivity.periods_between(write.invoked_ns, read.finished_ns + SLACK_NS)
+        first, *others = self._run.timeline.periods_between(write.invoked_ns, read.finished_ns + SLACK_NS)
         cut_links = self._cut_links(first)
         for period in others:
             if not (cut_links := cut_links & self._cut_links(period)):

@@ -22,6 +22,7 @@ from .analysis.run import Run
 from .analysis.run_index import BROKER_KINDS, POWER_OFF_KINDS
 from .analysis.views import RESEND_NS
 from .evidence import Findings, step
+from .judged_share import unjudged_percent
 
 DEFAULT_MIN_OPERATIONS = 10
 NON_SAFETY_MARKER = "none of them a safety event"  # marks a gap that can hide only membership and metrics
@@ -46,9 +47,10 @@ def check(run: Run) -> Check:
         findings.open("the run was interrupted before its end" + (f": {reason}" if reason else ""), *evidence)
     for line in run.history.manifest.get("damage", ()):
         findings.open(f"the run's folder is damaged: {line}")
-    _report_host_lag(run, findings)
-    _report_event_gaps(run, findings)
-    console_note = _report_console_gaps(run, findings)
+    _measure_host_load(run, findings)
+    lost_count = _report_event_gaps(run, findings)
+    gap_note = f"; {lost_count} events were lost in mishaps, whose time is not judged" if lost_count else ""
+    gap_note += _report_console_gaps(run, findings)
     _report_incomplete_boots(run, findings)
     _check_operation_count(run, findings)
     event_count = findings.count("events", len(run.piece.select(run.history.events)))
@@ -57,12 +59,12 @@ def check(run: Run) -> Check:
         "" if run.history.plan.get("under_test") else f"; {findings.metrics['operations_done']} operations done"
     )
     result = findings.check(
-        f"{event_count} events from {boot_count} boots{'' if console_note else ', with no gaps'}{operations_text}"
+        f"{event_count} events from {boot_count} boots{'' if gap_note else ', with no gaps'}{operations_text}"
     )
     return replace(
         result,
         detail=result.detail
-        + console_note
+        + gap_note
         + _describe_dropped_events(run, findings)
         + _describe_malformed_events(run, findings)
         + _describe_lost_frames(run, findings),
@@ -132,15 +134,9 @@ def _describe_lost_frames(run: Run, findings: Findings) -> str:
     )
 
 
-def _report_host_lag(run: Run, findings: Findings) -> None:
-    """Reports the times in which the host read events late. Their timestamps are unreliable."""
+def _measure_host_load(run: Run, findings: Findings) -> None:
+    """Gives the figures of the host's load. The times in which it read events late are mishaps of the timeline."""
     lag = run.history.manifest.get("host_lag", {})
-    for from_ns, until_ns in (period for period in run.late_ns if run.piece.has(period[0])):
-        detail = (
-            f"the host was too slow: from {run.moment(from_ns)} to {run.moment(until_ns)} the boards' events reached"
-        )
-        detail += f" its record more than {lag['bound_ms']} ms late; use fewer boards, or check what else runs on it"
-        findings.open(detail, {"from_ns": from_ns, "until_ns": until_ns})
     if "worst_ms" in lag:
         findings.metrics["host_lag_worst_ms"] = lag["worst_ms"]
     if "processor" in run.history.manifest:
@@ -160,30 +156,53 @@ def _is_gap_in_piece(run: Run, gap: Gap) -> bool:
     return run.piece.is_whole or run.piece.has(next(later_times_ns, None))
 
 
-def _report_event_gaps(run: Run, findings: Findings) -> None:
-    silent_boot_count = non_safety_count = 0
+def _report_event_gaps(run: Run, findings: Findings) -> int:
+    """Returns how many events mishaps have destroyed, if the campaign allows that."""
+    silent_boot_count = non_safety_count = unjudged_count = 0
     for gap in (gap for gap in run.history.gaps if _is_gap_in_piece(run, gap)):
         if gap.first == 0:
             if _may_have_lost_power_before_reporting(run, gap.board, gap.boot):
                 silent_boot_count += 1
             else:
                 findings.open(f"boot {gap.boot} of {gap.board} was never heard ({gap.reason})", asdict(gap))
-        elif NON_SAFETY_MARKER in gap.reason and any(
-            outage.kind in BROKER_KINDS or gap.board in outage.boards for outage in run.outages
+        elif NON_SAFETY_MARKER in gap.reason and (
+            any(outage.kind in BROKER_KINDS or gap.board in outage.boards for outage in run.outages)
+            or _was_lost_in_mishap(run, gap.board, gap.boot, gap.first, gap.last)
         ):
             non_safety_count += gap.last - gap.first + 1
+        elif _may_stay_unjudged(run, gap.board, gap.boot, gap.first, gap.last):
+            unjudged_count += gap.last - gap.first + 1
         else:
             detail = f"events {gap.first} to {gap.last} of {gap.board}, boot {gap.boot}, never arrived ({gap.reason})"
             findings.open(detail, asdict(gap))
     recorded_gaps = {(gap.board, gap.boot, gap.first) for gap in run.history.gaps}
     for event in run.piece.select(run.of("lost_events")):
         first_sequence, last_sequence = event.fields["first"], event.fields["last"]
-        if (event.board, event.boot, first_sequence) not in recorded_gaps and not _did_lost_events_arrive(run, event):
+        if (event.board, event.boot, first_sequence) in recorded_gaps or _did_lost_events_arrive(run, event):
+            continue
+        if not _may_stay_unjudged(run, event.board, event.boot, first_sequence, last_sequence):
             findings.open(
                 f"{event.board} lost its events {first_sequence} to {last_sequence}, boot {event.boot}", event
             )
     findings.count("boots_cut_before_they_spoke", silent_boot_count)
     findings.count("events_lost_with_the_broker", non_safety_count)
+    return run.piece.add_up("telemetry.lost_in_mishaps", unjudged_count)
+
+
+def _was_lost_in_mishap(run: Run, board: str, boot_number: int, first: int, last: int) -> bool:
+    """Whether a mishap overlaps the time between the events that arrived before and after these."""
+    events = next((boot.events for boot in run.boots.get(board, ()) if boot.number == boot_number), [])
+    before = next((event for event in reversed(events) if event.sequence < first), None)
+    after = next((event for event in events if event.sequence > last), None)
+    if before is None or after is None:
+        return False
+    from_ns, until_ns = run.times.happened_ns(before), run.times.happened_ns(after) + RESEND_NS
+    return any(start_ns <= until_ns and end_ns >= from_ns for start_ns, end_ns in run.timeline.void_periods_ns)
+
+
+def _may_stay_unjudged(run: Run, board: str, boot_number: int, first: int, last: int) -> bool:
+    """Events that a mishap has destroyed may be missing only if the campaign can do without some of its faults."""
+    return unjudged_percent(run) > 0 and _was_lost_in_mishap(run, board, boot_number, first, last)
 
 
 def _did_lost_events_arrive(run: Run, loss_event: BoardEvent) -> bool:

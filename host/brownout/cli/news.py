@@ -1,4 +1,4 @@
-"""Prints what the judging finds while a run goes on, and notifies at the first violation."""
+"""Prints what the judging finds while a run goes on, and notifies when that cannot wait for the end."""
 
 from __future__ import annotations
 
@@ -12,28 +12,38 @@ from ..output.report.convergence import describe_headline_figures
 from . import series
 
 LABEL_WIDTH = 30
-MIN_REMAINING_S = 30.0  # nearer to the end of a campaign, the notification waits for the report
+MIN_REMAINING_S = 30.0  # nearer to the end of a campaign, the notification of a violation waits for the report
+MAX_MISHAP_NOTIFICATIONS = 5  # a board with a loose cable must not page anybody all night
 
 
 class NewsPrinter:
-    """notify_command: runs once, at the first violation of any run. The run does not wait for it."""
+    """notify_command: runs at the first violation of any run, at a mishap that needs a person, and when a run can no
+    longer end valid. The run does not wait for it.
 
-    def __init__(self, notify_command: str | None, *, as_json: bool) -> None:
+    stops_at_violation: the run then ends, and notifies anyway.
+    """
+
+    def __init__(self, notify_command: str | None, *, as_json: bool, stops_at_violation: bool = False) -> None:
         self._notify_command, self._as_json = notify_command, as_json
-        self._notification: threading.Thread | None = None
-        self._violated_runs: set[tuple[str, int]] = set()
+        self._notifications: list[threading.Thread] = []
+        self._may_notify_violation = not stops_at_violation
+        self._mishap_notification_count = 0
+        self._last_notified_s: dict[tuple[str, int], float] = {}  # run -> the time of its last mishap that notified
+        self._outlooks: dict[tuple[str, int], str] = {}  # run -> what stands in for "valid so far"
 
     def show(self, print_line: Callable[[str], None], campaign: Campaign, seed: int, news: Mapping[str, Any]) -> None:
-        minutes, seconds = divmod(max(0, int(news["at_s"])), 60)
+        run = campaign.name, seed
         if news["type"] == "violation":
-            self._violated_runs.add((campaign.name, seed))
+            self._outlooks[run] = "INVALID earlier"
             found = f"{news['check']}: {news['detail']}"
             text = f"{' '.join([*news['faults'], news['when']]):{LABEL_WIDTH}}   INVALID {found}"
-            if campaign.duration_s - news["at_s"] >= MIN_REMAINING_S and not campaign.expects:
-                self._notify(Path(news["folder"]), {"campaign": campaign.name, "seed": seed, "found": found})
+            is_early = campaign.duration_s - news["at_s"] >= MIN_REMAINING_S
+            if self._may_notify_violation and is_early and not campaign.expects:
+                self._may_notify_violation = False
+                self._notify(news, run, "invalid", found)
         elif news["type"] == "fault":
             label = f"{news['fault']} {news['kind']} {news['boards']}"
-            status = "INVALID earlier" if (campaign.name, seed) in self._violated_runs else "valid so far"
+            status = self._outlooks.get(run, "valid so far") if news.get("is_judged", True) else "not judged"
             parts = (
                 f"{label:{LABEL_WIDTH}}",
                 describe_headline_figures(news),
@@ -42,19 +52,38 @@ class NewsPrinter:
             text = "   ".join(filter(None, parts))
         else:
             text = news["text"]
-        print_line(f"{minutes // 60:02}:{minutes % 60:02}:{seconds:02}  {text}")
+            self._follow_mishap(news, run)
+        minutes, seconds = divmod(max(0, int(news["at_s"])), 60)
+        print_line(f"{news.get('time_of_day') or f'{minutes // 60:02}:{minutes % 60:02}:{seconds:02}'}  {text}")
 
-    def _notify(self, run_folder: Path, row: Mapping[str, Any]) -> None:
-        if self._notify_command is not None and self._notification is None:
-            rows = [{**row, "verdict": "invalid", "name": run_folder.name}]
-            self._notification = threading.Thread(
-                target=series.run_notify_command,
-                args=(self._notify_command, 1, rows, run_folder.parent),
-                kwargs={"as_json": self._as_json, "is_running": True},
-                name="notify",
-            )
-            self._notification.start()
+    def _follow_mishap(self, news: Mapping[str, Any], run: tuple[str, int]) -> None:
+        is_hopeless = news["type"] == "outlook" and not news["can_be_valid"]
+        if is_hopeless:
+            self._outlooks.setdefault(run, "UNKNOWN at best")
+        elif news["type"] == "outlook" and self._outlooks.get(run) == "UNKNOWN at best":
+            del self._outlooks[run]
+        # A lost board and the changed outlook that follows from it are one call for a person.
+        is_follow_up = is_hopeless and news["at_s"] - self._last_notified_s.get(run, -MIN_REMAINING_S) < MIN_REMAINING_S
+        needs_person = (is_hopeless and not is_follow_up) or news.get("needs_person")
+        if needs_person and self._mishap_notification_count < MAX_MISHAP_NOTIFICATIONS:
+            self._mishap_notification_count += 1
+            self._last_notified_s[run] = news["at_s"]
+            self._notify(news, run, "unknown", news["text"])
+
+    def _notify(self, news: Mapping[str, Any], run: tuple[str, int], verdict: str, found: str) -> None:
+        if self._notify_command is None:
+            return
+        folder = Path(news["folder"])
+        rows = [{"campaign": run[0], "seed": run[1], "found": found, "verdict": verdict, "name": folder.name}]
+        notification = threading.Thread(
+            target=series.run_notify_command,
+            args=(self._notify_command, series.combine_exit_codes([verdict]), rows, folder.parent),
+            kwargs={"as_json": self._as_json, "is_running": True},
+            name="notify",
+        )
+        self._notifications.append(notification)
+        notification.start()
 
     def wait_for_notification(self) -> None:
-        if self._notification is not None:
-            self._notification.join()
+        for notification in self._notifications:
+            notification.join()

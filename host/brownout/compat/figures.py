@@ -10,7 +10,7 @@ from typing import Any
 
 from markupsafe import Markup
 
-from ..checkers.analysis.connectivity import NEVER_NS
+from ..checkers.analysis.board_lives import NEVER_NS
 from ..checkers.analysis.figures import measure_run
 from ..checkers.analysis.latency import VOTE_DELAY_NAMES, DecisionTiming
 from ..checkers.analysis.recovery import FaultRecovery, time_recoveries

@@ -33,12 +33,13 @@ PACKAGES = expand_rows(
 MODULES = expand_rows(
     {
         "": "campaign=runner disk=errors each=errors run=runner",
-        "checkers": "checkers.items=gossip_store checkers.offered=library checkers.own=custom checkers.said=vote_index",
+        "checkers": "checkers.items=gossip_store checkers.offered=library checkers.own=custom checkers.said=vote_index"
+        " checkers.lab_failure=second_opinion checkers.under_load=second_opinion",
         "checkers.analysis": "analysis.convergence=gossip_spread analysis.course=run_index"
         " analysis.first_broken=first_violation analysis.in_time=interval_index"
         " analysis.intervals=confidence analysis.lives=boots analysis.measures=run_metrics"
         " analysis.moments=timebase analysis.outside=uptime analysis.record=run_database"
-        " checkers.run",
+        " checkers.run checkers.analysis.connectivity=timeline",
         "cli": "cli.curve=explore cli.replay_shown=replay_output pytest_plugin",
         "cli.benchmarks": "bench.board_costs=chip bench.checkout=simulator bench.event_load=ingest"
         " bench.figures=measurements bench.growth=checking bench.load_costs=chip"

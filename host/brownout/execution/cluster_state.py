@@ -10,6 +10,8 @@ from collections import deque
 from collections.abc import Callable, Container, Iterable
 from functools import partial
 
+from brownout_node.core import schema
+
 from ..errors import UsageError
 from ..history.types import BoardEvent, Operation
 from ..subjects.protocols.registry import CHANGE, EVENT_ROLES, HOLDS, LEADER_EVENTS, custom_protocols, filter_protocols
@@ -20,7 +22,8 @@ PROPOSAL_IN_FLIGHT = "proposal in flight"
 # The kinds of event that callers wait for, besides the protocols' own (EVENT_ROLES). Most events of a run are ignored.
 TRACKED_EVENT_KINDS = frozenset(
     ("boot", "connected", "file", "described", "degraded", "handed_over", "adversary", "trapped", "member", "digest")
-)
+) | {"rejected"}
+FOREIGN_CLUSTER = "foreign cluster"  # why a board rejects a message of another run; see firmware's core/node.py
 READY_TIMEOUT_S = 30.0  # from power-on until every board has reported that it is connected
 DIGEST_PERIOD_MS = 1000  # the default; a campaign may override it
 PROBE_PERIOD_MS = 500  # the default interval between membership probes
@@ -57,6 +60,8 @@ class ClusterState:
         # board -> its view of the others: board number -> (sequence of the reporting event, state)
         self._membership_views: dict[str, dict[int, tuple[int, int]]] = {}
         self._newest_events: dict[str, BoardEvent] = {}  # board -> its newest event
+        # (board, boot) -> the events in which it rejected a message of this host as one of another run
+        self._foreign_rejections: dict[tuple[str, int], list[BoardEvent]] = {}
         self.decided_height = 0
 
     def on_events(self, events: Iterable[BoardEvent]) -> None:
@@ -88,6 +93,9 @@ class ClusterState:
                         del latest_events[name, event.board]
         elif event.kind == "file":
             self._file_hashes.setdefault(event.board, {})[fields["name"]] = fields["hash"]
+        elif event.kind == "rejected":
+            if (fields["source"], fields["reason"]) == (schema.HOST, FOREIGN_CLUSTER):
+                self._foreign_rejections.setdefault((event.board, event.boot), []).append(event)
         elif category == PROPOSAL:
             self._last_proposal = event
         elif category == DECISION:
@@ -155,6 +163,28 @@ class ClusterState:
     def last_boot_event(self, board: str) -> BoardEvent | None:
         return self._boot_events.get(board)
 
+    def last_heard_ns(self, board: str) -> int:
+        """When the board's newest event arrived; 0 if none has."""
+        event = self._newest_events.get(board)
+        return 0 if event is None else event.received_ns
+
+    def find_foreign_board(self, since_ns: int) -> tuple[str, int] | None:
+        """Returns (a board that has booted since then and takes this run for another, when that boot was reported).
+
+        One rejected message may be a stray one of an earlier run, so it takes several.
+        """
+        with self._changed:
+            for (board, number), rejections in self._foreign_rejections.items():
+                boot = self._boot_events.get(board)
+                if len(rejections) > 1 and boot is not None and boot.boot == number and boot.received_ns > since_ns:
+                    return board, min(boot.received_ns, rejections[0].received_ns)
+        return None
+
+    def list_unconnected(self, boards: Iterable[str]) -> list[str]:
+        """Those of these boards that have not reported a connection in their current boot."""
+        with self._changed:
+            return [board for board in boards if self._last_event_in_boot("connected", board) is None]
+
     def boot_numbers(self, boards: Iterable[str]) -> dict[str, int]:
         with self._changed:
             return {board: self._boot_events[board].boot for board in boards if board in self._boot_events}
@@ -204,16 +234,13 @@ class ClusterState:
         names = list(boards)
         awaited = list(names)
 
-        def unconnected_boards() -> list[str]:
-            return [board for board in names if self._last_event_in_boot("connected", board) is None]
-
         def are_connected() -> bool:  # runs after each event, so it must not look at each of many boards
             while awaited and self._last_event_in_boot("connected", awaited[-1]) is not None:
                 awaited.pop()
-            return not awaited and not unconnected_boards()
+            return not awaited and not self.list_unconnected(names)
 
         self.wait_until(are_connected, within_s)
-        return unconnected_boards()
+        return self.list_unconnected(names)
 
     def wait_for_description(self, board: str, request: int, within_s: float) -> dict[str, str] | None:
         """Waits for the board's answer to DESCRIBE `request`, and returns its firmware files with their hashes."""

@@ -31,6 +31,7 @@ from ..subjects.protocols.registry import (
 )
 from ..util.clock import Clock
 from .clients import ATTEMPT_TIMEOUT_S, ClientSlot, Workload
+from .mishap_watch import MishapWatch
 
 MIN_CLIENTS = 6  # how many boards are examined at a time; in a large cluster, a third of them
 FIRST_PAUSE_S, MAX_PAUSE_S = 0.05, 0.5  # between two requests for the same step
@@ -119,8 +120,12 @@ class Failure:
 class ClosingExamination:
     """Implements consistency.protocols.steps.Examiner. Its methods block the session's task."""
 
-    def __init__(self, plan: Plan, cluster: Cluster, workload: Workload, roles: BoardRoles, clock: Clock) -> None:
+    def __init__(
+        self, plan: Plan, cluster: Cluster, workload: Workload, roles: BoardRoles, watch: MishapWatch, clock: Clock
+    ) -> None:
         self._plan, self._cluster, self._workload, self._roles, self._clock = plan, cluster, workload, roles, clock
+        self._watch = watch
+        self._planned_lost_count = len(cluster.lost_boards)  # when the current model planned its scripts
         self._progress_s, self._converge_s = (
             float(plan.checks[f"{name}_within_s"]) for name in ("progress", "converge")
         )
@@ -140,13 +145,19 @@ class ClosingExamination:
         models.consume(self._workload.operations)
         self._wait_for_voters()
         for model in models.models:
+            self._planned_lost_count = len(self._cluster.lost_boards)
             model.examine(self)
 
     def to_json(self) -> dict[str, Any]:
         return {"failures": [asdict(failure) for failure in self._failures], "leader_only": self._leader_only}
 
     def _is_over(self, from_ns: int, limit_s: float) -> bool:
-        return self._workload.now_ns() - from_ns >= limit_s * 1e9
+        """Whether the boards have had that time. It begins again after a mishap, unless the run has given up."""
+        if self._workload.now_ns() - from_ns < limit_s * 1e9:
+            return False
+        self._watch.survey_lab()
+        calm_since_ns = self._watch.calm_since_ns()
+        return self._watch.error is not None or self._workload.now_ns() - calm_since_ns >= limit_s * 1e9
 
     def _wait_for_voters(self) -> None:
         from_ns, limit_s = self._workload.now_ns(), max(self._progress_s, self._converge_s)
@@ -183,9 +194,13 @@ class ClosingExamination:
             def on_done(operation: Operation) -> None:
                 if step.accepts(operation):
                     advance(slot, script, operation)
+                elif step.board in self._cluster.lost_boards:  # it has gone since the examination began
+                    take_next_script(slot)
                 elif not self._is_over(from_ns, limit_s):
                     next_pause_s = min(2 * pause_s, MAX_PAUSE_S)
                     self._workload.call_later(pause_s, lambda: ask(slot, script, step, from_ns, next_pause_s))
+                elif len(self._cluster.lost_boards) > self._planned_lost_count:
+                    take_next_script(slot)  # the script counted on a board that has gone since
                 else:
                     must, request = step.must or f"serve {step.operation}", (operation.client, operation.request)
                     self._failures.append(Failure(step.board, must, from_ns, limit_s, [request]))
@@ -210,6 +225,9 @@ class ClosingExamination:
         while reads and not self._failures:
             is_last = self._is_over(from_ns, self._converge_s)
             self.run(map(read_all, self._cluster.boards))
+            for board in self._cluster.lost_boards:
+                for read in reads:
+                    answers[read].pop(board, None)
             differences = {read: pair for read in reads if (pair := _find_difference(answers[read].values()))}
             reads = list(differences) if must_agree else []
             if reads and is_last and not self._failures:
@@ -242,8 +260,8 @@ class ClosingExamination:
 
     def _ask_every_board(self, name: str, key: str, may_refuse: bool) -> None:
         """If one board alone serves it while all are asked, the others may be leaving that to a leader."""
-        from_ns, boards = self._workload.now_ns(), self._cluster.boards
-        unserved: dict[str, Operation | None] = dict.fromkeys(boards)
+        from_ns = self._workload.now_ns()
+        unserved: dict[str, Operation | None] = dict.fromkeys(self._cluster.boards)
         serving: list[str] = []
 
         def ask_once(board: str) -> Script:
@@ -257,7 +275,9 @@ class ClosingExamination:
         while unserved and not self._failures and name not in self._leader_only:
             is_last = self._is_over(from_ns, self._progress_s)
             serving.clear()
-            self.run(map(ask_once, boards))
+            self.run(map(ask_once, self._cluster.boards))
+            for board in self._cluster.lost_boards:
+                unserved.pop(board, None)
             if unserved and len(serving) == 1:
                 self._leader_only.append(name)
             elif unserved and is_last:

@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import asdict
 from typing import Any
 
+from ..history.absences import format_time_of_day
 from ..history.folder import VERDICT, RunFolder
 from ..history.in_progress import NEWS, PROGRESS, JsonLinesTail, RunProgress, write_progress
 from .session import RunSession, RunStoppedError
@@ -26,7 +27,7 @@ WORKER_MODULE = "brownout.checkers.streaming.worker"
 
 
 class LiveJudging:
-    """on_news: gets violations, the figures of faults, and notes. Without it, and without a stop, nobody looks out.
+    """on_news: gets violations, mishaps, the figures of faults, and notes. Without it or a stop, nobody looks out.
 
     has_judge: the run is long, so its verdict is worked out along the way.
     """
@@ -54,16 +55,20 @@ class LiveJudging:
             self._write_progress(session, now_s)
             self._tend_workers(session, now_s)
         for news in self._news.read_new_lines()[0] if self._workers else ():
-            self._pass_on(news)
+            at_ns = session.manifest["began_ns"] + round(news["at_s"] * 1e9)
+            time_of_day = format_time_of_day({**session.manifest, **self._facts}, at_ns)
+            self._pass_on({"time_of_day": time_of_day, "folder": str(self._folder.path), **news})
 
     def _write_progress(self, session: RunSession, now_s: float) -> None:
         testbed = session.testbed
         recorded_ns = testbed.now_ns()
         self._folder.flush()
-        if now_s >= self._next_survey_s or session.rig.place.imports_firmware:
+        is_survey_due = now_s >= self._next_survey_s or session.rig.place.imports_firmware
+        # A stall of the host is over once anybody can look, and is told at once. A gateway that is away is not asked.
+        if (is_survey_due or session.watch.last_stall_ns() > self._surveyed_ns) and not session.watch.is_gateway_away:
             self._facts, self._surveyed_ns = testbed.describe_surroundings(), recorded_ns
             self._next_survey_s = now_s + SURVEY_INTERVAL_S
-        facts = {**self._facts, "crashes": [asdict(crash) for crash in testbed.crashes]}
+        facts = {**session.watch.add_to_facts(self._facts), "crashes": [asdict(crash) for crash in testbed.crashes]}
         write_progress(self._folder.path, RunProgress(recorded_ns, self._surveyed_ns, facts, testbed.telemetry.gaps()))
 
     def _tend_workers(self, session: RunSession, now_s: float) -> None:
@@ -90,11 +95,11 @@ class LiveJudging:
     def _pass_on(self, news: Mapping[str, Any]) -> None:
         if news["type"] == "judged":
             self._judged_s = news["at_s"]
-        elif news["type"] == "fault":
+        elif news["type"] in ("fault", "mishap", "outlook"):
             self._on_news(news)
         elif news["check"] not in self._violated_checks:
             self._violated_checks.add(news["check"])
-            self._on_news({**news, "folder": str(self._folder.path)})
+            self._on_news(news)
             if self._stop_at_violation:
                 raise RunStoppedError(f"stopped at the first violation, of {news['check']}")
 

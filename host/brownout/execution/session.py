@@ -13,7 +13,8 @@ import queue
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, replace
-from functools import cache
+from datetime import datetime, timedelta
+from functools import cache, partial
 from typing import Any, Protocol, Self
 
 from brownout_node.core import schema
@@ -29,13 +30,12 @@ from ..consistency.workloads import MODELS
 from ..contracts import Progress
 from ..errors import HealError, RigError, UsageError, join_with_cleanup_error
 from ..hardware.transport.mqtt import Connector
-from ..hardware.transport.telemetry import Telemetry
+from ..history.absences import BEGAN_AT_KEY, BOOT_LIMITS_KEY
 from ..history.types import (
     CLOSING,
     DIGEST_CHANGES_KEY,
     EXAMINATION_KEY,
     BoardEvent,
-    Crash,
     FaultRecord,
     Gap,
     Operation,
@@ -43,13 +43,20 @@ from ..history.types import (
 )
 from ..subjects.programs.command import MAELSTROM
 from ..subjects.protocols.operations import GOSSIP_OPERATIONS
-from ..subjects.protocols.registry import filter_protocols, operation_definition, protocols_reporting_digests
+from ..subjects.protocols.registry import (
+    filter_protocols,
+    operation_definition,
+    protocols_reporting_digests,
+    single_board_config,
+)
+from ..util.durations import format_duration
 from .clients import Workload
 from .cluster_state import DIGEST_PERIOD_MS, PROBE_PERIOD_MS, probe_periods
 from .examination import BoardRoles, ClosingExamination, describe_cluster, is_examination_due
 from .faults.campaign_clock import CampaignClock
 from .faults.injector import FaultInjector
 from .faults.testbed import FaultTestbed
+from .mishap_watch import MishapWatch
 from .program_clients import ChunkedReplyWorkload, JsonWorkload
 from .survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY, doubt_lost_answers, find_survivors, has_quorum
 
@@ -58,6 +65,9 @@ POST_HEAL_TRICKLE_S = 0.5  # a shorter wait, for workloads that slow to a trickl
 FAULT_END_TIMEOUT_S = 60.0  # how long faults may outlast the campaign, for boards that come back slowly
 COLLECT_TIMEOUT_S = 6.0  # a board sends an unacknowledged event again after 3 s
 POLL_INTERVAL_S = 0.05
+TICK_S = 0.2  # how often a long wait looks after the live judging
+MAX_PHASE_ATTEMPTS = 3  # a closing phase that a mishap has disturbed begins again
+MIN_ANNOUNCED_S = 60.0  # a run says when it will end, unless that is sooner than this
 EXAMINING = "examining"  # the phase that `progress` is told of
 FINAL_READ_INTERVAL_S = 0.5  # the pause between two rounds of final reads
 
@@ -100,12 +110,8 @@ class RunRecorder(Protocol):
 class SessionTestbed(FaultTestbed, Protocol):
     """What a session needs from the boards and their surroundings, in addition to what faults need."""
 
-    telemetry: Telemetry
     described: dict[str, dict[str, str]]  # board -> firmware file -> its hash, as the board reported it
-
-    @property
-    def crashes(self) -> Sequence[Crash]:
-        """The errors that have ended a board's firmware during this run."""
+    lost_boards: frozenset[str]  # `heal` does not wait for these
 
     def drive(self, function: Callable[[], None]) -> None:
         """Calls `function` in a context in which it may wait: directly, or as a task of the simulator."""
@@ -125,9 +131,6 @@ class SessionTestbed(FaultTestbed, Protocol):
     def last_facts(self) -> dict[str, Any]:
         """Entries for the manifest, at the end of the run."""
 
-    def describe_surroundings(self) -> dict[str, Any]:
-        """Those of the last facts that tell of delays and failures of host and lab, so far."""
-
     def custom_protocol_digests(self) -> dict[str, dict[str, str]]:
         """For users' own protocols: protocol -> board -> the last digest of its state that the board reported."""
 
@@ -142,6 +145,7 @@ class RunSession:
 
     injector_class: type[FaultInjector] = FaultInjector  # the class that carries out the run's faults
     _campaign_clock: CampaignClock  # once the faults have started
+    _injector: FaultInjector
     _workload: Workload
 
     def __init__(
@@ -157,6 +161,7 @@ class RunSession:
         self.record = record
         self.progress = progress
         self.testbed = testbed
+        self.watch = MishapWatch(testbed)
         self.manifest: dict[str, Any] = self._initial_manifest()
         self._lost_boards: list[str] = []  # filled in place, since the models hold the cluster too
         self._cluster = replace(describe_cluster(plan), lost_boards=self._lost_boards)
@@ -236,29 +241,26 @@ class RunSession:
                 testbed.telemetry.subscribe(self._roles.on_events)
                 self._roles.on_events(testbed.telemetry.events())
             workload = self._create_workload()
-            start_ns = testbed.now_ns()
-            self.manifest["began_ns"] = start_ns
-            self.manifest["time_origin"] = "stored times count from before flashing; subtract began_ns for printed ones"
+            start_ns = self._begin_campaign()
             injector = self.injector_class(testbed, self.plan.faults, self.record.append_fault, start_ns)
             injector.network = self.plan.network or injector.network
             injector.is_brief = bool(self.plan.workload.get("is_brief"))
+            injector.watch = self.watch
+            self._campaign_clock, self._injector, self._workload = injector.campaign_clock, injector, workload
             try:
                 workload.start(testbed.connect)
+                self._start_watch()
                 injector.start()
                 self.record.write_manifest(self.manifest)  # the live page needs `began_ns`
-                self._campaign_clock = injector.campaign_clock
-                self._workload = workload
                 self._wait_for_campaign_duration(start_ns)
                 self._end_faults(injector)
-                if injector.lasting:
-                    self._keep_to_survivors(injector, workload)
-                self._wait_for_progress()
-                testbed.check_standing()  # raises if the broker has died, so that clients do not wait for it
+                self._outlast_mishaps(self._wait_for_progress)
+                self._outlast_mishaps(testbed.check_standing)  # so that clients do not wait for a broker that has died
                 workload.stop()
                 self._raise_background_error()
                 try:
-                    self._run_final_reads(workload)
-                    self._collect_final_events()
+                    self._outlast_mishaps(partial(self._run_final_reads, workload))
+                    self._outlast_mishaps(self._collect_final_events)
                     for _fault, confirm in injector.lasting:
                         confirm()
                     if self.manifest.get(EXAMINATION_KEY, {}).get("is_due") and not self.manifest.get(NO_QUORUM_KEY):
@@ -272,6 +274,7 @@ class RunSession:
                 self._heal_after_error(error)
                 raise
             finally:
+                self.watch.stop()
                 workload.close()
                 self.gaps = testbed.telemetry.gaps()
                 self.manifest |= self._final_metadata()
@@ -279,14 +282,75 @@ class RunSession:
                 stop_recording()
                 testbed.heal()  # what lasted for the run must not outlast it
 
-    def _keep_to_survivors(self, injector: FaultInjector, workload: Workload) -> None:
-        survivors = self._survivors = find_survivors(
-            self.plan, (replace(active.fault, boards=active.boards) for active, _confirm in injector.lasting)
-        )
-        self.manifest[LOST_BOARDS_KEY] = [name for name in self.testbed.names if name not in survivors]
-        self.manifest[NO_QUORUM_KEY] = not has_quorum(self.plan, survivors)
-        self._lost_boards += self.manifest[LOST_BOARDS_KEY]
-        workload.restrict_to_boards(survivors or self.testbed.names)
+    def _begin_campaign(self) -> int:
+        """Notes the campaign's time zero, and returns it. A long run in real time also says when it will end."""
+        start_ns: int = self.testbed.now_ns()
+        self.manifest["began_ns"] = start_ns
+        self.manifest["time_origin"] = "stored times count from before flashing; subtract began_ns for printed ones"
+        if self.plan.rung in ("virtual", "bench"):
+            now, duration_s = datetime.now().astimezone(), self.plan.duration_s
+            self.manifest[BEGAN_AT_KEY] = now.isoformat(timespec="milliseconds")
+            if duration_s >= MIN_ANNOUNCED_S and self.plan.under_test is None:
+                end = now + timedelta(seconds=duration_s)
+                end_text = f"{end:%H:%M}" if end.date() == now.date() else f"{end:%H:%M on %A}"
+                self.progress(f"the campaign takes {format_duration(duration_s)}, and ends at about {end_text}", 1, 1)
+        return start_ns
+
+    # Mishaps.
+
+    def _start_watch(self) -> None:
+        if self.plan.under_test is not None:  # such firmware may sleep, and has no port that must stay
+            return
+        measured_s = self.manifest.get("boot_s", 0.0)
+        boot_limits_s = {board: self.rig.boots_within_s(board, measured_s) for board in self.testbed.names}
+        self.watch.boot_limits_s = self.manifest[BOOT_LIMITS_KEY] = boot_limits_s
+        self.watch.on_stall = self._campaign_clock.set_back  # so that the campaign gets all its time
+        self.watch.on_absence_change = self._keep_to_survivors
+        self.watch.start(self.plan.duration_s, single_board_config(self.plan.timing).metrics_period_ms / 1e3)
+
+    def _keep_to_survivors(self) -> None:
+        """Stops asking boards that are absent. Once the campaign is over, it also gives up those that faults took."""
+        absent_boards, names = self.watch.absent_boards, self.testbed.names
+        self.testbed.lost_boards = absent_boards
+        if self.watch.accepts_returns:
+            self._workload.restrict_to_boards([name for name in names if name not in absent_boards] or names)
+            return
+        lasting_faults = (replace(active.fault, boards=active.boards) for active, _confirm in self._injector.lasting)
+        survivors = self._survivors = find_survivors(self.plan, lasting_faults, absent_boards)
+        # A voter that has lost its journal is admitted again only by a quorum of the others.
+        learners = self._roles.waiting_voters() if absent_boards else ()
+        self.manifest[LOST_BOARDS_KEY] = self._lost_boards[:] = [name for name in names if name not in survivors]
+        self.manifest[NO_QUORUM_KEY] = not has_quorum(self.plan, {*survivors} - {*learners})
+        self._workload.restrict_to_boards(survivors or names)
+
+    def _wait_while(self, condition: Callable[[], object]) -> None:
+        """Keeps the live judging and the errors of other threads in view meanwhile."""
+        while condition():
+            self._tick()
+            self.testbed.clock.sleep(POLL_INTERVAL_S)
+
+    def _tick(self) -> None:
+        self._raise_background_error()
+        if "healed_ns" not in self.manifest:
+            self.on_tick(self)
+
+    def _outlast_mishaps(self, phase: Callable[[], object]) -> None:
+        """Runs a closing phase while all is calm. If a mishap disturbs it, the boards get their whole time again."""
+        for attempt in range(1, MAX_PHASE_ATTEMPTS + 1):
+            self.watch.look()
+            if obstacle := self.watch.obstacle:
+                self.progress(f"waiting, since {obstacle}", 1, 1)
+            self._wait_while(lambda: not self.watch.is_calm)
+            started_ns, error = self.testbed.now_ns(), None
+            try:
+                phase()
+            except (RigError, queue.Empty) as raised:  # the latter: clients that a stall has held up
+                error = raised
+            self.watch.survey_lab()
+            if self.watch.calm_since_ns() <= started_ns or attempt == MAX_PHASE_ATTEMPTS:
+                if error is not None:
+                    raise error
+                return
 
     def _add_boot_pauses(self) -> None:
         """If switches or boots are slow, adds a pause to the plan after each fault that restarts boards."""
@@ -330,12 +394,14 @@ class RunSession:
         if self.plan.program is not None and self.plan.program.speaks == MAELSTROM:
             record["load_facts"] = self.testbed.last_facts()  # its count of messages is a figure of the load
         self.record.write_manifest(self.manifest)
-        examination = ClosingExamination(self.plan, self._cluster, workload, self._roles, self.testbed.clock)
+        examination = ClosingExamination(
+            self.plan, self._cluster, workload, self._roles, self.watch, self.testbed.clock
+        )
         if examination.examine_data_model() and MODELS[workload.plan.model or "register"].converges:
             workload.final_read_purpose = CLOSING
             self._run_final_reads(workload)
         examination.examine_protocols(self._models, self._has_converged)
-        self._wait_for_missing_events()
+        self._outlast_mishaps(self._wait_for_missing_events)
         self.manifest[EXAMINATION_KEY] = record | examination.to_json()
         self.progress(EXAMINING, 1, 1)
 
@@ -374,32 +440,55 @@ class RunSession:
         """Waits for the campaign's duration, and reports progress."""
         duration_s = self.plan.duration_s
         may_forget = is_long_plan(self.plan) and not self.plan.workload.get("model")  # whose final reads need them all
-        while (elapsed_s := (self.testbed.now_ns() - start_ns - self._campaign_clock.paused_ns) / 1e9) < duration_s:
+        while (elapsed_s := self._measure_elapsed_s(start_ns)) < duration_s:
             self.progress(f"campaign {self.plan.campaign}", int(elapsed_s * 10), int(duration_s * 10))
-            self._raise_background_error()
-            self.on_tick(self)
+            self._tick()
             if may_forget:
                 self._models.consume(self._workload.take_ended_operations())
-            self.testbed.clock.sleep(min(0.2, duration_s - elapsed_s))
+            self.testbed.clock.sleep(min(TICK_S, duration_s - elapsed_s))
         self.progress(f"campaign {self.plan.campaign}", int(duration_s * 10), int(duration_s * 10))
+
+    def _measure_elapsed_s(self, start_ns: int) -> float:
+        """By the campaign's clock. Before it counts as over, the watch may set that back for a stall."""
+        if self.testbed.now_ns() - start_ns - self._campaign_clock.paused_ns >= self.plan.duration_s * 1e9:
+            self.watch.look()
+        return (self.testbed.now_ns() - start_ns - self._campaign_clock.paused_ns) / 1e9
 
     def _raise_background_error(self) -> None:
         """Raises an error that another thread has met, if the run cannot go on after it."""
         self.record.confirm()
+        if self.watch.error is not None:
+            raise self.watch.error
 
     def _end_faults(self, injector: FaultInjector) -> None:
         self.progress("healing", 0, 1)
-        if not injector.join(FAULT_END_TIMEOUT_S):
-            injector.abort()
-            injector.join(FAULT_END_TIMEOUT_S)
+        self._wait_for_last_faults(injector)
+        # A board is back once it has booted and joined, and the deadlines begin only then.
+        self.watch.look()
+        self._wait_while(lambda: self.watch.is_any_boot_awaited() or injector.list_joining_boards())
+        self._wait_while(lambda: not self.watch.is_calm)
         if injector.errors:
             raise injector.errors[0]
         if self.rig.place.is_wired:
             self.manifest["waited_s"] = round(injector.campaign_clock.paused_ns / 1e9, 1)
         if not (injector.lasting or self.plan.network):  # it would undo those too
-            self.testbed.heal()
+            self._outlast_mishaps(self.testbed.heal)
+        self.watch.accepts_returns = False
+        if injector.lasting or self.watch.absent_boards:
+            self._keep_to_survivors()
         self.manifest["healed_ns"] = self.testbed.now_ns()
         self.progress("healing", 1, 1)
+
+    def _wait_for_last_faults(self, injector: FaultInjector) -> None:
+        """Gives the faults time to end, and their boards time to boot. That time begins again after a stall."""
+        from_ns = self.testbed.now_ns()
+        limit_ns = (FAULT_END_TIMEOUT_S + max(self.watch.boot_limits_s.values(), default=0.0)) * 1e9
+        while not injector.join(TICK_S):
+            self._tick()
+            if self.testbed.now_ns() - max(from_ns, self.watch.last_stall_ns()) > limit_ns:
+                injector.abort()
+                injector.join(FAULT_END_TIMEOUT_S)
+                return
 
     def _heal_after_error(self, error: BaseException) -> None:
         """Heals the rig after an error. If healing fails too, the message names both failures."""
@@ -505,7 +594,8 @@ class RunSession:
 
     def _final_metadata(self) -> dict[str, Any]:
         metadata = {"ended_ns": self.testbed.now_ns(), "crashes": self._crashes_to_json(), "surroundings": []}
-        return {**metadata, **self.testbed.last_facts(), **self.testbed.telemetry.malformed_summary()}
+        facts = self.watch.add_to_facts(self.testbed.last_facts())
+        return {**metadata, **facts, **self.testbed.telemetry.malformed_summary()}
 
     def _crashes_to_json(self) -> list[dict[str, Any]]:
         return [asdict(crash) for crash in self.testbed.crashes]

@@ -1,4 +1,4 @@
-"""Finds the boards that faults have taken for good. The others, the survivors, are waited for, examined and judged.
+"""Finds the boards that are gone for good. The others, the survivors, are waited for, examined and judged.
 
 If the running boards are divided, the survivors are the group with a quorum, or else the largest.
 """
@@ -16,14 +16,17 @@ from ..history.types import Operation, Outcome
 from ..on_gateway.links.rules import expand_to_pairs
 from ..subjects.protocols.registry import ALL_VOTERS
 
-# In the manifest, if faults last: the boards that are no survivors, and whether those are too few to promise progress.
+# In the manifest, if faults last or boards have gone: the boards that are no survivors, and whether those are too few
+# to promise progress.
 LOST_BOARDS_KEY, NO_QUORUM_KEY = "lost_boards", "no_quorum"
 
 
-def find_survivors(plan: Plan, lasting_faults: Iterable[PlannedFault]) -> tuple[str, ...]:
-    """lasting_faults: with the boards that they have hit."""
+def find_survivors(
+    plan: Plan, lasting_faults: Iterable[PlannedFault], absent_boards: Iterable[str] = ()
+) -> tuple[str, ...]:
+    """lasting_faults: with the boards that they have hit. absent_boards: those that mishaps have taken."""
     names, neighbours = [board.name for board in plan.boards], (plan.network or Network()).neighbours
-    gone: set[str] = set()
+    gone = set(absent_boards)
     cut_pairs: set[tuple[str, str]] = set()
     for fault in lasting_faults:
         kind = kinds.KINDS[fault.kind]

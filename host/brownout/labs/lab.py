@@ -134,6 +134,10 @@ class Lab:
         """Outages and stalls of lab parts that the host cannot watch, timed by the host's monotonic clock."""
         return []
 
+    def unreachable_gateways(self) -> dict[str, int]:
+        """Gateway -> when it was last heard from, by the host's monotonic clock, for those that are out of reach."""
+        return {}
+
     def discard_console_output(self) -> None:
         """Forgets what the boards have printed so far, such as the prompt that follows flashing."""
 

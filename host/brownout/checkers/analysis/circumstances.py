@@ -73,7 +73,8 @@ class RunCircumstances(Circumstances):
             spans.append((0, NEVER_NS if noise["until_s"] is None else int(noise["until_s"] * 1e9) + run.zero_ns))
         if any(run.network.worst_conditions) or run.history.plan.get("sim"):
             spans.append((0, NEVER_NS))
-        spans += run.hindered_ns
+        spans += run.timeline.starved_ns
+        spans += [(mishap.from_ns, mishap.until_ns) for mishap in run.timeline.mishaps]
         signs = [event for event in run.of("member") if event.fields["state"] != schema.ALIVE]  # real links lose too
         signs += [boot.events[0] for boots in run.boots.values() for boot in boots[1:]]
         spans += [(event.received_ns - REPORT_DELAY_NS, event.received_ns) for event in signs]

@@ -13,14 +13,15 @@ from bisect import bisect_right
 from collections import defaultdict
 
 from ...history.types import BoardEvent, Outcome
-from .connectivity import NEVER_NS, Connectivity
+from .board_lives import NEVER_NS
 from .holdings import Holdings, Update, find_event_gaps_ns, iter_unheard_periods
 from .run_index import RunIndex
+from .timeline import Timeline
 
 REQUEST_SLACK_NS = 10_000_000  # for the error of a board's clock
 
 
-def build_digest_holdings(run: RunIndex, connectivity: Connectivity, protocol: str) -> Holdings | None:
+def build_digest_holdings(run: RunIndex, timeline: Timeline, protocol: str) -> Holdings | None:
     """None if no board reported a digest."""
     happened_ns = run.times.happened_ns
     events = [event for event in run.by_kind.get("digest", ()) if event.fields["protocol"] == protocol]
@@ -32,7 +33,7 @@ def build_digest_holdings(run: RunIndex, connectivity: Connectivity, protocol: s
     boards = run.history.board_names().values()
     holdings.states = [(-NEVER_NS, board, None) for board in boards]
     holdings.blind_periods_ns = [(from_ns, until_ns) for _, from_ns, until_ns in find_event_gaps_ns(run)]
-    holdings.blind_periods_ns += iter_unheard_periods(run, connectivity)
+    holdings.blind_periods_ns += iter_unheard_periods(run, timeline)
     last_events: dict[str, BoardEvent] = {}
     holders_by_digest: dict[str | None, dict[str, None]] = defaultdict(dict)
     updated_digests: set[str | None] = set()

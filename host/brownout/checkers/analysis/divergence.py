@@ -7,16 +7,16 @@ from collections.abc import Hashable
 from itertools import groupby
 from typing import Any
 
-from .connectivity import Connectivity
 from .distribution import UNCERTAIN_FROM_MS, Duration
 from .holdings import Holdings
 from .interval_index import IntervalIndex
+from .timeline import Timeline
 
 
-def count_distinct_states(holdings: Holdings, connectivity: Connectivity) -> list[tuple[int, int]]:
+def count_distinct_states(holdings: Holdings, timeline: Timeline) -> list[tuple[int, int]]:
     """(time, how many different states the running boards hold) for each change of that number."""
     changes: list[tuple[int, str | None, Any]] = [*holdings.states]
-    changes += [(from_ns, None, running) for from_ns, running in connectivity.running_sets]
+    changes += [(from_ns, None, running) for from_ns, running in timeline.running_sets]
     states: dict[str, Hashable] = {}
     holder_counts: Counter[Hashable] = Counter()
     running: frozenset[str] = frozenset()
@@ -41,8 +41,8 @@ def count_distinct_states(holdings: Holdings, connectivity: Connectivity) -> lis
 class Divergence:
     """counts: as `count_distinct_states` returns them. periods_ns: (from, until) in which states differed."""
 
-    def __init__(self, holdings: Holdings, connectivity: Connectivity, end_ns: int) -> None:
-        self.counts = count_distinct_states(holdings, connectivity)
+    def __init__(self, holdings: Holdings, timeline: Timeline, end_ns: int) -> None:
+        self.counts = count_distinct_states(holdings, timeline)
         self.periods_ns: list[tuple[int, int]] = []
         from_ns = None
         for at_ns, count in self.counts:
@@ -57,9 +57,9 @@ class Divergence:
         self._end_ns = end_ns
         self._periods = IntervalIndex(self.periods_ns, lambda period: period)
         self._blind_periods = IntervalIndex(
-            [*holdings.blind_periods_ns, *connectivity.unsure_periods_ns], lambda period: period
+            [*holdings.blind_periods_ns, *timeline.unsure_periods_ns], lambda period: period
         )
-        self._best_case = holdings.best_case and Divergence(holdings.best_case, connectivity, end_ns)
+        self._best_case = holdings.best_case and Divergence(holdings.best_case, timeline, end_ns)
 
     def is_blind(self, from_ns: int, until_ns: int) -> bool:
         """Whether changes of state in that period may be missing."""

@@ -18,7 +18,6 @@ from ...history.types import History
 from . import theory
 from .boots import Outage
 from .confidence import round_significant
-from .connectivity import SLOWED
 from .distribution import Duration, duration_percentile, duration_to_json, summarise_durations
 from .divergence import Divergence
 from .failover import FailOver, measure_failovers
@@ -26,6 +25,8 @@ from .gossip_spread import Spread
 from .holdings import LOG_KEY, Holdings
 from .latency import DecisionTiming, measure_vote_delays_ms, time_decisions
 from .leaders import measure_leader_changes
+from .link_faults import SLOWED
+from .recovery import measure_boots, measure_joins
 from .run import Run
 from .views import Suspicion, ViewChange
 from .waiting import GOSSIP, LOG
@@ -52,7 +53,7 @@ class RunFigures:
     @cached_property
     def divergence(self) -> Divergence | None:
         run = self.run
-        return Divergence(run.store.holdings, run.connectivity, run.ended_ns) if run.store and self.spreads else None
+        return Divergence(run.store.holdings, run.timeline, run.ended_ns) if run.store and self.spreads else None
 
     @cached_property
     def decisions(self) -> list[DecisionTiming]:
@@ -164,7 +165,7 @@ class RunFigures:
         meters = {"store": self.run.store if self.spreads else None, LOG: self.run.log}
         return {
             fault.fault: {
-                name: meter.catch_up(self.run.undone_ns(fault)).with_error(fault.end_error_ms())
+                name: meter.catch_up(self.run.timeline.recovered_ns(fault)).with_error(fault.end_error_ms())
                 if meter and fault.until_ns is not None
                 else None
                 for name, meter in meters.items()
@@ -201,6 +202,8 @@ class RunFigures:
                     },
                     "unavailable_ms": None if unavailable is None else round_significant(unavailable.ms),
                     "converged_ms": round_significant(store.ms) if is_known else None,
+                    "boot": duration_to_json(duration_percentile(measure_boots(self.run, fault), 100)),
+                    "join": duration_to_json(duration_percentile(measure_joins(self.run, fault), 100)),
                     "catch_up": {name: duration_to_json(duration) for name, duration in catch_ups.items()},
                     "membership": {"fault": _first_and_last(departures), "heal": _first_and_last(returns)},
                     **{phase: self.measure_period(*periods_ns[phase]) for phase in phases},
@@ -216,7 +219,7 @@ class RunFigures:
         for name, waits in (("log_outage_ms", run.waits[LOG]), ("store_outage_ms", run.waits[GOSSIP])):
             samples[name] = list(filter(None, (waits.longest_outage(*self._span_ns(fault)) for fault in run.outages)))
         if (own := run.own_store) is not None and own is not run.store and own.spreads:
-            heals_ns = [run.undone_ns(fault) for fault in run.outages if fault.until_ns is not None]
+            heals_ns = [run.timeline.recovered_ns(fault) for fault in run.outages if fault.until_ns is not None]
             samples["own_spread_ms"] = [spread.all for spread in own.spreads]
             samples["own_catch_up_ms"] = list(map(own.catch_up, heals_ns))
         return samples
@@ -268,7 +271,7 @@ class RunFigures:
             return [None] * (MAX_ROUNDS + 1)
         curves = []
         for spread in self.spreads:
-            period = run.connectivity.period_at(spread.update.at_ns)
+            period = run.timeline.period_at(spread.update.at_ns)
             arrival_share = 1.0
             for fault in period.link_faults:
                 if fault.effect != SLOWED or not fault.loss or len(fault.links) < board_count * (board_count - 1):

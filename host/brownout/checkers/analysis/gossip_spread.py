@@ -11,10 +11,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from .connectivity import NEVER_NS, Connectivity
+from .board_lives import NEVER_NS
 from .distribution import UNCERTAIN_FROM_MS, Duration
 from .holdings import Holdings, Update
 from .interval_index import IntervalIndex
+from .timeline import Timeline
 
 SHARES = (0.5, 0.9, 1.0)  # of the running boards
 # A figure is uncertain if lost events can move it by this much.
@@ -34,19 +35,19 @@ class Spread(NamedTuple):
 class SpreadMeter:
     """end_ns: when the run ended. What has not happened by then is unfinished."""
 
-    def __init__(self, holdings: Holdings, connectivity: Connectivity, end_ns: int) -> None:
+    def __init__(self, holdings: Holdings, timeline: Timeline, end_ns: int) -> None:
         self.holdings = holdings
-        self._connectivity = connectivity
+        self._timeline = timeline
         self._end_ns = end_ns
         self._blind_periods = IntervalIndex(
-            [*holdings.blind_periods_ns, *holdings.untraced_periods_ns, *connectivity.unsure_periods_ns],
+            [*holdings.blind_periods_ns, *holdings.untraced_periods_ns, *timeline.unsure_periods_ns],
             lambda period: period,
         )
         self._update_times_ns = [update.at_ns for update in holdings.updates]
         # for each update: the start of a period in which the same boards ran -> their sorted arrival times
         self._arrivals_ns: list[dict[int, list[int]]] = [{} for _ in holdings.updates]
         self._versions_by_time: dict[int, Mapping[str, Any]] = {}
-        self._best_case = SpreadMeter(holdings.best_case, connectivity, end_ns) if holdings.best_case else None
+        self._best_case = SpreadMeter(holdings.best_case, timeline, end_ns) if holdings.best_case else None
 
     def is_blind(self, from_ns: int, until_ns: int) -> bool:
         """Whether changes in that period may be missing from the timeline."""
@@ -66,7 +67,7 @@ class SpreadMeter:
         duration = Duration(
             (known_until_ns - from_ns) / 1e6, is_unfinished, is_uncertain, is_inferred and not is_unfinished
         )
-        return duration.with_error(self._connectivity.stop_error_ms(known_until_ns))
+        return duration.with_error(self._timeline.stop_error_ms(known_until_ns))
 
     # Spread and staleness.
 
@@ -86,7 +87,7 @@ class SpreadMeter:
     def _find_reached_ns(self, index: int) -> list[int]:
         """When each of SHARES was first reached."""
         reached_ns = [NEVER_NS] * len(SHARES)
-        for from_ns, until_ns, running in self._connectivity.iter_running(self._update_times_ns[index]):
+        for from_ns, until_ns, running in self._timeline.iter_running(self._update_times_ns[index]):
             arrivals_ns = self._sorted_arrivals_ns(index, from_ns, running)
             for place, share in enumerate(SHARES if running else ()):
                 at_ns = arrivals_ns[math.ceil(share * len(running) - 1e-9) - 1]
@@ -118,7 +119,7 @@ class SpreadMeter:
         delays_ns = [round(delay_ms * 1e6) for delay_ms in delays_ms]
         for index in indexes:
             written_ns = self._update_times_ns[index]
-            periods = self._connectivity.iter_running(written_ns)
+            periods = self._timeline.iter_running(written_ns)
             from_ns, until_ns, running = next(periods)
             arrivals_ns = None
             for place, delay_ns in enumerate(delays_ns):
@@ -145,7 +146,7 @@ class SpreadMeter:
 
     def residue(self) -> float | None:
         """The share of the running boards that lacked an update at the end, as a mean over all updates."""
-        running = self._connectivity.period_at(self._end_ns).running
+        running = self._timeline.period_at(self._end_ns).running
         arrivals_ns = [
             self.holdings.arrival_ns(board, key, version, self._end_ns)
             for _, key, version in self.holdings.updates
@@ -175,13 +176,13 @@ class SpreadMeter:
 
     def _newest_versions(self, at_ns: int) -> Mapping[str, Any]:
         if at_ns not in self._versions_by_time:
-            running = self._connectivity.period_at(at_ns).running
+            running = self._timeline.period_at(at_ns).running
             self._versions_by_time[at_ns] = self.holdings.newest_versions(running, at_ns)
         return self._versions_by_time[at_ns]
 
     def _find_held_ns(self, start_ns: int, versions: Mapping[str, Any], only_boards: frozenset[str] | None) -> int:
         arrival_ns = self.holdings.arrival_ns
-        for from_ns, until_ns, running in self._connectivity.iter_running(start_ns):
+        for from_ns, until_ns, running in self._timeline.iter_running(start_ns):
             boards = running if only_boards is None else running & only_boards
             arrivals_ns = [arrival_ns(board, key, versions[key], from_ns) for board in boards for key in versions]
             if boards and (at_ns := max(arrivals_ns, default=from_ns)) < until_ns:

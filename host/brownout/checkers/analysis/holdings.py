@@ -17,8 +17,10 @@ from typing import Any, NamedTuple
 from ...config.faults.kinds import CABLE_KINDS, STEPS_AND_WAITS, kind_named
 from ...subjects.protocols.registry import filter_protocols, vote_steps_by_event
 from ...subjects.protocols.votes import DECISION, HEIGHT_SUBJECT
-from .connectivity import HOST, NEVER_NS, Connectivity
+from .board_lives import NEVER_NS
+from .link_faults import HOST
 from .run_index import RunIndex
+from .timeline import Timeline
 from .views import RESEND_NS
 
 LOG_KEY = "log"
@@ -147,7 +149,7 @@ def find_event_gaps_ns(run: RunIndex) -> list[tuple[str, int, int]]:
     return periods
 
 
-def iter_unheard_periods(run: RunIndex, connectivity: Connectivity) -> Iterator[tuple[int, int]]:
+def iter_unheard_periods(run: RunIndex, timeline: Timeline) -> Iterator[tuple[int, int]]:
     """Yields (from, until) in which a board's events could not get to the host, if they or their times were then lost.
 
     The events are lost if the board stops. Their times are if its clock stands still, so that only arrival dates them.
@@ -157,17 +159,17 @@ def iter_unheard_periods(run: RunIndex, connectivity: Connectivity) -> Iterator[
         for unplug in unplugs:
             if skew.boards & unplug.boards and skew.overlaps(unplug.from_ns, run.undone_ns(unplug)):
                 yield max(skew.from_ns, unplug.from_ns), run.undone_ns(unplug) + RESEND_NS
-    for board, uptimes in connectivity.uptimes.items():
+    for board, uptimes in timeline.uptimes.items():
         for end_ns, events in (
             (uptime.until_ns, uptime.boot.events) for uptime in uptimes if uptime.until_ns != NEVER_NS
         ):
             is_unplugged = any(board in outage.boards and outage.overlaps(end_ns, end_ns) for outage in unplugs)
             cable_event = next((event for event in reversed(events) if event.channel == "serial"), None)
-            if is_unplugged or (cable_event is None and (board, HOST) in connectivity.period_at(end_ns).cut_links):
+            if is_unplugged or (cable_event is None and (board, HOST) in timeline.period_at(end_ns).cut_links):
                 yield run.times.happened_ns(cable_event or events[-1]), end_ns  # with a cable, changes go over it
 
 
-def build_log_holdings(run: RunIndex, connectivity: Connectivity) -> Holdings | None:
+def build_log_holdings(run: RunIndex, timeline: Timeline) -> Holdings | None:
     """How long each board's log was; None if the boards keep none. Each height is an update from its first decision."""
     steps = vote_steps_by_event(run.history.plan).values()
     decisions = [step for step in steps if step.name == DECISION and step.subject == HEIGHT_SUBJECT]
@@ -200,5 +202,5 @@ def build_log_holdings(run: RunIndex, connectivity: Connectivity) -> Holdings | 
                 longest = next_height
                 holdings.updates.append(Update(at_ns, LOG_KEY, next_height))
     holdings.blind_periods_ns = [(from_ns, until_ns) for _, from_ns, until_ns in find_event_gaps_ns(run)]
-    holdings.blind_periods_ns += iter_unheard_periods(run, connectivity)
+    holdings.blind_periods_ns += iter_unheard_periods(run, timeline)
     return holdings

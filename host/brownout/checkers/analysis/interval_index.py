@@ -12,6 +12,7 @@ from itertools import accumulate
 from typing import Generic, TypeVar
 
 Item = TypeVar("Item")
+Span = tuple[int, int]  # from, until
 
 
 class IntervalIndex(Generic[Item]):
@@ -51,11 +52,23 @@ class RunningMaximum:
         return self._maxima[index - 1] if index else 0
 
 
-def duration_excluding_ns(from_ns: int, until_ns: int, excluded: Iterable[tuple[int, int]]) -> int:
+def subtract_spans(spans: Iterable[Span], excluded: Iterable[Span]) -> list[Span]:
+    """What remains of these spans outside the excluded ones, which may overlap. One of no length still divides."""
+    ordered, remaining = sorted(excluded), []
+    for from_ns, until_ns in spans:
+        for start_ns, end_ns in ordered:
+            if start_ns >= until_ns:
+                break
+            if start_ns > from_ns:
+                remaining.append((from_ns, start_ns))
+            from_ns = max(from_ns, end_ns)
+        if from_ns < until_ns:
+            remaining.append((from_ns, until_ns))
+    return remaining
+
+
+def duration_excluding_ns(from_ns: int, until_ns: int, excluded: Iterable[Span]) -> int:
     """The length of from..until without the periods in `excluded`, which may overlap."""
-    remaining_ns, at_ns = until_ns - from_ns, from_ns
-    for period_from_ns, period_until_ns in sorted(excluded):
-        start_ns, end_ns = max(at_ns, period_from_ns), min(until_ns, period_until_ns)
-        if end_ns > start_ns:
-            remaining_ns, at_ns = remaining_ns - (end_ns - start_ns), end_ns
-    return remaining_ns
+    if until_ns < from_ns:
+        return until_ns - from_ns
+    return sum(end_ns - start_ns for start_ns, end_ns in subtract_spans([(from_ns, until_ns)], excluded))

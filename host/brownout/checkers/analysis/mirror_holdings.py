@@ -8,16 +8,17 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from .connectivity import NEVER_NS, Connectivity
+from .board_lives import NEVER_NS
 from .holdings import Holdings, Update, find_event_gaps_ns, iter_unheard_periods
 from .run_index import RunIndex
+from .timeline import Timeline
 
 WRITE_KINDS = ("incremented", "added", "assigned")
 VECTOR_KIND = "mirror_seen"
 WIPE = -1  # in place of a line
 
 
-def build_mirror_holdings(run: RunIndex, connectivity: Connectivity) -> Holdings | None:
+def build_mirror_holdings(run: RunIndex, timeline: Timeline) -> Holdings | None:
     """None if nothing was written, or the firmware is of a release that did not report its vectors."""
     if not run.by_kind.get(VECTOR_KIND) or not any(map(run.by_kind.get, WRITE_KINDS)):
         return None
@@ -47,5 +48,5 @@ def build_mirror_holdings(run: RunIndex, connectivity: Connectivity) -> Holdings
         holdings.states.append((at_ns, board, frozenset(vectors[board].items())))
     holdings.unreported_count = sum(highest.values()) - len(holdings.updates)
     holdings.blind_periods_ns = [(from_ns, until_ns) for _, from_ns, until_ns in find_event_gaps_ns(run)]
-    holdings.blind_periods_ns += iter_unheard_periods(run, connectivity)
+    holdings.blind_periods_ns += iter_unheard_periods(run, timeline)
     return holdings

@@ -8,6 +8,10 @@ from dataclasses import dataclass
 from itertools import accumulate
 from typing import Any
 
+from ...history.absences import list_overdue_boards
+from .board_lives import CONNECTED_KINDS, iter_power_returns
+from .boots import Outage
+from .distribution import Duration
 from .run import Run
 from .waiting import LOG
 
@@ -51,7 +55,7 @@ def time_recoveries(run: Run) -> list[FaultRecovery]:
         )
         catch_ups = (
             {
-                board: meter.catch_up(healed_ns, board).with_error(outage.end_error_ms())
+                board: meter.catch_up(run.timeline.recovered_ns(outage), board).with_error(outage.end_error_ms())
                 for board in outage.applied.boards
             }
             if meter
@@ -62,3 +66,27 @@ def time_recoveries(run: Run) -> list[FaultRecovery]:
         is_uncertain = any(time.is_uncertain for time in catch_ups.values())
         recoveries.append(FaultRecovery(outage.fault, outage.kind, *times_s, is_uncertain))
     return recoveries
+
+
+def measure_boots(run: Run, outage: Outage) -> list[Duration]:
+    """For each board that a fault restarted, the time from power-on until its firmware had loaded and could work."""
+    durations = [
+        Duration((uptime.from_ns - uptime.powered_ns) / 1e6).with_error(uptime.powered_error_ms)
+        for uptime in run.timeline.restarts_after(outage)
+        if uptime.powered_ns is not None
+    ]
+    # A board whose boot the fault gave up waiting for took at least that long.
+    records = run.fault_records[outage.fault]
+    last_returns_ns = {board: at_ns for board, at_ns, _error_ms in iter_power_returns(outage, records)}
+    for board in filter(last_returns_ns.__contains__, list_overdue_boards(records[-1])):
+        durations.append(Duration((records[-1].at_ns - last_returns_ns[board]) / 1e6, is_unfinished=True))
+    return durations
+
+
+def measure_joins(run: Run, outage: Outage) -> list[Duration]:
+    """For each board that a fault restarted, the time from its boot until it had reached its broker, if it uses one."""
+    return [
+        Duration(max(0, min(uptime.joined_ns, run.ended_ns) - uptime.from_ns) / 1e6, not uptime.has_joined)
+        for uptime in run.timeline.restarts_after(outage)
+        if uptime.joined_ns > uptime.from_ns or uptime.boot.of(CONNECTED_KINDS)
+    ]

@@ -10,9 +10,10 @@ from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 
-from .connectivity import CLOCK_SLACK_NS, NEVER_NS, Connectivity
+from .board_lives import CLOCK_SLACK_NS, NEVER_NS
 from .holdings import Holdings, Update, find_event_gaps_ns, iter_unheard_periods
 from .run_index import RunIndex
+from .timeline import Timeline
 
 HELD_KIND = "update_held"
 HELD_KINDS = frozenset((HELD_KIND,))
@@ -20,16 +21,16 @@ Version = tuple[int, int]  # version, writer
 NO_VERSION = (-1, 0)
 
 
-def build_reported_holdings(run: RunIndex, connectivity: Connectivity) -> Holdings | None:
+def build_reported_holdings(run: RunIndex, timeline: Timeline) -> Holdings | None:
     """None if no board reported what it holds."""
     if not run.by_kind.get(HELD_KIND):
         return None
-    holdings, happened_ns = Holdings(connectivity.uptimes), run.times.happened_ns
+    holdings, happened_ns = Holdings(timeline.uptimes), run.times.happened_ns
     first_held_ns: dict[tuple[str, Version], int] = {}
     restored_ns: dict[tuple[str, Version], int] = {}  # when a board stopped that had it at its next boot
     initial_counts = Counter[tuple[str, Version]]()
     fingerprints: dict[str, int] = {}
-    for board, uptimes in connectivity.uptimes.items():
+    for board, uptimes in timeline.uptimes.items():
         holdings.states.append((-NEVER_NS, board, 0))
         for index, uptime in enumerate(uptimes):
             versions: dict[str, Version] = {}
@@ -56,17 +57,17 @@ def build_reported_holdings(run: RunIndex, connectivity: Connectivity) -> Holdin
                     first_held_ns[update] = at_ns
             fingerprints[board] = fingerprint
     holdings.blind_periods_ns = [(from_ns, until_ns) for _, from_ns, until_ns in find_event_gaps_ns(run)]
-    holdings.blind_periods_ns += iter_unheard_periods(run, connectivity)
+    holdings.blind_periods_ns += iter_unheard_periods(run, timeline)
     old_versions = dict(sorted(update for update, at_ns in first_held_ns.items() if at_ns < run.past.horizon_ns))
     for update, at_ns in first_held_ns.items():
         if update[1] < old_versions.get(update[0], NO_VERSION):
             continue  # a board that lags has got an update of an earlier piece
-        if initial_counts[update] < len(connectivity.uptimes):
+        if initial_counts[update] < len(timeline.uptimes):
             holdings.updates.append(Update(at_ns, *update))
             if restored_ns.get(update, NEVER_NS) < at_ns:  # the report of its write was lost with the power
                 holdings.blind_periods_ns.append((restored_ns[update], at_ns))
     holdings.updates.sort()
-    untraced_writes = list(_iter_untraced_writes(run, connectivity))
+    untraced_writes = list(_iter_untraced_writes(run, timeline))
     holdings.blind_periods_ns += untraced_writes
     holdings.unreported_count = len(untraced_writes)
     holdings.unreported_in_piece = sum(run.piece.has(sent_ns) for sent_ns, _ in untraced_writes)
@@ -75,7 +76,7 @@ def build_reported_holdings(run: RunIndex, connectivity: Connectivity) -> Holdin
     return holdings
 
 
-def _iter_untraced_writes(run: RunIndex, connectivity: Connectivity) -> Iterator[tuple[int, int]]:
+def _iter_untraced_writes(run: RunIndex, timeline: Timeline) -> Iterator[tuple[int, int]]:
     """Yields (sent, stopped) for each write that a board may have taken and passed on, without living to report it."""
     writes_ns: dict[str, list[int]] = defaultdict(list)
     for operation in run.history.operations:
@@ -83,7 +84,7 @@ def _iter_untraced_writes(run: RunIndex, connectivity: Connectivity) -> Iterator
             writes_ns[operation.board].append(operation.invoked_ns)
     for board, times_ns in writes_ns.items():
         times_ns.sort()
-        for stop_ns in (uptime.until_ns for uptime in connectivity.uptimes.get(board, ())):
+        for stop_ns in (uptime.until_ns for uptime in timeline.uptimes.get(board, ())):
             for at_ns in times_ns[bisect_left(times_ns, stop_ns - CLOCK_SLACK_NS) : bisect_left(times_ns, stop_ns)]:
                 yield at_ns, stop_ns
 

@@ -16,20 +16,21 @@ from typing import Any
 from brownout_node.core import schema
 
 from ...config.faults.kinds import kinds_where
+from ...execution.survivors import NO_QUORUM_KEY
 from ...history.examination import whole_history
 from ...history.types import DIGEST_CHANGES_KEY, EXAMINATION_KEY, BoardEvent, History, Operation, Outcome
 from ...subjects.protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS, filter_protocols
 from . import unplanned
 from .boots import Boot, Outage
-from .connectivity import Connectivity
 from .digest_holdings import build_digest_holdings
 from .gossip_spread import SpreadMeter
 from .holdings import Holdings, build_log_holdings
-from .interval_index import IntervalIndex, RunningMaximum, duration_excluding_ns
+from .interval_index import IntervalIndex, RunningMaximum
 from .mirror_holdings import build_mirror_holdings
 from .reported_holdings import build_reported_holdings
 from .run_index import BROKER_KINDS, RunIndex
 from .store_holdings import build_store_holdings
+from .timeline import Timeline
 from .views import Views
 from .waiting import Waits, find_requests
 
@@ -90,110 +91,122 @@ class Run(RunIndex):
         return whole
 
     @cached_property
-    def connectivity(self) -> Connectivity:
-        """Who was up, and could reach whom, at each time."""
-        return Connectivity(self)
+    def timeline(self) -> Timeline:
+        """Who could work when."""
+        return Timeline(self)
+
+    @property
+    def connectivity(self) -> Timeline:
+        """The timeline, under the name that earlier releases gave it."""
+        return self.timeline
+
+    @property
+    def last_heal_ns(self) -> int:
+        """When the boards had recovered from the last fault."""
+        return self.timeline.last_recovery_ns
+
+    @cached_property
+    def lacks_quorum(self) -> bool:
+        """Whether too many voters are gone for good to promise progress. The log may have given them more weight."""
+        if self.history.manifest.get(NO_QUORUM_KEY):
+            return True
+        weights = self.weights_at(max(1, self.highest())) if self.lost_boards and self.has_log else None
+        return weights is not None and 2 * sum(weights.get(board, 0) for board in self.lost_boards) >= sum(
+            weights.values()
+        )
 
     @cached_property
     def store(self) -> SpreadMeter | None:
         """What each board held of the gossip store, or else of `mirror` or a user's own state; None if unknown."""
         holdings = None
         if "gossip" in self.protocols and self._is_cluster:
-            holdings = build_store_holdings(self, self.connectivity)
+            holdings = build_store_holdings(self, self.timeline)
         if holdings is None or not holdings.updates:
-            holdings = build_mirror_holdings(self, self.connectivity)
+            holdings = build_mirror_holdings(self, self.timeline)
         return self.own_store if holdings is None else self._make_meter(holdings)
 
     @cached_property
     def own_store(self) -> SpreadMeter | None:
         """What each board held in a user's own protocol or program: as it says itself, or else by its digests."""
         own_states = (self.own_state(name) for name in self.history.manifest.get(DIGEST_CHANGES_KEY, ()))
-        reported = build_reported_holdings(self, self.connectivity) if self._is_cluster else None
+        reported = build_reported_holdings(self, self.timeline) if self._is_cluster else None
         return self._make_meter(reported) or next(filter(None, own_states), None)
 
     def own_state(self, protocol: str) -> SpreadMeter | None:
         """What each board held in a user's own protocol; None unless the boards reported each change of its digest."""
         if protocol not in self._own_states:
             is_reported = protocol in self.history.manifest.get(DIGEST_CHANGES_KEY, ())
-            holdings = build_digest_holdings(self, self.connectivity, protocol) if is_reported else None
+            holdings = build_digest_holdings(self, self.timeline, protocol) if is_reported else None
             self._own_states[protocol] = self._make_meter(holdings)
         return self._own_states[protocol]
 
     @cached_property
     def log(self) -> SpreadMeter | None:
         """How long each board's log was; None if the boards keep none."""
-        holdings = build_log_holdings(self, self.connectivity) if self._is_cluster else None
+        holdings = build_log_holdings(self, self.timeline) if self._is_cluster else None
         return self._make_meter(holdings)
 
     def _make_meter(self, holdings: Holdings | None) -> SpreadMeter | None:
-        return SpreadMeter(holdings, self.connectivity, self.ended_ns) if holdings else None
+        return SpreadMeter(holdings, self.timeline, self.ended_ns) if holdings else None
 
     @cached_property
     def views(self) -> Views | None:
         """What each board believed about the others; None if the boards detect no failures."""
         has_views = self._is_cluster and filter_protocols(lambda row: row.acts_as == "membership", self.protocols)
-        return Views(self, self.connectivity) if has_views else None
+        return Views(self, self.timeline) if has_views else None
 
     @cached_property
     def waits(self) -> dict[str, Waits]:
         """How long clients waited, for the operations of the log and for those of gossip."""
-        return {name: Waits(requests) for name, requests in find_requests(self, self.connectivity).items()}
+        return {name: Waits(requests) for name, requests in find_requests(self, self.timeline).items()}
 
-    @cached_property
+    # The timeline's answers about deadlines, under the names that users' checks know.
+
+    @property
     def unplanned(self) -> list[unplanned.UnplannedIncident]:
-        return unplanned.find_incidents(self)
-
-    @cached_property
-    def _excused_periods_ns(self) -> list[tuple[int, int]]:
-        """Periods in which delays are not the boards' fault: a slow host, a missing broker, or a pulled plug."""
-        interruptions = [
-            (incident.from_ns, incident.until_ns) for incident in self.unplanned if incident.kind != unplanned.RESTART
-        ]
-        return self.hindered_ns + interruptions
+        return self.timeline.incidents
 
     @cached_property
     def reserve(self) -> str:
         """The reason why boards are not blamed for something that had not happened by the end of the run."""
-        interruptions = [
-            incident
-            for incident in self.unplanned
-            if incident.kind != unplanned.RESTART and incident.until_ns >= self.healed_ns
-        ]
-        if interruptions:
-            return f"{interruptions[0].description}, which no fault explains"
-        starved = [period for period in self.starved_ns if period[1] >= self.healed_ns]
-        if starved:
+        mishaps = self.timeline.mishaps_between(self.healed_ns, self.ended_ns)
+        if doubts := [mishap for mishap in self.timeline.interruptions if mishap.until_ns >= self.healed_ns]:
+            return f"{doubts[0].detail}, which no fault explains"
+        if starved := [period for period in self.timeline.starved_ns if period[1] >= self.healed_ns]:
             return (
                 f"the host was too slow for {len(self.boards)} virtual boards, from"
                 f" {self.moment(starved[0][0])} to {self.moment(starved[-1][1])}; use fewer boards, or check what"
                 " else runs on it"
             )
         if self.was_late(self.healed_ns, self.ended_ns):
-            return "the host was too slow to say"
+            return mishaps[-1].detail if mishaps else "the host was too slow to say"
         return "the run ended before the time limit had passed"
 
     def was_late(self, from_ns: int, until_ns: int) -> bool:
-        """Whether in that period the host read events late, or boards lacked processor time or lost power unplanned."""
-        return any(
-            delay_from_ns <= until_ns and delay_until_ns >= from_ns
-            for delay_from_ns, delay_until_ns in self._excused_periods_ns
-        )
+        """Whether a mishap or a lack of processor time may have delayed the boards, or their events, in that period."""
+        return self.timeline.was_hindered(from_ns, until_ns)
 
     def fair_ns(self, from_ns: int, until_ns: int) -> int:
         """The length of that period, minus the delays that `was_late` excuses."""
-        return duration_excluding_ns(from_ns, until_ns, self._excused_periods_ns)
+        return self.timeline.unhindered_ns(from_ns, until_ns)
 
     def seen_ns(self, from_ns: int, until_ns: int) -> int:
         """The undisturbed time at the end of that period, since the last delay that was not the boards' fault."""
-        delay_ends_ns = [
-            delay_until_ns for delay_from_ns, delay_until_ns in self._excused_periods_ns if delay_from_ns <= until_ns
-        ]
-        return max(0, until_ns - max([from_ns, *delay_ends_ns]))
+        start_ns, end_ns = (self.timeline.clear_stretches(from_ns, until_ns) or [(0, 0)])[-1]
+        return end_ns - start_ns if end_ns == until_ns else 0
 
     @cached_property
     def is_time_unsure(self) -> bool:
-        """Whether a clock fault or a slow host makes the order of events on different boards uncertain."""
-        return any(outage.kind in unplanned.CLOCK_KINDS for outage in self.outages) or self.was_late(0, self.ended_ns)
+        """Whether a clock fault or a slow host makes the order of events on different boards uncertain anywhere."""
+        return self.is_time_unsure_between(0, self.ended_ns)
+
+    def is_time_unsure_between(self, from_ns: int, until_ns: int) -> bool:
+        """The same for one period. A clock fault counts at any time, since it leaves the clock changed."""
+        return self._has_clock_faults or self.was_late(from_ns, until_ns)
+
+    @cached_property
+    def _has_clock_faults(self) -> bool:
+        return any(outage.kind in unplanned.CLOCK_KINDS for outage in self.outages)
 
     # Protocol options, and voting weights that the log can change.
 

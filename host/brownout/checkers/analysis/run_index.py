@@ -1,6 +1,6 @@
 """The basic index of a run: boots, outages, and the times in which the host or the rig was too slow.
 
-unplanned.py builds on it, and `Run` (run.py) extends it for the checks.
+The timeline (timeline.py) builds on it, and `Run` (run.py) extends it for the checks.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from typing import Any
 from ...config.campaign.network import NETWORK_KEY, Network
 from ...config.faults.kinds import FOR_GOOD, OFF_WHEN_TRIGGERED, PAIR_CUT_KINDS, kinds_where
 from ...config.faults.planned import AMOUNT_PARAMETERS
-from ...execution.survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY
+from ...execution.survivors import LOST_BOARDS_KEY
+from ...history.absences import format_time_of_day, read_absences
 from ...history.on_demand import EventsOnDemand
 from ...history.types import (
     BOOT_SERIES_GAP,
@@ -49,8 +50,10 @@ BROKER_SLACK_NS = 3_000_000_000
 
 class RunIndex:
     """boots: board -> its boots, in order.
-    healed_ns: when the campaign was over, with no fault left. last_heal_ns: when its last fault ended or, if
-        it lasts, began.
+    healed_ns: when the campaign was over, with no fault left.
+
+    The following are sources of the timeline, which checks ask instead:
+    absences: the times in which boards were missing without a fault.
     late_ns: periods (from, until) in which the host read events late.
     starved_ns: periods in which virtual boards lacked processor time.
     troubles: failures of the broker, proxy, host, recorder or machine that no fault explains.
@@ -66,12 +69,11 @@ class RunIndex:
         self.effective = self.proven - {record.id for record in history.faults if record.stage is FaultStage.UNPROVEN}
         self.zero_ns = campaign_start_ns(history)
         self.healed_ns, self.ended_ns = _heal_and_end_times(history)
-        self.lost_boards = frozenset(history.manifest.get(LOST_BOARDS_KEY, ()))  # dead or cut off for good
-        self.lacks_quorum = bool(history.manifest.get(NO_QUORUM_KEY))
-        changes_ns = (
-            outage.from_ns if self.is_lasting(outage.fault) else self.undone_ns(outage) for outage in self.outages
+        self.absences = read_absences(history.manifest)
+        # The boards that are dead or cut off for good, by a fault or by a mishap.
+        self.lost_boards = frozenset(history.manifest.get(LOST_BOARDS_KEY, ())).union(
+            absence.board for absence in self.absences if absence.until_ns is None
         )
-        self.last_heal_ns = min(self.healed_ns, max(changes_ns, default=self.zero_ns))
         self.finished = bool(history.manifest.get("finished"))  # if not, it was interrupted and may not have settled
         self.starved_ns = _find_cpu_starved_periods(history)
         self.troubles = _find_infrastructure_failures(history, self.outages)
@@ -176,6 +178,10 @@ class RunIndex:
     def moment(self, at_ns: int | None, digits: int = 1) -> str:
         """Formats a recorded time like `since_s`; None becomes a dash."""
         return "–" if at_ns is None else f"{self.since_s(at_ns):z.{digits}f} s"
+
+    def time_of_day(self, at_ns: int) -> str | None:
+        """A recorded time by the clock on the wall, as HH:MM:SS; None in simulated time, and for earlier releases."""
+        return format_time_of_day(self.history.manifest, at_ns)
 
     @cached_property
     def crashed_ns(self) -> dict[str, list[int]]:

@@ -21,9 +21,11 @@ from brownout_node.core import codec
 from ...config.faults.kinds import BYZANTINE_KINDS
 from ...history.types import BoardEvent
 from ...subjects.protocols.operations import GOSSIP_OPERATIONS
-from .connectivity import CLOCK_SLACK_NS, HOST, NEVER_NS, Connectivity, Uptime
+from .board_lives import CLOCK_SLACK_NS, NEVER_NS, Uptime
 from .holdings import Holdings, Update, find_event_gaps_ns, iter_unheard_periods
+from .link_faults import HOST
 from .run_index import RunIndex
+from .timeline import Timeline
 
 STORE_KINDS = frozenset(("written", "merged", "forgotten", "digest"))
 LINEAGE_SHIFT = 24  # as in core/gossip.py: a board that lost its journal numbers its updates in a new range
@@ -83,33 +85,33 @@ class StoreContents:
         return item.hash ^ (self.items[item.key].hash if item.key in self.items else 0)
 
 
-def build_store_holdings(run: RunIndex, connectivity: Connectivity) -> Holdings:
-    written, unreported_writes, count_unreported = _find_updates(run, connectivity)
+def build_store_holdings(run: RunIndex, timeline: Timeline) -> Holdings:
+    written, unreported_writes, count_unreported = _find_updates(run, timeline)
     unreported_count = count_unreported(NEVER_NS) - count_unreported(run.past.horizon_ns)
     written_by_key: dict[str, list[tuple[int, Item]]] = defaultdict(list)
     for at_ns, item in written:
         written_by_key[item.key].append((at_ns, item))
     gaps_ns = find_event_gaps_ns(run)
-    readers = [_BoardReader(run, board, written, written_by_key) for board in connectivity.uptimes]
+    readers = [_BoardReader(run, board, written, written_by_key) for board in timeline.uptimes]
     for reader in readers:
         own_gaps_ns = [(from_ns, until_ns) for board, from_ns, until_ns in gaps_ns if board == reader.board]
-        reader.read(connectivity, own_gaps_ns, unreported_writes[reader.board])
+        reader.read(timeline, own_gaps_ns, unreported_writes[reader.board])
     changes = [change for reader in readers for change in reader.changes]
-    holdings = _replay_changes(changes, connectivity.uptimes)
+    holdings = _replay_changes(changes, timeline.uptimes)
     holdings.updates = [Update(at_ns, item.key, item.version) for at_ns, item in written]
-    holdings.blind_periods_ns = list(_iter_untraced_writes(run, connectivity, written_by_key, unreported_count))
+    holdings.blind_periods_ns = list(_iter_untraced_writes(run, timeline, written_by_key, unreported_count))
     holdings.unreported_count = max(unreported_count, len(holdings.blind_periods_ns))
     holdings.unreported_in_piece = max(
         count_unreported(run.piece.until_ns) - count_unreported(run.piece.from_ns),
         sum(run.piece.has(until_ns) for _, until_ns in holdings.blind_periods_ns) * (not unreported_count),
     )
     holdings.blind_periods_ns += [period for reader in readers for period in reader.blind_periods_ns]
-    holdings.blind_periods_ns += iter_unheard_periods(run, connectivity)
+    holdings.blind_periods_ns += iter_unheard_periods(run, timeline)
     holdings.blind_periods_ns += _find_forged_period(run)
     if any(reader.has_matched_digest for reader in readers):  # otherwise this firmware computes its digest differently
         holdings.blind_periods_ns += [period for reader in readers for period in reader.mismatch_periods_ns]
     if possible_changes := [change for reader in readers for change in reader.possible_changes]:
-        holdings.best_case = _replay_changes([*changes, *possible_changes], connectivity.uptimes)
+        holdings.best_case = _replay_changes([*changes, *possible_changes], timeline.uptimes)
         holdings.best_case.updates = holdings.updates
     return holdings
 
@@ -126,7 +128,7 @@ def _find_forged_period(run: RunIndex) -> list[tuple[int, int]]:
 
 
 def _find_updates(
-    run: RunIndex, connectivity: Connectivity
+    run: RunIndex, timeline: Timeline
 ) -> tuple[list[tuple[int, Item]], dict[str, list[tuple[int, Item]]], Callable[[int], int]]:
     """Returns three things.
 
@@ -140,7 +142,7 @@ def _find_updates(
     updates: dict[tuple[Version, int], tuple[int, Item]] = {}
     for event in run.by_kind.get("written", ()):
         item = read_item(event.fields, ids.get(event.board, 0))
-        updates[item.version, event.fields["number"]] = _date_write(connectivity, event.board, happened_ns(event)), item
+        updates[item.version, event.fields["number"]] = _date_write(timeline, event.board, happened_ns(event)), item
         lineage, count = divmod(event.fields["number"], 1 << LINEAGE_SHIFT)
         numbers[item.version[1], lineage][count] = event.received_ns
     for event in (event for boots in run.boots.values() for event in boots[0].trimmed.inherited):
@@ -166,14 +168,14 @@ def _find_updates(
             continue  # its write was reported in an earlier piece
         stops_ns = [
             uptime.until_ns
-            for uptime in connectivity.uptimes.get(writer, ())
+            for uptime in timeline.uptimes.get(writer, ())
             if 0 < number - _boot_number_of_writes(uptime) <= count
         ]
         if stops_ns:  # otherwise it is older than the run
             updates[version, number] = min(happened_ns(event), stops_ns[-1] - 1), read_item(event.fields, 0)
             unreported_writes[writer].append(updates[version, number])
     boots: dict[tuple[int, int], list[tuple[int, int]]] = defaultdict(list)  # (writer, lineage) -> (count, time)
-    for board, uptimes in connectivity.uptimes.items():
+    for board, uptimes in timeline.uptimes.items():
         for uptime in uptimes:
             lineage, count = divmod(_boot_number_of_writes(uptime), 1 << LINEAGE_SHIFT)
             boots[ids[board], lineage].append((count, uptime.from_ns))
@@ -191,7 +193,7 @@ def _find_updates(
 
 def _iter_untraced_writes(
     run: RunIndex,
-    connectivity: Connectivity,
+    timeline: Timeline,
     written_by_key: Mapping[str, Sequence[tuple[int, Item]]],
     unreported_count: int,
 ) -> Iterator[tuple[int, int]]:
@@ -202,7 +204,7 @@ def _iter_untraced_writes(
     """
     doubtful_uptimes = {
         board: [(uptime, after) for uptime, after in pairwise(uptimes) if after.boot.lost_journal or unreported_count]
-        for board, uptimes in connectivity.uptimes.items()
+        for board, uptimes in timeline.uptimes.items()
     }
     names = run.history.board_names()
     for write in run.history.operations:
@@ -217,9 +219,9 @@ def _iter_untraced_writes(
                 yield write.invoked_ns, uptime.until_ns if after.boot.lost_journal else next(later_ns, after.until_ns)
 
 
-def _date_write(connectivity: Connectivity, board: str, estimate_ns: int) -> int:
+def _date_write(timeline: Timeline, board: str, estimate_ns: int) -> int:
     """Commands that waited for a link arrive just after its heal; a clock's error must not date them before it."""
-    periods = connectivity.periods_between(estimate_ns, estimate_ns + CLOCK_SLACK_NS)
+    periods = timeline.periods_between(estimate_ns, estimate_ns + CLOCK_SLACK_NS)
     open_times_ns = (period.from_ns for period in periods if (HOST, board) not in period.cut_links)
     return max(estimate_ns, next(open_times_ns, estimate_ns))
 
@@ -261,11 +263,9 @@ class _BoardReader:
         self._last_loss_ns = 0
         self._has_mismatched = False
 
-    def read(
-        self, connectivity: Connectivity, gaps_ns: list[tuple[int, int]], own_writes: list[tuple[int, Item]]
-    ) -> None:
+    def read(self, timeline: Timeline, gaps_ns: list[tuple[int, int]], own_writes: list[tuple[int, Item]]) -> None:
         self.blind_periods_ns += gaps_ns
-        uptimes, happened_ns = connectivity.uptimes[self.board], self._run.times.happened_ns
+        uptimes, happened_ns = timeline.uptimes[self.board], self._run.times.happened_ns
         losses_ns = [until_ns - 1 for _, until_ns in gaps_ns]
         for uptime in uptimes:
             if uptime.until_ns != NEVER_NS:

@@ -124,7 +124,7 @@ def measure_costs(
     read_fraction = len(boards) / len(run.boards)
     useful_count = sum(event.board in boards for event in run.by_kind.get("merged", ()))
     needed_count = len(run.by_kind.get("written", ())) * len(boards)
-    uptimes = (uptime for board in boards for uptime in run.connectivity.uptimes.get(board, ()))
+    uptimes = (uptime for board in boards for uptime in run.timeline.uptimes.get(board, ()))
     running_ms = sum(max(0, min(uptime.until_ns, run.ended_ns) - uptime.from_ns) for uptime in uptimes) / 1e6
     decision_count = _count_decided_heights(run)
     # Bytes per decision count all messages of the protocols that decide, including those used for catching up.

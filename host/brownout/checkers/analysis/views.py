@@ -16,11 +16,13 @@ from typing import NamedTuple
 from brownout_node.core import schema
 
 from ...config.faults.kinds import SITES, kind_named
+from .board_lives import NEVER_NS, Uptime
 from .boots import Outage
-from .connectivity import CUT, DOUBTFUL, HOST, NEVER_NS, TOGETHER_NS, Connectivity, Period, Uptime
 from .distribution import Duration
 from .interval_index import IntervalIndex
+from .link_faults import CUT, DOUBTFUL, HOST
 from .run_index import RunIndex
+from .timeline import TOGETHER_NS, Period, Timeline
 
 MEMBER_KINDS = frozenset(("member",))
 RESEND_NS = 3_500_000_000  # how long after its link is back a board may take to deliver the events that waited
@@ -41,15 +43,15 @@ class ViewChange(NamedTuple):
 
 
 class Views:
-    def __init__(self, run: RunIndex, connectivity: Connectivity) -> None:
+    def __init__(self, run: RunIndex, timeline: Timeline) -> None:
         self._run = run
-        self._connectivity = connectivity
+        self._timeline = timeline
         names, happened_ns = run.history.board_names(), run.times.happened_ns
         # (observer, subject) -> the times at which the view changed; the first change is to suspicion
         self._changes_ns: dict[tuple[str, str], list[int]] = defaultdict(list)
         self._deaths_ns: dict[tuple[str, str], list[int]] = defaultdict(list)
         blind_periods_ns: dict[str, list[tuple[int, int]]] = defaultdict(list)
-        for observer, uptimes in connectivity.uptimes.items():
+        for observer, uptimes in timeline.uptimes.items():
             suspects: set[str] = set()
             for uptime in uptimes:
                 for subject in suspects:  # at boot, all boards count as alive
@@ -65,7 +67,7 @@ class Views:
                 blind_periods_ns[observer] += self._iter_blind_periods(uptime)
         self._blind_periods_by_observer = blind_periods_ns
         self._blind_periods = IntervalIndex(
-            list(chain(connectivity.unsure_periods_ns, *blind_periods_ns.values())), lambda period: period
+            list(chain(timeline.unsure_periods_ns, *blind_periods_ns.values())), lambda period: period
         )
 
     def _iter_blind_periods(self, uptime: Uptime) -> Iterator[tuple[int, int]]:
@@ -78,7 +80,7 @@ class Views:
                 index = bisect_left(boot.events, lost_sequence, key=lambda event: event.sequence)
                 yield happened_ns(boot.events[max(0, index - 1)]), uptime.until_ns
         if uptime.until_ns != NEVER_NS:
-            for period in self._connectivity.periods_between(uptime.until_ns - RESEND_NS, uptime.until_ns):
+            for period in self._timeline.periods_between(uptime.until_ns - RESEND_NS, uptime.until_ns):
                 for fault in period.link_faults:
                     if (boot.board, HOST) in fault.links:
                         yield max(uptime.from_ns, fault.from_ns), uptime.until_ns
@@ -101,14 +103,14 @@ class Views:
         suspicions = []
         for (observer, subject), times_ns in alarms_ns.items():
             for at_ns in times_ns:
-                periods = self._connectivity.periods_between(at_ns - probe_period_ns, at_ns)
+                periods = self._timeline.periods_between(at_ns - probe_period_ns, at_ns)
                 if all(subject in period.contacts.get(observer, ()) for period in periods):
                     suspicions.append(Suspicion(at_ns, any(map(_has_doubtful_links, periods))))
         return sorted(suspicions)
 
     def measure_fault(self, outage: Outage) -> tuple[list[ViewChange], list[ViewChange]]:
         """The views that this fault made wrong: (by taking a board out of reach, by bringing it back)."""
-        link_faults = [fault for fault in self._connectivity.link_faults if fault.fault == outage.fault]
+        link_faults = [fault for fault in self._timeline.link_faults if fault.fault == outage.fault]
         links = frozenset().union(*(fault.links for fault in link_faults if fault.effect == CUT))
         kind = kind_named(outage.kind)
         if kind.handler == SITES and not kind.takes_route and not links:  # a bridge, while boards may have moved
@@ -118,7 +120,7 @@ class Views:
         from_ns = self._run.fault_records[outage.fault][0].at_ns
         joined_ns = [fault.until_ns for fault in link_faults if kind.power_effect]
         until_ns = max([self._run.undone_ns(outage), *joined_ns]) + TOGETHER_NS
-        periods = self._connectivity.periods_between(from_ns - 1, until_ns)
+        periods = self._timeline.periods_between(from_ns - 1, until_ns)
         departures: list[ViewChange] = []
         returns: list[ViewChange] = []
         for before, after in zip(periods, periods[1:], strict=False):
@@ -146,7 +148,7 @@ class Views:
             index += 2  # right and wrong again within one step
         right_ns = changes_ns[index] if index < len(changes_ns) else NEVER_NS
         until_ns, is_uncertain = min(right_ns, max(from_ns, self._run.ended_ns)), False
-        for period in self._connectivity.periods_between(from_ns, until_ns):
+        for period in self._timeline.periods_between(from_ns, until_ns):
             if observer not in period.running or (subject in period.contacts[observer]) != is_in_reach:
                 until_ns = period.from_ns
                 break

@@ -12,10 +12,10 @@ from typing import NamedTuple
 
 from ...history.types import Operation, Outcome
 from ...subjects.protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS
-from .connectivity import Connectivity
 from .distribution import Duration
 from .interval_index import IntervalIndex
 from .run_index import RunIndex
+from .timeline import Timeline
 
 LOG, GOSSIP = "log", "gossip"  # one board answers a gossip operation by itself; all others count as the log's
 REFUSALS = frozenset(("busy", "refused", "stale", "unsent"))
@@ -36,28 +36,28 @@ class Request(NamedTuple):
         return Duration((self.until_ns - self.planned_ns) / 1e6, not self.is_served)
 
 
-def find_requests(run: RunIndex, connectivity: Connectivity) -> dict[str, list[Request]]:
+def find_requests(run: RunIndex, timeline: Timeline) -> dict[str, list[Request]]:
     """LOG and GOSSIP -> the run's operations of that class, in order of their planned start."""
     timeout_ns = round(run.history.plan.get("workload", {}).get("operation_timeout_s", DEFAULT_TIMEOUT_S) * 1e9)
     has_gossip = "gossip" in run.history.manifest.get("protocols", ("gossip",))
     gossip_names = (*GOSSIP_OPERATIONS, *LOCAL_READ_OPERATIONS) if has_gossip else ()
     requests: dict[str, list[Request]] = {LOG: [], GOSSIP: []}
     for operation in run.history.operations:
-        request = _read_request(operation, min(operation.invoked_ns + timeout_ns, run.ended_ns), connectivity)
+        request = _read_request(operation, min(operation.invoked_ns + timeout_ns, run.ended_ns), timeline)
         requests[GOSSIP if operation.operation in gossip_names else LOG].append(request)
     return {name: sorted(class_requests) for name, class_requests in requests.items()}
 
 
-def _is_refused(operation: Operation, connectivity: Connectivity) -> bool:
+def _is_refused(operation: Operation, timeline: Timeline) -> bool:
     """`full` is the result of an operation on a full store, but also how a board with failed flash refuses any."""
     if operation.status == "full" and operation.finished_ns is not None:
-        return (operation.answered or operation.board) not in connectivity.period_at(operation.finished_ns).running
+        return (operation.answered or operation.board) not in timeline.period_at(operation.finished_ns).running
     return operation.outcome is Outcome.FAIL and operation.status in REFUSALS
 
 
-def _read_request(operation: Operation, timed_out_ns: int, connectivity: Connectivity) -> Request:
+def _read_request(operation: Operation, timed_out_ns: int, timeline: Timeline) -> Request:
     planned_ns = operation.invoked_ns if operation.planned_ns is None else operation.planned_ns
-    is_refused = _is_refused(operation, connectivity)
+    is_refused = _is_refused(operation, timeline)
     if operation.finished_ns is not None and not is_refused:
         return Request(planned_ns, operation.finished_ns, True, False, operation.operation)
     until_ns = max(operation.invoked_ns, operation.gave_up_ns or timed_out_ns)

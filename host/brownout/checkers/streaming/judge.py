@@ -14,6 +14,8 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from ...config.campaign.record_size import WINDOW_EVENTS, WINDOW_FAULTS
+from ...execution.survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY
+from ...history.absences import ABSENCES_KEY, LAB_FAILURE_KEY, read_absences
 from ...history.gc_tuning import disable_gc
 from ...history.piece import FOREVER_NS, Piece
 from ...history.types import EXAMINATION_KEY, IN_PROGRESS_KEY, Gap, History, Verdict
@@ -29,7 +31,7 @@ from .window import RunWindow
 SLACK_NS = 3_000_000_000
 MAX_RESEND_NS = 8_000_000_000  # a board whose events go unacknowledged sends them again at least this often
 # What a manifest says only about the end of a run.
-END_KEYS = ("reason", "damage", "digests", "not_begun", "trace_hash", IN_PROGRESS_KEY)
+END_KEYS = ("reason", "damage", "digests", "not_begun", "trace_hash", IN_PROGRESS_KEY, LOST_BOARDS_KEY, NO_QUORUM_KEY)
 VERDICTS_BY_RANK = (Verdict.VALID, Verdict.UNKNOWN, Verdict.INVALID)
 
 
@@ -62,12 +64,23 @@ class PieceCutter:
 
     def _find_horizon_ns(self, from_ns: int) -> int:
         """From when the piece that begins then needs the record: with its faults, and the events that they held up."""
-        start_ns = self.window.start_of_faults_ns
+        start_ns = self._start_of_trouble_ns
         return min(start_ns(from_ns) - self._look_back_ns, start_ns(from_ns - self._look_ahead_ns) - SLACK_NS)
+
+    def _start_of_trouble_ns(self, at_ns: int) -> int:
+        """When the oldest fault or mishap began that was not over by then; that time itself if there was none.
+
+        A mishap holds up events as a fault does. A board that stays away is over once the run has noticed that.
+        """
+        failures = self.manifest.get("surroundings", ())
+        periods = [(row["from_ns"], row["until_ns"]) for row in failures if row["what"] != "recorder"]
+        periods += [(absence.from_ns, absence.noticed_ns) for absence in read_absences(self.manifest)]
+        starts_ns = (from_ns for from_ns, until_ns in periods if from_ns <= at_ns <= until_ns)
+        return self.window.start_of_faults_ns(min(starts_ns, default=at_ns))
 
 
 def _select_delays(manifest: Mapping[str, Any], from_ns: int, until_ns: int) -> dict[str, Any]:
-    """A copy that lists only those delays and failures of the surroundings that touch this period."""
+    """A copy that lists only those delays and mishaps that touch this period, as they were known at its end."""
     selected = dict(manifest)
     for key, name in (("processor", "spells"), ("host_lag", "late_ns")):
         if name in (manifest.get(key) or ()):
@@ -75,6 +88,14 @@ def _select_delays(manifest: Mapping[str, Any], from_ns: int, until_ns: int) -> 
             selected[key] = {**manifest[key], name: periods}
     failures = manifest.get("surroundings", ())
     selected["surroundings"] = [row for row in failures if row["until_ns"] >= from_ns and row["from_ns"] <= until_ns]
+    if ABSENCES_KEY in manifest:
+        selected[ABSENCES_KEY] = [
+            {**row, "until_ns": row["until_ns"] if (row["until_ns"] or FOREVER_NS) <= until_ns else None}
+            for row in manifest[ABSENCES_KEY]
+            if row["from_ns"] <= until_ns and (row["until_ns"] or FOREVER_NS) >= from_ns
+        ]
+    if manifest.get(LAB_FAILURE_KEY, {}).get("from_ns", -FOREVER_NS) > until_ns:
+        del selected[LAB_FAILURE_KEY]
     return selected
 
 
@@ -100,7 +121,7 @@ class Judge(PieceCutter):
 
     def advance_to(self, now_ns: int) -> bool:
         """The window has all that was recorded by then. Judges a piece if one is due, and returns whether it did."""
-        until_ns = self.window.start_of_faults_ns(now_ns - self._look_ahead_ns) - SLACK_NS
+        until_ns = self._start_of_trouble_ns(now_ns - self._look_ahead_ns) - SLACK_NS
         length_ns = until_ns - max(self.manifest.get("began_ns", 0), self.judged_until_ns)
         if length_ns <= 0 or now_ns >= self.manifest.get("healed_ns", FOREVER_NS):
             return False

@@ -22,8 +22,10 @@ from ..analysis.boots import Boot
 from ..analysis.fault_summary import pick_headline_figures
 from ..analysis.figures import DURING, RunFigures
 from ..analysis.first_violation import describe_affected_boards, describe_first_violation, violation_time_s
+from ..analysis.mishaps import STALL_KINDS
 from ..analysis.run import Run
 from .judge import MAX_RESEND_NS, PieceCutter
+from .mishap_news import MishapNews
 
 DELIVERY_NS = 2_000_000_000  # how long an event may take, and the longest that a running board stays silent
 MAX_WAIT_NS = 60_000_000_000  # for events that are held up; after that, it leaves that time to the judge
@@ -39,9 +41,10 @@ class Lookout(PieceCutter):
         self._has_lasting_faults = has_lasting_faults(plan)
         self._reported_checks: set[str] = set()
         self._reported_faults: set[str] = set()
+        self._mishap_news = MishapNews()
 
     def look(self, now_ns: int, knows_surroundings: bool = True) -> list[dict[str, Any]]:
-        """Returns the news: each check's first violation, and the figures of each fault that the boards have got over.
+        """Returns the news: each check's first violation, mishaps, and the figures of each fault that is over.
 
         knows_surroundings: the manifest lists all delays of host and lab until now, which may excuse the boards.
         """
@@ -60,15 +63,17 @@ class Lookout(PieceCutter):
         trusted_checks = SAFETY_CHECKS
         if is_settled and all(outage.from_ns > run.past.horizon_ns for outage in run.outages_in_piece):
             trusted_checks = COMPLETE_RECORD_CHECKS | (set() if silent_boards else {"durability"})
+        checks = run_checks(run.history, run)
         violated = [
             check
-            for check in run_checks(run.history, run)
+            for check in checks
             if check.verdict is Verdict.INVALID and check.name in trusted_checks - self._reported_checks
         ]
         self._reported_checks.update(check.name for check in violated)
         news = [*describe_violations(run, run.times.convert_times(list(map(check_to_json, violated))))]
         is_overdue = until_ns - max(self.judged_until_ns, run.zero_ns) > MAX_WAIT_NS
         news += self._describe_faults(run, is_overdue) if is_complete or is_overdue else ()
+        news += self._mishap_news.report(run, checks, is_final=is_settled or is_overdue)
         if is_settled or is_overdue:
             self._totals |= {name: total for name, total in run.piece.totals.items() if name.startswith(STATE_PREFIX)}
             self.judged_until_ns = until_ns
@@ -89,6 +94,7 @@ class Lookout(PieceCutter):
         ]
         for outage, row in zip(outages, RunFigures(run, outages).fault_rows(DURING) if outages else (), strict=True):
             has_caught_up = not any(catch_up and catch_up["more_than"] for catch_up in row["catch_up"].values())
+            has_caught_up &= not (row["join"] and row["join"]["more_than"])
             if has_caught_up or is_overdue or run.ended_ns - run.undone_ns(outage) > self._look_ahead_ns:
                 self._reported_faults.add(outage.fault)
                 planned = run.planned_faults.get(outage.fault, {})
@@ -100,6 +106,7 @@ class Lookout(PieceCutter):
                     "kind": outage.kind,
                     "boards": describe_affected_boards(planned, outage.applied.boards, len(run.boards)),
                     "is_proven": outage.fault in run.effective,
+                    "is_judged": not run.timeline.mishaps_touching(outage.fault),
                     **(pick_headline_figures(row) if is_all_known else {}),
                 }
 
@@ -120,7 +127,9 @@ def _last_heard_ns(run: Run, board: str) -> int:
 
 def _may_be_held_up(run: Run, board: str) -> bool:
     """Whether a silent board may have events that it could not deliver."""
-    is_disturbed = run.disturbed(board, max(_last_heard_ns(run, board), run.ended_ns - MAX_RESEND_NS), run.ended_ns)
+    from_ns = max(_last_heard_ns(run, board), run.ended_ns - MAX_RESEND_NS)
+    has_stall = any(mishap.kind in STALL_KINDS for mishap in run.timeline.mishaps_between(from_ns, run.ended_ns))
+    is_disturbed = has_stall or run.disturbed(board, from_ns, run.ended_ns)
     return is_disturbed and not run.is_dark_at_end(board)
 
 

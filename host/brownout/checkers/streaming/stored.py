@@ -27,13 +27,13 @@ from .. import (
     check_to_json,
     downgrade_if_nothing_tested,
     overall_verdict,
-    run_excusing_surroundings,
     run_operation_checks,
     run_own_check,
 )
 from ..analysis.first_violation import describe_first_violation
 from ..analysis.node_traffic import node_metrics
 from ..analysis.run import Run
+from ..second_opinion import run_excusing_surroundings
 from ..workload import checkable_model
 from .judge import Judge, choose_first, is_piece_full
 from .window import RunWindow

@@ -36,6 +36,7 @@ from ..analysis.reported_holdings import HELD_KIND
 from ..analysis.run import Run, implied_next_height
 from ..analysis.unplanned import CLOCK_KINDS, MIN_METRICS_EVENTS
 from ..gossip_store import UPDATE_KINDS
+from ..judged_share import PLANNED_FAULT_COUNT_KEY
 from ..register import select_lasting_operations
 
 # Of these kinds, the latest event of a boot is kept for each value of the field.
@@ -88,7 +89,7 @@ class RunWindow:
             records,
             [*_select_gaps(gaps, events), *outlier_gaps],
             manifest,
-            {**self._plan, "faults": planned_faults},
+            {**self._plan, "faults": planned_faults, PLANNED_FAULT_COUNT_KEY: len(self._planned_faults)},
             piece=piece,
             past=self.past,
         )
@@ -172,7 +173,8 @@ def _trim_boots(boots: Sequence[Boot], past: Past) -> Iterator[BoardEvent]:
             )
         inherited = []
         metrics = [event for event in old_events if event.kind == "metrics"][-MIN_METRICS_EVENTS:]
-        lasting = (*old_events[:1], *state_events, *metrics, *old_events[-JOINING_EVENT_COUNT:])
+        join = [event for event in old_events if event.kind == "connected"][:1]
+        lasting = (*old_events[:1], *join, *state_events, *metrics, *old_events[-JOINING_EVENT_COUNT:])
         yield from {event.sequence: event for event in lasting}.values()
         yield from boot.events[len(old_events) :]
 

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from ...config.campaign.record_size import WINDOW_EVENTS
+from ...history.absences import read_absences
 from ...history.folder import RunFolder, read_gaps, read_manifest_and_plan
 from ...history.gc_tuning import raise_gc_threshold
 from ...history.in_progress import NEWS, RunProgress, read_progress
@@ -73,6 +74,7 @@ def _list_earlier_troubles(
         [period[0] for period in manifest.get("host_lag", {}).get("late_ns", ())],
         [failure["from_ns"] for failure in manifest.get("surroundings", ())],
         [crash["at_ns"] for crash in manifest.get("crashes", ())],
+        [absence.from_ns for absence in read_absences(manifest)],
     )
     earlier_gaps = {gap for gap in gaps if gap.last < last_sequences.get((gap.board, gap.boot), 0)}
     return [earlier_gaps, *(sum(at_ns < until_ns for at_ns in times_ns) for times_ns in starts_ns)]

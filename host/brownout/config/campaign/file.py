@@ -33,10 +33,12 @@ from ...util.toml_keys import (
     Key,
     Need,
     TableKeys,
+    ValueType,
     declare,
     integer_in,
     interval_in,
     keys_of,
+    number_in,
     one_of,
     seconds_in,
     text_up_to,
@@ -85,6 +87,13 @@ def _parse_register_ranges(checks: TomlTable, name: str) -> dict[str, tuple[int,
     return ranges
 
 
+def _read_lost_board_limit(table: TomlTable, name: str) -> int | str:
+    limit = table.values[name]
+    if limit != "minority" and (type(limit) is not int or limit < 0):
+        raise table.make_error(name, short_repr(limit), 'a number of boards, or "minority"')
+    return str(limit) if limit == "minority" else int(limit)
+
+
 def _read_nemesis_kinds(table: TomlTable, name: str) -> tuple[str, ...]:
     names = table.get_text_list(name, choices=(*kinds.NEMESIS_KINDS, *kinds.SYNONYMS))
     return tuple(dict.fromkeys(map(kinds.canonical_kind_name, names)))
@@ -115,6 +124,12 @@ class CheckLimits:
         " update after the last fault must also spread within this time", 10.0, stretch=TIME)
     operations_at_least: int = declare(integer_in(0, 1_000_000),
         "if fewer client operations than this succeed, the run is too short to be `valid`", 10)
+    unjudged_faults_percent: float = declare(number_in(0, 50),
+        "the share of the faults that may stay unjudged in a `valid` run, because they were not proven or a"
+        " [mishap](../concepts/verdicts.md#mishaps) touched them. Each kind of fault must still be judged once. If this"
+        " is above 0, the run may also lack the events that a mishap has destroyed", 0.0)
+    lost_boards_at_most: int | str = declare(ValueType("integer or `minority`", _read_lost_board_limit),
+        "how many boards may be lost for good, without a fault, in a `valid` run", 0)
     ranges: Mapping[str, tuple[int, int]] = declare(TABLE.read_by(_parse_register_ranges),
         "the expected range of the value under each key, as `key = [least, most]`. A value written to the voted store"
         " that is not an integer in this range counts as an anomaly, and does not change the verdict. The report lists"

@@ -104,6 +104,8 @@ class CommitModel(ProtocolModel):
         return operation.operation == "transfer" and coordinated_count >= self._options["slots"]
 
     def examine(self, examiner: Examiner) -> None:
+        if self.cluster.lost_boards:  # their accounts are gone, and their open transfers block others for good
+            return
         keys = sample(examiner, sorted(self._accounts))
         has_room = len(self._accounts) + 3 * len(self.cluster.boards) <= MAX_ACCOUNTS
         boards = sample(examiner, self.cluster.boards)

@@ -155,8 +155,15 @@ class HandOvers:
     def _can_hand_over(self, board: str) -> bool:
         """As far as the configured weights say. With `stake`, only a learner is sure not to."""
         weights = self._model.cluster.weights
-        has_others = 2 * weights[board] < sum(weights.values()) or "stake" in self._model.cluster.options
+        has_others = self._is_minority([board]) or "stake" in self._model.cluster.options
         return weights[board] > 0 and has_others
+
+    def _is_minority(self, boards: list[str]) -> bool:
+        """Whether the others are a majority without these boards, and without those that are lost."""
+        cluster = self._model.cluster
+        return 2 * sum(cluster.weights[board] for board in {*boards, *cluster.lost_boards}) < sum(
+            cluster.weights.values()
+        )
 
     def can_refuse(self, operation: Operation) -> bool:
         model, board = self._model, answerer(operation)
@@ -188,11 +195,9 @@ class HandOvers:
             yield Step(other, "get", key, accepts=is_answered)
 
     def _groups(self, boards: list[str]) -> Iterator[list[str]]:
-        weights = self._model.cluster.weights
         group: list[str] = []
         for board in boards:
-            away_weight = sum(weights[other] for other in (*group, board) if self._can_hand_over(other))
-            if group and 2 * away_weight >= sum(weights.values()):
+            if group and not self._is_minority([other for other in (*group, board) if self._can_hand_over(other)]):
                 yield group
                 group = []
             group.append(board)

@@ -82,7 +82,8 @@ class SamplingModel(ProtocolModel):
 
     def examine(self, examiner: Examiner) -> None:
         keys, boards = self._proposed_keys(), self.cluster.boards
-        if len(keys) > self._max_keys:  # boards may have filled up with different keys, and then decide none of them
+        # Boards may have filled up with different keys, and then decide none of them.
+        if len(keys) > self._max_keys or not self._can_win_polls():
             examiner.run(self._read_any(board, sample(examiner, keys)) for board in boards)
             return
         is_all_lost = examiner.wiped_boards >= set(boards)
@@ -95,6 +96,12 @@ class SamplingModel(ProtocolModel):
             examiner.run(self._choose_own_value(board, key) for board in boards)
         examiner.run(self._choose_twice(board, key) for board in sample(examiner, boards) if key)
         send_malformed(examiner, boards[0], "choose", None)
+
+    def _can_win_polls(self) -> bool:
+        """Whether a poll that asks all the lost boards can still get enough answers."""
+        options = self.cluster.options["sampling"]
+        asked_count = min(options["k"], len(self.cluster.weights) - 1)
+        return (asked_count - len(self.cluster.lost_boards)) * options["k"] >= options["alpha"] * asked_count
 
     def _choose_again(self, board: str, key: str) -> Script:
         value = next(iter(self._choices[key].proposals))

@@ -32,6 +32,12 @@ class CampaignClock:
             now_ns = self._now_ns() if self._paused_since_ns is None else self._paused_since_ns
             return (now_ns - self._start_ns - self._completed_pauses_ns) / 1e9
 
+    def set_back(self, duration_ns: int) -> None:
+        """Takes back time that has just passed, as if the clock had stood still. Does nothing while it does."""
+        with self._lock:
+            if self._paused_since_ns is None:
+                self._completed_pauses_ns += duration_ns
+
     def set_paused(self, *, paused: bool) -> None:
         with self._lock:
             if paused and self._paused_since_ns is None:

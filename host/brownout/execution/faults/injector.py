@@ -7,14 +7,15 @@ that cannot be proven is only recorded here; the check `faults` then makes the r
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from typing import NamedTuple
 
 from ...config.campaign.slow_boots import planned_end_s, restarts_boards
 from ...config.faults import kinds
 from ...config.faults.planned import PlannedFault, link_rules
-from ...errors import RigError
+from ...errors import RigError, UsageError
 from ...history.types import FaultRecord, FaultStage
 from ...util.clock import Task
 from . import boards, brokers, devices, flash_clock_heap, links, pause_uptime, power, radio, sag, traps
@@ -23,7 +24,17 @@ from .lifecycle import ActiveFault, SharedFaultState
 from .testbed import FaultTestbed
 
 POLL_INTERVAL_S = 0.1  # how often a fault that is due looks whether it may begin
+ROUNDING_S = 1e-6  # a fault that is due within this time is due now
 MAX_WAITING_FAULTS = 16  # only the next few faults have a task; a night has thousands
+
+
+class FaultFailure(NamedTuple):
+    """An error that ended a fault. is_undone: the fault has left nothing behind."""
+
+    error: Exception
+    active: ActiveFault
+    started_ns: int
+    is_undone: bool
 
 
 class FaultInjector(SharedFaultState):
@@ -38,7 +49,7 @@ class FaultInjector(SharedFaultState):
     ) -> None:
         super().__init__(testbed, record, start_ns)
         self.faults = list(faults)
-        self.errors: list[Exception] = []
+        self._failures: list[FaultFailure] = []
         self._tasks: list[Task] = []
         self._unscheduled = deque(sorted(self.faults, key=lambda fault: fault.at_s))
         self.campaign_clock = CampaignClock(testbed.now_ns, start_ns)
@@ -47,11 +58,25 @@ class FaultInjector(SharedFaultState):
         self._networked_boards: set[str] = set()
 
     def start(self) -> None:
-        if self.testbed.rig.place.is_wired:
-            names = self.testbed.names
-            self._networked_boards = {*names} - {*self.testbed.cluster_state.wait_for_connections(names, 0.0)}
+        names = self.testbed.names
+        self._networked_boards = {*names} - {*self.testbed.cluster_state.list_unconnected(names)}
         for _ in range(MAX_WAITING_FAULTS):
             self._schedule_next_fault()
+
+    @property
+    def errors(self) -> list[Exception]:
+        """The errors that have ended faults, except those that a mishap explains."""
+        return [failure.error for failure in self._failures if not self._is_explained(failure)]
+
+    def _is_explained(self, failure: FaultFailure) -> bool:
+        if failure.active.has_stand_ins:  # the plan has not made sure that the rig can do this to the other board
+            return failure.is_undone
+        return failure.is_undone and self.watch.explains_error(failure.started_ns, failure.active.boards)
+
+    def rank_stand_ins(self, fault: PlannedFault) -> Sequence[str]:
+        """The rig can surely apply a kind of fault to the boards for which the plan has that kind."""
+        planned_boards = {board for other in self.faults if other.kind == fault.kind for board in other.boards}
+        return sorted(self.testbed.names, key=lambda board: board not in planned_boards)
 
     def _schedule_next_fault(self) -> None:
         with suppress(IndexError):  # none is left
@@ -79,14 +104,16 @@ class FaultInjector(SharedFaultState):
     def wait_for_start_time(self, fault: PlannedFault) -> None:
         """Waits for the fault's start time, or until the run is aborted.
 
-        Real switches and boots may take longer than the plan allows. The campaign's clock then stands still.
+        Real switches and boots may take longer than the plan allows. The campaign's clock then stands still, as it does
+        while a gateway or the broker is away.
         """
-        clock = self.campaign_clock
+        clock, is_wired = self.campaign_clock, self.testbed.rig.place.is_wired
         self.stop.wait(max(0.0, fault.at_s - clock.elapsed_s()))
-        while self.testbed.rig.place.is_wired and not self.stop.is_set():
+        while not self.stop.is_set():
+            self.watch.look()  # a stall that it finds sets the clock back
             remaining_s = fault.at_s - clock.elapsed_s()
-            if remaining_s <= 0:
-                is_behind = self._is_hardware_behind(fault)
+            if remaining_s <= ROUNDING_S:
+                is_behind = bool(self.watch.obstacle) or (is_wired and self._is_hardware_behind(fault))
                 clock.set_paused(paused=is_behind)
                 if not is_behind:
                     return
@@ -96,13 +123,19 @@ class FaultInjector(SharedFaultState):
         """Whether a fault that was to end before this one is still going, or a board is still joining its network."""
         if unfinished := list(self._unfinished.values()):  # one that is meant to last may keep boards from joining
             return any(other.at_s < fault.at_s and planned_end_s(other) <= fault.at_s for other in unfinished)
-        now_ns, rig = self.testbed.now_ns(), self.testbed.rig
-        joining_boards = [
+        return bool(self.list_joining_boards())
+
+    def list_joining_boards(self) -> list[str]:
+        """The boards that a fault has restarted, and that still have time to reach their broker."""
+        now_ns = self.testbed.now_ns()
+        cut_off_boards = self.watch.absent_boards.union(*(active.boards for active, _confirm in self.lasting))
+        restarted_boards = [
             board
             for board, restarted_ns in list(self._restarted_ns.items())
-            if board in self._networked_boards and now_ns - restarted_ns < rig.boots_within_s(board) * 1e9
+            if board in self._networked_boards - cut_off_boards
+            and now_ns - restarted_ns < self.watch.boot_limit_s(board) * 1e9
         ]
-        return bool(self.testbed.cluster_state.wait_for_connections(joining_boards, 0.0))
+        return self.testbed.cluster_state.list_unconnected(restarted_boards)
 
     def _can_start_fault(self, _fault: PlannedFault) -> bool:
         return not self.stop.is_set()
@@ -112,18 +145,45 @@ class FaultInjector(SharedFaultState):
         self._schedule_next_fault()
         if not self._can_start_fault(fault):
             return
-        active = ActiveFault(self, fault)
+        active, started_ns = ActiveFault(self, fault), self.testbed.now_ns()
         self._unfinished[fault.id] = fault
         try:
             execute_fault(active)
         except Exception as error:  # the session raises it; a thread would end without a word
-            self.errors.append(error)
-            description = str(error) if isinstance(error, RigError) else f"{type(error).__name__}: {error}"
-            self.record_stage(fault, FaultStage.UNPROVEN, (), {"error": description})
+            self._end_failed_fault(active, error, started_ns)
         finally:
             if restarts_boards(fault):
                 self._restarted_ns |= dict.fromkeys(active.boards, self.testbed.now_ns())
+            if not any(other is active for other, _confirm in self.lasting):
+                self.watch.on_fault_ended(fault.id)
             del self._unfinished[fault.id]
+
+    def _end_failed_fault(self, active: ActiveFault, error: Exception, started_ns: int) -> None:
+        """Records the error. If the rig was out of reach, waits for it, and then undoes what the fault has left."""
+        is_undone = isinstance(error, RigError | UsageError) and self._undo_after_outage(active)
+        self._failures.append(FaultFailure(error, active, started_ns, is_undone))
+        description = str(error) if isinstance(error, RigError) else f"{type(error).__name__}: {error}"
+        if is_undone and active.is_applied and not active.is_healed:
+            active.record_stage(FaultStage.UNPROVEN, {"error": description})
+            active.record_stage(FaultStage.HEALED, active.wait_for_restarted_boards())
+        else:
+            self.record_stage(active.fault, FaultStage.UNPROVEN, (), {"error": description})
+
+    def _undo_after_outage(self, active: ActiveFault) -> bool:
+        """Returns whether the fault has left nothing behind."""
+        while True:
+            self.watch.look()
+            if not self.watch.obstacle:
+                try:
+                    active.repeat_failed_releases()
+                except RigError:
+                    self.watch.look()
+                    if not self.watch.obstacle:
+                        return False
+                else:
+                    return True
+            if self.stop.wait(POLL_INTERVAL_S):
+                return False
 
 
 def execute_fault(active: ActiveFault) -> None:

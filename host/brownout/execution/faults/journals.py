@@ -19,7 +19,7 @@ def edit_journals_and_power_off(
     testbed = cast("WiredTestbed", active.testbed)
 
     def stop_and_edit(board: str) -> Result:
-        testbed.wait_for_power(board, on=True, within_s=testbed.rig.boots_within_s(board))
+        testbed.wait_for_power(board, on=True, within_s=active.shared.watch.boot_limit_s(board))
         started_ns = testbed.now_ns()
         with testbed.open_journal(board) as journal:
             active.note_change(FIRMWARE, [board], started_ns, is_taken=True)

@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from functools import partial
 from typing import Any, TypeVar
 
@@ -27,9 +27,21 @@ from ...config.faults.kinds import FOR_GOOD
 from ...config.faults.planned import PlannedFault
 from ...contracts import Conditions, PowerState, Supply, Support
 from ...errors import RigError
-from ...history.types import CHANGES, NOTHING_TO_ACT_ON, UNDONE_NS, BoardEvent, FaultRecord, FaultStage, ObservedChange
+from ...history.absences import POWERED_NS
+from ...history.types import (
+    CHANGES,
+    NOTHING_TO_ACT_ON,
+    STAND_INS_KEY,
+    UNDONE_NS,
+    BoardEvent,
+    FaultRecord,
+    FaultStage,
+    ObservedChange,
+)
+from ..mishap_watch import MishapWatch
 from .holds import CABLE, FIRMWARE, FLASH, POWER, PROCESSOR, SUPPLY, Holds, Resource, Switch
 from .monitor import RecoveryPoll, hold_fault, make_power_poll
+from .stand_ins import move_to_present_boards
 from .testbed import FaultTestbed
 
 Equipment = TypeVar("Equipment")
@@ -49,6 +61,7 @@ class SharedFaultState:
         self.start_ns = start_ns  # the campaign's time zero, on the run's clock
         self.is_brief = False  # a run of a search, in which another seed finds more than a long wait
         self.next_write_timeout_s = 0.0  # if `cut_mid_write` misses its target write, how long it waits for another
+        self.watch = MishapWatch(testbed)  # the session starts it
         self.nominal_v: dict[str, float] = {}  # board -> its supply voltage without a fault
         self.clock_changes: dict[str, list[Any]] = defaultdict(list)  # board -> what clocks.py has done to its clock
         self.network = Network()  # the session sets the campaign's
@@ -102,18 +115,22 @@ class SharedFaultState:
         self, fault: PlannedFault, stage: FaultStage, boards: tuple[str, ...], evidence: Mapping[str, Any]
     ) -> None:
         """Records that the fault has reached a stage: one line of faults.jsonl."""
-        self.record(
-            FaultRecord(
-                id=fault.id,
-                kind=fault.kind,
-                stage=stage,
-                at_ns=self.testbed.now_ns(),
-                planned_ns=self.start_ns + int(fault.at_s * 1e9),
-                boards=boards,
-                support=str(self.testbed.support(fault.kind) or Support.ABSENT),
-                evidence=dict(evidence),
-            )
+        record = FaultRecord(
+            id=fault.id,
+            kind=fault.kind,
+            stage=stage,
+            at_ns=self.testbed.now_ns(),
+            planned_ns=self.start_ns + int(fault.at_s * 1e9),
+            boards=boards,
+            support=str(self.testbed.support(fault.kind) or Support.ABSENT),
+            evidence=dict(evidence),
         )
+        self.watch.on_fault_record(record)
+        self.record(record)
+
+    def rank_stand_ins(self, _fault: PlannedFault) -> Sequence[str]:
+        """All boards, in the order in which they should take the place of an absent one in this fault."""
+        return self.testbed.names
 
 
 class ActiveFault:
@@ -130,6 +147,11 @@ class ActiveFault:
         self._switches: dict[Resource, Switch] = {}  # how it switches each resource that it has taken
         self._has_missed_trigger = False
         self._unrecorded_changes: list[ObservedChange] = []
+        self.is_applied = self.is_healed = False
+        self.has_stand_ins = False
+        # (resource, the states before) for each release that the rig did not carry out
+        self._failed_releases: list[tuple[Resource, Mapping[str, Any]]] = []
+        self._first_boots: Mapping[str, int] = {}  # the boards' boot numbers when the fault began
 
     @property
     def is_lasting(self) -> bool:
@@ -157,7 +179,20 @@ class ActiveFault:
             self.boards = (self.testbed.cluster_state.proposer() or self.testbed.names[0],)
         else:
             self.boards = self.fault.boards
-        self.record_stage(FaultStage.PLANNED, {"when": self.fault.when, "moment": evidence} if self.fault.when else {})
+        trigger_evidence = {"when": self.fault.when, "moment": evidence} if self.fault.when else {}
+        self.record_stage(FaultStage.PLANNED, trigger_evidence | self._avoid_absent_boards())
+        self._first_boots = self.testbed.cluster_state.boot_numbers(self.boards)
+
+    def _avoid_absent_boards(self) -> dict[str, Any]:
+        """Gives the part of boards that have gone to others. Returns the evidence for that."""
+        if not (absent_boards := self.shared.watch.absent_boards):
+            return {}
+        candidates = self.shared.rank_stand_ins(self.fault)
+        self.fault, stand_ins = move_to_present_boards(
+            replace(self.fault, boards=self.boards), absent_boards, candidates
+        )
+        self.boards, self.has_stand_ins = self.fault.boards, bool(stand_ins)
+        return {STAND_INS_KEY: stand_ins, "parameters": self.fault.to_json()["parameters"]} if stand_ins else {}
 
     def _wait_for_trigger(self) -> Mapping[str, Any]:
         """Waits for the trigger named in `when`, such as "proposal in flight". Returns the evidence for it."""
@@ -175,7 +210,9 @@ class ActiveFault:
         changes = [change if change.is_taken else self.testbed.narrow_change(change) or change for change in changes]
         change_evidence = {CHANGES: [asdict(change) for change in changes]} if changes else {}
         self.shared.record_stage(self.fault, stage, self.boards, {**evidence, **change_evidence})
+        self.is_healed |= stage is FaultStage.HEALED
         if stage is FaultStage.APPLIED:
+            self.is_applied = True
             self.in_effect_ns = max((change.latest_ns for change in changes), default=self.testbed.now_ns())
 
     def note_change(
@@ -242,7 +279,11 @@ class ActiveFault:
         with self.shared.lock(resource, instances):
             before = {name: holds.state(name) for name in instances}
             holds.release(self.fault.id, instances)
-            return self._switch_changed(resource, before)
+            try:
+                return self._switch_changed(resource, before)
+            except RigError:
+                self._failed_releases.append((resource, before))
+                raise
 
     def _switch_changed(self, resource: Resource, before: Mapping[str, Any]) -> list[str]:
         names_by_change: dict[tuple[Any, Any], list[str]] = defaultdict(list)
@@ -260,6 +301,18 @@ class ActiveFault:
         for resource in reversed(self._switches):
             with suppress(RigError):
                 self.release(resource)
+
+    def repeat_failed_releases(self) -> None:
+        """Undoes what the rig could not undo while it was out of reach. Raises RigError if it still cannot."""
+        while self._failed_releases:
+            resource, before = self._failed_releases[0]
+            with self.shared.lock(resource, before):
+                self._switch_changed(resource, before)
+            del self._failed_releases[0]
+
+    def wait_for_restarted_boards(self) -> dict[str, Any]:
+        """After an error, waits for the boards that the fault has restarted. Returns the evidence for its healing."""
+        return self.wait_for_boot_evidence(self.boards if POWER in self._switches else (), self._first_boots)
 
     def rivals(self, name: str, *resources: Resource) -> list[str]:
         """The other faults that hold this instance of any of these resources."""
@@ -381,10 +434,15 @@ class ActiveFault:
 
     def wait_for_boot(self, board: str, previous_boot: int | None) -> tuple[BoardEvent | None, list[str]]:
         """Returns the event of the board's next boot, or else the other faults that keep it from reporting one."""
-        deadline_ns = self.testbed.now_ns() + int(self.testbed.rig.boots_within_s(board) * 1e9)
+        watch, from_ns = self.shared.watch, self.testbed.now_ns()
+        limit_ns = int(watch.boot_limit_s(board) * 1e9)
         while (event := self.testbed.cluster_state.wait_for_boot(board, previous_boot, RIVAL_POLL_S)) is None:
+            # A stall hides the boot event, so the time begins again after it.
+            is_late = self.testbed.now_ns() >= from_ns + limit_ns
+            if is_late and watch.error is None:
+                from_ns = max(from_ns, watch.last_stall_ns())
+                is_late = self.testbed.now_ns() >= from_ns + limit_ns
             # A board may boot in spite of a sag or a failing flash, so these count only when the time is up.
-            is_late = self.testbed.now_ns() >= deadline_ns
             rivals = self.rivals(board, POWER, PROCESSOR, CABLE, *((SUPPLY, FLASH) if is_late else ()))
             if rivals or is_late:
                 return None, rivals
@@ -399,16 +457,17 @@ class ActiveFault:
         wiped: if true, each board must also report that its journal is gone.
         """
         evidence: dict[str, Any] = {}
+        powered = {POWERED_NS: self.testbed.now_ns()}
         boots = self.run_concurrently(lambda board: self.wait_for_boot(board, previous_boots.get(board)), list(boards))
         for board, (event, rivals) in boots.items():
             if event is None:
-                evidence[board] = {"booted": False} | ({"held_by": rivals} if rivals else {})
+                evidence[board] = {"booted": False, **powered} | ({"held_by": rivals} if rivals else {})
                 if not rivals:
-                    timeout_s = self.testbed.rig.boots_within_s(board)
+                    timeout_s = self.shared.watch.boot_limit_s(board)
                     problem = f"no boot event within {timeout_s:.0f} s of power on"
                     self.record_stage(FaultStage.UNPROVEN, {board: problem})
                 continue
-            evidence[board] = {"boot": event.boot, "reset_cause": event.fields["reset_cause"]}
+            evidence[board] = {"boot": event.boot, "reset_cause": event.fields["reset_cause"], **powered}
             if wiped:
                 evidence[board]["journal"] = event.fields["journal"]
                 if event.fields["journal"] == schema.JOURNAL_VALID:

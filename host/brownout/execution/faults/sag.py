@@ -154,7 +154,7 @@ def _wait_for_signs_of_life(active: ActiveFault) -> list[str]:
     testbed, ended_ns = active.testbed, active.testbed.now_ns()
 
     def is_silent(board: str) -> bool:
-        deadline_ns = ended_ns + int(testbed.rig.boots_within_s(board) * 1e9)
+        deadline_ns = ended_ns + int(active.shared.watch.boot_limit_s(board) * 1e9)
         while testbed.cluster_state.sample_clock_offset(board, ended_ns, POWER_POLL_S) is None:
             if testbed.now_ns() > deadline_ns or active.shared.stop.is_set() or active.rivals(board, POWER):
                 return True

@@ -12,7 +12,8 @@ from typing import Any, Protocol
 from ...config.rig.file import Rig
 from ...config.rig.sites import Sites
 from ...contracts import Broker, Cable, Conditions, Link, Power, Storage, Supply, Support
-from ...history.types import ObservedChange
+from ...hardware.transport.telemetry import Telemetry
+from ...history.types import Crash, InfrastructureFailure, ObservedChange
 from ...util.clock import Clock
 from ..cluster_state import ClusterState
 from ..saved_state import StateClient
@@ -40,6 +41,7 @@ class FaultTestbed(Protocol):
     rig: Rig
     sites: Sites | None
     cluster_state: ClusterState
+    telemetry: Telemetry
 
     def now_ns(self) -> int:
         """Nanoseconds since the run began."""
@@ -98,6 +100,24 @@ class FaultTestbed(Protocol):
 
         The context yields a function that returns whether the host is connected to a broker, and so could hear them.
         """
+
+    # Observations of mishaps.
+
+    @property
+    def crashes(self) -> Sequence[Crash]:
+        """The errors that have ended a board's firmware during this run."""
+
+    def has_port(self, board: str) -> bool:
+        """Whether the board's serial port is there."""
+
+    def unreachable_gateways(self) -> dict[str, int]:
+        """Gateway -> when it was last heard from, for those that are out of reach now."""
+
+    def host_failures(self) -> list[InfrastructureFailure]:
+        """The failures of host, broker and recorder so far. One that still lasts ends now."""
+
+    def describe_surroundings(self) -> dict[str, Any]:
+        """Entries for the manifest that tell of all delays and failures of host and lab so far."""
 
     # Commands to the boards; commands.py describes the first three.
 

@@ -118,6 +118,8 @@ class SerialTunnel:
         self._control_lines = [control_line_states(port) for port in ports.values()]
         self._baud_rates = [port.baud_rate if isinstance(port, SerialPath) else 0 for port in ports.values()]
         self._stream: CommandStream | None = None
+        self._last_heard_ns = time.monotonic_ns()
+        self.broken_since_ns: int | None = None  # while it has no session: when the gateway was last heard from
         self._send_lock = threading.Lock()  # keeps frames whole
         self._lock = threading.Lock()  # guards the local ports
         self._stop = threading.Event()
@@ -140,6 +142,7 @@ class SerialTunnel:
     def _open_session(self) -> CommandStream:
         stream = self._gateway.open_stream(self._command)
         self._port_changed.clear()
+        self._last_heard_ns, self.broken_since_ns = time.monotonic_ns(), None
         return stream
 
     def wait_for_ports(self, boards: Sequence[str]) -> list[str]:
@@ -198,13 +201,13 @@ class SerialTunnel:
             if stream is not None:
                 self._receive_frames(stream)
                 stream.close()
-            self._stream = None
+            self._stream, self.broken_since_ns = None, self._last_heard_ns
             with self._lock:
                 for terminal in self._local_ports:
                     terminal.set_present(False)
             if self._stop.wait(RETRY_S):
                 return
-            with contextlib.suppress(RigError):  # the gateway is unreachable, which its boards' silence already shows
+            with contextlib.suppress(RigError):  # the gateway is unreachable, which `broken_since_ns` shows
                 self._stream = self._open_session()
         if self._stream is not None:  # it was opened while the tunnel was closing
             self._stream.close()
@@ -218,6 +221,7 @@ class SerialTunnel:
                 return
             if not data:
                 return
+            self._last_heard_ns = time.monotonic_ns()
             buffer += data
             offset = 0
             while len(buffer) - offset >= FRAME_HEADER.size:

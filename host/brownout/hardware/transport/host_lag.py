@@ -108,10 +108,13 @@ class HostLagMonitor:
         """Returns the periods in which the broker was down or stalled, or this host was stalled or suspended."""
         with self._lock:
             now_ns = self._clock()
-            is_broker_down = self._disconnected_ns is not None and now_ns - self._disconnected_ns >= MIN_OUTAGE_S * 1e9
-            return self._failures + (
-                [InfrastructureFailure("broker", "gone", self._disconnected_ns or 0, now_ns)] if is_broker_down else []
-            )
+            failures = list(self._failures)
+            if self._disconnected_ns is not None and now_ns - self._disconnected_ns >= MIN_OUTAGE_S * 1e9:
+                failures.append(InfrastructureFailure("broker", "gone", self._disconnected_ns, now_ns))
+            # Just after a stall of the host, the thread that asks may run before the one that records it.
+            if self._thread.is_alive() and self._last_wakeup and now_ns - self._last_wakeup[0] > self.bound_ns:
+                failures.append(InfrastructureFailure("host", "at a standstill", self._last_wakeup[0], now_ns))
+            return failures
 
     def _record_broker_stall(self, since_ns: int) -> None:
         with self._lock:

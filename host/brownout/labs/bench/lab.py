@@ -9,9 +9,8 @@ from __future__ import annotations
 import hashlib
 import json
 import tempfile
-import time
 from collections.abc import Callable, Collection, Sequence
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -48,13 +47,13 @@ from .hub_discovery import open_wired_outlets
 from .jig import Jig, JigCable, JigStorage
 from .links import BY_PORT, PROXY_TIMEOUT_S, BenchLink, LeaseHolder, LinkMechanism, NftablesIsolation
 from .links_service import plain_board_names
+from .outages import GatewayPresence, ProxyFailureLog
 from .plan_validation import boards_without_reset_pin
 from .power import POLL_INTERVAL_S, PORT_LOSS_TIMEOUT_S, PowerFeed
 from .qualify import boards_with_self_powered_ports
 from .supply import AdjustablePower
 from .traffic_shaping import TrafficShaper
 
-PROXY_LABEL = "links' proxy"
 SETUP_ADVICE = "`brownout rig setup --install` brings the gateways up to date"
 UNKNOWN_COMMAND = 2  # linkctl's exit code
 CA_ON_BOARD = "brownout_node.der"  # not in a folder brownout_node, which would hide an image's frozen modules
@@ -108,6 +107,8 @@ class BenchLab(Lab):
         self._gateways: dict[str, Gateway] = {}
         self._exit_stack.callback(GatewayGroup(self._gateways).close)
         self._tunnels: list[SerialTunnel] = []
+        self._presence = GatewayPresence()
+        self._proxy_log = ProxyFailureLog()
         self._broker_addresses: dict[str, tuple[str, int]] = {}  # MQTT user -> where this machine connects as that user
         self._emulated_cables: dict[str, Callable[[bool], None]] = {}  # plugs or unplugs each computer's "cable"
         self.computers = ComputerBoards(rig, self._gateways)
@@ -158,6 +159,7 @@ class BenchLab(Lab):
         boards = [board for board in self.rig.boards if board.name in carried_boards]
         for name, gateway in self._gateways.items():
             ports = {board.name: board.port for board in boards if board.gateway == name}
+            tunnel = None
             if ports and isinstance(gateway, SshGateway):
                 tool = f"{self.rig.gateways[name].tools}/{SERIAL_TOOL}"
                 boot_timeout_s = self.rig.boots_within_s(name) if name in self.rig.computers else None
@@ -167,6 +169,8 @@ class BenchLab(Lab):
                 self._tunnels.append(tunnel)
                 if name in self.rig.computers:
                     self._emulated_cables[name] = partial(tunnel.set_plugged, name)
+            if isinstance(gateway, SshGateway) and name not in self.rig.computers:
+                self._presence.add_gateway(gateway, tunnel)
         assert self.rig.broker is not None
         self._register_broker_user("host", self.rig.broker.host, self.rig.broker.port)
         for board in self.rig.boards:
@@ -439,23 +443,15 @@ class BenchLab(Lab):
         return mechanisms, lease_holders
 
     def infrastructure_failures(self) -> list[InfrastructureFailure]:
-        """When the link proxy stalled, and when it started. A start during a run means that it had died."""
+        """When the link proxy stalled or was gone."""
         links = self.spec.links
-        try:
-            state = LabControlClient(self._gateways[links.gateway], links.control, PROXY_TIMEOUT_S).request(
-                "link", "state"
-            )
-        except RigError:  # healing has already failed on it
-            return []
-        if "up_s" not in state:  # installed by an earlier release
-            return []
-        started_ns = time.monotonic_ns() - int(state["up_s"] * 1e9)
-        return [InfrastructureFailure(PROXY_LABEL, "gone at some time", 0, started_ns)] + [
-            InfrastructureFailure(
-                PROXY_LABEL, "at a standstill", started_ns + int(from_s * 1e9), started_ns + int(until_s * 1e9)
-            )
-            for from_s, until_s in state["standstills"]
-        ]
+        with suppress(RigError):  # its gateway is away, which is reported by itself
+            control = LabControlClient(self._gateways[links.gateway], links.control, PROXY_TIMEOUT_S)
+            self._proxy_log.add_state(control.request("link", "state"))
+        return self._proxy_log.failures
+
+    def unreachable_gateways(self) -> dict[str, int]:
+        return self._presence.list_unreachable()
 
     def mark_serial_only(self, boards: Sequence[str]) -> None:
         """These boards run without their network, so their gateways cannot apply link faults to them."""

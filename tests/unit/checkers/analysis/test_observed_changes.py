@@ -48,4 +48,4 @@ def test_events_that_arrive_after_a_cut_was_dated_do_not_hide_the_cut(history):
     (exact_suspicion,), (suspicion,) = exact.first_suspicions(), figures.first_suspicions()
     assert 0 <= suspicion.ms - exact_suspicion.ms <= 300
     assert figures.overall["false_suspicions"]["count"] == 0
-    assert not figures.run.connectivity.unsure_periods_ns
+    assert not figures.run.timeline.unsure_periods_ns

@@ -101,7 +101,7 @@ def iter_shifted_truths(observation, run):
     recorded_stops = {
         (board, at_ns): uptime.until_ns - at_ns
         for at_ns, board in observation.stops
-        for uptime in run.connectivity.uptimes[board]
+        for uptime in run.timeline.uptimes[board]
         if abs(uptime.until_ns - at_ns) <= 10 * MS + 1
     }
     yield Truth(observation, lambda *change: errors.get(change, 0), None, recorded_stops)

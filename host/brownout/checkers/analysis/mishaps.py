@@ -1,0 +1,165 @@
+"""Lists the mishaps of a run: what happened to the boards or their surroundings although no fault was to do it.
+
+The sources are the manifest (the surroundings, the host's lag, absent boards) and the boards' own events
+(unplanned.py). The timeline (timeline.py) takes the list. Gives no verdicts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from enum import StrEnum
+
+from ...history.absences import GATEWAY_AWAY, GONE, LAB_FAILURE_KEY, BoardAbsence
+from ...history.types import BoardEvent, InfrastructureFailure
+from .board_lives import NEVER_NS
+from .run_index import RunIndex
+from .unplanned import POWER_LOSS, RESTART, SILENCE, UnplannedIncident
+
+MAX_RECONNECT_NS = 15_000_000_000  # a board that connects this soon after its broker is back was cut off until then
+
+
+class MishapKind(StrEnum):
+    # The surroundings. These are seen from outside the firmware, and void what they overlap.
+    HOST_BLIND = "host blind"  # the host stood still or lagged, or could not reach a gateway; the boards went on
+    LINKS_DOWN = "links down"  # the broker, the proxy or the whole lab carried no messages
+    BOARD_SUSPENDED = "board suspended"  # the process of a virtual board was stopped
+    BOARD_GONE = "board gone"  # its serial port disappeared, and it fell silent
+    LAB_FAULTY = "lab faulty"  # what a board had stored was changed behind its back
+    # Only the board's events, or their absence, show these. Its firmware may be the cause, so they void nothing.
+    BOARD_NOT_BOOTED = "board not booted"
+    POWER_LOSS = POWER_LOSS
+    RESTART = RESTART
+    SILENCE = SILENCE
+
+
+STALL_KINDS = (MishapKind.HOST_BLIND, MishapKind.LINKS_DOWN, MishapKind.BOARD_SUSPENDED)
+ABSENCE_KINDS = (MishapKind.BOARD_GONE, MishapKind.BOARD_NOT_BOOTED)
+INTERRUPTION_KINDS = (MishapKind.POWER_LOSS, MishapKind.SILENCE)  # the board may have been without power
+SUBJECT_NAMES = {"host": "this computer", "machine": "this computer"}
+
+
+@dataclass(frozen=True)
+class Mishap:
+    kind: MishapKind
+    subject: str  # a board's name, or a part of the surroundings such as "broker"
+    from_ns: int
+    until_ns: int  # when the boards could work again; NEVER_NS if a board stayed away
+    text: str  # a clause for people, such as "the broker was gone for 2 s"
+    detail: str  # the same with the campaign's times: "the broker was gone from 61.0 s to 63.0 s"
+    noticed_ns: int | None = None  # for an absence: from then on, the run did without the board
+    events: tuple[BoardEvent, ...] = ()  # the board's own events that show it
+
+    def overlaps(self, from_ns: int, until_ns: int) -> bool:
+        return self.from_ns <= until_ns and self.until_ns >= from_ns
+
+
+def find_mishaps(run: RunIndex, incidents: Sequence[UnplannedIncident]) -> list[Mishap]:
+    """All mishaps since the campaign began, the earliest first."""
+    stalls = _add_host_lag(run, [_convert_failure(run, failure) for failure in run.failures])
+    absences = [_convert_absence(run, one) for one in run.absences if not _was_own_restart(one, incidents)]
+    mishaps = [*stalls, *absences, *map(_convert_incident, _drop_known_absences(run, incidents))]
+    if (failure := run.history.manifest.get(LAB_FAILURE_KEY)) is not None:
+        # A virtual lab lists such a failure among its surroundings as well.
+        mishaps = [mishap for mishap in mishaps if failure["what"] not in mishap.text]
+        detail = f"the lab failed at {run.moment(failure['from_ns'])} ({failure['what']})"
+        mishaps.append(Mishap(MishapKind.LAB_FAULTY, "lab", failure["from_ns"], NEVER_NS, failure["what"], detail))
+    return sorted(mishaps, key=lambda mishap: mishap.from_ns)
+
+
+def _convert_failure(run: RunIndex, failure: InfrastructureFailure) -> Mishap:
+    subject, until_ns = SUBJECT_NAMES.get(failure.what, f"the {failure.what}"), failure.until_ns
+    if failure.what in run.history.board_names().values():
+        kind, subject = MishapKind.BOARD_SUSPENDED, failure.what
+    elif failure.how == GATEWAY_AWAY:
+        kind, subject = MishapKind.HOST_BLIND, failure.what
+    elif failure.what == "host":
+        kind = MishapKind.HOST_BLIND
+    else:
+        kind, until_ns = MishapKind.LINKS_DOWN, _find_reconnection_ns(run, failure)
+    verb = "stood still" if failure.how == "at a standstill" else f"was {failure.how}"
+    # Some say themselves how long they took, or that this is unknown.
+    has_own_time = failure.what == "machine" or failure.how.endswith("at some time")
+    duration_text = "" if has_own_time else f" for {_format_seconds(failure.until_ns - failure.from_ns)}"
+    text = f"{subject} {verb}{duration_text}"
+    return Mishap(kind, failure.what, failure.from_ns, until_ns, text, describe_failure(run, failure))
+
+
+def describe_failure(run: RunIndex, failure: InfrastructureFailure) -> str:
+    has_name = failure.what in run.history.board_names().values() or failure.how == GATEWAY_AWAY
+    subject = failure.what if has_name else f"the {failure.what}"
+    return f"{subject} was {failure.how} from {run.moment(failure.from_ns)} to {run.moment(failure.until_ns)}"
+
+
+def _format_seconds(duration_ns: int) -> str:
+    return f"{duration_ns / 1e9:.{0 if duration_ns >= 1_500_000_000 else 1}f} s"
+
+
+def _find_reconnection_ns(run: RunIndex, failure: InfrastructureFailure) -> int:
+    """When the last of the boards that ran during a failure of their broker had connected again."""
+    first_connections_ns: dict[str, int] = {}
+    for event in run.by_kind.get("connected", ()):
+        is_soon_after = failure.from_ns <= event.received_ns <= failure.until_ns + MAX_RECONNECT_NS
+        if is_soon_after and event.received_ns - event.now_ms * 1_000_000 <= failure.until_ns:
+            first_connections_ns.setdefault(event.board, run.times.happened_ns(event))
+    return max([failure.until_ns, *first_connections_ns.values()])
+
+
+def _add_host_lag(run: RunIndex, stalls: list[Mishap]) -> list[Mishap]:
+    """A host that has stood still also reads its events late. That is one mishap, which lasts as long as both."""
+    for from_ns, until_ns in run.late_ns:
+        index = next((index for index, stall in enumerate(stalls) if _is_host_stall(stall, from_ns, until_ns)), None)
+        if index is not None:
+            stall = stalls[index]
+            stalls[index] = replace(stall, from_ns=min(stall.from_ns, from_ns), until_ns=max(stall.until_ns, until_ns))
+        elif until_ns > run.zero_ns:
+            text = f"the host was too slow, and read events late for {_format_seconds(until_ns - from_ns)}"
+            detail = f"the host was too slow, and read events late from {run.moment(from_ns)} to {run.moment(until_ns)}"
+            stalls.append(Mishap(MishapKind.HOST_BLIND, "host", max(from_ns, run.zero_ns), until_ns, text, detail))
+    return stalls
+
+
+def _is_host_stall(stall: Mishap, from_ns: int, until_ns: int) -> bool:
+    return stall.subject in SUBJECT_NAMES and stall.overlaps(from_ns, until_ns)
+
+
+def _convert_absence(run: RunIndex, absence: BoardAbsence) -> Mishap:
+    board, from_ns, until_ns = absence.board, absence.from_ns, absence.until_ns
+    kind = MishapKind.BOARD_GONE if absence.cause == GONE else MishapKind.BOARD_NOT_BOOTED
+    past_text = f"{board} was gone" if absence.cause == GONE else f"{board} had power, but did not finish its boot,"
+    if until_ns is not None:
+        text = f"{past_text} for {_format_seconds(until_ns - from_ns)}"
+        detail = f"{past_text} from {run.moment(from_ns)} to {run.moment(until_ns)}"
+        return Mishap(kind, board, from_ns, until_ns, text, detail, absence.noticed_ns)
+    if absence.cause == GONE:
+        text, detail = f"{board} has gone, and no fault explains it", f"{board} was lost at {run.moment(from_ns)}"
+    else:
+        text = f"{board} has power, but has not finished its boot"
+        detail = f"{board} got power at {run.moment(from_ns)}, and never finished its boot"
+    return Mishap(kind, board, from_ns, NEVER_NS, text, detail, absence.noticed_ns)
+
+
+def _was_own_restart(absence: BoardAbsence, incidents: Sequence[UnplannedIncident]) -> bool:
+    """Whether the board came back with the reset cause of a watchdog, for example. A USB port goes away then too."""
+    return absence.until_ns is not None and any(
+        (incident.kind, incident.board) == (RESTART, absence.board)
+        and incident.from_ns <= absence.noticed_ns <= incident.until_ns
+        for incident in incidents
+    )
+
+
+def _drop_known_absences(run: RunIndex, incidents: Sequence[UnplannedIncident]) -> list[UnplannedIncident]:
+    """Leaves out the silence and the new boot of a board that the run has listed as absent."""
+
+    def is_known(incident: UnplannedIncident) -> bool:
+        return incident.kind != RESTART and any(
+            absence.board == incident.board and incident.from_ns <= absence.noticed_ns <= incident.until_ns
+            for absence in run.absences
+        )
+
+    return [incident for incident in incidents if not is_known(incident)]
+
+
+def _convert_incident(incident: UnplannedIncident) -> Mishap:
+    kind, text = MishapKind(incident.kind), incident.description
+    return Mishap(kind, incident.board, incident.from_ns, incident.until_ns, text, text, events=incident.evidence)

@@ -1,0 +1,357 @@
+"""The one timeline of a run: who could work when, which links carried messages, and when Brownout could see.
+
+Its sources are the planned faults, the boards' boots, and the mishaps that nobody planned. In this example a fault cuts
+the power of b2, later the broker dies for a moment, and at last the supply of b3 fails:
+
+    time    ------------------------------------------------------------------------------------>
+    b1      |               working                                                             |
+    b2      | working |  off  | booting | joining |                working                      |
+    b3      |               working                                          |      lost        |
+    b1-b2   | carries |           nothing         |  carries  |  doubtful  |      carries       |
+    causes            |-------- fault f01 --------|           |-- mishap --| |- mishap ...
+    judged  |=================================================|            | |==================|
+
+A board owes work only while it is working. A deadline runs only while the run is judged, and begins again after each
+mishap. The lost board voids only the moment of its loss: afterwards the others are judged without it.
+
+Every check, figure and live line that depends on any of this asks the timeline. board_lives.py, link_faults.py and
+mishaps.py read its three parts from the record. Gives no verdicts.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from copy import copy
+from dataclasses import dataclass
+from enum import StrEnum
+from functools import cached_property
+from itertools import groupby
+
+from ...history.types import FaultRecord, FaultStage
+from . import unplanned
+from .board_lives import NEVER_NS, Uptime, find_unreported_wait, find_uptimes, iter_running_periods
+from .boots import Outage
+from .interval_index import IntervalIndex, Span, duration_excluding_ns, subtract_spans
+from .link_faults import CUT, Link, LinkFault, find_link_faults
+from .mishaps import ABSENCE_KINDS, INTERRUPTION_KINDS, STALL_KINDS, Mishap, MishapKind, find_mishaps
+from .run_index import POWER_OFF_KINDS, RunIndex
+
+# Boards that start within this time of the first of them do so together. Otherwise a blackout, whose boards never boot
+# in the same instant, would seem to leave the first of them alone.
+TOGETHER_NS = 50_000_000
+MAX_LOSS_DELAY_NS = 3_000_000_000  # how long after its last event a board that has gone may still have run
+
+
+class BoardState(StrEnum):
+    OFF = "off"  # without power, or stopped by a crash, a trap or a failing flash
+    BOOTING = "booting"  # it has power, and its firmware has not yet loaded its protocols and opened its journal
+    JOINING = "joining"  # it has booted, and has not yet reached its broker
+    WORKING = "working"
+    STARVED = "starved"  # it would be working, but its process got too little processor time, or none
+    LOST = "lost"  # its port and its voice have gone, and no fault explains that
+
+
+@dataclass(frozen=True)
+class Period:
+    """From from_ns, and before until_ns, these boards ran and these faults affected links."""
+
+    from_ns: int
+    until_ns: int
+    running: frozenset[str]
+    link_faults: tuple[LinkFault, ...]
+
+    def links_with(self, *effects: str) -> frozenset[Link]:
+        """The links on which a fault has one of these effects."""
+        return frozenset().union(*(fault.links for fault in self.link_faults if fault.effect in effects))
+
+    @cached_property
+    def cut_links(self) -> frozenset[Link]:
+        return self.links_with(CUT)
+
+    @cached_property
+    def frozen(self) -> frozenset[str]:
+        """The running boards that are paused, and so cannot notice anything."""
+        return frozenset().union(*(fault.frozen for fault in self.link_faults))
+
+    @cached_property
+    def contacts(self) -> Mapping[str, frozenset[str]]:
+        """Running board -> itself, and those with which it can exchange messages, directly or through one other."""
+        if not self.cut_links:
+            return dict.fromkeys(self.running, self.running)
+        cut = self.cut_links
+        neighbours = {
+            board: frozenset(other for other in self.running if (board, other) not in cut and (other, board) not in cut)
+            for board in self.running
+        }
+        return {board: frozenset().union(*map(neighbours.__getitem__, near)) for board, near in neighbours.items()}
+
+
+class Timeline:
+    """Each part is worked out when it is first needed."""
+
+    def __init__(self, run: RunIndex) -> None:
+        self._run = run
+
+    def without(self, boards: frozenset[str]) -> Timeline:
+        """The same timeline, in which these boards never run."""
+        if not boards:
+            return self
+        narrowed = copy(self)
+        narrowed.running_sets = [(from_ns, running - boards) for from_ns, running in self.running_sets]
+        vars(narrowed).pop("periods", None)
+        return narrowed
+
+    # Boards.
+
+    @cached_property
+    def uptimes(self) -> dict[str, list[Uptime]]:
+        """Board -> the uptimes of its boots, in order."""
+        return find_uptimes(self._run)
+
+    def state_of(self, board: str, at_ns: int) -> BoardState:
+        """What a board was doing at that time."""
+        uptimes = self.uptimes[board]
+        index = bisect_right(uptimes, at_ns, key=lambda uptime: uptime.from_ns)
+        mishap_kinds = {mishap.kind for mishap in self.mishaps_between(at_ns, at_ns) if mishap.subject == board}
+        if MishapKind.BOARD_GONE in mishap_kinds:
+            return BoardState.LOST
+        if index and any(start <= at_ns < end for start, end in iter_running_periods(self._run, uptimes[index - 1])):
+            if at_ns < uptimes[index - 1].joined_ns:
+                return BoardState.JOINING
+            is_starved = MishapKind.BOARD_SUSPENDED in mishap_kinds or _overlaps_any(self.starved_ns, at_ns, at_ns)
+            return BoardState.STARVED if is_starved else BoardState.WORKING
+        powered_ns = uptimes[index].powered_ns if index < len(uptimes) else None
+        has_power = MishapKind.BOARD_NOT_BOOTED in mishap_kinds or (powered_ns is not None and powered_ns <= at_ns)
+        return BoardState.BOOTING if has_power else BoardState.OFF
+
+    def restarts_after(self, outage: Outage) -> list[Uptime]:
+        """The uptimes with which a fault's boards came back."""
+        return [self.uptimes[boot.board][boot.order] for boot in self._run.boots_after(outage)]
+
+    def recovered_ns(self, outage: Outage) -> int:
+        """When a fault had ended, and the boards that it restarted had booted and joined. Deadlines begin then."""
+        return max([self._run.undone_ns(outage), *(uptime.joined_ns for uptime in self.restarts_after(outage))])
+
+    @cached_property
+    def last_recovery_ns(self) -> int:
+        """When the boards had recovered from the last fault. What is never healed counts from its beginning."""
+        run = self._run
+        changes_ns = [
+            outage.from_ns if run.is_lasting(outage.fault) else self.recovered_ns(outage) for outage in run.outages
+        ]
+        return min(run.healed_ns, max(changes_ns, default=run.zero_ns))
+
+    @cached_property
+    def running_sets(self) -> list[tuple[int, frozenset[str]]]:
+        """(from when, the boards that had booted and ran): periods that only a board's start or stop ends."""
+        return _find_running_sets(self._run, self.uptimes)
+
+    @cached_property
+    def _running_starts_ns(self) -> list[int]:
+        return [from_ns for from_ns, _ in self.running_sets]
+
+    def iter_running(self, from_ns: int) -> Iterator[tuple[int, int, frozenset[str]]]:
+        """Yields (from, until, the boards that ran), beginning at from_ns."""
+        for index in range(bisect_right(self._running_starts_ns, from_ns), len(self.running_sets) + 1):
+            until_ns = self._running_starts_ns[index] if index < len(self.running_sets) else NEVER_NS
+            yield from_ns, until_ns, self.running_sets[index - 1][1]
+            from_ns = until_ns
+
+    @cached_property
+    def _observed_stops(self) -> IntervalIndex[Span]:
+        stops = (stops[0] for outage in self._run.outages for stops in outage.stops.values())
+        return IntervalIndex([(stop.earliest_ns, stop.latest_ns) for stop in stops], lambda span: span)
+
+    def stop_error_ms(self, at_ns: int) -> float:
+        """For how long after that time a board that counts as stopped may still have run."""
+        stops = self._observed_stops.iter_overlapping(at_ns, at_ns)
+        return max((latest_ns - at_ns for _, latest_ns in stops), default=0) / 1e6
+
+    @cached_property
+    def unsure_periods_ns(self) -> list[Span]:
+        """The periods that make a figure uncertain: a board stopped at an unknown time, or a mishap voids them."""
+        periods = list(self.void_periods_ns)
+        for uptimes in self.uptimes.values():
+            for uptime, next_uptime in zip(uptimes, [*uptimes[1:], None], strict=False):
+                if not uptime.is_end_known:
+                    periods.append((uptime.until_ns, NEVER_NS if next_uptime is None else next_uptime.from_ns))
+                if unreported_wait := find_unreported_wait(self._run, uptime):
+                    periods.append(unreported_wait)
+        return periods
+
+    # Links.
+
+    @cached_property
+    def link_faults(self) -> list[LinkFault]:
+        return find_link_faults(self._run, self.uptimes, self.mishaps)
+
+    @cached_property
+    def periods(self) -> list[Period]:
+        """They cover all time, in order. Within one, no board starts or stops and no link changes."""
+        link_changes_ns = {at_ns for fault in self.link_faults for at_ns in (fault.from_ns, fault.until_ns)}
+        starts_ns = sorted({*self._running_starts_ns, *link_changes_ns} - {NEVER_NS})
+        faults_by_period: list[list[LinkFault]] = [[] for _ in starts_ns]
+        for fault in self.link_faults:
+            for index in range(bisect_left(starts_ns, fault.from_ns), bisect_left(starts_ns, fault.until_ns)):
+                faults_by_period[index].append(fault)
+        return [
+            Period(from_ns, until_ns, next(self.iter_running(from_ns))[2], tuple(faults))
+            for from_ns, until_ns, faults in zip(starts_ns, [*starts_ns[1:], NEVER_NS], faults_by_period, strict=True)
+        ]
+
+    @cached_property
+    def _period_starts_ns(self) -> list[int]:
+        return [period.from_ns for period in self.periods]
+
+    def period_at(self, at_ns: int) -> Period:
+        return self.periods[bisect_right(self._period_starts_ns, at_ns) - 1]
+
+    def periods_between(self, from_ns: int, until_ns: int) -> list[Period]:
+        """The periods that overlap from..until, in order."""
+        starts_ns = self._period_starts_ns
+        return self.periods[bisect_right(starts_ns, from_ns) - 1 : bisect_right(starts_ns, until_ns)]
+
+    # Mishaps.
+
+    @cached_property
+    def incidents(self) -> list[unplanned.UnplannedIncident]:
+        """The restarts and silences that the boards' events show, and that no fault explains."""
+        return unplanned.find_incidents(self._run)
+
+    @cached_property
+    def mishaps(self) -> list[Mishap]:
+        """The earliest first."""
+        return find_mishaps(self._run, self.incidents)
+
+    @property
+    def interruptions(self) -> list[Mishap]:
+        """Those in which a board may have been without power, although the run did not see it go."""
+        return [mishap for mishap in self.mishaps if mishap.kind in INTERRUPTION_KINDS]
+
+    def mishaps_between(self, from_ns: int, until_ns: int) -> list[Mishap]:
+        return [mishap for mishap in self.mishaps if mishap.overlaps(from_ns, until_ns)]
+
+    @property
+    def starved_ns(self) -> list[Span]:
+        """The periods in which virtual boards lacked processor time."""
+        return self._run.starved_ns
+
+    @cached_property
+    def lab_failure(self) -> Mishap | None:
+        """The mishap that changed what a board had stored. What the boards did after it proves nothing."""
+        return next((mishap for mishap in self.mishaps if mishap.kind is MishapKind.LAB_FAULTY), None)
+
+    def mishaps_touching(self, fault_id: str) -> list[Mishap]:
+        """The mishaps because of which a fault is not judged. A fault lasts until its boards have joined again."""
+        records, outage = self._run.fault_records.get(fault_id), self._outages_by_fault.get(fault_id)
+        if not records or not self.mishaps:
+            return []
+        end_ns = records[-1].at_ns
+        if outage is not None:
+            end_ns = max(end_ns, self.recovered_ns(outage))
+        return [
+            mishap for mishap in self.mishaps_between(records[0].at_ns, end_ns) if _touches(mishap, records, outage)
+        ]
+
+    @cached_property
+    def _outages_by_fault(self) -> dict[str, Outage]:
+        return {outage.fault: outage for outage in self._run.outages}
+
+    # Time that counts against a deadline.
+
+    @cached_property
+    def void_periods_ns(self) -> list[Span]:
+        """The periods that are not judged: each stall, and the moments in which a board went or came back."""
+        periods = [(mishap.from_ns, mishap.until_ns) for mishap in self.mishaps if mishap.kind in STALL_KINDS]
+        for mishap in (mishap for mishap in self.mishaps if mishap.kind in ABSENCE_KINDS):
+            periods.append(
+                (mishap.from_ns, min(mishap.noticed_ns or mishap.from_ns, mishap.from_ns + MAX_LOSS_DELAY_NS))
+            )
+            if mishap.until_ns != NEVER_NS:
+                uptimes = self.uptimes[mishap.subject]
+                joins_ns = (up.joined_ns for up in uptimes if mishap.overlaps(up.from_ns, up.from_ns))
+                periods.append((mishap.until_ns, max([mishap.until_ns, *joins_ns])))
+        return periods
+
+    @cached_property
+    def _excused_periods_ns(self) -> list[Span]:
+        """The void periods, and those in which the boards may not be to blame, although that is not proven.
+
+        A deadline that is missed in one of the latter leaves the verdict unknown.
+        """
+        doubts = [(mishap.from_ns, mishap.until_ns) for mishap in self.interruptions]
+        return [*self.void_periods_ns, *self.starved_ns, *doubts]
+
+    @property
+    def has_doubts(self) -> bool:
+        """Whether any period is excused without being void."""
+        return bool(self.starved_ns or self.interruptions)
+
+    def was_hindered(self, from_ns: int, until_ns: int) -> bool:
+        """Whether anything but a fault may have delayed the boards, or hidden them from Brownout, in that period."""
+        return _overlaps_any(self._excused_periods_ns, from_ns, until_ns)
+
+    def unhindered_ns(self, from_ns: int, until_ns: int) -> int:
+        """The length of that period without those hindrances."""
+        return duration_excluding_ns(from_ns, until_ns, self._excused_periods_ns)
+
+    def clear_stretches(self, from_ns: int, until_ns: int) -> list[Span]:
+        """The parts of that period between those hindrances, in order. A deadline begins again with each."""
+        return subtract_spans([(from_ns, until_ns)], self._excused_periods_ns)
+
+    def is_deadline_void(self, from_ns: int, until_ns: int, limit_ns: int) -> bool:
+        """Whether mishaps left the boards no stretch as long as the limit in that period."""
+        stretches = subtract_spans([(from_ns, until_ns)], self.void_periods_ns)
+        has_mishap = _overlaps_any(self.void_periods_ns, from_ns, until_ns)
+        return has_mishap and all(end_ns - start_ns < limit_ns for start_ns, end_ns in stretches)
+
+
+def _touches(mishap: Mishap, records: Sequence[FaultRecord], outage: Outage | None) -> bool:
+    """Whether a mishap that overlaps a fault in time also concerns it. outage: None if it was never applied."""
+    is_power_cut = records[0].kind in POWER_OFF_KINDS
+    if mishap.kind in ABSENCE_KINDS:
+        # The run plans without a board once it has noticed its absence. Until then the absence touches the faults on
+        # that board, and any power cut, since the two boards may share a switch.
+        is_unnoticed = records[0].at_ns <= (mishap.noticed_ns or 0)
+        return is_unnoticed and (is_power_cut or mishap.subject in records[0].boards)
+    if mishap.kind in INTERRUPTION_KINDS:
+        proofs_ns = [record.at_ns for record in records if record.stage is FaultStage.PROVEN]
+        if outage is None or not proofs_ns:
+            return False
+        if is_power_cut:  # the cut may have hit this board too
+            return mishap.subject not in outage.boards and outage.overlaps(mishap.from_ns, mishap.until_ns)
+        return mishap.subject in outage.boards and mishap.overlaps(proofs_ns[-1], proofs_ns[-1])
+    return mishap.kind in STALL_KINDS
+
+
+def _overlaps_any(periods: Iterable[Span], from_ns: int, until_ns: int) -> bool:
+    return any(start_ns <= until_ns and end_ns >= from_ns for start_ns, end_ns in periods)
+
+
+def _find_running_sets(
+    run: RunIndex, uptimes_by_board: Mapping[str, Iterable[Uptime]]
+) -> list[tuple[int, frozenset[str]]]:
+    changes = sorted(
+        (at_ns, is_start, board)
+        for board, uptimes in uptimes_by_board.items()
+        for uptime in uptimes
+        for from_ns, until_ns in iter_running_periods(run, uptime)
+        if from_ns < until_ns
+        for at_ns, is_start in ((from_ns, True), (until_ns, False))
+        if at_ns != NEVER_NS
+    )
+    running: set[str] = set()
+    running_sets: list[tuple[int, frozenset[str]]] = [(-NEVER_NS, frozenset())]
+    first_start_ns = -NEVER_NS  # of the starts that count as one
+    for at_ns, simultaneous_changes in groupby(changes, key=lambda change: change[0]):
+        for _, is_start, board in simultaneous_changes:
+            (running.add if is_start else running.discard)(board)
+        if not running >= running_sets[-1][1]:
+            first_start_ns = -NEVER_NS
+        elif at_ns - first_start_ns < TOGETHER_NS:
+            running_sets.pop()
+        else:
+            first_start_ns = at_ns
+        running_sets.append((at_ns, frozenset(running)))
+    return running_sets

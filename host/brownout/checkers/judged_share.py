@@ -1,0 +1,166 @@
+"""The part of the check `faults` that says how much of a run was judged, and whether that is enough for `valid`.
+
+A mishap voids only the faults and the time that it touches. The campaign says how many faults and boards may be
+missing: none, unless it sets `unjudged_faults_percent` or `lost_boards_at_most`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from operator import or_
+from typing import Any
+
+from ..history.absences import ABSENCES_KEY
+from ..history.piece import STATE_PREFIX
+from ..history.types import Check
+from .analysis.board_lives import NEVER_NS
+from .analysis.interval_index import duration_excluding_ns
+from .analysis.mishaps import STALL_KINDS, Mishap, MishapKind
+from .analysis.run import Run
+from .analysis.unplanned import NETWORK_KINDS
+from .evidence import FindingEntry, Findings
+
+PLANNED_FAULT_COUNT_KEY = "fault_count"  # in the plan of a piece, which lists only the faults of its own time
+MAX_LISTED_MISHAPS = 1000
+MINORITY = "minority"
+
+
+@dataclass(frozen=True)
+class UnjudgedFault:
+    """A fault that was not proven, or that a mishap touched."""
+
+    id: str
+    kind: str
+    reasons: Sequence[FindingEntry]
+
+
+def allowed_unjudged_count(run: Run) -> int:
+    """How many of the run's faults may stay unjudged."""
+    planned_count = run.history.plan.get(PLANNED_FAULT_COUNT_KEY, len(run.planned_faults))
+    return int(unjudged_percent(run) * planned_count // 100)
+
+
+def unjudged_percent(run: Run) -> float:
+    return float(run.history.manifest.get("checks", {}).get("unjudged_faults_percent", 0))
+
+
+def allowed_lost_count(run: Run) -> int:
+    limit = run.history.manifest.get("checks", {}).get("lost_boards_at_most", 0)
+    return (len(run.boards) - 1) // 2 if limit == MINORITY else int(limit)
+
+
+def find_lost_boards(run: Run) -> list[Mishap]:
+    """The mishaps by which boards have gone and not come back."""
+    gone = (mishap for mishap in run.timeline.mishaps if mishap.kind is MishapKind.BOARD_GONE)
+    return [mishap for mishap in gone if mishap.until_ns == NEVER_NS]
+
+
+def report_judged_share(
+    run: Run, findings: Findings, unjudged: Sequence[UnjudgedFault], judged_kinds: Sequence[str]
+) -> None:
+    """Sets the metrics `judged` and `mishaps`, and leaves the check open if too much is missing.
+
+    unjudged, judged_kinds: of the faults that end in the run's piece; the latter has an entry for each of the others.
+    """
+    piece = run.piece
+    all_unjudged = piece.add_up(f"{STATE_PREFIX}faults.unjudged", list(unjudged))
+    judged_count = piece.add_up("faults.judged", len(judged_kinds))
+    all_judged_kinds = piece.add_up("faults.judged_kinds", set(judged_kinds), or_)
+    mishaps = list_mishaps_in_piece(run)
+    rows = piece.add_up("faults.mishaps", [mishap_to_json(run, mishap) for mishap in mishaps], _join_bounded)
+    from_ns, until_ns = max(run.zero_ns, piece.from_ns), min(run.ended_ns, piece.until_ns)
+    judged_ns = duration_excluding_ns(from_ns, max(from_ns, until_ns), run.timeline.void_periods_ns)
+    judged_ns, total_ns = piece.add_up("faults.judged_ns", judged_ns), max(0, run.ended_ns - run.zero_ns)
+
+    for mishap in mishaps:
+        if (reason := explain_if_never_allowed(run, mishap)) is not None:
+            findings.open(reason, mishap_evidence(mishap))
+    shortfalls = _find_shortfalls(run, all_unjudged)
+    findings.metrics["mishaps"] = rows
+    findings.metrics["judged"] = {
+        "seconds": round(judged_ns / 1e9, 3),
+        "of_seconds": round(total_ns / 1e9, 3),
+        "faults": judged_count,
+        "of_faults": judged_count + len(all_unjudged),
+        "unjudged_faults": [fault.id for fault in all_unjudged],
+        "lost_boards": [mishap.subject for mishap in find_lost_boards(run)],
+        "too_much_missing": shortfalls[0][0] if shortfalls else None,
+    }
+    # Until the last piece, a lost board may come back, and a kind of fault may get another turn.
+    if not piece.is_last:
+        return
+    for detail, evidence in shortfalls:
+        findings.open(detail, *evidence)
+    for kind in () if shortfalls else sorted({fault.kind for fault in all_unjudged} - all_judged_kinds):
+        findings.open(f"no fault of the kind {kind} was judged")
+    # A run makes up for a stall, but not for a host that lags all the time.
+    if 2 * judged_ns < min(total_ns, run.history.plan.get("duration_s", total_ns) * 1e9):
+        cause = next((f", since {mishap.detail}" for mishap in mishaps if mishap.kind in STALL_KINDS), "")
+        findings.open(f"only {judged_ns / 1e9:.1f} s of {total_ns / 1e9:.1f} s could be judged{cause}")
+
+
+def describe_shortfall(checks: Sequence[Check]) -> str | None:
+    """Why more faults or boards are missing than the campaign allows, by these results; None if not."""
+    shares = (check.metrics["judged"] for check in checks if check.name == "faults" and "judged" in check.metrics)
+    return next((share["too_much_missing"] for share in shares), None)
+
+
+def list_mishaps_in_piece(run: Run) -> list[Mishap]:
+    """A mishap belongs to the piece in which it ends."""
+    return [mishap for mishap in run.timeline.mishaps if run.piece.has(min(mishap.until_ns, run.ended_ns))]
+
+
+def _join_bounded(earlier: list[Any], later: list[Any]) -> list[Any]:
+    return (earlier + later)[:MAX_LISTED_MISHAPS]
+
+
+def _find_shortfalls(run: Run, unjudged: Sequence[UnjudgedFault]) -> list[FindingEntry]:
+    """The reasons for the missing faults and boards, if there are more than the campaign allows."""
+    shortfalls: list[FindingEntry] = []
+    allowed_count = allowed_unjudged_count(run)
+    if len(unjudged) > allowed_count:
+        if unjudged_percent(run):
+            shortfalls.append(
+                (f"the campaign allows {allowed_count} unjudged faults, and there are {len(unjudged)}", ())
+            )
+        shortfalls += (reason for fault in unjudged for reason in fault.reasons)
+    lost_boards = find_lost_boards(run)
+    is_allowed = len(lost_boards) <= allowed_lost_count(run)
+    if lost_boards and (not is_allowed or run.lacks_quorum):
+        limit_text = f"the campaign allows the loss of {allowed_lost_count(run) or 'none'} (`lost_boards_at_most`)"
+        limit_text = "the others are no quorum" if is_allowed else limit_text
+        shortfalls += ((f"{mishap.detail}; {limit_text}", [mishap_evidence(mishap)]) for mishap in lost_boards)
+    return shortfalls
+
+
+def explain_if_never_allowed(run: Run, mishap: Mishap) -> str | None:
+    """Says why no run with this mishap is valid; None if a campaign can do without what it touches."""
+    if mishap.kind is MishapKind.LAB_FAULTY:
+        return mishap.detail
+    if mishap.kind is MishapKind.BOARD_NOT_BOOTED:
+        return f"{mishap.detail}; its firmware hangs, or it needs a longer `boots_within_s` in the rig file"
+    # The board's port stayed, or the run would have listed it as absent. A network stack may block for seconds while a
+    # fault cuts its link, though, and runs of earlier releases did not watch the ports.
+    is_hang = mishap.kind is MishapKind.SILENCE and ABSENCES_KEY in run.history.manifest
+    if is_hang and not any(outage.kind in NETWORK_KINDS for outage in run.outages_in(mishap.from_ns, mishap.until_ns)):
+        return f"{mishap.detail}, although its port was there; its firmware may have hung"
+    return None
+
+
+def mishap_evidence(mishap: Mishap) -> dict[str, Any]:
+    until_ns = None if mishap.until_ns == NEVER_NS else mishap.until_ns
+    return {"said": mishap.detail, "from_ns": mishap.from_ns, "until_ns": until_ns}
+
+
+def mishap_to_json(run: Run, mishap: Mishap) -> Mapping[str, Any]:
+    """An entry of `mishaps` in verdict.json. Its times count from the campaign's start."""
+    return {
+        "kind": str(mishap.kind),
+        "subject": mishap.subject,
+        "from_s": round(run.since_s(mishap.from_ns), 3),
+        "until_s": None if mishap.until_ns == NEVER_NS else round(run.since_s(mishap.until_ns), 3),
+        "time_of_day": run.time_of_day(mishap.from_ns),
+        "text": mishap.text,
+        "unjudged_faults": [fault for fault in run.fault_records if mishap in run.timeline.mishaps_touching(fault)],
+    }

@@ -1,0 +1,71 @@
+"""Runs the checks a second time where the timeline shows that their first result may mislead.
+
+- Checks skip the cases in which boards were starved of processor time, and those may include a violation. So a check
+  that passed on a busy machine is repeated as if it had been idle. If it fails then, it is `unknown`.
+- What a board does after the lab has changed its files proves nothing. So a check stays `invalid` only if it is also
+  invalid on the part of the history that came before.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from ..history.absences import LAB_FAILURE_KEY
+from ..history.types import EXAMINATION_KEY, Check, History, Verdict
+from .analysis.run import Run
+
+RunChecks = Callable[[Run], list[Check]]
+
+
+def run_excusing_surroundings(run: Run, run_checks: RunChecks) -> list[Check]:
+    """Runs checks so that a busy machine improves no verdict, and a failure of the lab is blamed on no board."""
+    checks = run_checks(run)
+    if run.timeline.starved_ns:
+        checks = _doubt_passes_under_load(run, checks, run_checks)
+    if any(check.verdict is Verdict.INVALID for check in checks):
+        checks = _doubt_violations_after_lab_failure(run, checks, run_checks)
+    return checks
+
+
+def _doubt_passes_under_load(run: Run, checks: list[Check], run_checks: RunChecks) -> list[Check]:
+    idle_run = Run(replace(run.history, manifest={**run.history.manifest, "processor": {"spells": []}}))
+    failed_idle_checks = {check.name: check for check in run_checks(idle_run) if check.verdict is not Verdict.VALID}
+    return [
+        _downgrade_to_unknown(check, failed_idle_checks[check.name])
+        if check.verdict is Verdict.VALID and check.name in failed_idle_checks
+        else check
+        for check in checks
+    ]
+
+
+def _downgrade_to_unknown(check: Check, idle_check: Check) -> Check:
+    detail = f"the host was too slow, so the boards may not be at fault: {idle_check.detail}"
+    return replace(check, verdict=Verdict.UNKNOWN, detail=detail, evidence=idle_check.evidence)
+
+
+def _doubt_violations_after_lab_failure(run: Run, checks: list[Check], run_checks: RunChecks) -> list[Check]:
+    if (failure := run.timeline.lab_failure) is None:
+        return checks
+    earlier_checks = run_checks(Run(_history_until(run.history, failure.from_ns)))
+    violations = {check.name: check for check in earlier_checks if check.verdict is Verdict.INVALID}
+    reason = f"{failure.detail}, which may explain this"
+    return [
+        violations.get(check.name) or replace(check, verdict=Verdict.UNKNOWN, detail=f"{reason}: {check.detail}")
+        if check.verdict is Verdict.INVALID
+        else check
+        for check in checks
+    ]
+
+
+def _history_until(history: History, until_ns: int) -> History:
+    crashes = [crash for crash in history.manifest.get("crashes", ()) if crash["at_ns"] < until_ns]
+    manifest = {key: value for key, value in history.manifest.items() if key not in (EXAMINATION_KEY, LAB_FAILURE_KEY)}
+    end_fields = {"healed_ns": until_ns, "ended_ns": until_ns, "finished": False}
+    return replace(
+        history,
+        examination=None,
+        events=[event for event in history.events if event.received_ns < until_ns],
+        faults=[record for record in history.faults if record.at_ns < until_ns],
+        manifest={**manifest, **end_fields, "crashes": crashes},
+    )

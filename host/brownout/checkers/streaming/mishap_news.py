@@ -1,0 +1,88 @@
+"""Turns the timeline's mishaps into news while a run goes on, and says when the run can no longer end valid."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from ...history.types import Check, Verdict
+from ..analysis.board_lives import NEVER_NS
+from ..analysis.mishaps import ABSENCE_KINDS, STALL_KINDS, Mishap, MishapKind
+from ..analysis.run import Run
+from ..judged_share import describe_shortfall, explain_if_never_allowed, mishap_to_json
+
+ONGOING_NS = 1_000_000_000  # a stall that reaches this near to the end of the record has not ended
+ALARM_AFTER_NS = 60_000_000_000  # a stall that has lasted this long will hardly end without a person
+
+
+class MishapNews:
+    """Tells each mishap when it is first seen, and again when it is over if it was not by then."""
+
+    def __init__(self) -> None:
+        self._stages: dict[tuple[str, str, int], str] = {}  # mishap -> what was last told of it
+        self._lasting_reason: str | None = None  # why the run cannot end valid, whatever happens next
+        self._told_reason: str | None = None
+
+    def report(self, run: Run, checks: Sequence[Check], *, is_final: bool) -> Iterator[dict[str, Any]]:
+        """is_final: these checks' piece will not be looked at again."""
+        for mishap in run.timeline.mishaps:
+            if mishap.kind is MishapKind.SILENCE and not is_final:
+                continue
+            # The start of a stall may move a little once it has ended, if the host then finds that it lagged too.
+            near_keys = (key for key in self._stages if _is_same_mishap(key, mishap))
+            key, stage = next(near_keys, (mishap.kind, mishap.subject, mishap.from_ns)), _find_stage(run, mishap)
+            if self._stages.get(key) not in (stage, "over"):
+                yield _describe_mishap(run, mishap, stage, is_first=key not in self._stages)
+                self._stages[key] = stage
+        reason = self._find_reason(run, checks, is_final)
+        if bool(reason) != bool(self._told_reason):
+            self._told_reason = reason
+            text = f"the run can no longer end valid: {reason}" if reason else "the run can end valid again"
+            at_s = round(run.since_s(run.ended_ns), 3)
+            yield {"type": "outlook", "at_s": at_s, "can_be_valid": not reason, "text": text}
+
+    def _find_reason(self, run: Run, checks: Sequence[Check], is_final: bool) -> str | None:
+        reasons = [explain_if_never_allowed(run, mishap) for mishap in run.timeline.mishaps if _is_certain(mishap)]
+        open_checks = (check for check in checks if check.verdict is Verdict.UNKNOWN and is_final)
+        reasons += [check.detail for check in open_checks if check.name in ("faults", "telemetry", "crashes")]
+        self._lasting_reason = self._lasting_reason or next(filter(None, reasons), None)
+        return self._lasting_reason or describe_shortfall(checks)
+
+
+def _is_certain(mishap: Mishap) -> bool:
+    """A silence may turn out to be events that were held up, or a board that has gone."""
+    return mishap.kind is not MishapKind.SILENCE
+
+
+def _is_same_mishap(key: tuple[str, str, int], mishap: Mishap) -> bool:
+    kind, subject, from_ns = key
+    return (kind, subject) == (mishap.kind, mishap.subject) and abs(from_ns - mishap.from_ns) < ONGOING_NS
+
+
+def _find_stage(run: Run, mishap: Mishap) -> str:
+    """A host that can report its own stall has got over it."""
+    if mishap.until_ns < run.ended_ns - ONGOING_NS or mishap.subject in ("host", "machine"):
+        return "over"
+    is_alarming = mishap.kind in STALL_KINDS and run.ended_ns - mishap.from_ns > ALARM_AFTER_NS
+    return "alarming" if is_alarming else "lasting"
+
+
+def _describe_mishap(run: Run, mishap: Mishap, stage: str, is_first: bool) -> dict[str, Any]:
+    row = mishap_to_json(run, mishap)
+    text, is_absent = mishap.text, mishap.kind in ABSENCE_KINDS and mishap.until_ns == NEVER_NS
+    if is_absent:
+        present_count = len(run.boards) - len(run.lost_boards)
+        text += f"; going on with {present_count} board{'s' * (present_count != 1)}"
+    elif mishap.kind in STALL_KINDS and stage != "over":
+        text = f"{text.replace(' was ', ' has been ', 1)}; faults wait until that is over"
+    if fault_ids := row["unjudged_faults"]:
+        text += f"; {', '.join(fault_ids)} {'is' if len(fault_ids) == 1 else 'are'} not judged"
+    at_ns = mishap.from_ns if is_first else min(mishap.until_ns, run.ended_ns)
+    return {
+        "type": "mishap",
+        "at_s": round(run.since_s(at_ns), 3),
+        "time_of_day": run.time_of_day(at_ns),
+        "subject": mishap.subject,
+        "text": text,
+        "needs_person": is_absent or stage == "alarming",
+    }

@@ -1,0 +1,76 @@
+"""Notices when a bench's gateways are out of reach, and when its link proxy has stalled or died. Must not judge."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from typing import Any
+
+from ...contracts import Gateway
+from ...errors import RigError
+from ...hardware.gateway.serial_tunnel import SerialTunnel
+from ...history.types import InfrastructureFailure
+
+PROXY_LABEL = "links' proxy"
+PROBE_INTERVAL_NS = 2_000_000_000
+PROBE_TIMEOUT_S = 3.0
+
+
+class GatewayPresence:
+    """A gateway with boards has a session that carries their ports. One without boards is asked now and then."""
+
+    def __init__(self) -> None:
+        self._tunnels: dict[str, SerialTunnel] = {}
+        self._probed: dict[str, Gateway] = {}
+        self._answered_ns: dict[str, int] = {}
+
+    def add_gateway(self, gateway: Gateway, tunnel: SerialTunnel | None) -> None:
+        if tunnel is not None:
+            self._tunnels[gateway.name] = tunnel
+        else:
+            self._probed[gateway.name], self._answered_ns[gateway.name] = gateway, time.monotonic_ns()
+
+    def list_unreachable(self) -> dict[str, int]:
+        """Gateway -> when it was last heard from, by the monotonic clock."""
+        broken_since_ns = {name: tunnel.broken_since_ns for name, tunnel in self._tunnels.items()}
+        unreachable = {name: since_ns for name, since_ns in broken_since_ns.items() if since_ns is not None}
+        for name, gateway in self._probed.items():
+            if time.monotonic_ns() - self._answered_ns[name] < PROBE_INTERVAL_NS:
+                continue
+            try:
+                gateway.run(["true"], timeout_s=PROBE_TIMEOUT_S)
+                self._answered_ns[name] = time.monotonic_ns()
+            except RigError:
+                unreachable[name] = self._answered_ns[name]
+        return unreachable
+
+
+class ProxyFailureLog:
+    """A proxy knows only its own life, so this keeps what each one has said. Times are those of the monotonic clock."""
+
+    def __init__(self) -> None:
+        self._earlier_failures: list[InfrastructureFailure] = []
+        self._standstills: list[InfrastructureFailure] = []  # of the proxy that answered last
+        self._answered_ns = 0
+
+    @property
+    def failures(self) -> list[InfrastructureFailure]:
+        return [*self._earlier_failures, *self._standstills]
+
+    def add_state(self, state: Mapping[str, Any]) -> None:
+        """state: the proxy's answer to `link state`, just now."""
+        if "up_s" not in state:  # installed by an earlier release
+            return
+        now_ns = time.monotonic_ns()
+        started_ns = now_ns - int(state["up_s"] * 1e9)
+        # A proxy that has started since the last answer is a new one, so the old one died in between.
+        if started_ns > self._answered_ns:
+            death = InfrastructureFailure(PROXY_LABEL, "gone at some time", self._answered_ns, started_ns)
+            self._earlier_failures += [*self._standstills, death]
+        self._answered_ns = now_ns
+        self._standstills = [
+            InfrastructureFailure(
+                PROXY_LABEL, "at a standstill", started_ns + int(from_s * 1e9), started_ns + int(until_s * 1e9)
+            )
+            for from_s, until_s in state["standstills"]
+        ]
