@@ -5,6 +5,7 @@ It looks into the protocols' objects and the network's rules, never at telemetry
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from dataclasses import replace
 from itertools import permutations
@@ -239,7 +240,22 @@ def observe_run(campaign, seed):
         observation.causes[record.id] = find_causes(record)
         if KINDS[record.kind].power_effect or KINDS[record.kind].group in ("storage", "memory"):
             observation.stopping.add(record.id)
+    note_slow_joins(observation, [board.name for board in run_plan.boards], has_sites=bool(run_plan.sites))
     return observation
+
+
+def note_slow_joins(observation, names, has_sites):
+    """A board is out of reach from its boot until it has joined, if that takes long enough to miss a probe."""
+    for boot in (boot for boot in observation.boots if boot["has_broker"] and ("joined" in boot or not has_sites)):
+        until_ns = min(boot.get("joined", math.inf), boot.get("stopped", math.inf), boot["booted"] + 15 * 10**9)
+        if until_ns - boot["booted"] > 200 * 10**6:
+            cause, boot["cut_off_until"] = f"{boot['board']} joins in boot {boot['number']}", until_ns
+            pairs = {pair for pair in permutations(names, 2) if boot["board"] in pair}
+            observation.links += [(boot["booted"], cause, pairs), (until_ns, cause, set())]
+            for record in observation.history.faults:
+                entry = record.evidence.get(boot["board"])
+                if record.stage == "healed" and isinstance(entry, dict) and entry.get("boot") == boot["number"]:
+                    observation.causes[record.id] = {*observation.causes[record.id], cause}
 
 
 def draw_kinds(seed):

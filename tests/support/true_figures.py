@@ -206,6 +206,8 @@ class Truth:
                         "stops": fault_id in observation.stopping,
                         "is_healed": is_healed,
                         "boots": boots,
+                        "slow_joins": [boot["cut_off_until"] for boot in boots if "cut_off_until" in boot],
+                        "switched_on": {boot["board"] for boot in boots if "powered_ns" in reported[boot["board"]]},
                     }
                 )
         return faults
@@ -320,7 +322,7 @@ class Truth:
         cases = []
         links = {link for moment in self.moments for cause in fault["causes"] for link in moment.cuts.get(cause, ())}
         for before, after in zip(self.moments, self.moments[1:], strict=False):
-            if not fault["planned"] <= after.at <= fault["end"] + TOGETHER:
+            if not fault["planned"] <= after.at <= max([fault["end"], *fault["slow_joins"]]) + TOGETHER:
                 continue
             if (before.running, before.cuts) == (after.running, after.cuts):
                 continue
@@ -486,7 +488,11 @@ class Truth:
         return max([fault["end"], *(self.join_end(boot) for boot in fault["boots"] if boot["has_broker"])])
 
     def boot_and_join(self, fault):
-        boots = [Time((boot["booted"] - boot["powered"]) / MS) for boot in fault["boots"]]
+        boots = [
+            Time((boot["booted"] - boot["powered"]) / MS)
+            for boot in fault["boots"]
+            if boot["board"] in fault["switched_on"]
+        ]
         joins = [
             Time((self.join_end(boot) - boot["booted"]) / MS, self.join_end(boot) != boot.get("joined"))
             for boot in fault["boots"]

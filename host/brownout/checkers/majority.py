@@ -92,9 +92,9 @@ class ProgressChecker:
             "progress_needs": self._needs,
             "longest_stall_s": round(stall_ns / 1e9, 3) if self._requests or stall_ns else None,
         }
-        findings.unseen(
-            max(unseen_count, unseen_fault_count), tested_count, "enough voters were connected to test their progress"
-        )
+        # What a mishap has voided is counted by the check `faults`, and leaves no doubt here.
+        doubtful_count = max(unseen_count, unseen_fault_count) if run.timeline.has_doubts else 0
+        findings.unseen(doubtful_count, tested_count, "enough voters were connected to test their progress")
         stall_text = ""
         if until_ns - from_ns >= MIN_REPORTED_STALL_NS:
             stall_text = f"; the longest pause was {self._describe_span(from_ns, until_ns)}"

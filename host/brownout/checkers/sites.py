@@ -53,7 +53,9 @@ def check(run: Run) -> Check:
             checked_count += 1
             _check_reroute(boot, outage, site, timeout_ns, findings)
     findings.metrics |= {"boards_judged": checked_count}
-    findings.unseen(unobserved_count, checked_count, "a board's route to its broker failed")
+    findings.unseen(
+        unobserved_count if run.timeline.has_doubts else 0, checked_count, "a board's route to its broker failed"
+    )
     skipped_text = f"; {skipped_count} times another fault also affected the board" if skipped_count else ""
     if not checked_count:
         return findings.not_tested(f"no board with a second route lost its first{skipped_text}")

@@ -183,11 +183,14 @@ def _join_names(names: Sequence[str]) -> str:
 
 
 def _describe_verdict(document: Document, layout: Layout, is_folded: bool) -> list[Line]:
+    from ..output.report.mishaps import describe_judged_share
     from ..output.story.commands import suggest_remedy
 
     verdict = document["verdict"]
     seed_text = f" (campaign {document['campaign']}, seed {document['seed']})" if "campaign" in document else ""
     lines = layout.wrap("", verdict.upper() + seed_text, f"bold {VERDICT_COLOURS[verdict]}")
+    if judged_text := describe_judged_share(document):
+        lines += layout.label("judged", judged_text, max_lines=2 if is_folded else None)
     if (first := document.get("first")) and not is_folded:
         time_text = "" if first["at_s"] is None else f" at {first['at_s']:.3f} s, {first['when']}"
         lines += layout.label("first", f"{first['check']}{time_text}: {first['detail']}")

@@ -117,8 +117,9 @@ def demo(
     "--notify",
     metavar="COMMAND",
     help="Run this shell command at the end, if a run is not valid or ends with an error. The environment variable "
-    "BROWNOUT_FOUND holds the reason. If 30 s or more of a campaign remain at the first violation, the "
-    "command also runs at once, with BROWNOUT_RUNNING=1.",
+    "BROWNOUT_FOUND holds the reason. The command also runs at once, with BROWNOUT_RUNNING=1: at the first violation "
+    "if 30 s or more of the campaign remain, when a board is lost, when a gateway or the broker has been away for a "
+    "minute, and when the run can no longer end valid.",
 )
 @click.option(
     "--stop-at-violation",
@@ -236,7 +237,7 @@ def run(
     from .expectations import Expectations
     from .news import NewsPrinter
 
-    expectations, news = Expectations(), NewsPrinter(None if stop_at_violation else notify, as_json=as_json)
+    expectations, news = Expectations(), NewsPrinter(notify, as_json=as_json, stops_at_violation=stop_at_violation)
 
     def run_once(name: str, seed_number: int) -> RunResult:
         with protect_json, LiveProgress(live=not live_less) as progress, announce_interrupt(HEALING_NOTICE, progress):

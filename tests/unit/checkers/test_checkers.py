@@ -867,15 +867,15 @@ def test_omitted_events_are_counted_and_excuse_membership() -> None:
 def test_host_lag_is_reported_unless_broker_stalled() -> None:
     builder = build_healthy_run()
     lag = {"worst_ms": 3200.0, "bound_ms": 2000, "late_ns": [[90 * SECOND_NS, 93 * SECOND_NS]]}
-    assert_check_unknown(
-        telemetry.check, builder, "the host was too slow: from 90.0 s to 93.0 s", "2000 ms", host_lag=lag
+    assert "the host was too slow, and read events late from 90.0 s to 93.0 s" in (
+        assert_check_passes(faults.check, builder, host_lag=lag).detail
     )
     assert (
         assert_check_passes(telemetry.check, builder, host_lag={**lag, "late_ns": []}).metrics["host_lag_worst_ms"]
         == 3200.0
     )
     builder.record_fault("f02", "broker_stall", "applied")
-    assert_check_passes(telemetry.check, builder, host_lag=lag)
+    assert not Run(builder.history(host_lag=lag)).timeline.mishaps
 
 
 def test_host_lag_makes_missed_deadlines_unknown() -> None:
@@ -891,11 +891,11 @@ def test_host_lag_makes_missed_deadlines_unknown() -> None:
     }
     for checker in (gossip.check, liveness.check):
         assert_check_fails(checker, builder, "b3")
-        assert_check_unknown(checker, builder, "b3", "the host was too slow to say", host_lag=lag)
+        assert_check_unknown(checker, builder, "b3", "the host was too slow", host_lag=lag)
     builder.merge("b3", written)
     builder.emit_digests("b3")
     assert_check_fails(gossip.check, builder, "to get the update")
-    assert_check_unknown(gossip.check, builder, "to get the update", host_lag=lag)
+    assert_check_passes(gossip.check, builder, host_lag=lag)  # it came in time after the lag
 
 
 @pytest.mark.parametrize(

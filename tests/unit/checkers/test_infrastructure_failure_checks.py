@@ -25,11 +25,14 @@ def verdict_and_detail(history: History, check_name: str) -> tuple[str, str]:
 @pytest.mark.parametrize(
     ("component", "state"), [("broker", "gone"), ("host", "at a standstill"), ("machine", "asleep for 20 s")]
 )
-def test_unplanned_infrastructure_failure_is_unknown(component: str, state: str) -> None:
-    history = build_healthy_run().history(surroundings=[infrastructure_failure(component, state, 90, 95)])
-    verdict, detail = verdict_and_detail(history, "faults")
-    assert (verdict, check_history(history)["verdict"]) == ("unknown", "unknown")
-    assert f"the {component} was {state} from 90.0 s to 95.0 s" in detail
+def test_infrastructure_failure_is_unknown_only_during_fault(component: str, state: str) -> None:
+    builder = build_healthy_run()
+    fault_s = builder.faults[0].at_ns / SECOND_NS
+    for from_s, expected in ((90, "valid"), (fault_s, "unknown")):
+        history = builder.history(surroundings=[infrastructure_failure(component, state, from_s, from_s + 0.5)])
+        verdict, detail = verdict_and_detail(history, "faults")
+        assert (verdict, check_history(history)["verdict"]) == (expected, expected)
+        assert f"the {component} was {state} from {from_s:.1f} s to {from_s + 0.5:.1f} s" in detail
 
 
 def test_detail_lists_all_failures_and_late_faults() -> None:
@@ -64,13 +67,13 @@ def test_unproven_fault_shows_per_board_reason() -> None:
 
 
 @pytest.mark.parametrize(
-    ("before_s", "after_s", "verdict"), [(1, 1, "valid"), (8, 1, "unknown"), (1, 8, "unknown"), (8, -4, "unknown")]
+    ("before_s", "after_s", "is_mishap"), [(1, 1, False), (8, 1, True), (1, 8, True), (8, -4, True)]
 )
-def test_broker_fault_explains_outage_only_while_active(before_s: int, after_s: int, verdict: str) -> None:
+def test_broker_fault_explains_outage_only_while_active(before_s: int, after_s: int, is_mishap: bool) -> None:
     builder = build_healthy_run()
     builder.advance_time(10.0)
     at_s = builder.now_ns / SECOND_NS
     for stage in ("applied", "proven", "healed"):
         builder.record_fault("f02", "broker_kill", stage)
     outage = infrastructure_failure("broker", "gone", at_s - before_s, at_s + after_s)
-    assert verdict_and_detail(builder.history(surroundings=[outage]), "faults")[0] == verdict
+    assert bool(check_history(builder.history(surroundings=[outage]))["mishaps"]) == is_mishap

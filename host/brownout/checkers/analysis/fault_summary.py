@@ -15,15 +15,19 @@ MAIN_FIGURES: Mapping[str, Callable[[FaultRow], Mapping[str, Any] | None]] = {
     "gossip outage": lambda row: row["during"]["outage"]["gossip"],
     "store catch-up": lambda row: row["catch_up"]["store"],
     "log catch-up": lambda row: row["catch_up"]["log"],
+    "boot": lambda row: row.get("boot"),  # the verdicts of earlier releases lack these two
+    "join": lambda row: row.get("join"),
 }
 
 
 def pick_headline_figures(row: FaultRow) -> dict[str, Any]:
-    """What a line about one fault shows: how long clients were not served, the spread, and the longer catch-up."""
+    """What a line about one fault shows: how long clients were not served, the spread, and the recovery."""
     outages = row["during"]["outage"]
     return {
         "outage": outages["log"] or outages["gossip"],
         "spread_ms": row["during"]["spread_ms"],
+        "boot": row.get("boot"),
+        "join": row.get("join"),
         "catch_up": max(filter(None, row["catch_up"].values()), key=lambda catch_up: catch_up["ms"], default=None),
     }
 

@@ -70,14 +70,14 @@ def time_recoveries(run: Run) -> list[FaultRecovery]:
 
 def measure_boots(run: Run, outage: Outage) -> list[Duration]:
     """For each board that a fault restarted, the time from power-on until its firmware had loaded and could work."""
+    records = run.fault_records[outage.fault]
+    last_returns_ns = {board: at_ns for board, at_ns, _error_ms in iter_power_returns(outage, records)}
     durations = [
         Duration((uptime.from_ns - uptime.powered_ns) / 1e6).with_error(uptime.powered_error_ms)
         for uptime in run.timeline.restarts_after(outage)
-        if uptime.powered_ns is not None
+        if uptime.powered_ns is not None and uptime.boot.board in last_returns_ns
     ]
     # A board whose boot the fault gave up waiting for took at least that long.
-    records = run.fault_records[outage.fault]
-    last_returns_ns = {board: at_ns for board, at_ns, _error_ms in iter_power_returns(outage, records)}
     for board in filter(last_returns_ns.__contains__, list_overdue_boards(records[-1])):
         durations.append(Duration((records[-1].at_ns - last_returns_ns[board]) / 1e6, is_unfinished=True))
     return durations

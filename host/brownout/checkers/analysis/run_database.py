@@ -14,7 +14,8 @@ from brownout_node.core.config import Config
 
 from ...history import table_files
 from ...history.examination import examination_start_ns
-from ...history.folder import OPERATIONS, create_events_view, load_history
+from ...history.folder import OPERATIONS, create_events_view, load_history, read_manifest_and_plan
+from ...history.in_progress import is_run_in_progress
 from ...history.table_files import Connection
 from ...history.types import History
 from ...subjects.protocols.registry import single_board_config, vote_steps_by_event
@@ -78,7 +79,9 @@ class RunDatabase:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.connection = table_files.connect_to_shared_database(f"memory_limit = '{MEMORY_LIMIT}'", "threads = 2")
-        self.history: History = load_history(folder, LOADED_KINDS, self.connection)
+        # A folder that still grows is read only once, so that the figures are those of the same faults.
+        self._is_growing = is_run_in_progress(read_manifest_and_plan(folder)[0])
+        self.history: History = load_history(folder, None if self._is_growing else LOADED_KINDS, self.connection)
         create_events_view(self.connection, folder, examination_start_ns(self.history))
         create_operations_table(self.connection, folder)
         self.connection.execute("DELETE FROM operations WHERE purpose IS NOT NULL")
@@ -99,7 +102,7 @@ class RunDatabase:
     @cached_property
     def figures(self) -> RunFigures:
         """The run's figures. They need all its events in memory, as the checks do."""
-        return measure_run(load_history(self.folder, connection=self.connection))
+        return measure_run(self.history if self._is_growing else load_history(self.folder, connection=self.connection))
 
     @cached_property
     def timing(self) -> Config:

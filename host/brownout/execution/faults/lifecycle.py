@@ -149,6 +149,7 @@ class ActiveFault:
         self._unrecorded_changes: list[ObservedChange] = []
         self.is_applied = self.is_healed = False
         self.has_stand_ins = False
+        self.started_boards_ns: dict[str, int] = {}  # board -> when this fault last switched it on, or reset it
         # (resource, the states before) for each release that the rig did not carry out
         self._failed_releases: list[tuple[Resource, Mapping[str, Any]]] = []
         self._first_boots: Mapping[str, int] = {}  # the boards' boot numbers when the fault began
@@ -350,6 +351,8 @@ class ActiveFault:
     def _switch_power(self, boards: list[str], _was_off: bool | None, is_off: bool | None) -> None:
         self.end_halts(boards)
         (self.testbed.power.off if is_off else self.testbed.power.on)(boards)
+        if not is_off:
+            self.started_boards_ns |= dict.fromkeys(boards, self.testbed.now_ns())
 
     def end_halts(self, boards: Iterable[str]) -> None:
         """Must be called before boards are restarted, since that also ends the halt of another fault's trap."""
@@ -457,9 +460,9 @@ class ActiveFault:
         wiped: if true, each board must also report that its journal is gone.
         """
         evidence: dict[str, Any] = {}
-        powered = {POWERED_NS: self.testbed.now_ns()}
         boots = self.run_concurrently(lambda board: self.wait_for_boot(board, previous_boots.get(board)), list(boards))
         for board, (event, rivals) in boots.items():
+            powered = {POWERED_NS: self.started_boards_ns[board]} if board in self.started_boards_ns else {}
             if event is None:
                 evidence[board] = {"booted": False, **powered} | ({"held_by": rivals} if rivals else {})
                 if not rivals:

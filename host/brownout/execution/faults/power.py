@@ -136,6 +136,7 @@ def _run_reset_fault(active: ActiveFault) -> None:
             started_ns = testbed.now_ns()
             testbed.power.reset(boards)
             active.note_change(FIRMWARE, boards, started_ns, is_taken=True)
+            active.started_boards_ns |= dict.fromkeys(boards, testbed.now_ns())
         stop_evidence = _stop_evidence(active, boards)
         starts_after = _count_starts(active)
     starts_before = {board: state.evidence.get("starts") for board, state in states.items()}

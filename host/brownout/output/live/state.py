@@ -29,6 +29,7 @@ from .site_links import site_fault_rules
 from .time_series import LatencyHistogram, TimeSeries
 from .votes import VoteTracker
 
+MAX_MISHAPS = 5
 MAX_STORED_HEIGHTS = 512  # heights whose digests are kept, to compare with late reports
 MAX_LOG_LINES = 200
 MAX_CONFLICTS = 20
@@ -65,6 +66,7 @@ class LiveState:
         self.run: dict[str, Any] = {"name": name, "state": "starting", "verdict": None, "checks": []}
         self.run["report"] = False
         self.run["violations"] = []  # the first of each check, found while the run goes on
+        self.run["mishaps"], self.run["why_not_valid"] = [], None  # the latest, and why the run cannot end valid
         self.run["judged_s"] = self.run["behind_s"] = None  # how far the judging has got, and how long ago that was
         self.last_fault_figures: Mapping[str, Any] = {}
         self.run["converges"] = True  # whether the boards' states converge by themselves
@@ -174,6 +176,14 @@ class LiveState:
         elif news["type"] == "fault":
             self._show_fault_figures(news["fault"], news)
             self._add_log_line(at_ns, news["fault"], "figures", describe_headline_figures(news))
+        elif news["type"] == "mishap":
+            self.run["mishaps"] = [*self.run["mishaps"], f"{news['time_of_day'] or ''} {news['text']}".strip()][
+                -MAX_MISHAPS:
+            ]
+            self._add_log_line(at_ns, news["subject"], "mishap", self.run["mishaps"][-1])
+        elif news["type"] == "outlook":
+            self.run["why_not_valid"] = None if news["can_be_valid"] else news["text"]
+            self._add_log_line(at_ns, "", "outlook", news["text"])
         elif all(news["check"] != violation["check"] for violation in self.run["violations"]):
             self.run["violations"].append({key: news[key] for key in ("check", "at_s", "when", "detail")})
             self._add_log_line(at_ns, news["check"], "violation", news["detail"])

@@ -99,11 +99,13 @@ def _render_heading(live_state: LiveState) -> Text:
     text.append(f"{status.upper()} ", style=f"bold {VERDICT_COLOURS.get(status, 'cyan')}")
     text.append(f"{run.get('campaign', '')}, seed {run.get('seed', '')}, {run.get('rung', '')}  {run['name']}")
     if not run["verdict"] and run["judged_s"] is not None:
-        so_far = "invalid" if run["violations"] else "valid"
+        so_far = "invalid" if run["violations"] else "unknown" if run["why_not_valid"] else "valid"
         text.append(f"\n{so_far.upper()} so far", style=f"bold {VERDICT_COLOURS[so_far]}")
         text.append(f"; judged until {max(0, run['judged_s']):.0f} s, {run['behind_s']} s behind the run")
         for violation in run["violations"]:
             text.append("\n{check} at {at_s:.1f} s, {when}: {detail}".format_map(violation), style="red")
+        for line in filter(None, (*run["mishaps"], run["why_not_valid"])):
+            text.append(f"\n{line}", style="yellow")
     for check in run["checks"]:
         if check["verdict"] != "valid":
             text.append(f"\n{check['name']}: {check['detail']}", style=VERDICT_COLOURS[check["verdict"]])

@@ -33,6 +33,7 @@ MARK_MEANINGS = {
     rf"  {NO_VALUE}": f"{NO_VALUE} nothing to measure",
 }
 MIN_COUNTS = {"min": 1, "p50": 1, "p90": 10, "p99": 100, "max": 1}  # the 99th percentile of ten values is their maximum
+MIN_HEADLINE_BOOT_MS = 1000  # a quicker boot or join is not worth its place in a line
 MAX_FAULTS_IN_ORDER = 10  # more are listed worst first, after a summary of each kind
 Figures = Mapping[str, Any]
 
@@ -112,6 +113,8 @@ FAULT_COLUMNS: Columns = {
     "log outage": lambda row: format_time(row["during"]["outage"]["log"]),
     "gossip outage": lambda row: format_time(row["during"]["outage"]["gossip"]),
     "median spread": lambda row: format_statistic(row["during"]["spread_ms"], "p50"),
+    "boot": lambda row: format_time(row.get("boot")),  # the verdicts of earlier releases lack these two
+    "join": lambda row: format_time(row.get("join")),
     "store catch-up": lambda row: format_time(row["catch_up"]["store"]),
     "log catch-up": lambda row: format_time(row["catch_up"]["log"]),
     "first suspicion": lambda row: _format_view(row["membership"]["fault"], "first"),
@@ -119,7 +122,7 @@ FAULT_COLUMNS: Columns = {
     "first cleared": lambda row: _format_view(row["membership"]["heal"], "first"),
     "all cleared": lambda row: _format_view(row["membership"]["heal"], "last"),
 }
-TERMINAL_COLUMNS = ("log outage", "median spread", "store catch-up", "log catch-up")
+TERMINAL_COLUMNS = ("log outage", "median spread", "store catch-up", "log catch-up", "boot", "join")
 PERIOD_COLUMNS: Columns = {
     "updates": lambda period: str(period["spread_ms"]["count"] or NO_VALUE),
     "median spread": lambda period: format_statistic(period["spread_ms"], "p50"),
@@ -179,9 +182,14 @@ def describe_headline_figures(figures: Figures) -> str:
     texts = {
         "outage": format_time(figures.get("outage")),
         "spread": format_statistic(figures.get("spread_ms", {"count": 0}), "p50"),
+        **{name: format_time(figures[name]) for name in ("boot", "join") if _is_noticeable(figures.get(name))},
         "caught up": format_time(figures.get("catch_up")),
     }
     return "   ".join(f"{name} {text}" for name, text in texts.items() if text != NO_VALUE)
+
+
+def _is_noticeable(duration: Figures | None) -> bool:
+    return duration is not None and duration["ms"] >= MIN_HEADLINE_BOOT_MS
 
 
 def describe_convergence(overall: Figures) -> str:

@@ -22,6 +22,7 @@ from ...history.runs import describe_first_finding
 from ...history.types import NOT_TESTED, check_status
 from ..story import Story, read_story
 from . import convergence, evidence
+from .mishaps import describe_judged_share, mishap_table
 from .page import MAX_EVIDENCE_ROWS
 
 # For runs with sites: the columns for each broker or bridge outage, and for each change of route.
@@ -155,6 +156,8 @@ def _render_markdown(run_folder: Path, verdict: dict[str, Any], analysis: dict[s
     parts = [f"# {_markdown_cell(run_folder.resolve().name)}: {verdict['verdict']}"]
     if (story := read_story(verdict, run_folder)) is not None:
         parts += _markdown_story(story)
+    if judged_text := describe_judged_share(verdict):
+        parts.append(f"Judged: {_markdown_cell(judged_text)}.")
     failed_checks = [check for check in verdict["checks"] if check["verdict"] != "valid"]
     for check in failed_checks:
         entries = check["evidence"]
@@ -201,6 +204,7 @@ def _verdict_tables(verdict: dict[str, Any], analysis: dict[str, Any]) -> list[T
     ]
     return [
         ("Kinds of outage", ("Outage", "Result", "Back after", "Detail"), outages),
+        ("Mishaps", *mishap_table(verdict)),
         ("Checks", ("Check", "Verdict", "Detail"), checks),
         ("Metrics", ("Metric", "Median", "Count"), metrics),
         ("Convergence after each kind of fault", *convergence.fault_kind_table(faults)),

@@ -24,6 +24,7 @@ from ..story.commands import list_next_commands, suggest_remedy
 from ..story.steps import select_steps
 from . import convergence, evidence, picture, templates, timelines
 from .consoles import console_excerpts
+from .mishaps import describe_judged_share, mishap_table
 from .narrative import describe_run
 from .time_format import format_timestamp
 
@@ -80,6 +81,8 @@ def render_run_page(
         summary=describe_verdict(verdict, run.history.manifest.get("expects", ())),
         story=describe_run(run, faults, decided_height_count, verdict.get("coverage", {})),
         consoles=console_excerpts(run, failed_check_evidence(checks), folder),
+        judged_text=describe_judged_share(verdict),
+        mishap_table=mishap_table(verdict),
         faults=faults,
         shades={timelines.fault_css_class(fault["kind"]) for fault in faults},
         **context,

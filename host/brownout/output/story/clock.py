@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
+from ...history.absences import BEGAN_AT_KEY
+
 MIN_LONG_RUN_S = 600.0
 
 
@@ -20,6 +22,8 @@ class RunClock:
     def for_run(cls, manifest: Mapping[str, Any], plan: Mapping[str, Any]) -> RunClock:
         if float(plan.get("duration_s") or 0) < MIN_LONG_RUN_S or not manifest.get("started_utc"):
             return cls()
+        if BEGAN_AT_KEY in manifest:
+            return cls(datetime.fromisoformat(manifest[BEGAN_AT_KEY]).timestamp())
         return cls(datetime.fromisoformat(manifest["started_utc"]).timestamp() + manifest.get("began_ns", 0) / 1e9)
 
     @property

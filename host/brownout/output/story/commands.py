@@ -20,10 +20,15 @@ REMEDIES = (
     ("still going", "wait for its end; `brownout watch` follows it"),
     ("interrupted|stopped at|never began", "run it again, to its end"),
     ("folder is damaged", "copy the run's folder again"),
+    ("files of another run", "make that board's disk keep its files; `brownout rig doctor` tests that"),
+    ("finish(ed)? its boot", "read that board's log in serial/, and raise its `boots_within_s` if it is only slow"),
+    ("may have hung", "read that board's log in serial/"),
+    ("was lost at", "check that board's supply and cable, or allow the loss with `lost_boards_at_most`"),
+    ("not judged, since (gateway|the broker)", "run it again, or allow some with `unjudged_faults_percent`"),
     ("others lost power too", "use a hub that switches each port by itself; `uhubctl` marks those with ppps"),
     ("nothing to act on|had no effect", "let the fault last longer, or add load for it to act on"),
     (
-        r"\b(host|machine|computer|processor)\b.*\b(late|slow|busy|stood still|behind)|starved|suspended",
+        r"\b(host|machine|computer|processor)\b.*\b(late|slow|busy|stood still|standstill|asleep|behind)|starved|suspended",
         "stop other work on this computer, use fewer boards, or use the simulator (--rig sim)",
     ),
     (

@@ -1,0 +1,35 @@
+"""Puts into words how much of a run was judged, and its mishaps, from verdict.json. Must not compute either."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from ...util.durations import format_duration
+from .convergence import Table
+
+
+def describe_judged_share(document: Mapping[str, Any]) -> str:
+    """`7 h 58 min of 8 h, and 1,847 of 1,850 faults; b5 was lost at 02:14:09`. Empty if nothing is missing."""
+    judged, mishaps = document.get("judged"), document.get("mishaps", ())
+    if judged is None or not (mishaps or judged["unjudged_faults"]):
+        return ""
+    text = f"{format_duration(judged['seconds'])} of {format_duration(judged['of_seconds'])}"
+    if judged["of_faults"]:
+        text += f", and {judged['faults']:,} of {judged['of_faults']:,} fault{'s' * (judged['of_faults'] > 1)}"
+    losses = [row for row in mishaps if row["subject"] in judged["lost_boards"] and row["until_s"] is None]
+    text += "".join(f"; {row['subject']} was lost at {_format_start(row)}" for row in losses)
+    if other_count := len(mishaps) - len(losses):
+        text += f"; {other_count}{' other' * bool(losses)} mishap{'s' * (other_count > 1)}"
+    return text
+
+
+def mishap_table(document: Mapping[str, Any]) -> Table:
+    """One row for each mishap, in the order of time."""
+    mishaps = sorted(document.get("mishaps", ()), key=lambda row: row["from_s"])
+    rows = [[_format_start(row), row["text"], ", ".join(row["unjudged_faults"]) or "none"] for row in mishaps]
+    return Table(["time", "mishap", "faults not judged"], rows)
+
+
+def _format_start(mishap: Mapping[str, Any]) -> str:
+    return str(mishap["time_of_day"] or f"{mishap['from_s']:z.1f} s")
