@@ -28,7 +28,8 @@ REMEDIES = (
     ("others lost power too", "use a hub that switches each port by itself; `uhubctl` marks those with ppps"),
     ("nothing to act on|had no effect", "let the fault last longer, or add load for it to act on"),
     (
-        r"\b(host|machine|computer|processor)\b.*\b(late|slow|busy|stood still|standstill|asleep|behind)|starved|suspended",
+        r"\b(host|machine|computer|processor)\b.*\b(late|slow|busy|stood still|standstill|asleep|behind)"
+        r"|starved|suspended",
         "stop other work on this computer, use fewer boards, or use the simulator (--rig sim)",
     ),
     (
