@@ -207,7 +207,11 @@ class Truth:
                         "is_healed": is_healed,
                         "boots": boots,
                         "slow_joins": [boot["cut_off_until"] for boot in boots if "cut_off_until" in boot],
-                        "switched_on": {boot["board"] for boot in boots if "powered_ns" in reported[boot["board"]]},
+                        "switched_on": {
+                            boot["board"]
+                            for boot in boots
+                            if abs(reported[boot["board"]].get("powered_ns", math.inf) - boot["powered"]) < TOGETHER
+                        },
                     }
                 )
         return faults

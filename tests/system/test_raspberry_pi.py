@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 import subprocess
@@ -12,7 +13,7 @@ from pathlib import Path
 import pytest
 from brownout.errors import RigError
 from brownout.hardware.flashing.prompt import BoardPrompt
-from brownout.hardware.gateway.computers import setup_computer
+from brownout.hardware.gateway.computers import require_lasting_files, setup_computer
 from brownout.hardware.gateway.setup import ON_GATEWAY_FOLDER
 from brownout.labs import doctor
 from brownout.labs.bench.lab import BenchLab
@@ -81,6 +82,26 @@ def test_pi_is_flashed_once_and_reports_version(bench: NamespaceBench) -> None:
         assert (second_flash.written, second_flash.genesis) == ([], False)
         gateway = open_rig.gateway.by_name[PI_BOARD]
         assert setup_computer(gateway, bench.rig.gateways[PI_BOARD].tools) == []
+
+
+@pytest.mark.parametrize("upper_layer", ["mount -t tmpfs memory upper", "true"], ids=["in memory", "on a disk"])
+def test_pi_whose_overlay_is_in_memory_is_refused(upper_layer: str, tmp_path: Path) -> None:
+    mount = (
+        f"cd {tmp_path} && mkdir -p lower upper root && {upper_layer} && mkdir -p upper/data upper/work && "
+        'mount -t overlay overlay -o "lowerdir=lower,upperdir=$PWD/upper/data,workdir=upper/work" root && exec "$@"'
+    )
+
+    class OverlaidComputer:
+        name = PI_BOARD
+
+        def run(self, argv, check):
+            command = ["unshare", "--mount", "sh", "-c", mount, "sh", *argv]
+            return subprocess.run(command, capture_output=True, text=True, check=True)
+
+    folder_type = subprocess.check_output(["stat", "-f", "-c", "%T", tmp_path], text=True).strip()
+    is_in_memory = "tmpfs" in (folder_type, *upper_layer.split())
+    with pytest.raises(RigError, match="overlay in memory") if is_in_memory else contextlib.nullcontext():
+        require_lasting_files(OverlaidComputer(), f"{tmp_path}/root/home/.brownout/bin")
 
 
 def test_pi_is_discovered_by_mac_address(lab: BenchLab, bench: NamespaceBench) -> None:

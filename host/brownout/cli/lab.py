@@ -81,8 +81,8 @@ def lab() -> None:
 @click.option(
     "--instant",
     is_flag=True,
-    help="With --bench: let switches and boots take no time. Otherwise a hub takes 1.4 s for each port, a board 1.8 s "
-    "to join its Wi-Fi, and a Raspberry Pi 25 s to boot.",
+    help="With --bench: let switches and boots take no time. Otherwise a hub takes 1.4 s for each port, a board 2 s "
+    "to load its firmware and 3 s to join its Wi-Fi, and a Raspberry Pi 25 s to boot.",
 )
 @click.option(
     "--gateways",

@@ -132,7 +132,7 @@ class Testbed(WatchedRig):
         readiness.wait_until_ready(self)
 
     def _require_serial_ports(self, repairs: list[str]) -> None:
-        missing = self.lab.wait_for_ports(self.names)
+        missing = self.lab.wait_for_ports([name for name in self.names if name not in self.lost_boards])
         if missing:
             raise RigError(
                 f"{self.rig.source}: no serial port of {', '.join(missing)} at its gateway, with power on"

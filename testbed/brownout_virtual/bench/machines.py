@@ -197,6 +197,12 @@ class Bench(BenchComponents):
             node = self.network.boards[board]
             self.access_points[node.gateway].join_after(node.station, boot_s + self.settings.delays.wifi_join_s)
 
+    def _on_firmware_loaded(self, board: str) -> None:
+        """Our firmware asks for its Wi-Fi only now. Other firmware is taken to do so as soon as it has power."""
+        node, join_s = self.network.boards[board], self.settings.delays.wifi_join_s
+        self._truth.record_start(board, join_s)
+        self.access_points[node.gateway].join_after(node.station, join_s)
+
     def _board_by_name(self, board: str) -> Chip | Computer:
         return self.computers.get(board) or self.chips[board]
 
@@ -245,11 +251,13 @@ class Bench(BenchComponents):
             namespace = self.network.boards[name].namespace
             command_prefix = (program("nsenter"), f"--net=/run/netns/{namespace}")
             port, on_power = Path(self.serial_port_path(name)), partial(self._on_chip_power, name)
-            self.chips[name] = WiredChip(name, model, image, port, command_prefix, on_power)
+            on_loaded = partial(self._on_firmware_loaded, name)
+            self.chips[name] = WiredChip(name, model, image, port, command_prefix, on_power, on_loaded)
             if self.settings.port_bytes_per_s is not None:
                 self.chips[name].cable.bytes_per_s = self.settings.port_bytes_per_s
             self.chips[name].power_on()
             self.chips[name].boot_s = self.settings.delays.chip_boot_s
+            self.chips[name].load_s = self.settings.delays.firmware_load_s
         template.unlink()
 
     async def _start_computer(self, name: str, micropython: str) -> None:

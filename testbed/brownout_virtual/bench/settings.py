@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ..flash_image import Geometry
@@ -30,10 +30,17 @@ class Settings:
     computers: tuple[str, ...]
     bare: bool = False  # see bare.py
     instant: bool = False  # switches and boots take no time
+    load_s: float | None = None  # these two replace the usual times of `Delays`
+    join_s: float | None = None
 
     @property
     def delays(self) -> Delays:
-        return INSTANT if self.instant else Delays()
+        delays = INSTANT if self.instant else Delays()
+        return replace(
+            delays,
+            firmware_load_s=self.load_s or delays.firmware_load_s,
+            wifi_join_s=self.join_s or delays.wifi_join_s,
+        )
 
     @property
     def plain_boards(self) -> tuple[str, ...]:

@@ -1,6 +1,7 @@
 """The mock's own log of what really had power and links: `log/truth.jsonl`, for tests to hold a run's record to.
 
     {"board": "b1", "has_power": false, "at_ns": ...}
+    {"board": "b1", "loaded_ns": ..., "joined_ns": ...}    its firmware had loaded, and its Wi-Fi let it in
     {"board": "b1", "silent_source": "b2", "from_ns": ..., "until_ns": ...}    no packet of b2 reached b1 in between
 
 Times are those of the machine's monotonic clock. Links are read off the board's network interface, so it makes no
@@ -39,6 +40,10 @@ class TruthLog:
 
     def record_power(self, board: str, has_power: bool) -> None:
         self._append(board=board, has_power=has_power, at_ns=time.monotonic_ns())
+
+    def record_start(self, board: str, join_s: float) -> None:
+        now_ns = time.monotonic_ns()
+        self._append(board=board, loaded_ns=now_ns, joined_ns=now_ns + int(join_s * 1e9))
 
     def watch_link(self, board: str, namespace: str) -> None:
         """Logs the silences at this board's interface, from now on."""

@@ -9,7 +9,10 @@ from ..chip import Chip, ChipModel
 
 
 class WiredChip(Chip):
-    """boot_s: from power until its program starts. on_power(has_power): called at each change, whatever its cause."""
+    """boot_s: from power until its program starts. load_s: what Brownout's firmware then takes to load.
+
+    on_power(has_power): called at each change, whatever its cause. on_loaded: called when `load_s` has passed.
+    """
 
     def __init__(
         self,
@@ -19,9 +22,11 @@ class WiredChip(Chip):
         port: Path,
         prefix: tuple[str, ...],
         on_power: Callable[[bool], None],
+        on_loaded: Callable[[], None],
     ) -> None:
         super().__init__(name, model, image, port, prefix)
-        self.boot_s = 0.0
+        self.boot_s = self.load_s = 0.0
+        self._on_loaded = on_loaded
         self._on_power = on_power
         self._was_plugged = True  # before it left the bus
 
@@ -40,6 +45,18 @@ class WiredChip(Chip):
             self.pull()
             self._on_power(False)
         super().power_off()
+
+    def _boot_code_with_clock(self) -> str:
+        code = super()._boot_code_with_clock()
+        if not self.load_s:
+            return code
+        slow_run = f"slow_loading.run(rom, globals(), {round(self.load_s * 1000)})"
+        return "import slow_loading\n" + code.replace("rom.run(globals())", slow_run)
+
+    def _handle_rom_request(self, request: str, argument: str) -> None:
+        if request == "loaded":
+            self._on_loaded()
+        super()._handle_rom_request(request, argument)
 
     def set_on_usb_bus(self, is_on_bus: bool) -> None:
         """Follows the USB 2 half of its port. A cable that was unplugged stays so."""

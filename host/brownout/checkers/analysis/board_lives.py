@@ -53,7 +53,11 @@ def find_uptimes(run: RunIndex) -> dict[str, list[Uptime]]:
         uptimes[board], previous_ns = [], -NEVER_NS
         for boot, from_ns, until_ns, is_end_known in _iter_boot_spans(run, board, stop_times_ns[board]):
             join = _find_join(run, boot, from_ns, until_ns) if board in networked_boards else (from_ns, True)
-            power = _find_power_return(power_returns[board], previous_ns, from_ns)
+            # Power that was cut again before the boot is not what the board booted from.
+            stop_count = bisect_left(stop_times_ns[board], from_ns - CLOCK_SLACK_NS)
+            last_stop_ns = stop_times_ns[board][stop_count - 1] if stop_count else -NEVER_NS
+            since_ns = max(previous_ns + CLOCK_SLACK_NS, last_stop_ns - CLOCK_SLACK_NS)
+            power = _find_power_return(power_returns[board], since_ns, from_ns)
             uptimes[board].append(Uptime(boot, from_ns, until_ns, is_end_known, *join, *power))
             previous_ns = from_ns
     return uptimes
@@ -85,12 +89,10 @@ def iter_power_returns(outage: Outage, records: Sequence[FaultRecord]) -> Iterat
             yield board, entry[POWERED_NS], 0.0
 
 
-def _find_power_return(
-    returns: Sequence[tuple[int, float]], previous_boot_ns: int, boot_ns: int
-) -> tuple[int | None, float]:
-    """The last of these returns between two boots."""
+def _find_power_return(returns: Sequence[tuple[int, float]], since_ns: int, boot_ns: int) -> tuple[int | None, float]:
+    """The last of these returns between `since_ns` and a boot."""
     index = bisect_right(returns, boot_ns + CLOCK_SLACK_NS, key=lambda entry: entry[0])
-    if not index or returns[index - 1][0] <= previous_boot_ns + CLOCK_SLACK_NS:
+    if not index or returns[index - 1][0] <= since_ns:
         return None, 0.0
     at_ns, error_ms = returns[index - 1]
     return min(at_ns, boot_ns), error_ms

@@ -155,6 +155,7 @@ class BoardSpec:
     overrides: BoardOverrides = BoardOverrides()  # noqa: RUF009 - it is frozen
     tls: bool = True  # whether it uses TLS on a bench
     txpower_dbm: float | None = None  # None: as in [wifi]
+    boots_within_s: float | None = None  # None: measured, or as its model says
 
     @property
     def console_baud_rate(self) -> int:
@@ -245,6 +246,9 @@ BOARD_KEYS = TableKeys(RIG_FILE, "[[board]]",
         "`NAME/NUMBER`: the outlet of `[power.NAME]` that powers this board alone. A bench requires it, except for a"
         " Raspberry Pi, which needs it only for power faults. At a desk, a campaign with power faults needs it for"
         " every board", None),
+    "boots_within_s": Key(number_in(1, 600),
+        "how long the board may take from power-on until its firmware has booted. By default twice what it took at"
+        " the start of the run, and at least the value of its [model](#board-models)", None),
     "txpower": Key(TXPOWER, "the board's Wi-Fi transmit power; overrides `txpower` in `[wifi]`", None, "dBm"),
     "device": Key(TEXT.read_by(read_network_device_name),
         "the gateway's network interface that leads only to this board, such as `lan3`. Linux's traffic control acts on"

@@ -190,7 +190,7 @@ class Rig:
         if not self.boards:
             return self.place.boot_timeout_s
         spec = self.board(board)
-        return max(load_board_model(spec.model).boots_within_s, 2 * measured_s)
+        return spec.boots_within_s or max(load_board_model(spec.model).boots_within_s, 2 * measured_s)
 
     @property
     def pace(self) -> tuple[str, float]:

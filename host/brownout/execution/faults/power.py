@@ -97,7 +97,7 @@ def _collect_cut_evidence(active: ActiveFault) -> tuple[bool, dict[str, Any]]:
 def _run_power_flap(active: ActiveFault) -> None:
     flap_count = int(active.fault.parameters.get("times", 3))
     period_s = float(active.fault.parameters.get("period_s", 0.3))
-    boot_numbers = active.testbed.cluster_state.boot_numbers(active.boards)
+    boot_numbers: Mapping[str, int] = {}
     starts_before = _count_starts(active)
     off_times_ns = []
     idle: dict[str, str] = {}
@@ -109,6 +109,8 @@ def _run_power_flap(active: ActiveFault) -> None:
             active.record_stage(FaultStage.APPLIED, {"times": flap_count, "period_s": period_s})
         active.shared.stop.wait(period_s / 2)
         idle |= active.explain_idle_boards(active.boards, POWER)
+        # A board may boot between two cuts. It is back only with the boot that follows the last one.
+        boot_numbers = active.testbed.cluster_state.boot_numbers(active.boards)
         cycled.update(active.power_on(active.boards))
         if flap_index + 1 < flap_count:
             active.shared.stop.wait(period_s / 2)

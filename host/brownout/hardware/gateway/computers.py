@@ -35,6 +35,15 @@ _VERSION_SCRIPT = (
     "import sys, hashlib, select, socket, termios, tls; "
     "print(sys.implementation[1][0], sys.implementation[1][1], sys.version.split('; ')[-1])"
 )
+MEMORY_FILE_SYSTEMS = ("tmpfs", "ramfs")
+# If a folder, which need not exist yet, lies in an overlay, prints the type of the file system that takes its writes.
+# Up to Debian 11, raspi-config mounts a tmpfs at /upper, which is out of sight once the system has booted.
+_OVERLAY_SCRIPT = r"""
+folder=$1
+until [ -e "$folder" ]; do folder=$(dirname "$folder"); done
+upper=$(findmnt -n -o OPTIONS -T "$folder" | tail -n 1 | sed -n 's/.*upperdir=\([^,]*\).*/\1/p')
+case $upper in "") ;; /upper/data) echo tmpfs;; *) stat -f -c %T "$upper";; esac
+"""
 
 
 def wait_for_computer(gateway: Gateway, timeout_s: float) -> RigError | None:
@@ -134,10 +143,22 @@ class ComputerBoards:
         )
 
 
+def require_lasting_files(gateway: Gateway, tools_folder: str) -> None:
+    """Raises RigError if an overlay keeps what is written to this folder in memory, where a power cut loses it."""
+    file_system = gateway.run(["sh", "-c", _OVERLAY_SCRIPT, "sh", tools_folder], check=False).stdout.strip()
+    if file_system in MEMORY_FILE_SYSTEMS:
+        raise RigError(
+            f"board {gateway.name}: {tools_folder} lies in an overlay in memory, so after a power cut the board would"
+            " wake up with old firmware and an old journal; switch off the overlay file system (raspi-config,"
+            " Performance Options), or set `tools` in its [board.ssh] to a folder on a disk"
+        )
+
+
 def setup_computer(gateway: Gateway, tools_folder: str, *, dry_run: bool = False) -> list[str]:
     """Sets up a computer as a board. Returns a message for each change, so none if it was already set up."""
     micropython, _version = find_remote_micropython(gateway)
     python = find_python(gateway)
+    require_lasting_files(gateway, tools_folder)
     folder_result = gateway.run(
         ["sh", "-c", 'case $1 in /*) printf %s "$1";; *) printf %s/%s "$PWD" "$1";; esac', "sh", tools_folder]
     )
