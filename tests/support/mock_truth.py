@@ -9,6 +9,7 @@ from brownout.history.types import observed_changes
 
 IN_FLIGHT_NS = 150_000_000  # what a message that has passed the rule may still take to reach its board
 MIN_SILENCE_NS = 300_000_000  # the mock logs no shorter ones
+AFTER_DELAY_MS = 1500.0  # what a board on a busy machine may add to the mock's delay, with one retry to connect
 CLOCK_SLACK_MS = 5.0  # between two ways of dating one event
 
 
@@ -24,6 +25,7 @@ class MockTruth:
             for entry in entries
         ]
         self.silences = [entry for entry in entries if "silent_source" in entry]
+        self.starts = [entry for entry in entries if "loaded_ns" in entry]
         self.power_changes = [
             entry for entry in entries if manifest["began_ns"] <= entry.get("at_ns", -1) <= manifest["ended_ns"]
         ]
@@ -128,3 +130,30 @@ class MockTruth:
                 was_off = changes and (not changes[-1]["has_power"] or at_ns - changes[-1]["at_ns"] < probe_ns)
                 assert not (was_off and at_ns in false_times_ns), event
         return len(false_times_ns)
+
+    def assert_restart_figures_agree(self):
+        """Boot, join and catch-up of each fault that cut the power. Returns (figure, recorded ms, true ms) for each."""
+        comparisons = []
+        outages = {outage.fault: outage for outage in self.figures.run.outages}
+        for row in (row for row in self.figures.fault_rows(()) if row["boot"]):
+            returns = [c for c in outages[row["fault"]].changes if c.resource == "power" and not c.is_taken]
+            boots_ms, starts = [], []
+            for change in returns:
+                (powered_ns,) = self.true_times_ns(change)
+                starts.append(
+                    next(s for s in self.starts if s["board"] == change.board and s["loaded_ns"] > powered_ns)
+                )
+                boots_ms.append((starts[-1]["loaded_ns"] - powered_ns) / 1e6)
+            # The mock knows when its own delays ended. The rest of the loading, and the connection, come after them.
+            bound_ms = row["dated_within_ms"]["heal"] + CLOCK_SLACK_MS
+            join_ms = max((start["joined_ns"] - start["loaded_ns"]) / 1e6 for start in starts)
+            assert max(boots_ms) - bound_ms <= row["boot"]["ms"] <= max(boots_ms) + AFTER_DELAY_MS, (row, boots_ms)
+            assert abs(row["join"]["ms"] - join_ms) <= AFTER_DELAY_MS, (row, join_ms)
+            comparisons += [("boot", row["boot"]["ms"], max(boots_ms)), ("join", row["join"]["ms"], join_ms)]
+            # The mock knows when the catch-up began: when the last of these boards had its network.
+            if (catch_up := row["catch_up"]["log"]) and catch_up["ms"]:
+                joined_ns = max(start["joined_ns"] for start in starts)
+                end_ns = self.figures.run.timeline.recovered_ns(outages[row["fault"]]) + catch_up["ms"] * 1e6
+                assert abs(catch_up["ms"] - (end_ns - joined_ns) / 1e6) <= AFTER_DELAY_MS, row
+                comparisons.append(("catch-up", catch_up["ms"], (end_ns - joined_ns) / 1e6))
+        return comparisons

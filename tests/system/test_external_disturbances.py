@@ -1,9 +1,10 @@
-"""What happens to a virtual run from outside is named, accuses no board, and leaves no VALID that shows nothing."""
+"""What happens to a virtual run from outside is named, accuses no board, and voids what it touches."""
 
 from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -68,6 +69,7 @@ EXPECTED_MESSAGES = {
     "all stopped": "the host was at a standstill from",
 }
 HARMLESS_ACTIONS = ("board killed", "recorder killed")  # the run may still show all that it is meant to
+LASTING_ACTIONS = ("broker killed",)
 QUICK_CASES = [(VOTING_CAMPAIGN, "broker killed"), (CUSTOM_FIRMWARE_CAMPAIGN, "host stopped")]
 # Only runs of Brownout's own firmware have a recorder.
 ALL_CASES = [
@@ -122,9 +124,11 @@ def test_external_disturbance_is_reported_without_violation(campaign: str, actio
         verdict = run.wait_for_verdict()
     checks = {check["name"]: check for check in verdict["checks"]}
     assert "invalid" not in {check["verdict"] for check in checks.values()}, verdict["first"]
-    assert EXPECTED_MESSAGES[action] in json.dumps(checks["faults"])
+    assert re.search(EXPECTED_MESSAGES[action], json.dumps([checks["faults"], verdict.get("mishaps")]))
     assert "while it had no network" not in json.dumps(checks)
-    assert verdict["verdict"] == "unknown" or action in HARMLESS_ACTIONS
+    if verdict["verdict"] == "valid" and action not in HARMLESS_ACTIONS:
+        assert action not in LASTING_ACTIONS
+        assert verdict["judged"]["seconds"] < verdict["judged"]["of_seconds"] - 1
 
 
 @pytest.mark.rest

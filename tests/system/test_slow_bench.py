@@ -55,6 +55,7 @@ def test_unmeasured_rig_waits_and_measured_rig_plans(tmp_path):
         truth, faults = run_and_compare(load_campaign("blackout"), rig, tmp_path)
         assert [len(boots) for boots in truth.figures.run.boots.values()] == [3, 3, 3]
         assert faults["metrics"]["waited_s"] > 3
+        assert len(truth.assert_restart_figures_agree()) >= 4
         assert "the campaign stood still for" in faults["detail"]
         off_ns = sorted(entry["at_ns"] for entry in truth.power_changes if not entry["has_power"])
         apart_ms = faults["metrics"]["cuts_apart_ms"]["f01"]
@@ -93,6 +94,14 @@ def test_journal_faults_resets_and_serial_only_boards_need_neither_jig_nor_tls(t
         # Ctrl-C can crash MicroPython's unix port. The boot that follows has no listener on its cable.
         lost_journal = [boot.start.fields["journal"] != 0 for boot in truth.figures.run.boots["b2"] if boot.start]
         assert lost_journal == [False, *(bool(KINDS[kind].journal_effect) for kind, _ in faults)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["blackout", "demo"])
+def test_boards_that_load_and_join_slowly_are_not_blamed(tmp_path, name):
+    with NamespaceBench(tmp_path, {"east": BOARDS}, instant=False, load_s=9.0, join_s=4.0) as bench:
+        truth, _ = run_and_compare(load_campaign(name), bench.rig, tmp_path)
+        assert len(truth.assert_restart_figures_agree()) >= 4
 
 
 @pytest.mark.long
