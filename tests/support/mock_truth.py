@@ -145,7 +145,7 @@ class MockTruth:
                 )
                 boots_ms.append((starts[-1]["loaded_ns"] - powered_ns) / 1e6)
             # The mock knows when its own delays ended. The rest of the loading, and the connection, come after them.
-            bound_ms = row["dated_within_ms"]["heal"] + CLOCK_SLACK_MS
+            bound_ms = row["dated_within_ms"]["boot"] + CLOCK_SLACK_MS
             join_ms = max((start["joined_ns"] - start["loaded_ns"]) / 1e6 for start in starts)
             assert max(boots_ms) - bound_ms <= row["boot"]["ms"] <= max(boots_ms) + AFTER_DELAY_MS, (row, boots_ms)
             assert abs(row["join"]["ms"] - join_ms) <= AFTER_DELAY_MS, (row, join_ms)

@@ -129,6 +129,11 @@ class Outage:
         returns = (change for change in self.changes if not change.is_taken and not change.stops_or_starts_board)
         return max((change.width_ms for change in returns), default=0.0)
 
+    def power_return_error_ms(self) -> float:
+        """How much earlier than it is dated a board may have got its power back, and so begun its boot."""
+        returns = (change for change in self.changes if not change.is_taken and change.resource == "power")
+        return max((change.width_ms for change in returns), default=0.0)
+
     def overlaps(self, from_ns: int, until_ns: int) -> bool:
         return self.from_ns <= until_ns and (self.until_ns is None or self.until_ns >= from_ns)
 

@@ -199,6 +199,7 @@ class RunFigures:
                     "dated_within_ms": {
                         "fault": round(fault.start_error_ms(), 1),
                         "heal": round(fault.end_error_ms(), 1),
+                        **({"boot": round(error_ms, 1)} if (error_ms := fault.power_return_error_ms()) else {}),
                     },
                     "unavailable_ms": None if unavailable is None else round_significant(unavailable.ms),
                     "converged_ms": round_significant(store.ms) if is_known else None,
