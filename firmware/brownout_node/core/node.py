@@ -113,7 +113,9 @@ class Node:
     def random(self, name):
         """The random stream labelled `name` (any string). Each name, board, boot and seed gives a different stream."""
         # Kept in `_handlers` to save heap. The keys cannot clash: names are strings, and message kinds are integers.
-        return self._handlers.setdefault(name, Prng(self.config.seed, self.board, self.boot, name))
+        if name not in self._handlers:
+            self._handlers[name] = Prng(self.config.seed, self.board, self.boot, name)
+        return self._handlers[name]
 
     # Inputs.
 

@@ -22,11 +22,11 @@ def disable_gc() -> Iterator[None]:
 
 
 @contextmanager
-def raise_gc_threshold() -> Iterator[None]:
-    """Collects after RELAXED_GC_THRESHOLD new objects, not 700, for long work that keeps most of what it makes."""
+def raise_gc_threshold(object_count: int = RELAXED_GC_THRESHOLD) -> Iterator[None]:
+    """Collects after so many new objects, not 700, for long work that keeps most of what it makes."""
     young, middle, old = gc.get_threshold()
     if young:
-        gc.set_threshold(max(young, RELAXED_GC_THRESHOLD), middle, old)
+        gc.set_threshold(max(young, object_count), middle, old)
     try:
         yield
     finally:

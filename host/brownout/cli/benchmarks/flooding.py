@@ -1,16 +1,20 @@
-"""Measures what a message costs in the simulator: beside a bare SimPy model, and with ten times as many boards.
+"""Measures what a message costs in the simulator, and what a whole study of a flood costs, beside a bare SimPy model.
 
 The example `broadcast` floods a random graph. The model sends the same messages over the same links, but has no codec,
-ticks, telemetry or checks. Each size runs in a process of its own, for its peak memory. Times are CPU times.
+ticks, telemetry or checks. Each figure is from a process of its own, for its peak memory. Times are CPU times.
 """
 
 from __future__ import annotations
 
+import gc
 import json
 import subprocess
 import sys
+import tempfile
 import time
+import tomllib
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import redirect_stdout
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
@@ -20,49 +24,94 @@ from typing import Any
 
 from ... import load_rig, plan, simulate
 from ...config.campaign.file import parse_campaign
+from ...config.campaign.planner import Plan
 from ...errors import RigError
 from ...util.peak_memory import read_peak_memory_kib
 from ...util.toml_reader import TomlTable
+from ...util.toml_writer import format_table
 from .measurements import Measurement
 from .workbench import Workbench
 
-EXAMPLE = Path(__file__).parents[2] / "subjects/bundled/examples/broadcast/broadcast.toml"
+PROTOCOL = Path(__file__).parents[2] / "subjects/bundled/examples/broadcast/broadcast.py"
 UPDATE_COUNT, UPDATES_PER_S, DEGREE, DELAY_MS = 40, 40, 8, 100
-SCRIPT = f"import json, sys, {__name__} as flooding; print(json.dumps(flooding.time_flood(int(sys.argv[1]))))"
+SCRIPT = f"import json, sys, {__name__} as this; print(json.dumps(getattr(this, sys.argv[1])(int(sys.argv[2]))))"
+SIMPY_ADVICE = "to compare, `pip install simpy`"
 
 
 def measure(workbench: Workbench) -> list[Measurement]:
     workbench.progress("floods among 100 and 1,000 boards", 0, 1)
-    small, large = _time_in_new_process(100), _time_in_new_process(1000)
+    small, large = _call_in_new_process("time_flood", 100), _call_in_new_process("time_flood", 1000)
+    study = _call_in_new_process("time_study", 1000)
+    model_s = _call_in_new_process("time_model", 1000) if small["simpy_us"] else None
     note = f"{small['messages']:,} messages; includes boots, ticks, telemetry and checks"
     return [
         Measurement.from_values(
             "a flooded message, 100 boards", small["us"], "µs", 5.0, ("a SimPy model", small["simpy_us"]),
-            note=note if small["simpy_us"] else "to compare, `pip install simpy`",
+            note=note if small["simpy_us"] else SIMPY_ADVICE,
         ),
         Measurement.from_values("a flooded message, 1,000 boards", large["us"], "µs", 1.5, ("100 boards", small["us"])),
-        Measurement.from_values("peak memory, 1,000 boards", large["mib"], "MiB", 1024, strict=True),
+        Measurement.from_values(
+            "a whole sweep of that flood, 1,000 boards", study["cpu_s"], "s", 3.0, ("the SimPy model", model_s),
+            note="one seed, from the start of Python to the report" if model_s else SIMPY_ADVICE,
+        ),
+        Measurement.from_values("peak memory of that sweep", study["mib"], "MiB", 500, strict=True),
     ]  # fmt: skip
 
 
-def _time_in_new_process(board_count: int) -> Any:
-    command = [sys.executable, "-c", SCRIPT, str(board_count)]
+def _call_in_new_process(function: str, board_count: int) -> Any:
+    command = [sys.executable, "-c", SCRIPT, function, str(board_count)]
     process = subprocess.run(command, capture_output=True, encoding="utf-8", check=False)
     if process.returncode:
         raise RigError(f"the flood among {board_count} boards failed: {process.stderr.strip()[-300:]}")
     return json.loads(process.stdout)
 
 
+def _list_starts(board_count: int) -> list[tuple[float, str]]:
+    """When each update begins, and at which board."""
+    return [(number / UPDATES_PER_S, f"b{number * 37 % board_count + 1}") for number in range(UPDATE_COUNT)]
+
+
+def _format_campaign(board_count: int) -> str:
+    campaign = {"name": "flood", "duration_s": 1, "boards": board_count, "protocols": [str(PROTOCOL)]}
+    operations = (
+        format_table("[[operation]]", {"at_s": at_s, "operation": "shout", "key": "k", "boards": [board]})
+        for at_s, board in _list_starts(board_count)
+    )
+    network = format_table("[network]", {"topology": "random", "degree": DEGREE, "delay_ms": DELAY_MS})
+    return "\n".join([format_table("[campaign]", campaign), network, *operations])
+
+
+def _plan_flood(board_count: int) -> Plan:
+    document = TomlTable(tomllib.loads(_format_campaign(board_count)), "flood.toml")
+    return plan(parse_campaign(document), load_rig("sim"), 1)
+
+
+def time_study(board_count: int) -> dict[str, float]:
+    """The CPU time and the memory of this whole process, in which `brownout sweep` runs one seed."""
+    from .. import main
+
+    with tempfile.TemporaryDirectory(prefix="brownout-bench-") as folder, redirect_stdout(sys.stderr):
+        campaign = Path(folder, "flood.toml")
+        campaign.write_text(_format_campaign(board_count), encoding="utf-8")
+        if main(["sweep", str(campaign), "--rig", "sim", "--seeds", "1", "--jobs", "1", "--out", f"{folder}/study"]):
+            raise RigError("the study is not valid")
+    return {"cpu_s": time.process_time(), "mib": (read_peak_memory_kib() or 0) / 1024}
+
+
+def time_model(board_count: int) -> float:
+    """The CPU time of the SimPy model alone, without the start of Python."""
+    simpy, network = import_module("simpy"), _plan_flood(board_count).network
+    assert network is not None
+    gc.freeze()  # so that the model does not pay for collections of Brownout's own objects
+    started_s = time.process_time()
+    _flood_in_simpy(simpy, network.neighbours, _list_starts(board_count))
+    return time.process_time() - started_s
+
+
 def time_flood(board_count: int) -> dict[str, Any]:
     """Small floods are repeated, and the mean counts: the fastest would flatter them beside a single large one."""
-    starts = [(number / UPDATES_PER_S, f"b{number * 37 % board_count + 1}") for number in range(UPDATE_COUNT)]
-    table = {
-        "campaign": {"name": "flood", "duration_s": 1, "boards": board_count, "protocols": ["broadcast.py"]},
-        "network": {"topology": "random", "degree": DEGREE, "delay_ms": DELAY_MS},
-        "operation": [{"at_s": at_s, "operation": "shout", "key": "k", "boards": [board]} for at_s, board in starts],
-    }
+    starts, run_plan = _list_starts(board_count), _plan_flood(board_count)
     rig, is_small = load_rig("sim"), board_count <= 100
-    run_plan = plan(parse_campaign(TomlTable(table, str(EXAMPLE))), rig, 1)
     assert run_plan.network is not None
     times_us, simpy_times_us = [], []
     for _ in range(3 if is_small else 1):
@@ -74,9 +123,8 @@ def time_flood(board_count: int) -> dict[str, Any]:
             if (model_count := _flood_in_simpy(simpy, run_plan.network.neighbours, starts)) != message_count:
                 raise RigError(f"the model sent {model_count} messages, and the boards {message_count}")
             simpy_times_us.append((time.process_time() - started_s) * 1e6 / message_count)
-    mib = (read_peak_memory_kib() or 0) / 1024
     simpy_us = mean(simpy_times_us) if simpy_times_us else None
-    return {"messages": message_count, "us": mean(times_us), "simpy_us": simpy_us, "mib": mib}
+    return {"messages": message_count, "us": mean(times_us), "simpy_us": simpy_us}
 
 
 def _flood_in_simpy(simpy: Any, neighbours: Mapping[str, Sequence[str]], starts: Sequence[tuple[float, str]]) -> int:

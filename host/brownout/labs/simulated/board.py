@@ -9,6 +9,7 @@ from __future__ import annotations
 import traceback
 from collections.abc import Callable, Iterator, Mapping
 from copy import copy
+from heapq import heappush
 from random import Random
 from typing import Any, Protocol
 
@@ -402,7 +403,9 @@ class SimBoard(PoweredBoard, Replica):
     def _on_tick(self, generation: int) -> None:
         if generation != self.generation or self.halted:
             return
-        self.engine.call_at(self.engine.now_ns + self._tick_ns, self._on_tick, generation)
+        engine = self.engine
+        engine.order = order = engine.order + 1  # call_at inlined, since most calls of a large run are ticks
+        heappush(engine.heap, (engine.now_ns + self._tick_ns, order, self._on_tick, (generation,)))
         if self.is_paused:
             return
         self.work(tick=True)

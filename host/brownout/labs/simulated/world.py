@@ -215,7 +215,10 @@ class SimWorld:
         if board.uplink.connected:
             if self.traced:
                 self._trace_message(source, board.number, data)
-            for fragment in data.chunks if type(data) is JoinedMessageBody else (data,):
+            if type(data) is not JoinedMessageBody:
+                board.receive(source, data)
+                return
+            for fragment in data.chunks:
                 board.receive(source, fragment)
 
     def _schedule_cable_delivery(self, board: SimBoard, source: int, data: bytes) -> None:

@@ -49,6 +49,7 @@ AFTER_CAMPAIGN_S = 4.0
 START_BOARD_S = 0.6
 SIMULATED_STEP_S = 8e-6
 STEPS_PER_MESSAGE = 12
+GC_OBJECTS_PER_BOARD = 2000  # between two collections; each of them visits the objects of all boards
 _simulator_lock = threading.Lock()  # a Dask worker may have several threads, and a simulation patches the codec
 
 
@@ -190,7 +191,7 @@ def _require_firmware_hash(firmware: Path | None, expected_hash: str) -> None:
 def simulate_run(folder: Path | None, firmware: Path | None, firmware_hash: str, run: StudyRun) -> tuple[str, RunRow]:
     """Runs in a worker. folder: the study's, or None on another machine."""
     _require_firmware_hash(firmware, firmware_hash)
-    with _simulator_lock:
+    with _simulator_lock, raise_gc_threshold(GC_OBJECTS_PER_BOARD * run.cell.campaign.boards):
         try:
             history, tally = simulate_and_count(run.cell.plan_run(run.seed), run.cell.rig)
         except RigError as error:
