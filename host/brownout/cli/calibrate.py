@@ -48,7 +48,7 @@ def calibrate(run: Path, rig_name: str, file: Path, as_json: bool, firmware: Pat
     history, plan = read_reference_run(run)
     require_writable_file(file)
     with LiveProgress() as progress:
-        calibration = fit_timing(history, plan, rig, progress)
+        calibration = fit_timing(history, plan, rig, progress, run)
     comment = f"[sim] fitted by `brownout calibrate` to seed {plan.seed} of {plan.campaign} on rig {plan.rig}"
     write_and_keep_earlier(file, calibrated_rig_text(rig, calibration.after, comment))
     print_result(

@@ -510,7 +510,7 @@ class RunSession:
         if filter_protocols(lambda row: row.acts_as == "vote", self.plan.protocols):
             height = cluster_state.decided_height
             cluster_state.wait_until(lambda: cluster_state.decided_height > height, timeout_s)
-        else:
+        elif WorkloadPlan.from_json(self.plan.workload).has_load:
             initial_ok_count, deadline_ns = self._ok_count, self.testbed.now_ns() + int(timeout_s * 1e9)
             while self._ok_count == initial_ok_count and self.testbed.now_ns() < deadline_ns:
                 self.testbed.clock.sleep(POLL_INTERVAL_S)

@@ -28,8 +28,10 @@ from ..labs.simulated import SimSpec, require_sim_spec
 from ..labs.simulated.runs import simulate
 from ..subjects.protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS, LOG_OPERATIONS
 from ..util.toml_writer import format_table
+from .message_times import MessageLog, read_message_log
 
 CONVERGENCE_SAMPLE_NAME = "gossip until all boards"
+MESSAGE_SAMPLE_NAME = "messages from board to board"
 MIN_SAMPLES = 10  # needed to fit a distribution
 STEP_FACTORS = (2.0, 1.4, 1.15)  # the step size of each pass: a time is multiplied and divided by it
 MAX_SIMULATIONS = 60
@@ -126,14 +128,12 @@ def kolmogorov_smirnov_distance(sample: Iterable[float], other_sample: Iterable[
 
 
 def read_reference_run(folder: Path) -> tuple[History, Plan]:
-    """Raises UsageError if the run was simulated, is unfinished, or completed no operation."""
+    """Raises UsageError if the run was simulated or is unfinished."""
     history = load_history(folder)
     if history.manifest.get("rung") == "sim":
         raise UsageError(f"{folder}: this run was simulated; calibrate takes a run on virtual or real boards")
     if "boards" not in history.plan or not history.manifest.get("finished"):
         raise UsageError(f"{folder}: this run did not finish; its times cannot be compared")
-    if not operation_latencies_ms(history):
-        raise UsageError(f"{folder}: this run completed no operation; there is nothing to fit to")
     return history, read_plan(dict(history.plan))
 
 
@@ -158,25 +158,39 @@ def duration_samples(history: History) -> DurationSamples:
     return {name: sorted(values) for name, values in durations.items() if values}
 
 
+def _list_samples(history: History, log: MessageLog | None) -> DurationSamples:
+    message_times_ms = log.list_durations_ms(history) if log else []
+    return {**duration_samples(history), **({MESSAGE_SAMPLE_NAME: message_times_ms} if message_times_ms else {})}
+
+
 def _operation_category(operation: str) -> str:
     if operation in LOG_OPERATIONS:
         return "log"
     return "gossip" if operation in (*GOSSIP_OPERATIONS, *LOCAL_READ_OPERATIONS) else "other"
 
 
-def calibrate(history: History, plan: Plan, rig: Rig, progress: Progress | None = None) -> CalibrationResult:
-    """Fits a simulated rig's times to a run. Raises UsageError for another kind of rig, or too few samples."""
+def calibrate(
+    history: History, plan: Plan, rig: Rig, progress: Progress | None = None, folder: Path | None = None
+) -> CalibrationResult:
+    """Fits a simulated rig's times to a run. Raises UsageError for another kind of rig, or too few samples.
+
+    folder: the run's, for its recording.
+    """
     initial_spec = require_sim_spec(rig, "only simulated boards can be fitted")
-    measured_samples = duration_samples(history)
+    # Without clients, the time from board to board takes the place of the operations' latencies.
+    measured_log = read_message_log(folder) if folder and not operation_latencies_ms(history) else None
+    measured_samples = _list_samples(history, measured_log)
     fitted_names = [name for name, values in measured_samples.items() if len(values) >= MIN_SAMPLES]
     if not fitted_names:
-        raise UsageError(f"too few samples to fit: it takes {MIN_SAMPLES} operations, decisions or updates of one kind")
+        raise UsageError(f"too few samples to fit: it takes {MIN_SAMPLES} operations, decisions, updates or messages")
     simulated_plan = replace(plan, rig=rig.name, rung=rig.rung)
     samples_by_spec: dict[SimSpec, DurationSamples] = {}
 
     def simulated_samples(spec: SimSpec) -> DurationSamples:
         if spec not in samples_by_spec:
-            samples_by_spec[spec] = duration_samples(simulate(simulated_plan, replace(rig, place=spec)).history)
+            log = MessageLog() if measured_log else None
+            simulated = simulate(simulated_plan, replace(rig, place=spec), parts=log.create_factories if log else None)
+            samples_by_spec[spec] = _list_samples(simulated.history, log)
             if progress is not None:
                 progress("calibrate", min(len(samples_by_spec), MAX_SIMULATIONS - 1), MAX_SIMULATIONS)
         return samples_by_spec[spec]

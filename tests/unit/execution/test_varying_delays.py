@@ -55,7 +55,7 @@ def measure_distance(delays_ms, name):
 def list_delays_ms(history):
     """Of the messages that left early enough for all to arrive."""
     run = brownout.Run(history)
-    zero_ns, arrivals = run.times.happened_ns(run.last_boot("b1").start), list(run.of("probe_arrived"))
+    zero_ns, arrivals = run.times.happened_ns(run.last_boot("b1").start), run.of("probe_arrived")
     first_ms = min(event.fields["sent_ms"] for event in arrivals)
     return [
         (run.times.happened_ns(event) - zero_ns) / 1e6 - event.fields["sent_ms"]

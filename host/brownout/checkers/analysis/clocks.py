@@ -73,12 +73,23 @@ class ClockWindow:
     bound_ns: int | None
 
 
+BootTimes = Mapping[str, Mapping[str, int | None]]  # see BOOT_TIMES_KEY
+
+
+def list_true_windows(boot_times_ns: BootTimes, board: str, boot: int, until_ms: int = 0) -> list[ClockWindow]:
+    """The one window of a simulated boot whose clock no fault has touched; none for any other rig."""
+    base_ns = boot_times_ns.get(board, {}).get(str(boot))
+    return [] if base_ns is None else [ClockWindow(board, boot, 0, until_ms, base_ns, NS_PER_MS)]
+
+
 def estimate_clocks(
-    connection: Connection, clock_changes: Mapping[str, Sequence[ClockChange]] | None = None
+    connection: Connection,
+    clock_changes: Mapping[str, Sequence[ClockChange]] | None = None,
+    boot_times_ns: BootTimes | None = None,
 ) -> list[ClockWindow]:
     """Creates the table `clocks` and the view `timed`; returns the windows of every boot.
 
-    clock_changes: board -> what faults did to its clock.
+    clock_changes: board -> what faults did to its clock. boot_times_ns: the true ones, which the simulator knows.
     """
     kinds = ", ".join(f"'{kind}'" for kind in client_request_event_names())
     connection.execute(REQUEST_TIMES_SQL.format(kinds=kinds))
@@ -93,6 +104,9 @@ def estimate_clocks(
             if disturbed_windows := _build_disturbed_clock_windows(boot_key, readings, changes):
                 windows += disturbed_windows
                 continue
+        elif true_windows := list_true_windows(boot_times_ns or {}, *boot_key, (rows[-1][0] + 1) * WINDOW_MS):
+            windows += true_windows
+            continue
         windows += (
             _build_fallback_clock_windows(boot_key, narrow_bounds[boot_key])
             if boot_key in inconsistent_boots

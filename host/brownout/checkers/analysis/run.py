@@ -10,7 +10,7 @@ from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cached_property
-from itertools import accumulate
+from itertools import accumulate, islice
 from typing import Any
 
 from brownout_node.core import schema
@@ -47,6 +47,22 @@ VOTE_KINDS = ("prevoted", "precommitted")
 HEIGHT_KINDS = frozenset(HEIGHT_FIELDS)
 # Faults after which a journal may be missing or invalid.
 JOURNAL_FAULT_KINDS = frozenset(kinds_where(lambda kind: kind.journal_effect))
+
+
+class EventList(list[BoardEvent]):
+    """A list on which `next` works too, since checks were written for an iterator."""
+
+    _position = 0
+
+    def __next__(self) -> BoardEvent:
+        if self._position >= len(self):
+            raise StopIteration
+        self._position += 1
+        return self[self._position - 1]
+
+    def __iter__(self) -> Iterator[BoardEvent]:
+        """Leaves out those that `next` has taken."""
+        return islice(super().__iter__(), self._position, None) if self._position else super().__iter__()
 
 
 class Run(RunIndex):
@@ -257,18 +273,22 @@ class Run(RunIndex):
         return [(event.received_ns, event.fields["text"]) for event in events if event.board == board]
 
     def messages(self, topic: str) -> list[tuple[int, str]]:
-        """(time, payload) for each message to that topic, in a run of third-party firmware."""
+        """(time, payload) for each message to that topic, in a run of third-party firmware. It may have + and #."""
+        from paho.mqtt.client import topic_matches_sub  # late, since no other run needs it
+
         events = self.by_kind.get("message", ())
         return [
             (event.received_ns - event.fields.get("ago_ms", 0) * 10**6, event.fields["payload"])
             for event in events
-            if event.fields["topic"] == topic
+            if topic_matches_sub(topic, event.fields["topic"])
         ]
 
-    def of(self, *kinds: str) -> Iterable[BoardEvent]:
+    def of(self, *kinds: str) -> EventList:
         """Events of these kinds, by board, boot and sequence within each kind."""
+        events = EventList()
         for kind in kinds:
-            yield from self.by_kind.get(kind, ())
+            events += self.by_kind.get(kind, ())
+        return events
 
     def at_height(self, height: int, *kinds: str) -> Iterator[BoardEvent]:
         for kind in kinds:

@@ -17,7 +17,7 @@ from ...history.examination import examination_start_ns
 from ...history.folder import OPERATIONS, create_events_view, load_history, read_manifest_and_plan
 from ...history.in_progress import is_run_in_progress
 from ...history.table_files import Connection
-from ...history.types import History
+from ...history.types import BOOT_TIMES_KEY, History
 from ...subjects.protocols.registry import single_board_config, vote_steps_by_event
 from ...subjects.protocols.votes import step_sql_expressions
 from . import clocks
@@ -91,7 +91,9 @@ class RunDatabase:
         self.run = Run(self.history)
         # loads the run's protocols; `estimate_clocks` needs their events
         self.steps = vote_steps_by_event(self.history.plan)
-        self.clocks = clocks.estimate_clocks(self.connection, find_clock_changes(self.history.faults))
+        self.clocks = clocks.estimate_clocks(
+            self.connection, find_clock_changes(self.history.faults), self.history.manifest.get(BOOT_TIMES_KEY)
+        )
         kinds_sql, step_sql = step_sql_expressions(self.steps)
         for statement in (VOTES_SQL.format(kinds=kinds_sql, step=step_sql), ITEM_WRITES_SQL, DIGESTS_SQL, MEMBERS_SQL):
             self.connection.execute(statement)

@@ -12,9 +12,9 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import Any
 
-from ...history.types import BoardEvent, History
+from ...history.types import BOOT_TIMES_KEY, BoardEvent, History
 from .clock_faults import find_clock_changes
-from .clocks import NS_PER_MS, estimate_boot_clock, first_send_times, group_events_by_boot
+from .clocks import NS_PER_MS, estimate_boot_clock, first_send_times, group_events_by_boot, list_true_windows
 
 CLOCK_KEY = "clock"  # the key of verdict.json that names its clock; if it is missing, times are as recorded
 CAMPAIGN_CLOCK = "campaign"
@@ -61,8 +61,10 @@ class TimeConverter:
     def _board_time_to_ns(self, board: str, boot: int, now_ms: int) -> int:
         clock = self._clocks.get((board, boot))
         if clock is None:
-            windows = estimate_boot_clock(
-                self._events_by_boot[board, boot], self._send_times, self.clock_changes.get(board, ())
+            changes = self.clock_changes.get(board, ())
+            boot_times_ns = {} if changes else self._history.manifest.get(BOOT_TIMES_KEY, {})
+            windows = list_true_windows(boot_times_ns, board, boot) or estimate_boot_clock(
+                self._events_by_boot[board, boot], self._send_times, changes
             )
             clock = self._clocks[board, boot] = (
                 [window.from_ms for window in windows],

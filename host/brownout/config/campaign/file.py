@@ -123,7 +123,8 @@ class CheckLimits:
         "how long the boards may take to reach the same state after the last fault and the last write. Each gossip"
         " update after the last fault must also spread within this time", 10.0, stretch=TIME)
     operations_at_least: int = declare(integer_in(0, 1_000_000),
-        "if fewer client operations than this succeed, the run is too short to be `valid`", 10)
+        "if fewer client operations than this succeed, the run is too short to be `valid`. In a campaign whose"
+        " clients make no requests, the default is 0", 10)
     unjudged_faults_percent: float = declare(number_in(0, 50),
         "the share of the faults that may stay unjudged in a `valid` run, because they were not proven or a"
         " [mishap](../concepts/verdicts.md#mishaps) touched them. Each kind of fault must still be judged once. If this"
@@ -287,6 +288,8 @@ def parse_campaign(document: TomlTable) -> Campaign:
         sites=read_sites(document.get_table("sites")) if "sites" in document else None,
         program=program,
     )
+    if not campaign.workload.has_load and "operations_at_least" not in document.get_table("checks", {}):
+        campaign = replace(campaign, checks=replace(campaign.checks, operations_at_least=0))
     return _add_surroundings(campaign, document)
 
 

@@ -136,6 +136,7 @@ class SimBoard(PoweredBoard, Replica):
         self._waiting_messages: list[tuple[int, bytes]] = []  # those that it has not read yet
         self.degraded: list[str] = []  # the reason for each time that it became degraded
         self.ahead_ms = 0
+        self.boot_times_ns: dict[str, int | None] = {}  # boot number -> when its clock started
         self._clock_generation = -1  # the one in which its clock was last started
         self.failed_allocations = 0  # allocations that failed since the last call of set_memory_pressure()
         self._firmware_info = firmware_info
@@ -273,6 +274,7 @@ class SimBoard(PoweredBoard, Replica):
         except Exception as error:
             self._handle_crash(error)
             return
+        self._note_boot_time(str(node.boot))
         self.begin(node, self._unreadable_ms)
         self.telemetry = SimTelemetryRing(self, self.uplink.publish if self.mesh == "mqtt" else None, True)
         self.work()
@@ -281,6 +283,12 @@ class SimBoard(PoweredBoard, Replica):
             self.engine.call_at(
                 self.engine.now_ns + int(self.spec.connect_ms * 1e6), self.uplink.try_to_connect, generation
             )
+
+    def _note_boot_time(self, boot: str) -> None:
+        """A damaged journal may repeat a boot number. If the host has heard of both boots, neither gets a time."""
+        earlier_ns = self.boot_times_ns.get(boot, self.engine.now_ns + 1)
+        is_repeated = earlier_ns is None or earlier_ns <= self.last_output_ns
+        self.boot_times_ns[boot] = None if is_repeated else self.engine.now_ns
 
     def _handle_crash(self, error: Exception) -> None:
         """Records an uncaught error of the firmware and restarts the board, as main.py does."""

@@ -14,7 +14,7 @@ from typing import Any
 from ...config.campaign.sweep import read_campaign_sweep
 from ...errors import UsageError
 from ...history.study_folder import STUDIES_FOLDER, ResultStore, read_study
-from ...output.report import study as study_report
+from ...output.report.study import describe_verdicts, draw_metric_charts, list_metric_tables, write_study_report
 from ...util.seeds import parse_seeds
 from .grid import list_study_warnings, plan_study, require_known_metrics
 from .runs import execute_runs, list_missing_runs, require_rigs_ready
@@ -31,11 +31,11 @@ class StudyResult:
 
     def _repr_html_(self) -> str:
         """What a notebook shows: the charts and tables of the main metrics."""
-        parts = [f"<p>{escape(study_report.describe_verdicts(self.summary))}</p>"]
+        parts = [f"<p>{escape(describe_verdicts(self.summary))}</p>"]
         for name in self.summary["main_metrics"]:
-            for chart in study_report.draw_metric_charts(self.summary, name).values():
+            for chart in draw_metric_charts(self.summary, name).values():
                 parts.append(f'<div style="display:inline-block;width:30em">{chart}</div>')
-            for title, table in study_report.list_metric_tables(self.summary, name):
+            for title, table in list_metric_tables(self.summary, name):
                 rows = ("".join(f"<td>{escape(text)}</td>" for text in row) for row in (table.header, *table.rows))
                 parts.append(f"<p>{escape(title)}</p><table><tr>{'</tr><tr>'.join(rows)}</tr></table>")
         return "\n".join(parts)
@@ -76,7 +76,7 @@ def run_study(
                     pass  # each is stored as it arrives
         finally:  # the results so far are worth a report, also after an interruption
             summary = write_study_tables(study, store)
-            study_report.write_study_report(summary, store.folder)
+            write_study_report(summary, store.folder)
     if not any(cell["unexpected"] for cell in summary["cells"]):
         require_known_metrics(spec, summary["own_metrics"])
     return StudyResult(store.folder, summary, read_study(store.folder))
