@@ -21,6 +21,7 @@ MAX_EXACT_WORK_BYTES = 1_000_000_000
 MAX_EXACT_PAIRS = 100
 MIN_VALUES = 6  # with fewer, even the smallest and the largest miss the median too often
 MIN_VALUES_FOR_MEAN = 10  # fewer do not show how skewed they are
+SKEWNESS_FACTOR = 1.3  # a sample is less skewed than its source, since it mostly misses the far tail
 NORMAL_QUANTILE = 1.959964
 
 
@@ -90,7 +91,7 @@ def mean_interval(values: Sequence[float]) -> tuple[float, float, float]:
     if min(values) == max(values) or not deviation:
         return values[0], values[0], values[0]
     skewness = math.fsum(((value - mean) / deviation) ** 3 for value in values) * count / (count - 1) / (count - 2)
-    quantile, bend = _student_quantile(count - 1), skewness / 6 / math.sqrt(count)
+    quantile, bend = _student_quantile(count - 1), SKEWNESS_FACTOR * skewness / 6 / math.sqrt(count)
     factors = [-quantile, quantile]
     if abs(bend) > 1e-9:
         factors += [(math.cbrt(1 + 6 * bend * (factor - bend)) - 1) / (2 * bend) for factor in factors]
