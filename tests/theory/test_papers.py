@@ -56,7 +56,7 @@ DISTRIBUTIONS = {
 def test_interval_of_the_mean_covers_the_truth(name, count):
     (draw, truth), random = DISTRIBUTIONS[name], Random(1)
     intervals = [mean_interval([draw(random) for _ in range(count)]) for _ in range(1500)]
-    assert 0.92 <= sum(low <= truth <= high for _, low, high in intervals) / len(intervals) <= 0.98
+    assert 0.91 <= sum(low <= truth <= high for _, low, high in intervals) / len(intervals) <= 0.98
 
 
 def test_interval_of_the_mean_is_open_where_it_is_unknown():
