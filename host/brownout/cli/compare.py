@@ -47,7 +47,7 @@ def _parse_percent(_context: click.Context, _parameter: click.Parameter, text: s
     "--all",
     "shows_all",
     is_flag=True,
-    help="Print every metric. By default only the main ones and those that changed significantly are printed.",
+    help="Print every metric. By default only the main ones and the largest significant changes are printed.",
 )
 @click.option("--out", "page", type=PATH, help="Write an HTML page with charts to this file.")
 @json_option
@@ -155,7 +155,8 @@ def _print_comparison(document: Mapping[str, Any], rows: Sequence[Any], last_lin
     for table in comparison_tables({**document, "metrics": rows}):
         lines += ["", *align_columns([table.header, *table.rows])]
     if hidden_count := len(document["metrics"]) - len(rows):
-        lines.append(f"{hidden_count} more rows show no significant change; --all prints them")
+        moved_count = sum(row["moved"] for row in document["metrics"]) - sum(row["moved"] for row in rows)
+        lines.append(f"{hidden_count} more rows, {moved_count or 'none'} of them significant; --all prints them")
     lines += [MARKS_NOTE] if any(map(_is_marked, rows)) else []
     for line in (*lines, *last_lines):
         echo_line(line)

@@ -66,7 +66,7 @@ def test_comparison_leads_with_the_main_metrics(campaign, tmp_path):
     short, whole = (run_in_process("compare", "a", "b", *more, folder=tmp_path).stdout for more in ((), ("--all",)))
     rows = [line.split()[0] for line in short.splitlines() if line.endswith(" no")]
     assert rows[:2] == ["square,", "decay"] and len(rows) <= 6
-    assert f"{whole.count(' no' + chr(10)) - len(rows)} more rows show no significant change" in short
+    assert f"{whole.count(' no' + chr(10)) - len(rows)} more rows, none of them significant" in short
 
 
 @pytest.mark.parametrize(

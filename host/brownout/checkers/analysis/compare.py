@@ -9,7 +9,9 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from itertools import groupby
 from math import inf
+from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
@@ -27,7 +29,7 @@ from .own_metrics import HIGHER, LOWER
 from .permutation import compute_p_values
 from .run_summary import MAIN_METRICS, summarise_runs
 
-MAX_MAIN_METRICS = 6
+MAX_MAIN_METRICS, MAX_OTHER_CHANGES = 6, 4
 
 
 def compare_runs(runs: Sequence[Path], group_by: str, progress: Progress = quiet) -> dict[str, Any]:
@@ -120,17 +122,20 @@ def _measure_change(
 
 
 def select_main_rows(rows: Sequence[Mapping[str, Any]], groups: Groups) -> list[Mapping[str, Any]]:
-    """The rows of the metrics that matter for the campaign, and those that changed. In each table, the former lead."""
+    """The rows of the metrics that matter for the campaign, and after them the largest of the other changes."""
     present = {row["metric"] for row in rows}
     latencies = sorted(name for name in present if re.fullmatch(r"operation_.*(?<!_p\d\d)_ms", name))
     usual = [*groups.own_metrics, *MAIN_METRICS, *latencies, "messages_sent"]
     names = [name for name in groups.main_metrics or usual if name in present]
     del names[max(MAX_MAIN_METRICS, len(groups.main_metrics), len(groups.own_metrics)) :]
-    tables = list(dict.fromkeys((row["group"], row["cell"]) for row in rows))
-    return sorted(
-        (row for row in rows if row["moved"] or row["metric"] in names or not names),
-        key=lambda row: (tables.index((row["group"], row["cell"])), [*names, row["metric"]].index(row["metric"])),
-    )
+    selected: list[Mapping[str, Any]] = []
+    for _table, grouped in groupby(rows, itemgetter("group", "cell")):
+        table = list(grouped)
+        changed = [row for row in table if row["moved"] and row["metric"] not in names]
+        selected += [row for name in names for row in table if row["metric"] == name] if names else table
+        changed.sort(key=lambda row: -inf if row["percent"] is None else -abs(row["percent"]))
+        selected += changed[:MAX_OTHER_CHANGES] if names else ()
+    return selected
 
 
 def find_regressions(document: Mapping[str, Any], above_percent: float) -> list[Mapping[str, Any]]:
