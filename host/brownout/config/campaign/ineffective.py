@@ -41,7 +41,9 @@ class KeyUse(NamedTuple):
         return self.keys.get(self.table, name)
 
 
-def list_ineffective_settings(campaign: Campaign, package: Path | None = None, rig: Rig | None = None) -> list[str]:
+def list_ineffective_settings(
+    campaign: Campaign, package: Path | None = None, rig: Rig | None = None, *, asks_micropython: bool = True
+) -> list[str]:
     """package: the `brownout_node` that the boards run, if it is not the one that this process imports."""
     warnings = [warning for use in _iter_tables(campaign, rig) for warning in _describe_unmet_needs(use)]
     warnings += campaign.network.warnings if campaign.network else ()
@@ -53,7 +55,7 @@ def list_ineffective_settings(campaign: Campaign, package: Path | None = None, r
         warnings += _describe_board_settings(campaign, package or resources.firmware_package_directory())
     warnings += _describe_own_protocols(campaign.protocols)
     is_flashed = rig is not None and not rig.place.imports_firmware  # then a fatal problem is refused instead
-    problems = list_portability_problems(campaign)
+    problems = list_portability_problems(campaign) if asks_micropython else []
     warnings += [str(problem) for problem in problems if not (problem.is_fatal and is_flashed)]
     if rig is not None:
         warnings += rig.place.describe_idle_keys(rig.boards, campaign.kinds, campaign.under_test is not None)

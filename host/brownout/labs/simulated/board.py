@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Callable, Iterator, Mapping
-from copy import copy
 from heapq import heappush
 from random import Random
 from typing import Any, Protocol
@@ -26,7 +25,7 @@ from ...history.types import Crash
 from ...subjects.programs.journal_store import STORE_ADDRESS, required_journal_bytes, unpack_records
 from ...subjects.programs.lines import ProgramError
 from ...subjects.programs.protocol import configured_store_bytes
-from ...subjects.protocols.own_modules import own_modules
+from ...subjects.protocols.own_modules import copy_config, own_modules
 from . import SimSpec
 from .engine import SimEngine
 from .flash import PowerLostError
@@ -263,7 +262,8 @@ class SimBoard(PoweredBoard, Replica):
             implementation, firmware = self._firmware_info
             boot_info = (IMPLEMENTATION, implementation, firmware, cause)
             with own_modules(self.config.protocols):
-                node = self._factories.node(copy(self.config), self.journal, boot_info, self._random.getrandbits(24))
+                config = copy_config(self.config)
+                node = self._factories.node(config, self.journal, boot_info, self._random.getrandbits(24))
         except PowerLostError:
             self.power_off("power failed while it started")
             return

@@ -11,7 +11,6 @@ from __future__ import annotations
 import gc
 import struct
 from collections.abc import Callable
-from copy import copy
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -40,7 +39,7 @@ from ...hardware.transport.events import HEADER_FIELD_COUNT, decode_event_arrays
 from ...history.types import BoardEvent
 from ...subjects.programs.journal_store import STORE_ADDRESS, unpack_records
 from ...subjects.programs.protocol import ProgramReplica
-from ...subjects.protocols.own_modules import own_modules
+from ...subjects.protocols.own_modules import copy_config, own_modules
 from ...subjects.protocols.registry import EVENTS
 
 MAX_SILENT_BOOT_MS = 600  # a shorter boot may not have sent any of its recording
@@ -96,7 +95,7 @@ class ReplayedNode(HostRecordedNode):
         self.stream = bytearray()
         self.program_checksum: int | None = None  # if set, it is taken on trust; the outputs are still compared
         with own_modules(config.protocols):
-            super().__init__(copy(config), stored, BLANK_ABOUT, entropy)
+            super().__init__(copy_config(config), stored, BLANK_ABOUT, entropy)
 
     def snapshot(self, _stored: MemoryJournal, _entropy: int) -> bytes:
         """Returns the recorded snapshot: it depends on the layout of the flash, which a replay does not have."""

@@ -125,11 +125,12 @@ def plan_study(
 
 def list_study_warnings(study: Study) -> list[str]:
     """What the user should know before the first run."""
-    warnings = [
-        warning
-        for cell in study.cells
-        for warning in list_ineffective_settings(cell.campaign, cell.firmware and cell.firmware / PACKAGE, cell.rig)
-    ]
+    warnings: list[str] = []
+    tried_protocols = set()  # MicroPython is asked about the first cell that has them
+    for cell in study.cells:
+        package, is_new = cell.firmware and cell.firmware / PACKAGE, cell.campaign.protocols not in tried_protocols
+        warnings += list_ineffective_settings(cell.campaign, package, cell.rig, asks_micropython=is_new)
+        tried_protocols.add(cell.campaign.protocols)
     for folder in sorted({cell.campaign.program.folder for cell in study.cells if cell.campaign.program}):
         if not list_code_files(Path(folder)).has_subfolders:
             warnings.append(

@@ -1,7 +1,7 @@
 """Gives each boot of a board on the host its own modules of the user's protocols, as it has on a real board.
 
     with own_modules(config.protocols):
-        node = Node(config, ...)
+        node = Node(copy_config(config), ...)
 
 Otherwise all boards of a simulation or a replay would share whatever a protocol keeps in its module, in its class or in
 a default argument, and that would also outlive a power cut. The firmware's own protocols keep nothing there.
@@ -14,6 +14,7 @@ import sys
 import threading
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from copy import copy
 from functools import lru_cache, partial
 from types import CodeType, ModuleType, SimpleNamespace
 from typing import Any
@@ -23,6 +24,7 @@ from brownout_node import core
 from .digest_reports import with_digest_reports
 from .registry import PROTOCOLS
 
+MUTABLE_TABLES = ("names", "boards", "neighbours", "keys")  # for 1,000 boards, copying them all takes much memory
 MAX_CACHED_FILES = 64
 _lock = threading.RLock()  # the firmware finds its modules in sys.modules, which all threads share
 
@@ -44,6 +46,16 @@ def own_modules(protocols: Iterable[str]) -> Iterator[None]:
             yield
         finally:
             sys.modules.update(registered)
+
+
+def copy_config(config: Any) -> Any:
+    """The configuration for one boot. Tables that a user's protocol names, and so may change, are copied too."""
+    own = copy(config)
+    for name in config.protocols:
+        source = PROTOCOLS[name].source if name in PROTOCOLS else None
+        for table in (table for table in MUTABLE_TABLES if source and f".{table}" in source and hasattr(config, table)):
+            setattr(own, table, copy(getattr(config, table)))
+    return own
 
 
 def _full_name(name: str) -> str:

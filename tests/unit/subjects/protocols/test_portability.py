@@ -85,6 +85,7 @@ CONSTRUCTS = {
     "tie in a loop": 'best = None\nfor key in {"pear": 1, "fig": 1, "apple": 1, "kiwi": 1}:  # here\n'
     "    best = best or key\nreturn best",
     "keys as a list": 'keys = list({"pear": 1, "fig": 1, "apple": 1, "kiwi": 1})\nkeys.append(n)\nreturn keys',
+    "state in schema": "schema.count = n",
     "unicode upper": 'return "é".upper()',
 }
 
@@ -201,6 +202,15 @@ def test_virtual_boards_give_the_same_verdict_and_replay(tmp_path):
     result = run(campaign, load_rig("virtual"), 1, tmp_path / "runs")
     assert list_violations(result.document) == ["digests"]
     assert main(["replay", str(result.folder)]) != 2
+
+
+def test_changed_configuration_does_not_outlive_a_boot(tmp_path):
+    source = STATE_TEMPLATE.format(place="IN_MODULE").replace(
+        "self.node = node", "self.node, self.peers = node, node.config.names\n        del self.peers[node.board]"
+    )
+    rig = load_rig("sim")
+    result = simulate(plan(read_campaign(write_campaign(tmp_path, source, CUT)), rig, 1), rig)
+    assert list_violations(result.document) == ["digests"]
 
 
 def test_import_inside_a_method_finds_the_own_board(tmp_path):

@@ -19,6 +19,7 @@ MISSING_METHODS = frozenset((
     "maketrans", "removeprefix", "removesuffix", "rjust", "swapcase", "title", "translate", "zfill",
 ))  # fmt: skip
 MISSING_BUILTINS = frozenset(("aiter", "anext", "ascii", "format", "vars"))
+CORE_MODULES = ("codec", "errors", "prng", "schema")
 # Modules whose members on boards are all listed in ALLOWED_MODULES.
 LISTED_MODULES = ("heapq", "math", "struct", "hashlib")
 
@@ -29,9 +30,13 @@ def find_missing_members(file: str, source: str, all_sources: Iterable[str]) -> 
     tree = parse_or_empty(source)
     imports = (alias for node in ast.walk(tree) if isinstance(node, ast.Import) for alias in node.names)
     modules = {alias.asname or alias.name: alias.name for alias in imports}
+    # The modules of the firmware are shared too; those of the user's other protocols are not.
+    from_core = (node for node in ast.walk(tree) if isinstance(node, ast.ImportFrom) and node.level and not node.module)
+    modules |= {alias.name: alias.name for node in from_core for alias in node.names if alias.name in CORE_MODULES}
     for node in _iter_unguarded_nodes(tree):
         if text := _describe_missing_member(node, modules, own_names):
-            yield PortabilityProblem(file, getattr(node, "end_lineno", 1), text)
+            line = getattr(node, "end_lineno" if isinstance(node, ast.Attribute) else "lineno", 1)
+            yield PortabilityProblem(file, line, text)
 
 
 def find_first_float(source: str) -> int | None:
@@ -53,6 +58,8 @@ def _is_float(node: ast.AST) -> bool:
 def _describe_missing_member(node: ast.AST, modules: dict[str, str], own_names: set[str]) -> str:
     if isinstance(node, ast.Name) and node.id in MISSING_BUILTINS - own_names:
         return f"MicroPython has no {node.id}()"
+    if isinstance(node, ast.FunctionDef) and node.name in ("__init_subclass__", "__del__"):
+        return f"MicroPython never calls {node.name}"
     if not isinstance(node, ast.Attribute):
         return ""
     module = modules.get(node.value.id) if isinstance(node.value, ast.Name) else None

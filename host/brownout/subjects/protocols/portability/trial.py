@@ -22,7 +22,7 @@ from ....util import resources
 from .locate import NotedValue, instrument, locate_difference
 from .problem import PortabilityProblem
 
-TIMEOUT_S = 20
+TIMEOUT_S = 12
 SCRIPT = Path(__file__).with_name("trial_script.py")
 CORE_FOLDER = "brownout_node/core"
 MARK = "\x01"  # as in the script

@@ -16,9 +16,11 @@ Messages arrive at the next tick. After two thirds of the time each board loses 
 import builtins
 import json
 import sys
+import time
 from binascii import hexlify
 
-sys.path.insert(0, ".")
+if __name__ == "__main__":
+    sys.path.insert(0, ".")
 
 from brownout_node import core
 from brownout_node.core import codec, schema
@@ -26,6 +28,7 @@ from brownout_node.core.config import Config
 from brownout_node.core.node import Node
 
 DURATION_MS = 15000
+MAX_REAL_S = 4  # a protocol that computes much gets a shorter trial
 MAX_TICKS = 600
 MAX_MESSAGES = 1500  # before the first power cut, and as many after it
 MAX_NOTED_ITEMS = 40
@@ -127,7 +130,10 @@ def run_cluster(scenario):
     tick_ms = boards[0].node.config.tick_ms
     tick_count = max(4 * len(boards), min(MAX_TICKS, DURATION_MS // tick_ms))
     first_cut = 2 * tick_count // 3
+    deadline_s = time.time() + MAX_REAL_S
     for tick in range(1, tick_count):
+        if time.time() > deadline_s and scenario["steps"] < 0:
+            break
         now_ms, inbox, outbox = tick * tick_ms, outbox, []
         if first_cut <= tick < first_cut + len(boards):
             boards[tick - first_cut].boot(now_ms, outbox, "restart")
@@ -160,4 +166,5 @@ def main():
             sys.print_exception(error)
 
 
-main()
+if __name__ == "__main__":
+    main()
