@@ -17,14 +17,14 @@ from typing import IO
 
 import serial
 from brownout_node.core import codec, schema
-from brownout_node.transport.serial import CLIENT, EVENTS, MESH, RECEIPT, HostDecoder, encode_to_board, read_events
+from brownout_node.transport.serial import CLIENT, EVENTS, MESH, HostDecoder, encode_to_board, read_events
 
 from ...errors import RigError
 from ...history.consoles.lines import ConsoleLineReader
 from ...util.serial_path import control_line_states
 from .bridge import BoardBridge
 from .outbox import Outbox
-from .pacing import RECEIPT_BYTES, Pacer
+from .pacing import RECEIPT, RECEIPT_BYTES, Pacer
 from .telemetry import Telemetry
 
 FRAME_SEARCH_BYTES = 16_384

@@ -12,9 +12,12 @@ import sys
 from binascii import crc32
 from collections import deque
 
-from brownout_node.transport.serial import BoardDecoder, read_receipt
+# The simulator imports this with the firmware of a stored run, which may have no receipts yet. So what concerns them
+# is looked up only when one arrives.
+from brownout_node.transport import serial
 
 WINDOW_BYTES = 256
+RECEIPT = 4  # as in the firmware
 RECEIPT_BYTES = 11
 # A receipt says that the console was empty. Bytes that were written this long before it arrived, and that it does not
 # count, were lost on the way, and take no room. It covers a full queue at the board, and a tunnel to the gateway.
@@ -50,7 +53,7 @@ class Pacer:
 
     def record_frame(self, frame: bytes) -> None:
         """Notes a frame whose last byte has been written."""
-        for payload in BoardDecoder().feed(frame) if self.is_paced else ():
+        for payload in serial.BoardDecoder().feed(frame) if self.is_paced else ():
             self._unconfirmed_checksums.append(crc32(payload) % COUNT_MODULUS)
 
     def forget_port(self) -> None:
@@ -59,7 +62,7 @@ class Pacer:
         self._unconfirmed_checksums.clear()
 
     def on_receipt(self, payload: bytes, now_s: float) -> None:
-        read_bytes, frame_count, checksum, dropped_count = read_receipt(payload)
+        read_bytes, frame_count, checksum, dropped_count = serial.read_receipt(payload)
         previous, self._last_counts = self._last_counts, (read_bytes, frame_count, dropped_count)
         self.is_paced = True
         # The counts begin again at each boot, and the first receipt that the host sees is only a starting point.
