@@ -73,6 +73,9 @@ def shrink(
     Removes faults, client requests and boards, and shortens the run, as long as a check that RUN failed still fails in
     the simulator. If the run recorded its firmware, that firmware is used.
 
+    Of a long run, on any rig, it first tries the minute before the violation, and wider stretches only if that minute
+    does not fail by itself.
+
     Runs that cannot be simulated cannot be reduced: those of programs written for Maelstrom (see `brownout test`),
     those with an `uptime` fault, and outage tests of your own firmware (campaigns with an `[under_test]` table).
 
@@ -180,7 +183,8 @@ def _print_shrink_result(result: ShrinkResult, run: Path, file: Path, rig: str, 
     from ..execution.recording import rerun_command
 
     console = rich_console()
-    console.print(f"from      {_format_campaign_size(result.before)}")
+    window = "" if result.window_s is None else ", from {:.0f} s to {:.0f} s of the run".format(*result.window_s)
+    console.print(f"from      {_format_campaign_size(result.before)}{window}")
     console.print(f"to        {_format_campaign_size(result.after)}, {result.campaign.duration_s:g} s ({result.ended})")
     console.print(f"violates  {result.check}, in {100 * result.rate:.0f}% of simulated runs")
     if violation_flags:

@@ -21,29 +21,19 @@ def minimal_failing_subset(
     subset = list(elements)
     if subset and fails([]):
         return []
-    granularity = 2
-    while len(subset) >= 2 and not should_stop():
-        chunk_size = -(-len(subset) // granularity)
-        chunks = [subset[index : index + chunk_size] for index in range(0, len(subset), chunk_size)]
-        for chunk in chunks:
-            if granularity == 2 and fails(chunk):
-                subset, granularity = chunk, 2
-                break
-        else:
-            for omitted_index in range(len(chunks)):
-                if should_stop():
-                    return subset
-                complement = [
-                    element
-                    for chunk_index, chunk in enumerate(chunks)
-                    if chunk_index != omitted_index
-                    for element in chunk
-                ]
-                if fails(complement):
-                    subset, granularity = complement, max(granularity - 1, 2)
-                    break
+    chunk_size = len(subset)
+    while len(subset) >= 2:
+        chunk_size = -(-chunk_size // 2)
+        # One pass tries to remove each chunk. It goes on after a success, since the chunks before it were needed.
+        size_before, start = len(subset), 0
+        while start < len(subset):
+            if should_stop():
+                return subset
+            rest = subset[:start] + subset[start + chunk_size :]
+            if rest and fails(rest):
+                subset = rest
             else:
-                if granularity >= len(subset):
-                    return subset
-                granularity = min(len(subset), 2 * granularity)
+                start += chunk_size
+        if chunk_size == 1 and len(subset) == size_before:
+            break
     return subset

@@ -6,13 +6,14 @@ Must not simulate anything, and must not modify its input.
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 from ..config.campaign.file import Campaign, CheckLimits, FaultSpec
 from ..config.campaign.planner import COPIED_FIELDS, Plan
+from ..config.campaign.topology_support import rename_boards
 from ..config.campaign.workload import PlannedOperation, WorkloadPlan
 from ..config.faults.kinds import FOR_GOOD, KINDS
 from ..config.faults.planned import PlannedFault
@@ -21,7 +22,7 @@ from ..errors import UsageError
 from ..history.examination import all_operations
 from ..history.folder import load_history
 from ..history.integrity import VERDICT, read_json_object, read_verdict
-from ..history.types import CLOSING, FaultStage, History, Operation
+from ..history.types import CLOSING, FaultRecord, FaultStage, History, Operation
 from ..labs.simulated.network import AffectedMessage, NetworkNoise
 from ..subjects.programs.command import MAELSTROM
 from ..subjects.protocols.operations import ClientOperation, unique_value
@@ -33,12 +34,13 @@ MAX_CLIENTS = 31
 
 @dataclass(frozen=True)
 class FailedRun:
-    """A run as read from its folder."""
+    """A run as read from its folder. history: needs no events. violation_times_s: check -> when it first failed."""
 
     plan_json: dict[str, Any]
     noise: NetworkNoise
     history: History
     violated_checks: tuple[str, ...]
+    violation_times_s: Mapping[str, float | None] = field(default_factory=dict)
 
 
 def read_failed_run(folder: Path) -> FailedRun:
@@ -52,13 +54,14 @@ def read_failed_run(folder: Path) -> FailedRun:
         raise UsageError(
             f"{folder}: this run violated nothing (its verdict is {verdict.get('verdict')}); nothing to shrink"
         )
-    history = load_history(folder)
+    history = load_history(folder, kinds=("boot",))
     if history.plan.get("under_test"):
         raise UsageError(f"{folder}: its boards ran third-party firmware, which cannot be simulated")
     if (history.plan.get("program") or {}).get("speaks") == MAELSTROM:
         raise UsageError(f"{folder}: its boards ran Maelstrom nodes, which run only in real time")
     noise = NetworkNoise(**history.manifest.get("weather", {}))
-    return FailedRun(dict(history.plan), noise, history, violated_checks)
+    times_s = {check["name"]: (check.get("first") or {}).get("at_s") for check in verdict["checks"]}
+    return FailedRun(dict(history.plan), noise, history, violated_checks, times_s)
 
 
 def make_explicit_campaign(
@@ -72,18 +75,22 @@ def make_explicit_campaign(
     spread_clients: spread the operations over all clients, so that an unanswered one does not delay the next.
     """
     started_ns = int(run.history.manifest["began_ns"])
-    until_s = math.inf if include_after_heal else run_plan.duration_s
+    faults = _to_explicit_faults(run_plan.faults, run.history)
+    duration_s = max(
+        [run_plan.duration_s + run.history.manifest.get("waited_s", 0), *(fault.at_s + fault.for_s for fault in faults)]
+    )
+    until_s = math.inf if include_after_heal else duration_s
     model = run_plan.workload.get("model")
     witnessed = [operation for operation in all_operations(run.history) if operation.purpose != CLOSING]
     requests = witnessed if "answers" in run.violated_checks else run.history.operations
     operations = _to_planned_operations(requests, started_ns, until_s, spread_clients, model)
     voter_count = sum(board.weight > 0 for board in run_plan.boards)
     has_custom_code = run_plan.program is not None or set(run_plan.sources) - {run_plan.checker}
-    return Campaign(
+    campaign = Campaign(
         name=f"shrunk-{run_plan.campaign}"[:MAX_NAME_LENGTH],
         source="shrink",
         description="",
-        duration_s=max([run_plan.duration_s, *(operation.at_s for operation in operations)]),
+        duration_s=max([round(duration_s, 3), *(operation.at_s for operation in operations)]),
         voters=voter_count,
         learners=len(run_plan.boards) - voter_count,
         serial_only=sum(board.mesh == "serial" for board in run_plan.boards),
@@ -96,10 +103,13 @@ def make_explicit_campaign(
             availability=run_plan.workload.get("availability", 0.0),
             operations=operations,
         ),
-        faults=tuple(_to_explicit_fault(fault, run.history) for fault in run_plan.faults),
+        faults=faults,
+        names=tuple(board.name for board in run_plan.boards),
         checks=CheckLimits(**run_plan.checks),
         **{name: getattr(run_plan, name) for name in COPIED_FIELDS},
     )
+    # A bench's boards may have any names, while the simulator's are b1, b2 and so on.
+    return replace(rename_boards(campaign, [f"b{number}" for number in range(1, campaign.boards + 1)]), names=())
 
 
 def _to_planned_operations(
@@ -138,7 +148,22 @@ def _should_list_value(operation: Operation, definition: ClientOperation) -> boo
     return operation.value in definition.edges or bool(definition.form)
 
 
-def _to_explicit_fault(fault: PlannedFault, history: History) -> FaultSpec:
+def _to_explicit_faults(faults: Sequence[PlannedFault], history: History) -> tuple[FaultSpec, ...]:
+    applied: dict[str, FaultRecord] = {}
+    for record in history.faults:
+        if record.stage is FaultStage.APPLIED:
+            applied.setdefault(record.id, record)
+    specs, delay_s = [], 0.0
+    for fault in faults:
+        # On a bench the faults wait for slow switches and boots, so over a night they fall behind their plan. The
+        # operations are listed at their real times, and the faults have to keep up with them.
+        if history.manifest.get("waited_s") and fault.when is None and fault.id in applied:
+            delay_s = max(0.0, (applied[fault.id].at_ns - history.manifest["began_ns"]) / 1e9 - fault.at_s)
+        specs.append(_to_explicit_fault(replace(fault, at_s=round(fault.at_s + delay_s, 3)), applied.get(fault.id)))
+    return tuple(specs)
+
+
+def _to_explicit_fault(fault: PlannedFault, applied: FaultRecord | None) -> FaultSpec:
     kind = KINDS[fault.kind]
     parameter_names = {parameter.name for parameter in kind.parameters} | {FOR_GOOD}
     parameters = {key: value for key, value in fault.parameters.items() if key in parameter_names}
@@ -146,9 +171,8 @@ def _to_explicit_fault(fault: PlannedFault, history: History) -> FaultSpec:
         if name in parameters:
             parameters[name] = tuple(parameters[name])
     select: Any = None if kind.default_selector is None else fault.select or tuple(fault.boards)
-    if fault.select is not None and fault.when is None:  # the boards that the selector chose in the run
-        applied_records = (record for record in history.faults if record.stage is FaultStage.APPLIED and record.boards)
-        select = next((tuple(record.boards) for record in applied_records if record.id == fault.id), fault.select)
+    if fault.select is not None and fault.when is None and applied is not None and applied.boards:
+        select = applied.boards  # those that the selector chose in the run
     shape = groups = None
     if fault.kind == "split" and "groups" in fault.parameters:
         groups = tuple(tuple(group) for group in fault.parameters["groups"])

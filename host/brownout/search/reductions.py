@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
+from math import floor
 from random import Random
 
 from ..config.campaign.file import Campaign, FaultSpec
@@ -60,6 +61,14 @@ def truncate_campaign(campaign: Campaign, duration_s: float) -> Campaign:
 def shift_events_earlier(campaign: Campaign, by_s: float) -> Campaign:
     duration_s = round(max(MIN_DURATION_S, campaign.duration_s - by_s), 3)
     return retime_events(campaign, duration_s, lambda at_s: round(max(0.0, at_s - by_s), 3))
+
+
+def hurry_campaign(campaign: Campaign, factor: float) -> Campaign:
+    """Lets the same faults and operations happen in a fraction of the time."""
+    duration_s = round(max(MIN_DURATION_S, campaign.duration_s * factor), 3)
+    hurried = retime_events(campaign, duration_s, lambda at_s: floor(at_s * factor * 1000) / 1000)
+    faults = (replace(fault, for_s=floor(fault.for_s * factor * 1000) / 1000) for fault in hurried.faults)
+    return replace(hurried, faults=tuple(faults))
 
 
 def replace_faults_with_repeats(campaign: Campaign) -> Campaign:

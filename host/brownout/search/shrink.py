@@ -3,20 +3,20 @@
 Uses delta debugging over faults, messages, operations, boards and times. The run is first made explicit: operations are
 listed, boards are named, and random noise becomes a drop, hold or duplicate for each affected message. A smaller
 campaign is tried with several seeds and on slower boards too, so that the failure is due to its events and not to
-chance. Must not write files.
+chance. A long run is first cut down to the minute before its violation (windows.py). Must not write files.
 """
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any
 
 from ..config.campaign.file import Campaign, CheckLimits, FaultSpec
 from ..config.campaign.plan_file import read_plan
-from ..config.campaign.planner import Plan, plan
+from ..config.campaign.planner import Plan
 from ..config.campaign.workload import PlannedOperation
 from ..config.rig.file import Rig
 from ..errors import RigError, UsageError
@@ -24,7 +24,9 @@ from ..labs.simulated import require_sim_spec
 from ..labs.simulated.runs import Simulated, simulate
 from .ddmin import minimal_failing_subset
 from .explicit import FailedRun, make_explicit_campaign, noise_to_faults
+from .failure_oracle import REQUIRED_FAILURE_RATE, SEED_COUNT, FailureOracle, ShrinkTimeLimitError, violated_checks
 from .reductions import (
+    hurry_campaign,
     remove_board,
     replace_faults_with_repeats,
     shift_events_earlier,
@@ -34,13 +36,15 @@ from .reductions import (
     truncate_campaign,
     try_dropping_one_fault,
 )
+from .windows import Window, cut_window, iter_windows
 
-SEED_COUNT = 5  # tries per campaign, each with its own seed
-REQUIRED_FAILURE_RATE = 0.8  # the fraction of tries that must fail, provided that the original campaign fails as often
-# slowdown factors for the rigs that the tries rotate through
-RIG_SLOWDOWNS: tuple[dict[str, float], ...] = ({}, {"latency": 3.0}, {"boot_ms": 2.0, "work_ms": 2.0})
 STRETCH_FACTORS = (8.0, 4.0, 2.0)  # factors to try for slowing down the result, for boards slower than the simulator's
 MAX_STRETCHED_S = 5.0
+MIN_LONG_CAMPAIGN_S = (
+    30.0  # the time of such a campaign is shortened before anything else, since each try takes as long
+)
+HURRY_FACTORS = (1 / 16, 1 / 4, 1 / 2)
+WINDOW_SEARCH_S = 500.0  # of simulated time for each variant of a window; it decides how many seeds are tried
 READABLE_FAULT_COUNT = 3  # this many are easy to read; with more, `try_dropping_one_fault` is tried too
 ROOT_CAUSE_CHECKS = ("crashes", "promises", "voting")  # preferred: they show one board's mistake, not its consequences
 SHORT_CHECK_LIMITS = CheckLimits(1.0, 1.0, 0)
@@ -61,148 +65,11 @@ class ShrinkResult:
     before: dict[str, int]
     after: dict[str, int]
     ended: str  # smallest | time limit
+    window_s: Window | None = None  # the stretch of a long run with which shrinking began
 
 
 def campaign_size(campaign: Campaign) -> dict[str, int]:
     return {"boards": campaign.boards, "faults": len(campaign.faults), "operations": len(campaign.workload.operations)}
-
-
-class ShrinkTimeLimitError(Exception):
-    """The time limit was reached in the middle of a simulation."""
-
-
-@dataclass
-class FailureOracle:
-    """Decides whether a campaign still violates the check, and caches the answers.
-
-    smallest: the last campaign that did; candidates only get smaller.
-    """
-
-    rig: Rig
-    check: str
-    seeds: list[int]
-    required_failures: int = 1
-    simulation_count: int = 0
-    deadline_s: float | None = None
-    on_smallest: Callable[[Campaign], None] = lambda _campaign: None
-    on_simulation: Callable[[int], None] = lambda _count: None
-    smallest: Campaign | None = None
-    _verdict_cache: dict[int, bool] = field(default_factory=dict)
-    _failure_counts: dict[int, int] = field(default_factory=dict)  # the number of failing tries, once all have run
-    _failure_rates: dict[int, float] = field(default_factory=dict)  # the fraction of failing tries so far
-
-    @property
-    def is_out_of_time(self) -> bool:
-        return self.deadline_s is not None and time.monotonic() > self.deadline_s
-
-    def still_violates(self, campaign: Campaign) -> bool:
-        """Whether at least `required_failures` tries fail. False after the time limit, to keep the smallest so far."""
-        if self.is_out_of_time:
-            return False
-        key = _cache_key(campaign)
-        if key not in self._verdict_cache:
-            fails = self.count_failures(campaign, stop_early=True) >= self.required_failures
-            if self.is_out_of_time and not fails:
-                return False
-            self._verdict_cache[key] = fails
-        if self._verdict_cache[key]:
-            self.record_smallest(campaign)
-        return self._verdict_cache[key]
-
-    def record_smallest(self, campaign: Campaign) -> None:
-        if campaign is not self.smallest:
-            self.smallest = campaign
-            self.on_smallest(campaign)
-
-    def count_failures(self, campaign: Campaign, *, stop_early: bool = False) -> int:
-        """Counts the failing tries within the time limit.
-
-        stop_early: return once `required_failures` is reached or out of reach.
-        """
-        key = _cache_key(campaign)
-        if key in self._failure_counts:
-            return self._failure_counts[key]
-        failure_count = 0
-        remaining_count = len(self.seeds)
-        for fails in self.simulate_each_seed(campaign):
-            failure_count += fails
-            remaining_count -= 1
-            if failure_count and self.smallest is None:
-                self.record_smallest(campaign)
-            self._failure_rates[key] = failure_count / (len(self.seeds) - remaining_count)
-            if stop_early and (
-                failure_count >= self.required_failures or failure_count + remaining_count < self.required_failures
-            ):
-                return failure_count
-        if not remaining_count:
-            self._failure_counts[key] = failure_count
-        return failure_count
-
-    def simulate_each_seed(self, campaign: Campaign) -> Iterator[bool]:
-        """Runs one simulation per try, and yields whether it violates the check. Stops at the time limit."""
-        for index, seed in enumerate(self.seeds):
-            if self.is_out_of_time:
-                return
-            try:
-                yield self._fails_with_seed(campaign, seed, rig_for_attempt(self.rig, index))
-            except ShrinkTimeLimitError:
-                return
-
-    def failure_rate(self, campaign: Campaign) -> float:
-        if not self.is_out_of_time:
-            self.count_failures(campaign)
-        return self._failure_rates.get(_cache_key(campaign), 0.0)
-
-    def abort_at_time_limit(self, what: str, done: int, total: int) -> None:
-        """Ends a running simulation at the time limit."""
-        if self.is_out_of_time:
-            raise ShrinkTimeLimitError
-
-    def increase_required_failures(self, campaign: Campaign) -> None:
-        """Makes smaller campaigns fail as often as this one in order to count, up to REQUIRED_FAILURE_RATE."""
-        if self.is_out_of_time:
-            return
-        required_count = max(
-            self.required_failures, min(self.count_failures(campaign), round(REQUIRED_FAILURE_RATE * len(self.seeds)))
-        )
-        if required_count > self.required_failures:
-            self.required_failures = required_count
-            self._verdict_cache.clear()
-
-    def _fails_with_seed(self, campaign: Campaign, seed: int, rig: Rig) -> bool:
-        self.simulation_count += 1
-        self.on_simulation(self.simulation_count)
-        try:
-            simulated = simulate(plan(campaign, rig, seed), rig, progress=self.abort_at_time_limit)
-        except (RigError, UsageError):
-            return False
-        return self.check in violated_checks(simulated)
-
-
-def _cache_key(campaign: Campaign) -> int:
-    """Returns a campaign's cache key. Full texts, with thousands of operations each, would use too much memory."""
-    return hash(repr(campaign))
-
-
-def rig_for_attempt(rig: Rig, attempt_index: int) -> Rig:
-    """Returns the rig for this try: the simulator's own boards, or slower ones."""
-    return _slow_down_rig(rig, RIG_SLOWDOWNS[attempt_index % len(RIG_SLOWDOWNS)])
-
-
-def _slow_down_rig(rig: Rig, factors: dict[str, float]) -> Rig:
-    spec = require_sim_spec(rig, "runs are shrunk on simulated boards")
-    changes: dict[str, Any] = {}
-    for name, factor in factors.items():
-        if name == "latency":
-            low_ms, high_ms = spec.latency_ms
-            changes["latency_ms"] = (low_ms * factor, high_ms * factor)
-        else:
-            changes[name] = getattr(spec, name) * factor
-    return rig.with_place(**changes)
-
-
-def violated_checks(simulated: Simulated) -> list[str]:
-    return [check.name for check in simulated.found if check.verdict == "invalid"]
 
 
 def shrink_run(
@@ -233,7 +100,10 @@ def shrink_run(
         on_simulation=on_simulation,
     )
     oracle.deadline_s = None if time_limit_s is None else started_s + time_limit_s
-    campaign = _first_failing_campaign(run, run_plan, rig, oracle, progress)
+    campaign, window = _find_failing_window(run, run_plan, oracle, progress) or (
+        _first_failing_campaign(run, run_plan, rig, oracle, progress),
+        None,
+    )
     oracle.record_smallest(campaign)
     oracle.increase_required_failures(campaign)
     CampaignShrinker(oracle, campaign, progress).run()
@@ -250,6 +120,7 @@ def shrink_run(
         campaign_size(campaign),
         campaign_size(smallest),
         end_reason,
+        window,
     )
 
 
@@ -260,6 +131,35 @@ def _choose_check(run: FailedRun, check: str | None) -> str:
             raise UsageError(f"--check: the run did not violate {check!r}; allowed: {', '.join(run.violated_checks)}")
         return check
     return next((name for name in ROOT_CAUSE_CHECKS if name in run.violated_checks), run.violated_checks[0])
+
+
+def _iter_explicit_campaigns(run: FailedRun, run_plan: Plan) -> Iterator[Campaign]:
+    for include_after_heal, spread_clients in EXPLICIT_VARIANTS:
+        yield make_explicit_campaign(
+            run, run_plan, include_after_heal=include_after_heal, spread_clients=spread_clients
+        )
+
+
+def _find_failing_window(
+    run: FailedRun, run_plan: Plan, oracle: FailureOracle, progress: Callable[[str, dict[str, int]], None]
+) -> tuple[Campaign, Window] | None:
+    """The narrowest stretch before the violation that fails by itself. None for a short run, or if none does."""
+    campaigns, tried_s = list(_iter_explicit_campaigns(run, run_plan)), 0.0
+    for window in iter_windows(campaigns[-1], run.violation_times_s.get(oracle.check)):
+        width_s = window.until_s - window.from_s
+        try_count = max(1, min(SEED_COUNT, int(WINDOW_SEARCH_S / width_s)))
+        candidates = filter(None, (cut_window(campaign, window) for campaign in campaigns))
+        for candidate in {repr(candidate): candidate for candidate in candidates}.values():
+            progress(f"the {width_s:.0f} s that end with the violation", campaign_size(candidate))
+            if oracle.fails_at_all(candidate, try_count):
+                return candidate, window
+        if oracle.is_out_of_time:
+            raise _time_limit_error(oracle, run_plan, tried_s)
+        tried_s = width_s
+    # What remains is to simulate the whole run as it was, which is sure to fail only if it was simulated then too.
+    if tried_s and run_plan.rung != "sim":
+        raise _not_reproduced_error(oracle, run_plan)
+    return None
 
 
 def _first_failing_campaign(
@@ -273,10 +173,7 @@ def _first_failing_campaign(
     simulated = _resimulate_run(run, run_plan, rig, oracle)
     if simulated is not None and oracle.check in violated_checks(simulated):
         run = replace(run, history=simulated.history)  # this history also has the unanswered and repeated requests
-    campaigns = [
-        make_explicit_campaign(run, run_plan, include_after_heal=include_after_heal, spread_clients=spread_clients)
-        for include_after_heal, spread_clients in EXPLICIT_VARIANTS
-    ]
+    campaigns = list(_iter_explicit_campaigns(run, run_plan))
     failing_campaign = _most_reliably_failing_campaign(
         campaigns, oracle, lambda size: progress("without network noise", size)
     )
@@ -288,12 +185,9 @@ def _first_failing_campaign(
             with_noise_faults, oracle, lambda size: progress("single messages", size)
         )
     if failing_campaign is None and oracle.is_out_of_time:
-        raise _time_limit_error(oracle)
+        raise _time_limit_error(oracle, run_plan)
     if failing_campaign is None:
-        raise UsageError(
-            f"the run does not violate {oracle.check} again when its operations and faults are given one by one "
-            f"({oracle.simulation_count} tries): the failure depends on chance; look at its report instead"
-        )
+        raise _not_reproduced_error(oracle, run_plan)
     return failing_campaign
 
 
@@ -304,16 +198,28 @@ def _resimulate_run(run: FailedRun, run_plan: Plan, rig: Rig, oracle: FailureOra
             replace(run_plan, rig=rig.name, rung=rig.rung), rig, weather=run.noise, progress=oracle.abort_at_time_limit
         )
     except ShrinkTimeLimitError:
-        raise _time_limit_error(oracle) from None
+        raise _time_limit_error(oracle, run_plan) from None
     except (RigError, UsageError):
         return None
 
 
-def _time_limit_error(oracle: FailureOracle) -> UsageError:
+def _not_reproduced_error(oracle: FailureOracle, run_plan: Plan) -> UsageError:
+    reason = "the failure depends on chance"
+    if run_plan.rung != "sim":
+        reason = f"the failure does not show in the simulator, so it depends on the rig {run_plan.rig!r} or on chance"
     return UsageError(
-        f"time ran out before a simulation violated {oracle.check} again ({oracle.simulation_count} tries);"
-        " try a longer"
-        " --time-limit"
+        f"the run does not violate {oracle.check} again when its operations and faults are given one by one "
+        f"({oracle.simulation_count} tries): {reason}; look at its report instead"
+    )
+
+
+def _time_limit_error(oracle: FailureOracle, run_plan: Plan, tried_s: float = 0.0) -> UsageError:
+    """tried_s: the width of the widest window that did not fail."""
+    finding = f"; the failure does not show in the simulator within its last {tried_s:.0f} s" if tried_s else ""
+    finding += f", and may depend on the rig {run_plan.rig!r}" if tried_s and run_plan.rung != "sim" else ""
+    return UsageError(
+        f"time ran out before a simulation violated {oracle.check} again ({oracle.simulation_count} tries){finding};"
+        " try a longer --time-limit"
     )
 
 
@@ -327,7 +233,7 @@ def _most_reliably_failing_campaign(
             break
         progress(campaign_size(campaign))
         failure_counts.append(oracle.count_failures(campaign))
-        if failure_counts[-1] >= REQUIRED_FAILURE_RATE * len(oracle.seeds):
+        if failure_counts[-1] >= REQUIRED_FAILURE_RATE * oracle.count_tries(campaign):
             return campaign
     return campaigns[failure_counts.index(max(failure_counts))] if any(failure_counts) else None
 
@@ -343,6 +249,7 @@ class CampaignShrinker:
         self._progress = progress
 
     def run(self) -> None:
+        self._shorten_long_campaign()
         if self.campaign.faults:
             self._accept_candidate_if_failing(replace_faults_with_repeats(self.campaign))
         previous_repr = None
@@ -372,6 +279,24 @@ class CampaignShrinker:
         for factor in STRETCH_FACTORS:
             is_short_enough = self.campaign.duration_s * factor <= MAX_STRETCHED_S
             if is_short_enough and self._accept_candidate_if_failing(stretch_campaign(self.campaign, factor)):
+                break
+
+    def _shorten_long_campaign(self) -> None:
+        """Takes the steps that make every later try cheaper: fewer faults, and the same events in less time."""
+        previous_s = math.inf
+        while MIN_LONG_CAMPAIGN_S <= self.campaign.duration_s < previous_s and not self.oracle.is_out_of_time:
+            previous_s = self.campaign.duration_s
+            for stage, run_stage in (
+                ("faults", self._remove_faults),
+                ("pace", self._hurry),
+                ("time", self._trim_duration),
+            ):
+                self._progress(stage, campaign_size(self.campaign))
+                run_stage()
+
+    def _hurry(self) -> None:
+        for factor in HURRY_FACTORS:
+            if self._accept_candidate_if_failing(hurry_campaign(self.campaign, factor)):
                 break
 
     def _accept_candidate_if_failing(self, candidate: Campaign) -> bool:

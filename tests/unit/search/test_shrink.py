@@ -28,8 +28,9 @@ from brownout.labs.simulated.network import AffectedMessage, NetworkNoise
 from brownout.labs.simulated.runs import Simulated
 from brownout.search.ddmin import minimal_failing_subset
 from brownout.search.explicit import FailedRun, make_explicit_campaign, noise_to_faults, read_failed_run
+from brownout.search.failure_oracle import REQUIRED_FAILURE_RATE, FailureOracle
 from brownout.search.reductions import stretch_campaign
-from brownout.search.shrink import CampaignShrinker, FailureOracle, campaign_size, shrink_run
+from brownout.search.shrink import CampaignShrinker, campaign_size, shrink_run
 from brownout.search.swarm import draw_swarm_run
 from brownout.util import resources
 from cli_runner import BROWNOUT_ARGV
@@ -255,7 +256,7 @@ def late_violation_run(tmp_path: Path, run_folder: Callable[[str, Path], Path]) 
 def test_violation_after_last_heal_is_shrunk(late_violation_run: Path) -> None:
     shrunk = shrink_run(read_failed_run(late_violation_run), SIM_RIG)
     assert shrunk.check == "tickets"
-    assert shrunk.rate == 1.0
+    assert shrunk.rate >= REQUIRED_FAILURE_RATE
     assert shrunk.after["operations"] < shrunk.before["operations"]
 
 

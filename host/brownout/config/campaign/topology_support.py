@@ -21,7 +21,7 @@ def connect_boards(campaign: Campaign, rig: Rig, boards: Sequence[str], seed: in
             f"{campaign.source}: {shipped[0]} keeps a record of every board, and takes at most {MAX_BOARDS};"
             f" for {len(boards)} boards, list only your own protocols in campaign.protocols"
         )
-    campaign = _rename_boards(campaign, boards)
+    campaign = rename_boards(campaign, boards)
     if campaign.network is None:
         return campaign
     network = campaign.network.connect(boards, seed, campaign.source)
@@ -45,7 +45,7 @@ def map_own_board_names(campaign: Campaign, boards: Sequence[str]) -> dict[str, 
     return {} if set(campaign.names) <= set(boards) else dict(zip(campaign.names, boards, strict=False))
 
 
-def _rename_boards(campaign: Campaign, boards: Sequence[str]) -> Campaign:
+def rename_boards(campaign: Campaign, boards: Sequence[str]) -> Campaign:
     if not (new_names := map_own_board_names(campaign, boards)):
         return campaign
     network, churn = campaign.network, campaign.churn
@@ -61,5 +61,14 @@ def _rename_boards(campaign: Campaign, boards: Sequence[str]) -> Campaign:
     if churn is not None and isinstance(churn.select, tuple):
         churn = replace(churn, select=rename(churn.select))
     faults = tuple(fault.restrict_to_boards(rename) or fault for fault in campaign.faults)
-    operations = [replace(operation, boards=rename(operation.boards)) for operation in campaign.workload.operations]
+    operations = [
+        replace(
+            operation,
+            boards=rename(operation.boards),
+            again={new_names.get(name, name): after_s for name, after_s in operation.again.items()},
+        )
+        for operation in campaign.workload.operations
+    ]
+    if campaign.sites is not None:
+        campaign = replace(campaign, sites=campaign.sites.map_boards(rename))
     return replace(campaign.doing(operations), network=network, churn=churn, faults=faults, names=())
