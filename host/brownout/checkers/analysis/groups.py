@@ -13,6 +13,7 @@ from ...history.runs import firmware_digests, firmware_name, list_run_folders
 from ...history.study_folder import FAILED, FIRMWARE, MARK_COLUMNS, SUMMARY, is_study_folder, read_study
 from ...util.toml_reader import spelling_hint
 from .distribution import Figure
+from .long_run_summary import summarise_long_run
 from .run_summary import metric_label, read_own_metrics, summarise_run_folder
 
 FOLDER = "folder"  # groups runs by the argument that named them
@@ -152,7 +153,8 @@ def group_run_folders(contents: Mapping[Path, Sequence[Path]], key: str | None, 
         checks = read_json_object(run, VERDICT).get("checks", ()) if (run / VERDICT).exists() else ()
         own_values, own_details = read_own_metrics(checks)
         own_metrics |= own_details
-        figures = {("", name): figure for name, figure in (summarise_run_folder(run)[0] | own_values).items()}
+        values = summarise_long_run(run) or summarise_run_folder(run)[0]
+        figures = {("", name): figure for name, figure in (values | own_values).items()}
         trials.setdefault(group_name, []).append(Trial(manifests[run].get("seed"), [read_stored_verdict(run)], figures))
     return Groups(key, trials, skipped, own_metrics)
 

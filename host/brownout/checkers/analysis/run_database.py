@@ -76,9 +76,12 @@ class RunDatabase:
     from `timed`. `timed` is `events` plus at_ns, the board's time converted to host time, and bound_ns, its error.
     """
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, connection: Connection | None = None) -> None:
+        """connection: one of the caller's own, with other limits."""
         self.folder = folder
-        self.connection = table_files.connect_to_shared_database(f"memory_limit = '{MEMORY_LIMIT}'", "threads = 2")
+        self.connection = connection or table_files.connect_to_shared_database(
+            f"memory_limit = '{MEMORY_LIMIT}'", "threads = 2"
+        )
         # A folder that still grows is read only once, so that the figures are those of the same faults.
         self._is_growing = is_run_in_progress(read_manifest_and_plan(folder)[0])
         self.history: History = load_history(folder, None if self._is_growing else LOADED_KINDS, self.connection)

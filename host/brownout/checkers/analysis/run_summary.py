@@ -128,17 +128,24 @@ def summarise_run(figures: RunFigures, traffic: Mapping[str, Any] | None) -> dic
         metrics |= {name: _mark(traffic[name], is_estimate) for name in RECEIVED_METRICS}
     elif nodes := node_metrics(figures.run.history):
         metrics["messages_sent"] = Figure(nodes["nodes"]["messages"])
-    return {name: _round_figure(figure) for name, figure in metrics.items() if figure}
+    return {name: round_figure(figure) for name, figure in metrics.items() if figure}
 
 
-def _round_figure(figure: Figure) -> Figure:
+def round_figure(figure: Figure) -> Figure:
     is_count = isinstance(figure.value, int)
     return figure._replace(value=float(figure.value) if is_count else round_significant(figure.value) or 0.0)
 
 
 def _summarise_whole_run(figures: RunFigures) -> dict[str, Figure | None]:
     overall, store = figures.overall, figures.run.store
-    is_inferred = bool(store and store.holdings.is_inferred)
+    metrics = summarise_overall(overall)
+    if store:
+        metrics["residue"] = _mark(store.residue(), "uncertain" in overall["spread_ms"], store.holdings.is_inferred)
+    return metrics
+
+
+def summarise_overall(overall: Mapping[str, Any]) -> dict[str, Figure | None]:
+    """The metrics among the figures of the whole run."""
     metrics = {
         f"{name}_per_minute": _mark(overall[name]["per_minute"], overall[name]["uncertain"])
         for name in ("false_suspicions", "false_deaths")
@@ -150,10 +157,8 @@ def _summarise_whole_run(figures: RunFigures) -> dict[str, Figure | None]:
     if staleness := overall["staleness"]:
         for ms in STALENESS_DELAYS_MS:
             metrics[f"stale_after_{ms}_ms_share"] = _mark(
-                staleness[f"after_{ms}_ms"], staleness["uncertain"], is_inferred
+                staleness[f"after_{ms}_ms"], staleness["uncertain"], "at_most" in staleness
             )
-    if store:
-        metrics["residue"] = _mark(store.residue(), "uncertain" in overall["spread_ms"], is_inferred)
     return metrics
 
 

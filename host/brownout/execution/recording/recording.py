@@ -6,7 +6,7 @@ Must not run a board.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -19,16 +19,18 @@ from ...errors import UsageError
 from ...history import integrity
 from ...history.events import SERIAL
 from ...history.examination import whole_history
-from ...history.folder import load_history
+from ...history.folder import count_events, load_history
 from ...history.types import BoardEvent, History
 from ...subjects.programs.processes import register_program
 from . import tap
 from .contents import MessageStore
 from .node import PROGRAM_CHECKSUM
+from .on_disk import BootEventsOnDisk, EventsOnDisk, MessagesOnDisk
 from .stream import (
     INPUT_KINDS,
     STORED,
     VALUES_AT,
+    StepsOnDemand,
     StoredState,
     StreamEntry,
     parse_journal_values,
@@ -37,6 +39,7 @@ from .stream import (
 )
 
 FLIGHT_EVENT = "flight"
+MIN_EVENTS_ON_DISK = 50_000  # a recording with so many is not loaded whole
 
 
 @dataclass
@@ -46,11 +49,11 @@ class BootRecord:
     number: int
     stream: bytes = b""
     stored_state: StoredState | None = None
-    steps: list[list[StreamEntry]] = field(default_factory=list)
-    events: dict[int, BoardEvent] = field(default_factory=dict)
+    steps: Sequence[list[StreamEntry]] = field(default_factory=list)
+    events: Mapping[int, BoardEvent] = field(default_factory=dict)
     offset_ns: int | None = None
     gap_offset: int | None = None  # the byte offset of the first gap in the recording
-    last_ms: int = 0  # the board's time at the last event or entry that arrived
+    last_ms: int = 0  # the board's time at the last event that arrived
     journal_values: dict[int, bytes] = field(default_factory=dict)  # those that the board sent after the gap
 
     @property
@@ -88,12 +91,14 @@ class Recording:
     source_hash: str
     by_events: bool
     truncation_reason: str | None = None  # why the recording of a finished run could be read only in part
+    events_on_disk: EventsOnDisk | None = None  # set for a long run, whose `history` has only the boot events
 
 
 def read_recording(folder: Path, program_folder: Path | None = None) -> Recording:
     """Raises UsageError if the folder is not a recorded run. program_folder: where its program is now, if it moved."""
     boards_json = tap.read_board_configs(folder)
-    history = whole_history(load_history(folder, include_recordings=True))
+    is_long = (folder / integrity.EVENTS).exists() and count_events(folder) >= MIN_EVENTS_ON_DISK
+    history = whole_history(load_history(folder, ("boot",) if is_long else None, include_recordings=True))
     integrity.verify_checksums(folder, history.manifest, (integrity.FLIGHT_BOARDS,))
     if "boards" not in history.plan:
         raise UsageError(f"{folder}: plan.json is needed to know what the boards ran; copy the whole folder")
@@ -112,74 +117,111 @@ def read_recording(folder: Path, program_folder: Path | None = None) -> Recordin
         raise UsageError(
             f"{folder}: none of its boards made a recording; set `flight = true` in the rig file, and run again"
         )
-    by_number = {board.number: board for board in boards.values()}
-    contents = MessageStore()
-    chunks: dict[tuple[str, int], dict[int, bytes]] = defaultdict(dict)
-    boot_order: dict[str, list[int]] = {name: [] for name in boards}
+    pieces = RecordedPieces(boards.values())
     tap_errors: list[str] = []
-    for record in tap.read_tap(folder, tap_errors):
-        if record.kind == tap.MESSAGE:
-            contents.add(record.board or schema.HOST, record.data)
-        elif record.board in by_number:
-            boot, offset, data = tap.unpack_chunk(record)
-            name = by_number[record.board].name
-            chunks[name, boot][offset] = data
-            if boot not in boot_order[name]:
-                boot_order[name].append(boot)
+    contents = _store_messages(pieces.take_from_tap(tap.read_tap(folder, tap_errors)), is_long)
     if not tap_errors:  # a truncated tap is still useful, but one from a different run is not
         integrity.verify_checksums(folder, history.manifest, (integrity.FLIGHT_TAP,))
-    events = _group_events_by_boot(history, chunks, boot_order)
-    for name, board in boards.items():
-        width = packing_width(board.config)
-        board.boots = [_assemble_boot(boot, chunks[name, boot], events[name, boot], width) for boot in boot_order[name]]
+    events_on_disk = EventsOnDisk(folder) if is_long else None
+    if events_on_disk is None:
+        _add_loaded_events(pieces, history)
+    else:
+        _add_events_on_disk(pieces, events_on_disk)
+    pieces.assemble(StepsOnDemand if is_long else parse_steps)
     if not any(boot.stream for board in boards.values() for boot in board.boots):
         reasons = "".join(f": {error}" for error in tap_errors)
         raise UsageError(f"{folder}: none of the boards' recordings arrived; there is nothing to replay{reasons}")
     source_hash, by_events = str(boards_json["source"]), bool(boards_json["by_events"])
     is_complete = not tap_errors or not history.manifest.get("finished")
-    return Recording(folder, history, boards, contents, source_hash, by_events, None if is_complete else tap_errors[0])
+    truncation_reason = None if is_complete else tap_errors[0]
+    return Recording(folder, history, boards, contents, source_hash, by_events, truncation_reason, events_on_disk)
 
 
-def _group_events_by_boot(
-    history: History, chunks: Mapping[tuple[str, int], dict[int, bytes]], boot_order: Mapping[str, list[int]]
-) -> dict[tuple[str, int], dict[int, BoardEvent]]:
-    """Groups events by boot and sequence. Adds FLIGHT_EVENT pieces to `chunks`, and new boots to `boot_order`."""
-    events: dict[tuple[str, int], dict[int, BoardEvent]] = defaultdict(dict)
+class RecordedPieces:
+    """Collects the pieces of each boot's recording, and adds the boots to their boards in the order of appearance."""
+
+    def __init__(self, boards: Collection[BoardRecord]) -> None:
+        self.boards = {board.name: board for board in boards}
+        self._boots: dict[tuple[str, int], BootRecord] = {}
+        self._streams: dict[tuple[str, int], bytearray] = defaultdict(bytearray)
+        self._early_pieces: dict[tuple[str, int], dict[int, bytes]] = defaultdict(dict)  # those after a gap, by offset
+
+    def get_or_add_boot(self, board: str, number: int) -> BootRecord:
+        if (board, number) not in self._boots:
+            self._boots[board, number] = BootRecord(number)
+            self.boards[board].boots.append(self._boots[board, number])
+        return self._boots[board, number]
+
+    def add(self, board: str, number: int, offset: int, data: bytes) -> None:
+        self.get_or_add_boot(board, number)
+        stream, early_pieces = self._streams[board, number], self._early_pieces[board, number]
+        if offset >= len(stream):
+            early_pieces[offset] = data
+        while len(stream) in early_pieces:
+            stream += early_pieces.pop(len(stream))
+
+    def take_from_tap(self, records: Iterable[tap.TapRecord]) -> Iterator[tuple[int, bytes]]:
+        """Takes the pieces among the records, and yields (source, data) of the messages."""
+        names = {board.number: name for name, board in self.boards.items()}
+        for record in records:
+            if record.kind == tap.MESSAGE:
+                yield record.board or schema.HOST, record.data
+            elif record.board in names:
+                self.add(names[record.board], *tap.unpack_chunk(record))
+
+    def assemble(self, parse: Callable[[bytes, int], Sequence[list[StreamEntry]]]) -> None:
+        widths = {name: packing_width(board.config) for name, board in self.boards.items()}
+        for key, boot in self._boots.items():
+            boot.stream, pieces = bytes(self._streams.pop(key, b"")), self._early_pieces.pop(key, {})
+            boot.gap_offset = len(boot.stream) if pieces else None
+            boot.journal_values = parse_journal_values(
+                pieces[offset] for offset in sorted(pieces) if offset >= VALUES_AT
+            )
+            boot.steps = parse(boot.stream, widths[key[0]])
+            if (first_step := next(iter(boot.steps), None)) and first_step[0].kind == STORED:
+                boot.stored_state = parse_stored_state(first_step[0].data)
+
+
+def _store_messages(messages: Iterable[tuple[int, bytes]], is_long: bool) -> MessageStore:
+    if is_long:
+        on_disk = MessagesOnDisk()
+        on_disk.add_tapped(messages)
+        return on_disk
+    store = MessageStore()
+    for source, data in messages:
+        store.add(source, data)
+    return store
+
+
+def _add_loaded_events(pieces: RecordedPieces, history: History) -> None:
+    events_by_boot: dict[tuple[str, int], dict[int, BoardEvent]] = defaultdict(dict)
     for event in history.events:
-        if event.board not in boot_order:
-            continue
-        if event.boot not in boot_order[event.board]:
-            boot_order[event.board].append(event.boot)
-        events[event.board, event.boot][event.sequence] = event
-        if event.kind == FLIGHT_EVENT:
-            chunks[event.board, event.boot][event.fields["at"]] = bytes.fromhex(event.fields["data"])
-    return events
+        if event.board in pieces.boards:
+            events_by_boot[event.board, event.boot][event.sequence] = event
+    for key, events in events_by_boot.items():
+        boot = pieces.get_or_add_boot(*key)
+        boot.events, boot.last_ms = events, max(event.now_ms for event in events.values())
+        by_cable = [event for event in events.values() if event.channel == SERIAL]
+        boot.offset_ns = min(event.received_ns - event.now_ms * 1_000_000 for event in by_cable or events.values())
+        for event in events.values():
+            if event.kind == FLIGHT_EVENT:
+                pieces.add(*key, event.fields["at"], bytes.fromhex(event.fields["data"]))
+
+
+def _add_events_on_disk(pieces: RecordedPieces, events: EventsOnDisk) -> None:
+    for key, summary in events.summaries.items():
+        if key[0] in pieces.boards:
+            boot = pieces.get_or_add_boot(*key)
+            boot.events, boot.last_ms, boot.offset_ns = BootEventsOnDisk(events, *key), *summary
+    for chunk in events.iter_chunks():
+        if chunk[0] in pieces.boards:
+            pieces.add(*chunk)
 
 
 def packing_width(config: Mapping[str, Any]) -> int:
     """Returns the factor with which a board's recorder packs (distance, source) into one number; 0 in old releases."""
     width_of = getattr(recorder, "width_of", None)
     return int(width_of(Config(dict(config)))) if width_of is not None and "roster" in config else 0
-
-
-def _assemble_boot(number: int, chunks: Mapping[int, bytes], events: dict[int, BoardEvent], width: int) -> BootRecord:
-    boot = BootRecord(number, events=events)
-    stream = bytearray()
-    for offset in sorted(chunks):
-        if offset != len(stream):
-            boot.gap_offset = len(stream)
-            break
-        stream += chunks[offset]
-    boot.stream = bytes(stream)
-    boot.journal_values = parse_journal_values(chunks[offset] for offset in sorted(chunks) if offset >= VALUES_AT)
-    boot.steps = parse_steps(boot.stream, width)
-    if boot.steps and boot.steps[0][0].kind == STORED:
-        boot.stored_state = parse_stored_state(boot.steps[0][0].data)
-    boot.last_ms = max([boot.recorded_ms, *(event.now_ms for event in events.values())])
-    offsets_ns = [event.received_ns - event.now_ms * 1_000_000 for event in events.values() if event.channel == SERIAL]
-    offsets_ns = offsets_ns or [event.received_ns - event.now_ms * 1_000_000 for event in events.values()]
-    boot.offset_ns = min(offsets_ns, default=None)
-    return boot
 
 
 def genesis_journal(config: Mapping[str, Any]) -> dict[int, bytes]:

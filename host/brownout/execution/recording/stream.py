@@ -6,10 +6,12 @@ Must not run anything.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import NamedTuple
+from functools import cached_property, lru_cache
+from itertools import islice
+from typing import Any, NamedTuple
 
 from brownout_node.core import recorder
 
@@ -18,6 +20,7 @@ NEXT = getattr(recorder, "NEXT", None)
 VALUES_AT = getattr(recorder, "VALUES_AT", 2**63)
 TICK, RECEIVED, REFUSED, EMITTED, STATE, OUTPUT, STORED = "THREDOS"
 INPUT_KINDS = frozenset((TICK, RECEIVED, REFUSED, EMITTED))
+STEPS_PER_BLOCK, CACHED_BLOCKS = 1024, 16
 _MAX_INLINE_DELTA_MS = 31
 
 
@@ -79,9 +82,14 @@ class _StreamReader:
 
 def parse_steps(data: bytes, width: int) -> list[list[StreamEntry]]:
     """Returns the entries of each step, without a truncated last entry. width: see recording.packing_width."""
-    steps: list[list[StreamEntry]] = []
+    return list(_iter_steps(data, width))
+
+
+def _iter_steps(data: bytes, width: int, offset: int = 0, now_ms: int = 0) -> Iterator[list[StreamEntry]]:
+    """offset, now_ms: those of the last entry of a step, to go on after it."""
+    step: list[StreamEntry] = []
     reader = _StreamReader(data)
-    now_ms = 0
+    reader.offset = offset
     while reader.offset < len(data):
         try:
             entry, starts_step, now_ms = _read_entry(reader, now_ms, width)
@@ -89,10 +97,43 @@ def parse_steps(data: bytes, width: int) -> list[list[StreamEntry]]:
             break
         if entry is None:
             continue
-        if starts_step or not steps:
-            steps.append([])
-        steps[-1].append(entry)
-    return steps
+        if starts_step and step:
+            yield step
+            step = []
+        step.append(entry)
+    if step:
+        yield step
+
+
+class StepsOnDemand(Sequence[list[StreamEntry]]):
+    """The result of `parse_steps` for a long recording. It parses a block of steps whenever one of them is needed."""
+
+    def __init__(self, data: bytes, width: int) -> None:
+        self._data, self._width = data, width
+
+    @cached_property
+    def _index(self) -> tuple[int, list[tuple[int, int]]]:
+        """The number of steps, and (offset, time) at the start of each block."""
+        count, starts = 0, [(0, 0)]
+        for count, step in enumerate(self, start=1):
+            if count % STEPS_PER_BLOCK == 0:
+                starts.append((step[-1].end_offset, step[-1].now_ms))
+        return count, starts
+
+    def __iter__(self) -> Iterator[list[StreamEntry]]:
+        return _iter_steps(self._data, self._width)
+
+    def __len__(self) -> int:
+        return self._index[0]
+
+    def __getitem__(self, index: Any) -> Any:
+        block, place = divmod(range(len(self))[index], STEPS_PER_BLOCK)
+        return _parse_block(self._data, self._width, *self._index[1][block])[place]
+
+
+@lru_cache(CACHED_BLOCKS)
+def _parse_block(data: bytes, width: int, offset: int, now_ms: int) -> list[list[StreamEntry]]:
+    return list(islice(_iter_steps(data, width, offset, now_ms), STEPS_PER_BLOCK))
 
 
 def _read_entry(reader: _StreamReader, now_ms: int, width: int) -> tuple[StreamEntry | None, bool, int]:

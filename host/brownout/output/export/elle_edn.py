@@ -19,7 +19,7 @@ SUFFIX = ".edn"
 def export(run_folder: Path, output_path: Path) -> Path:
     lines = (
         format_edn_map(event, "txn", f"[{' '.join(_format_transaction_steps(event))}]") + "\n"
-        for event in history_to_jepsen_events(load_history(run_folder))
+        for event in history_to_jepsen_events(load_history(run_folder, kinds=()))
     )
     write_text(output_path, "".join(lines))
     return output_path

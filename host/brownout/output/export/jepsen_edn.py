@@ -17,7 +17,7 @@ SUFFIX = ".edn"
 
 
 def export(run_folder: Path, output_path: Path) -> Path:
-    events = history_to_jepsen_events(load_history(run_folder))
+    events = history_to_jepsen_events(load_history(run_folder, kinds=()))
     use_key_value_pairs = len({event.key for event in events}) > 1
     write_text(output_path, "".join(_format_event(event, use_key_value_pairs) + "\n" for event in events))
     return output_path

@@ -16,7 +16,7 @@ SUFFIX = ".jsonl"
 def export(run_folder: Path, output_path: Path) -> Path:
     lines = (
         json.dumps(_event_to_json(event), ensure_ascii=False) + "\n"
-        for event in history_to_jepsen_events(load_history(run_folder))
+        for event in history_to_jepsen_events(load_history(run_folder, kinds=()))
     )
     write_text(output_path, "".join(lines))
     return output_path

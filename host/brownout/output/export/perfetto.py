@@ -13,6 +13,7 @@ from typing import Any
 from ...checkers.analysis.run_database import RunDatabase
 from ...history.types import FaultStage
 from ...util.atomic_write import replace_atomically
+from .table import open_frugal_database
 
 SUFFIX = ".perfetto.json"
 BOARDS_PID, CLIENTS_PID, FAULTS_PID = 1, 2, 3
@@ -21,7 +22,7 @@ OMITTED_KINDS = ("metrics", "file", "flight")
 
 def export(run_folder: Path, output_path: Path) -> Path:
     with (
-        RunDatabase(run_folder) as database,
+        open_frugal_database(run_folder) as database,
         replace_atomically(output_path) as draft,
         draft.open("w", encoding="utf-8") as file,
     ):

@@ -9,22 +9,29 @@ run.
 from __future__ import annotations
 
 import json
+from bisect import bisect_right
 from collections import defaultdict, deque
-from collections.abc import Hashable, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Hashable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from itertools import count, groupby
 from pathlib import Path
 from typing import Any
 
 from ...checkers.analysis.causality import cause_key, event_key
-from ...history.folder import PLAN, load_history, read_json_object
+from ...history.examination import examination_start_ns
+from ...history.folder import PLAN, count_events, load_history, read_json_object, sort_events
+from ...history.piece import FOREVER_NS
+from ...history.reader import RecordReader
 from ...history.types import BoardEvent, History, Operation, Outcome
 from ...subjects.protocols.registry import vote_steps_by_event
 from ...subjects.protocols.votes import VoteStep as Vote
-from ...util.atomic_write import write_text
+from ...util.atomic_write import replace_atomically
 
 SUFFIX = ".shiviz.log"
 PARSER_EXPRESSION = r"(?<host>\S*) (?<clock>{.*})\n(?<event>.*)"
 EVENT_KINDS = ("boot", "written", "merged", "submitted", "applied")  # in addition to the protocols' voting events
+MIN_STREAMED_EVENTS = 50_000
+STRETCH_NS, HELD_UP_NS, MAX_CAUSE_AGE_NS = 60 * 10**9, 120 * 10**9, 600 * 10**9
 
 
 @dataclass
@@ -38,16 +45,53 @@ class ShivizStep:
     name: Hashable = None
 
 
+ClockedStep = tuple[ShivizStep, dict[str, int]]
+
+
 def export(run_folder: Path, output_path: Path) -> Path:
-    lines = []
-    for step, clock in assign_vector_clocks(
-        steps_by_host(
-            load_history(run_folder, (*EVENT_KINDS, *vote_steps_by_event(read_json_object(run_folder, PLAN))))
-        )
-    ):
-        lines.append(f"{step.host} {json.dumps(clock)}\n{step.text}\n")
-    write_text(output_path, "".join(lines))
+    with replace_atomically(output_path) as draft, draft.open("w", encoding="utf-8") as file:
+        for step, clock in _iter_clocked_steps(run_folder):
+            file.write(f"{step.host} {json.dumps(clock)}\n{step.text}\n")
     return output_path
+
+
+def _iter_clocked_steps(run_folder: Path) -> Iterator[ClockedStep]:
+    """Reads the events of a long run a minute at a time."""
+    if count_events(run_folder) < MIN_STREAMED_EVENTS:
+        kinds = (*EVENT_KINDS, *vote_steps_by_event(read_json_object(run_folder, PLAN)))
+        yield from assign_vector_clocks(steps_by_host(load_history(run_folder, kinds)))
+        return
+    history = load_history(run_folder, kinds=())
+    end_ns = examination_start_ns(history) or FOREVER_NS
+    reader = RecordReader(run_folder, history.manifest.get("began_ns", 0), is_growing=False)
+    clocks, waiting = VectorClocks(), steps_by_host(history)
+    events: list[BoardEvent] = []
+    for read_ns in count(STRETCH_NS, STRETCH_NS):
+        events += (event for event in reader.read_until(read_ns).events if event.received_ns <= end_ns)
+        # A fault can hold events up, so the last minutes wait for those that are still to come.
+        until_ns = read_ns - HELD_UP_NS if reader.has_later_events else FOREVER_NS
+        due_events, events = _split_off_due_events(events, until_ns)
+        due = steps_by_host(replace(history, operations=[], events=due_events))
+        for host, steps in list(waiting.items()):
+            due_count = bisect_right(steps, until_ns, key=lambda step: step.at_ns)
+            due[host], waiting[host] = steps[:due_count], steps[due_count:]
+            if not waiting[host]:
+                del waiting[host]
+        yield from clocks.assign(due)
+        clocks.forget_before(until_ns - MAX_CAUSE_AGE_NS)
+        if not reader.has_later_events:
+            return
+
+
+def _split_off_due_events(events: list[BoardEvent], until_ns: int) -> tuple[list[BoardEvent], list[BoardEvent]]:
+    """Each board's events, in its own order, up to the last one that had arrived by then; and all the others."""
+    due, later = [], []
+    for _board, group in groupby(sort_events(events), key=lambda event: event.board):
+        own = list(group)
+        due_count = max((place for place, event in enumerate(own, start=1) if event.received_ns <= until_ns), default=0)
+        due += own[:due_count]
+        later += own[due_count:]
+    return due, later
 
 
 def steps_by_host(history: History) -> dict[str, list[ShivizStep]]:
@@ -99,32 +143,42 @@ def _operation_to_steps(operation: Operation) -> list[ShivizStep]:
     return [invocation, completion]
 
 
-def assign_vector_clocks(steps_per_host: dict[str, list[ShivizStep]]) -> list[tuple[ShivizStep, dict[str, int]]]:
-    """Every step with its vector clock, in an order in which causes come first.
+def assign_vector_clocks(steps_per_host: dict[str, list[ShivizStep]]) -> list[ClockedStep]:
+    """Every step with its vector clock, in an order in which causes come first."""
+    return list(VectorClocks().assign(steps_per_host))
 
-    A lying board may name a cause that comes after its effect. The earliest waiting step then proceeds without it.
-    """
-    step_names = {step.name for host_steps in steps_per_host.values() for step in host_steps if step.name is not None}
-    clock_by_step: dict[Hashable, dict[str, int]] = {}
-    pending = {host: deque(host_steps) for host, host_steps in steps_per_host.items() if host_steps}
-    clocks: dict[str, dict[str, int]] = {host: {} for host in steps_per_host}
-    ordered_steps: list[tuple[ShivizStep, dict[str, int]]] = []
-    while pending:
-        ready_hosts = [
-            host
-            for host, queue in pending.items()
-            if all(cause in clock_by_step or cause not in step_names for cause in queue[0].causes)
-        ]
-        host = min(ready_hosts or pending, key=lambda name: pending[name][0].at_ns)
-        step = pending[host].popleft()
-        if not pending[host]:
-            del pending[host]
-        clock = clocks[host]
-        for cause in step.causes:
-            for other_host, count in clock_by_step.get(cause, {}).items():
-                clock[other_host] = max(clock.get(other_host, 0), count)
-        clock[host] = clock.get(host, 0) + 1
-        if step.name is not None:
-            clock_by_step.setdefault(step.name, dict(clock))
-        ordered_steps.append((step, dict(clock)))
-    return ordered_steps
+
+class VectorClocks:
+    """Gives steps their clocks, one stretch of a run after another."""
+
+    def __init__(self) -> None:
+        self._clocks: dict[str, dict[str, int]] = defaultdict(dict)  # by host
+        self._named_steps: dict[Hashable, ClockedStep] = {}
+
+    def assign(self, steps_per_host: dict[str, list[ShivizStep]]) -> Iterator[ClockedStep]:
+        """A lying board may name a cause that comes after its effect. The earliest waiting step goes without it."""
+        step_names = {step.name for steps in steps_per_host.values() for step in steps if step.name is not None}
+        pending = {host: deque(steps) for host, steps in steps_per_host.items() if steps}
+        while pending:
+            ready_hosts = [
+                host
+                for host, queue in pending.items()
+                if all(cause in self._named_steps or cause not in step_names for cause in queue[0].causes)
+            ]
+            host = min(ready_hosts or pending, key=lambda name: pending[name][0].at_ns)
+            step = pending[host].popleft()
+            if not pending[host]:
+                del pending[host]
+            clock = self._clocks[host]
+            for cause in step.causes:
+                for other_host, tick in self._named_steps.get(cause, (None, {}))[1].items():
+                    clock[other_host] = max(clock.get(other_host, 0), tick)
+            clock[host] = clock.get(host, 0) + 1
+            clocked_step = step, dict(clock)
+            if step.name is not None:
+                self._named_steps.setdefault(step.name, clocked_step)
+            yield clocked_step
+
+    def forget_before(self, at_ns: int) -> None:
+        """Steps from before that time can no longer be causes."""
+        self._named_steps = {name: pair for name, pair in self._named_steps.items() if pair[0].at_ns >= at_ns}

@@ -6,7 +6,10 @@ never pass through Python. This module must not judge a run.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from ...checkers.analysis.run_database import RunDatabase
 from ...history import table_files
@@ -15,8 +18,19 @@ from ...util.atomic_write import replace_atomically
 COLUMNS = "at_ns, bound_ns, board, boot, sequence, now_ms, kind, fields, received_ns, channel"
 
 
+@contextmanager
+def open_frugal_database(run_folder: Path) -> Iterator[RunDatabase]:
+    """For one pass over a run of any length. What does not fit into its little memory is sorted on disk."""
+    with (
+        TemporaryDirectory(prefix="brownout-export-") as spill_folder,
+        table_files.create_database(*table_files.FRUGAL_SETTINGS) as connection,
+    ):
+        connection.execute("SET temp_directory = ?", [spill_folder])
+        yield RunDatabase(run_folder, connection)
+
+
 def write_event_table(run_folder: Path, output_path: Path, copy_options: str) -> Path:
-    with RunDatabase(run_folder) as database, replace_atomically(output_path) as draft:
+    with open_frugal_database(run_folder) as database, replace_atomically(output_path) as draft:
         query = f"SELECT {COLUMNS} FROM timed ORDER BY at_ns, board, boot, sequence"
         database.connection.execute(table_files.copy_to_file_sql(query, draft, copy_options))
     return output_path

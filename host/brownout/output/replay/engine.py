@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import gc
 import struct
+from bisect import bisect_left
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
@@ -36,6 +37,7 @@ from ...execution.recording.stream import (
     StreamEntry,
 )
 from ...hardware.transport.events import HEADER_FIELD_COUNT, decode_event_arrays, decode_events
+from ...history.folder import EVENT_BATCH_SIZE
 from ...history.types import BoardEvent
 from ...subjects.programs.journal_store import STORE_ADDRESS, unpack_records
 from ...subjects.programs.protocol import ProgramReplica
@@ -159,7 +161,9 @@ class BoardReplay:
         self.on_boot: Callable[[BoardReplay], None] | None = None
         self.before_inputs: Callable[[BoardReplay], None] | None = None
         self._is_recorded_by_events = by_events
-        self._remaining_boots = iter(record.boots)
+        self.keeps_events = True  # False: `events_by_boot` has only the current boot
+        # For each boot so far: the step before it, the boot before it, and what that one left in the journal.
+        self._boot_starts: list[tuple[int, BootRecord | None, dict[int, bytes]]] = []
         self._previous_journal_content = genesis_journal(record.config)
         self._journal = MemoryJournal({}, 0)
         self._resolver = MessageResolver(message_store)
@@ -198,12 +202,20 @@ class BoardReplay:
         """Runs the next step; False at the end. Raises MissingMessageError, and runs nothing, if it must wait."""
         while self.node is None or self.boot is None or self._step_in_boot >= len(self.boot.steps):
             self._end_boot()
-            boot = next(self._remaining_boots, None)
-            if boot is None:
+            if len(self.results) == len(self.record.boots):
                 return False
-            self._start_boot(boot)
+            self._boot_starts.append((self.step, self.boot, self._previous_journal_content))
+            self._start_boot(self.record.boots[len(self.results)])
         self._replay_step(self.node, self.boot)
         return True
+
+    def rewind_to_boot_of(self, step: int) -> None:
+        """Goes back to just before the boot that has this step, which has been replayed. For step 0, the first."""
+        index = max(0, bisect_left(self._boot_starts, step, key=lambda start: start[0]) - 1)
+        if self._boot_starts:
+            self.step, self.boot, self._previous_journal_content = self._boot_starts[index]
+            del self._boot_starts[index:], self.results[index:]
+        self.node, self.last_step_entries, self.sent_messages = None, [], []
 
     def abandon_boot(self, reason: str) -> None:
         """Skips the rest of this boot."""
@@ -221,15 +233,15 @@ class BoardReplay:
             self._previous_journal_content = self._previous_journal_content | self.boot.journal_values
         self.boot, self._step_in_boot, self._compared_bytes = boot, 0, 0
         self._resolver = MessageResolver(self.message_store)
-        step_count = len(boot.steps)
+        step_count, last_ms = len(boot.steps), max(boot.last_ms, boot.recorded_ms)
         result = BootReplayResult(
-            self.record.name, boot.number, step_count, 0, boot.input_count, boot.recorded_ms, boot.last_ms
+            self.record.name, boot.number, step_count, 0, boot.input_count, boot.recorded_ms, last_ms
         )
         self.results.append(result)
         if boot.gap_offset is not None:
             result.why = f"pieces of its recording are missing after {boot.recorded_ms} ms"
         if boot.stored_state is None:
-            if boot.last_ms > MAX_SILENT_BOOT_MS:
+            if last_ms > MAX_SILENT_BOOT_MS:
                 result.why = result.why or "nothing of its recording arrived"
             return
         # Use the recorded values, and take the others from the previous boot's journal.
@@ -246,6 +258,8 @@ class BoardReplay:
         for kind in (schema.TRAP, schema.DESCRIBE, schema.TELEMETRY_ACK):
             self.node.handle(kind, ignore_message)
         self._last_matching_step = self.step
+        if not self.keeps_events:
+            self.events_by_boot.clear()
         self._boot_events = self.events_by_boot[boot.number] = []
         if self.on_boot is not None:
             self.on_boot(self)
@@ -356,7 +370,11 @@ class BoardReplay:
         if self.current_result.difference is not None:
             return
         replayed_events = self.events_by_boot[boot.number]
-        for position, array in enumerate(decode_event_arrays(b"".join(replayed_events))):
+        batches = (
+            replayed_events[start : start + EVENT_BATCH_SIZE]
+            for start in range(0, len(replayed_events), EVENT_BATCH_SIZE)
+        )
+        for position, array in enumerate(array for batch in batches for array in decode_event_arrays(b"".join(batch))):
             recorded = boot.events.get(array[SEQUENCE_INDEX])
             if recorded is None or recorded.kind in UNREPLAYED_EVENTS or _is_same_event(recorded, array):
                 continue
@@ -455,6 +473,8 @@ class RunReplay:
             name: BoardReplay(record, recording.contents, recording.by_events)
             for name, record in recording.boards.items()
         }
+        for board in self.boards.values():
+            board.keeps_events = recording.events_on_disk is None
 
     def board(self, name: str) -> BoardReplay:
         if name not in self.boards:

@@ -25,14 +25,10 @@ class ReplayStepper:
     """A position in one board's replay. board: the replayed board after `step` steps."""
 
     def __init__(self, recording: Recording, board_name: str) -> None:
-        self._recording = recording
-        self._time_converter = TimeConverter(recording.history)
+        self._time_converter = TimeConverter(recording.history, recording.events_on_disk)
         self._board_name = board_name
-        self._rewind()
-
-    def _rewind(self) -> None:
-        self._replay = RunReplay(self._recording)
-        self.board: BoardReplay = self._replay.board(self._board_name)
+        self._replay = RunReplay(recording)
+        self.board: BoardReplay = self._replay.board(board_name)
 
     @property
     def step(self) -> int:
@@ -60,7 +56,7 @@ class ReplayStepper:
                     self._replay.abandon_blocked_boots([self.board])
 
     def step_back(self) -> bool:
-        """Goes back one step by replaying from the first boot. Returns False if there is no earlier step."""
+        """Goes back one step by replaying its boot again. Returns False if there is no earlier step."""
         if self.step <= 1:
             return False
         self.go_to_step(self.step - 1)
@@ -69,7 +65,7 @@ class ReplayStepper:
     def go_to_step(self, step: int) -> bool:
         """Goes to just after this step. Returns False if the recording ends before it."""
         if step < self.step or (step == self.step and self.board.node is None):  # past the end, the state is gone
-            self._rewind()
+            self.board.rewind_to_boot_of(step)
         while self.step < step:
             if not self.step_forward():
                 return False
@@ -81,7 +77,7 @@ class ReplayStepper:
         Returns False if the recording ends earlier. Raises UsageError if the board's first step is later.
         """
         if self._is_past_time(at_s):
-            self._rewind()
+            self.board.rewind_to_boot_of(0)
         while self.step_forward():
             if self._is_past_time(at_s):
                 if not self.step_back():

@@ -33,10 +33,21 @@ def replay_summary(recording: Recording, replay: RunReplay, results: Sequence[Bo
         "boards": list(recording.boards),
         "first": f"{differences[0].step} of {differences[0].board}" if differences else None,
         "differences": [to_json_value(asdict(difference)) for difference in differences],
-        "violated": violated_checks(recording, replay),
+        "violated": _find_violated_checks(recording, replay, has_differences=bool(differences)),
         "torn": recording.truncation_reason,
         "boots": boots,
     }
+
+
+def _find_violated_checks(recording: Recording, replay: RunReplay, *, has_differences: bool) -> list[str] | None:
+    """A long run is not judged again. Its own verdict holds if the replay made the same events; else this is None."""
+    if recording.events_on_disk is None:
+        return violated_checks(recording, replay)
+    if has_differences:
+        return None
+    return [
+        check["name"] for check in checkers.load_verdict(recording.folder)["checks"] if check["verdict"] == "invalid"
+    ]
 
 
 def violated_checks(recording: Recording, replay: RunReplay) -> list[str]:

@@ -1,0 +1,64 @@
+"""Picks the metrics of run_summary.py from the verdict of a run that is too long to load. It computes no figure.
+
+A verdict has the figures that were added up piece by piece, with percentiles to three digits. Means, traffic, and the
+delays between votes need all events at once, so such a run does not have them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from ...config.campaign.record_size import WINDOW_EVENTS
+from ...history.folder import count_events
+from ...history.integrity import VERDICT, read_verdict
+from .distribution import Duration, Figure, duration_percentile
+from .run_summary import TAIL_PERCENTILES, round_figure, summarise_overall
+
+MIN_UNLOADED_EVENTS = 2 * WINDOW_EVENTS
+
+
+def summarise_long_run(folder: Path) -> dict[str, Figure] | None:
+    """Metric -> its value. None if the run is short enough to load, or was not judged in pieces."""
+    if not (folder / VERDICT).exists() or count_events(folder) < MIN_UNLOADED_EVENTS:
+        return None
+    verdict = read_verdict(folder)
+    return summarise_verdict(verdict["metrics"]) if "pieces" in verdict else None
+
+
+def summarise_verdict(metrics: Mapping[str, Any]) -> dict[str, Figure]:
+    figures = summarise_overall(metrics["overall"])
+    summaries = {f"operation_{name}": summary for name, summary in metrics["operation_ms"].items()}
+    for stem, summary in (summaries | {"rumour_to_all": metrics["overall"]["spread_ms"]}).items():
+        figures[f"{stem}_ms"] = _pick_statistic(summary, "p50")
+        figures |= {f"{stem}_p{rank}_ms": _pick_statistic(summary, f"p{rank}") for rank in TAIL_PERCENTILES}
+    figures["longest_spread_ms"] = _pick_statistic(metrics["overall"]["spread_ms"], "max")
+    for name in ("commit", "takeover"):
+        figures[f"failover_{name}_ms"] = _pick_statistic(metrics.get("failover", {}).get(f"{name}_ms", {}), "p50")
+
+    # The others have one value for each fault.
+    faults = metrics["faults"]
+    store, log = ([row["catch_up"][name] for row in faults] for name in ("store", "log"))
+    log_outages, store_outages = ([row["during"]["outage"][name] for row in faults] for name in ("log", "gossip"))
+    outages = log_outages if metrics["overall"]["latency_ms"]["log"]["count"] else store_outages
+    for name, documents, percent in (
+        ("heal_to_agreement_ms", store, 50),
+        ("longest_catch_up_ms", store, 100),
+        ("heal_to_log_catch_up_ms", log, 50),
+        ("log_outage_ms", log_outages, 50),
+        ("store_outage_ms", store_outages, 50),
+        ("fault_unavailable_ms", outages, 50),
+        ("longest_outage_ms", outages, 100),
+    ):
+        duration = duration_percentile(map(Duration.from_json, filter(None, documents)), percent)
+        figures[name] = Figure(*duration) if duration else None
+    return {name: round_figure(figure) for name, figure in figures.items() if figure}
+
+
+def _pick_statistic(summary: Mapping[str, Any], name: str) -> Figure | None:
+    """summary: as `summarise_durations` returns it."""
+    if not summary.get("count"):
+        return None
+    is_lower_bound = name in summary.get("more_than", ())
+    return Figure(summary[name], is_lower_bound, "uncertain" in summary, "at_most" in summary and not is_lower_bound)
