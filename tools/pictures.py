@@ -40,7 +40,7 @@ BROWNOUT = (sys.executable, "-m", "brownout")
 PAGE_WIDTH, PIXELS_PER_POINT, WEBP_QUALITY = 900, 1.5, 75
 MARGIN = 8
 # Left out, to keep the pictures small and free of this machine's paths.
-OMITTED_PARTS = "p.about, #first ~ .broken, #waits, #waits + figure, #lanes, .save"
+OMITTED_PARTS = "p.about, #bug ~ .broken, #commands, #waits, #waits + figure, #lanes, .save"
 QUOTED_DEMO_LINE = re.compile(r"valid +(agreement|durability|faults) |spread |VALID ")
 DEMO_SECTION = re.compile(r"(<!-- demo: [^>]*>\n).*?(<!-- /demo -->)", re.DOTALL)
 NEXT_FRAMES = "new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))"
@@ -174,13 +174,13 @@ def take_pictures(runs_folder: Path, profile: Path) -> None:
         browser.open(demo_report.as_uri())
         save_pictures(browser, "demo", ".verdict", "#convergence ~ .wide")
         browser.open(raft_report.as_uri())
-        save_pictures(browser, "report", ".verdict", "#timeline")
+        save_pictures(browser, "report", ".verdict", "#bug")
         browser.open(search_report.as_uri())
         save_pictures(browser, "power-cuts", ".verdict", "#writes")
         with serve_runs(demo_report.parent.parent) as address:
             browser.open(f"{address.rstrip('/')}/run/{demo_report.parent.name}")
-            browser.wait_until("document.querySelector('.most td')")
-            save_pictures(browser, "live", ".replicas .strip", ".most tbody tr:nth-child(4)")
+            browser.wait_until("document.querySelector('#room .node')")
+            save_pictures(browser, "live", ".room", ".replicas .strip")
 
 
 def main() -> None:

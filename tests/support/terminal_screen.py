@@ -13,7 +13,9 @@ import termios
 from collections.abc import Callable
 from pathlib import Path
 
+import mutants
 from cli_runner import BROWNOUT_ARGV
+from patched_firmware import copy_firmware_with_bug
 
 TIMEOUT_S = 300.0
 TOKEN_PATTERN = re.compile(r"\x1b\[([0-9;?]*)([A-Za-z])|(.)", re.DOTALL)
@@ -68,3 +70,20 @@ def run_on_terminal(
 def closing_lines(lines: list[str]) -> list[str]:
     """Those after the last progress bar."""
     return lines[max((index + 1 for index, line in enumerate(lines) if "━" in line), default=0) :]
+
+
+def run_known_bug(name: str, folder: Path) -> list[str]:
+    """Runs the seed that finds the bug on a terminal, and returns the lines. The run is saved in `folder`/runs."""
+    mutant = mutants.read_mutant(name)
+    copy_firmware_with_bug(folder / "bug", name)
+    own_campaign = mutants.CAMPAIGNS_FOLDER / f"{mutant.campaign}.toml"
+    if own_campaign.exists():
+        (folder / own_campaign.name).write_text(own_campaign.read_text())
+    campaign = own_campaign.name if own_campaign.exists() else mutant.campaign
+    seed = mutants.parse_table_rows(mutants.MUTANTS_PAGE.read_text())[name].split("|")[5].strip()
+    exit_code, lines = run_on_terminal("explore", campaign, "--seed", seed, "--firmware", "bug", folder=folder)
+    if exit_code != 1:  # the page of known bugs is older than the search
+        seed = str(mutants.hunt_until_confirmed(mutant, 10_000, 240).seeds)
+        exit_code, lines = run_on_terminal("explore", campaign, "--seed", seed, "--firmware", "bug", folder=folder)
+    assert exit_code == 1, lines
+    return lines

@@ -9,9 +9,8 @@ from pathlib import Path
 
 import mutants
 import pytest
-from patched_firmware import copy_firmware_with_bug
 from proofs import require_proof
-from terminal_screen import closing_lines, run_on_terminal
+from terminal_screen import closing_lines, run_known_bug
 
 # No command gives the voters other weights, so the bugs that need them cannot be shown on a terminal.
 NAMES = [mutant.name for mutant in mutants.read_catalogue() if not mutant.weights]
@@ -20,23 +19,6 @@ RAW_CODE_PATTERN = re.compile(
     r"\b(operation|status|state|journal|cause|type|board|writer|proposer|coordinator|origin) \d+\b(?! of|\))"
     r"|round -1|\b(None|True|False)\b|\b[0-9a-f]{16}\b|stamp \d|\['|\b[a-z]+_(id|ns)\b"
 )
-
-
-def run_known_bug(name: str, folder: Path) -> list[str]:
-    """Runs the seed that finds the bug on a terminal, and returns the lines. The run is saved in `folder`/runs."""
-    mutant = mutants.read_mutant(name)
-    copy_firmware_with_bug(folder / "bug", name)
-    own_campaign = mutants.CAMPAIGNS_FOLDER / f"{mutant.campaign}.toml"
-    if own_campaign.exists():
-        (folder / own_campaign.name).write_text(own_campaign.read_text())
-    campaign = own_campaign.name if own_campaign.exists() else mutant.campaign
-    seed = mutants.parse_table_rows(mutants.MUTANTS_PAGE.read_text())[name].split("|")[5].strip()
-    exit_code, lines = run_on_terminal("explore", campaign, "--seed", seed, "--firmware", "bug", folder=folder)
-    if exit_code != 1:  # the page of known bugs is older than the search
-        seed = str(mutants.hunt_until_confirmed(mutant, 10_000, 240).seeds)
-        exit_code, lines = run_on_terminal("explore", campaign, "--seed", seed, "--firmware", "bug", folder=folder)
-    assert exit_code == 1, lines
-    return lines
 
 
 @pytest.mark.parametrize(

@@ -106,7 +106,7 @@ def test_events_and_cuts_are_drawn_promptly(browser: Browser, tmp_path: Path) ->
         start_s = time.monotonic()
         browser.wait_until("document.querySelector('[data-board=b2]').dataset.state === 'off'", timeout_s=5)
         assert time.monotonic() - start_s < MAX_CUT_DISPLAY_DELAY_S
-        assert browser.evaluate("document.querySelector('[data-board=b2]').innerText").count("no power") == 1
+        assert browser.evaluate("document.querySelector('[data-board=b2]').textContent").count("no power") == 1
         assert browser.evaluate("document.querySelector('#f-up b').textContent") == "4 of 5"
         _assert_keyboard_accessible(browser)
         _assert_charts_fit_phone_width(browser)
@@ -164,7 +164,7 @@ def _assert_keyboard_accessible(browser: Browser) -> None:
     )
     assert focusable_count >= 15
     row_counts = browser.evaluate(
-        "(async () => { for (const details of document.querySelectorAll('figure.curve details')) details.open = true;"
+        "(async () => { for (const details of document.querySelectorAll('details')) details.open = true;"
         " await new Promise((done) => setTimeout(done, 900));"
         " return [...document.querySelectorAll('figure.curve tbody')].map((body) => body.rows.length); })()"
     )
@@ -405,3 +405,52 @@ def test_black_box_pages_fit_phone_screen(browser: Browser, tmp_path: Path) -> N
     browser.evaluate("location.hash = document.querySelector('details.other').id")  # as a click on its ring does
     browser.wait_until("document.querySelector('details.other table').checkVisibility()")
     assert browser.errors == []
+
+
+SPLIT = {"groups": [["b1", "b2"], ["b3", "b4", "b5"]]}
+SPLIT["cuts"] = [SPLIT["groups"], SPLIT["groups"][::-1]]
+
+
+@pytest.mark.needs("chromium")
+def test_drawing_shows_sides_power_and_lag_above_folded_tables(browser: Browser, tmp_path: Path) -> None:
+    builder, boards = HistoryBuilder(5), ["b1", "b2", "b3", "b4", "b5"]
+    faults = [
+        {"id": "f01", "kind": "split", "boards": boards, "parameters": SPLIT},
+        {"id": "f02", "kind": "cut", "boards": ["b4"]},
+    ]
+
+    def list_all(selector: str, expression: str) -> str:
+        return f"[...document.querySelectorAll('{selector}')].map((one) => one.{expression}).join()"
+
+    def record(*fault: str) -> None:
+        run_writer.folder.append_fault(builder.record_fault(*fault))
+
+    with serve_runs(tmp_path) as urls:
+        run_writer = LiveRunWriter(tmp_path, builder, plan={"faults": faults})
+        builder.boot()
+        builder.run_operation("put", "k1", "v")
+        run_writer.receive_events(builder.events)
+        browser.open(urls["live"])
+        browser.wait_until("document.querySelectorAll('#room .node.up').length === 5")
+        assert browser.evaluate("document.querySelectorAll('#room .wire').length") == 20
+        record("f01", "split", "applied", *boards)
+        record("f02", "cut", "applied", "b4")
+        known_count = len(builder.events)
+        for number in range(4):
+            builder.run_operation("put", "k1", f"v{number}", board="b3")
+        run_writer.receive_events([event for event in builder.events[known_count:] if event.board in ("b3", "b5")])
+        browser.wait_until(f"{list_all('#room .node.lags .words', 'textContent')} === '4 behind,4 behind'")
+        browser.wait_until(f"{list_all('#room .node.off', 'dataset.node')} === 'b4'")
+        assert browser.evaluate(list_all("#room [data-side]", "dataset.side")) == "b1 b2,b3 b4 b5"
+        assert browser.evaluate(list_all("#in-force", "textContent")) == "f01 split: b1 b2 / b3 b4 b5; f02 cut: b4"
+        assert "f01 split began: b1 b2 / b3 b4 b5" in browser.evaluate("document.querySelector('#news').innerText")
+        assert (
+            browser.evaluate("[...document.querySelectorAll('main table')].some((one) => one.checkVisibility())")
+            is False
+        )
+        for selector in ("#room", "#p-digests", "#news"):
+            assert browser.evaluate(f"document.querySelector('{selector}').getBoundingClientRect().bottom") < 800
+        _assert_page_fits_narrow_screen(browser)
+        record("f01", "split", "healed", *boards)
+        browser.wait_until(f"{list_all('#room [data-side]', 'dataset.side')} === 'b1 b2 b3 b4 b5'")
+        assert browser.errors == []

@@ -10,6 +10,7 @@ import pytest
 from brownout import load_rig, run
 from brownout.checkers import check_run_folder
 from brownout.checkers.analysis.compare import compare_runs
+from brownout.cli.benchmarks import nights
 from brownout.labs.simulated.runs import Simulated
 from brownout.output.report import write_report
 from brownout.output.report.comparison import write_comparison
@@ -17,7 +18,9 @@ from browser import Browser
 from eventful_runs import build_eventful_history, write_run_folder
 from history_builder import event_matcher
 from outage_nights import script_outage_night
+from patched_firmware import run_with_firmware
 from register_nodes import INVENTED_VALUE_BUG, write_node_campaign
+from terminal_screen import run_known_bug
 
 UNFOLD_SECTIONS = (
     "dispatchEvent(new Event('beforeprint'));"
@@ -248,3 +251,69 @@ def test_outage_report_saves_its_timeline(browser: Browser, tmp_path: Path) -> N
     browser.evaluate("document.querySelectorAll('#lanes .save button')[1].click()")
     browser.wait_until("(document.querySelector('#lanes').dataset.saved || '').includes('.png ')")
     assert int(browser.evaluate("document.querySelector('#lanes').dataset.saved").split(" ")[1]) > 3000
+
+
+# Pairs of the picture's labels that cover each other, and labels that leave it.
+MISPLACED_LABELS = """(() => {
+  const picture = document.querySelector('.picture'), frame = picture.getBoundingClientRect();
+  const labels = [...picture.querySelectorAll('text')].map((text) => [text.textContent, text.getBoundingClientRect()]);
+  const cover = (a, b) => a.left < b.right - 2 && b.left < a.right - 2 && a.top < b.bottom - 4 && b.top < a.bottom - 4;
+  return labels.filter(([, box], place) => box.left < frame.left - 1 || box.right > frame.right + 1
+    || box.bottom > frame.bottom + 1
+    || labels.slice(0, place).some(([, other]) => cover(box, other))).map(([text]) => text);
+})()"""
+
+
+@pytest.mark.system
+@pytest.mark.needs("chromium")
+@pytest.mark.parametrize(
+    ("bug", "labels"),
+    [
+        ("lock-not-persisted", ("precommitted A", "cut: b2", "booted with no lock")),
+        ("quorum-of-the-living", ("split: b1 b5 / b2 b3 b4", "prevoted A", "prevote for A")),
+        ("stale-read", ("clients", "put k0", "get k0", "no value")),
+        ("idle-voter-never-polls", ("ran out, and b2 lags behind b3",)),
+    ],
+)
+def test_picture_of_the_bug_opens_the_report(
+    browser: Browser, tmp_path: Path, bug: str, labels: tuple[str, ...]
+) -> None:
+    run_known_bug(bug, tmp_path)
+    browser.open((max((tmp_path / "runs").iterdir()) / "report.html").as_uri())
+    for width, bottom in ((1240, 800), (390, 900)):
+        browser.send_command(
+            "Emulation.setDeviceMetricsOverride", width=width, height=900, deviceScaleFactor=1, mobile=False
+        )
+        browser.evaluate("new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))")
+        assert browser.evaluate("document.querySelector('.picture').getBoundingClientRect().bottom") < bottom
+        assert browser.evaluate("document.documentElement.scrollWidth") <= width
+        assert browser.evaluate(MISPLACED_LABELS) == []
+    browser.send_command("Emulation.clearDeviceMetricsOverride")
+    text = browser.evaluate("document.querySelector('.picture').textContent")
+    assert all(label in text for label in labels), text
+    assert browser.evaluate("document.querySelectorAll('#steps .offence').length") == 1
+    assert browser.evaluate("document.querySelectorAll('#timeline .wide .ring').length") <= 1
+    ticks = "[...document.querySelectorAll('.time-axis')].filter((axis) => axis.checkVisibility())"
+    starts = browser.evaluate(
+        f"{ticks}.map((axis) => Math.round(axis.lastChild.previousSibling.getBoundingClientRect().x))"
+    )
+    assert len(starts) > 1 and len(set(starts)) == 1, "the charts do not share their time axis"
+
+
+@pytest.mark.system
+@pytest.mark.needs("chromium")
+def test_long_run_is_told_by_the_time_of_day(browser: Browser, tmp_path: Path) -> None:
+    nights.write_buggy_firmware(tmp_path / "bug", nights.LATE_BUG)
+    campaign = nights.CAMPAIGN.replace("3900", "620").replace("3660", "540").replace("voters = 5", "voters = 4")
+    (tmp_path / "c.toml").write_text(campaign.replace("[13.0, 18.0]", "[40.0, 50.0]"))
+    run_with_firmware(None, "run", "c.toml", "--rig", "sim", "--seed", "3", "--firmware", "bug", folder=tmp_path)
+    browser.open((max((tmp_path / "runs").iterdir()) / "report.html").as_uri())
+
+    def read_texts(selector: str) -> list[str]:
+        return browser.evaluate(f"[...document.querySelectorAll('{selector}')].map((one) => one.textContent)")
+
+    for selector in ("#steps .when", "#minute + figure .tick", "tr.guilty td:nth-child(3)"):
+        assert read_texts(selector) and all(re.fullmatch(r"\d\d:\d\d:[\d.]+", text) for text in read_texts(selector))
+    (guilty,) = read_texts("#minute + figure text.guilty")
+    assert guilty.endswith(" cut") and f"({guilty})" in read_texts("#first")[0] and guilty in read_texts("tr.guilty")[0]
+    assert read_texts("#commands dt") == ["smaller", "replay", "run again"]

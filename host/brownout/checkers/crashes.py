@@ -104,7 +104,10 @@ def _report_unexplained_failures(run: Run, degrading_faults: list[Outage], findi
         if is_explained or WIFI_MEMORY_ERROR.search(reason):  # the latter ends in a crash, which is reported
             continue
         what = "stopped taking part" if event.kind == "degraded" else "entered safe mode"
-        findings.wrong(f"{event.board} {what} at {run.moment(at_ns)}, and no fault explains that: {reason}", event)
+        findings.wrong(
+            f"{event.board} {what} at {run.moment(run.times.happened_ns(event))}, and no fault explains that: {reason}",
+            event,
+        )
 
 
 def _find_missing_peripherals(run: Run) -> list[str]:

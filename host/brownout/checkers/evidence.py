@@ -312,15 +312,15 @@ def check_field_agreement(
 
     message_template: such as "height {} was decided differently". extra_evidence: takes a height.
     """
-    events_by_height: dict[int, dict[Any, list[BoardEvent]]] = defaultdict(dict)
+    events_by_height: dict[int, dict[Any, dict[str, BoardEvent]]] = defaultdict(dict)  # then by value and board
     for event in events:
-        events_by_height[event.fields["height"]].setdefault(event.fields[field], []).append(event)
+        events_by_height[event.fields["height"]].setdefault(event.fields[field], {}).setdefault(event.board, event)
     for height in sorted(events_by_height):
         if len(events_by_height[height]) > 1:
-            sides = [events_by_height[height][value] for value in sorted(events_by_height[height], key=str)]
+            sides = [[*events_by_height[height][value].values()] for value in sorted(events_by_height[height], key=str)]
             values_text = ", ".join(f"{side[0].board} {side[0].fields[field]}" for side in sides)
             # If one board stands alone against several, it is the one to look at.
-            sizes = [len({event.board for event in side}) for side in sides]
+            sizes = [len(side) for side in sides]
             notes = [ODD_ONE_NOTE if size == 1 and sizes.count(1) == 1 else None for size in sizes]
             findings.wrong(
                 f"{message_template.format(height)}: {values_text}",

@@ -72,6 +72,7 @@ VOTED_LOGS = set(filter_protocols(lambda row: row.acts_as == "vote", PROTOCOLS))
 LOADED = tuple(name for name in PROTOCOLS if name not in DEFAULT_PROTOCOLS)
 DEFAULT_QUORUM_MS = 600  # for the circuit breaker
 DEFAULT_TIMING = {"probe_period_ms": 500, "suspicion_ms": 2000}
+KEPT_HEIGHTS, MOST_CONFLICTS = 512, 20  # of the live page, when it still looked for conflicts itself
 MOST_VALUES = 2_000  # per sample
 PARTS = (("style", "css"), ("fit", "js"), ("pens", "js"), ("theme", "js"))  # the parts of an HTML page
 SHIPPED = {name: protocol.votes for name, protocol in PROTOCOLS.items() if protocol.votes}

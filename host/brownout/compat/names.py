@@ -23,6 +23,8 @@ NAMES = expand_rows(
         " cli.common.to_type=format_shell_command",
         "cli.progress": "cli.common.LiveProgress cli.common.SAY_EVERY_S=PRINT_INTERVAL_S",
         "cli.replay_output": "cli.replay.LONGEST_VALUE=MAX_VALUE_CHARS",
+        "search.failure_oracle": "sim.shrink.SLOWER=RIG_SLOWDOWNS sim.shrink.rig_of_try=rig_for_attempt",
+        "util.micropython": "firmware_build.COMPILE_WITHIN_S=COMPILE_TIMEOUT_S",
         "search.workers": "sim.explore.AHEAD=TASKS_PER_WORKER sim.explore.DASK_WITHIN_S=DASK_TIMEOUT_S"
         " sim.explore.DaskWorkers sim.explore.Processes=ProcessPoolWorkers sim.explore.ThisProcess=InProcessWorker"
         " sim.explore.Workers",
@@ -45,6 +47,7 @@ NAMES = expand_rows(
         " drivers.virtual_cable.KINDS=CABLE drivers.virtual_conditions.KINDS=CONDITIONS"
         " drivers.virtual_power.KINDS=POWER drivers.virtual_storage.KINDS=STORAGE fault_kinds.CONDITIONS"
         " fault_kinds.TRAP_ACTIONS fault_kinds.TRAP_POINTS injector.FaultLife live.picture.Seen"
+        " live.picture.KEPT_HEIGHTS live.picture.MOST_CONFLICTS"
         " live.picture.VOTED_LOGS mqtt_connection.REFUSED mqtt_connection.SILENT_PINGS"
         " report.comparison.PARTS report.figures.seconds rig.BENCH_TABLES rig.SHAPES sim.bed.SimBed"
         " sim.board.MAINTAIN_TICKS sim.exhaustive.Local sim.exhaustive.Member sim.flight.RecordedSimBed"

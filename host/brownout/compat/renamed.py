@@ -318,7 +318,7 @@ RENAMED = {
     " cluster_of=cluster_id_for_seed",
     "hardware.flashing.board_image": "FEWEST_BLOCKS=MIN_BLOCKS journal_image=build_journal_image"
     " littlefs_image=build_littlefs_image read_image=read_littlefs_image",
-    "hardware.flashing.build": "COMPILE_WITHIN_S=COMPILE_TIMEOUT_S ENTRY=ENTRY_FILES FLAGS=COMPILER_FLAGS"
+    "hardware.flashing.build": "ENTRY=ENTRY_FILES FLAGS=COMPILER_FLAGS"
     " WORKERS=COMPILE_WORKER_COUNT build=build_firmware"
     " build_firmware(own=custom_protocols,whole=unstripped)",
     "hardware.flashing.chip_image": "Done=WrittenImages FAMILY=ESP32_IMAGE_OFFSETS PICO=RP2_CHIPS"
@@ -772,7 +772,7 @@ RENAMED = {
     " Server=LiveServer address=server_url listen=open_listening_socket"
     " open_listening_socket(bind=bind_address) serve=serve_runs_folder"
     " serve_runs_folder(base=runs_folder,say=print_line,terminal=is_terminal)",
-    "output.live.state": "EVERYTHING_ELSE=WILDCARD_ENDPOINT IN_FORCE=ACTIVE_STAGES KEPT_HEIGHTS=MAX_STORED_HEIGHTS"
+    "output.live.state": "EVERYTHING_ELSE=WILDCARD_ENDPOINT IN_FORCE=ACTIVE_STAGES"
     " LiveState.advance=advance_time_to LiveState.changes=pop_changes"
     " LiveState.curves=time_series LiveState.different=distinct_digest_count"
     " LiveState.event=on_event LiveState.fault=on_fault LiveState.gap=on_gap"
@@ -780,7 +780,7 @@ RENAMED = {
     " LiveState.on_manifest(document=manifest) LiveState.on_plan(document=plan)"
     " LiveState.on_verdict(document=verdict) LiveState.operation=on_operation"
     " LiveState.plan=on_plan LiveState.state=set_run_state LiveState.told=log_line_count"
-    " LiveState.verdict=on_verdict MOST_CONFLICTS=MAX_CONFLICTS MOST_LINES=MAX_LOG_LINES"
+    " LiveState.verdict=on_verdict MOST_LINES=MAX_LOG_LINES"
     " POWER_GONE_AT_ONCE=IMMEDIATE_POWER_LOSS_KINDS Picture=LiveState TOLD=LOGGED_EVENTS"
     " UNTOLD=UNLOGGED_FIELDS",
     "output.live.terminal": "COLOURS=VERDICT_COLOURS HEIGHTS=MAX_VOTE_ROWS LINES=MAX_LOG_LINES"
@@ -798,8 +798,8 @@ RENAMED = {
     " ViewerQueue.offer=enqueue ViewerQueue.wait_for_messages(within_s=timeout_s)"
     " ViewerQueue.wake=wake_waiter",
     "output.live.votes": "Ballot=VoteTable Decision=DecisionUpdate"
-    " DecisionUpdate(contradicts=conflict,first=is_first,took_ms=latency_ms)"
-    " DecisionUpdate.contradicts=conflict DecisionUpdate.first=is_first"
+    " DecisionUpdate(first=is_first,took_ms=latency_ms)"
+    " DecisionUpdate.first=is_first"
     " DecisionUpdate.took_ms=latency_ms KEPT=MAX_STORED_DECISIONS MOST_ROWS=MAX_ROWS"
     " NOTHING=NIL_LABEL Subject=VoteSubject VoteTable(names=board_names)"
     " VoteTable.counts=has_consecutive_subjects VoteTable.decides=has_decisions"
@@ -916,17 +916,17 @@ RENAMED = {
     " simpler=simpler_faults unhurried=stretch_campaign until=truncate_campaign"
     " without=remove_board",
     "search.regression": "seeds_of=regression_seeds",
-    "search.shrink": "AS_RECORDED=EXPLICIT_VARIANTS ENOUGH=REQUIRED_FAILURE_RATE FINISHED_CHECKS=END_OF_RUN_CHECKS"
-    " FailureOracle(need=required_failures,tries=simulation_count,until=deadline_s)"
+    "search.failure_oracle": "FailureOracle(need=required_failures,tries=simulation_count,until=deadline_s)"
     " FailureOracle.ask_more=increase_required_failures FailureOracle.count=count_failures"
     " FailureOracle.count_failures(stop=stop_early) FailureOracle.need=required_failures"
     " FailureOracle.over=is_out_of_time FailureOracle.tries=simulation_count"
     " FailureOracle.until=deadline_s FailureOracle.violates=still_violates"
+    " rig_for_attempt(number=attempt_index)",
+    "search.shrink": "AS_RECORDED=EXPLICIT_VARIANTS ENOUGH=REQUIRED_FAILURE_RATE FINISHED_CHECKS=END_OF_RUN_CHECKS"
     " NEAREST_CHECKS=ROOT_CAUSE_CHECKS Oracle=FailureOracle SEEDS=SEED_COUNT"
-    " SHORT_CHECKS=SHORT_CHECK_LIMITS SLOWER=RIG_SLOWDOWNS Shrinker=CampaignShrinker"
+    " SHORT_CHECKS=SHORT_CHECK_LIMITS Shrinker=CampaignShrinker"
     " Shrunk=ShrinkResult UNHURRIED=STRETCH_FACTORS UNHURRIED_AT_MOST_S=MAX_STRETCHED_S"
-    " rig_for_attempt(number=attempt_index) rig_of_try=rig_for_attempt shrink=shrink_run"
-    " size=campaign_size violated=violated_checks",
+    " shrink=shrink_run size=campaign_size violated=violated_checks",
     "search.swarm": "CONVERGE_WITHIN_S=CONVERGE_TIMEOUT_S CORE_MARGIN_S=MINORITY_OUTAGE_MARGIN_S"
     " CORE_SHARE=MINORITY_OUTAGE_PROBABILITY Drawn=SwarmRun FACTORS=TIMING_FACTORS"
     " FOR_MALICE=BYZANTINE_SELECTORS LEAST_VOTERS=MIN_VOTERS LEAST_WITH_MALICE=MIN_BYZANTINE_VOTERS"

@@ -191,7 +191,7 @@ class WebApp:
             "base": str(self.registry.runs_folder),
             "newest": newest_run_name,
         }
-        return self._render_page("run.html", "plots.js", "live.js", **context)
+        return self._render_page("run.html", "plots.js", "room.js", "live.js", **context)
 
     async def serve_report(self, request: Request) -> Response:
         follower = await anyio.to_thread.run_sync(self.registry.get_follower, request.path_params["name"])

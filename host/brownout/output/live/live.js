@@ -4,8 +4,9 @@ const main = document.querySelector("main");
 const seen = (id) => document.getElementById(id);
 let picture = null, drawing = false, paused = false, arrived = [], over = false, source = null;
 const dirty = new Set();
-const PARTS = ["run", "firmware", "totals", "boards", "links", "votes", "faults", "conflicts", "curves", "lines"];
+const PARTS = ["run", "firmware", "room", "news", "totals", "boards", "links", "votes", "faults", "curves", "lines"];
 const CURVES_EVERY_MS = 400; // the most expensive to draw, and they have one point per second
+const MOST_NEWS = 5;
 const MOST_FAULTS = 24; // with more faults, only the latest and the next few are shown
 const MARKS = { working: "up", "not working": "off", "not heard": "unheard" };
 let curvesDrawn = 0, brokenDrawn = "";
@@ -28,6 +29,12 @@ const natural = (a, b) => a.localeCompare(b, "en", { numeric: true });
 const names = () => Object.keys(picture.boards).sort(natural);
 const inForce = () => Object.values(picture.faults).filter((fault) => ["applied", "proven", "unproven"].includes(fault.stage));
 const hasBegun = (fault) => fault.stage !== "to come";
+const nameFault = (fault) => `${fault.id} ${fault.kind.replaceAll("_", " ")}`;
+const elapsed = (s) => s < 600 ? `${s.toFixed(1)} s` : new Date(s * 1000).toISOString().slice(11, 19);
+const tellNews = ({ who, what, text }) => ({
+  "none": "Nothing has happened yet.", "fault applied": `${text} began: ${who}`, "fault healed": `${text} ended`, "fault unproven": `${text} is not proven`,
+  "figures": `${who}: ${text?.replaceAll("   ", ", ") || "nothing to measure"}`, "violation": `${who}: ${text}`, "degraded": `${who} stopped taking part: ${text}`,
+})[what] ?? text;
 function fill(id, rows, empty) {
   const body = seen(id).querySelector("tbody");
   if (!rows.length) {
@@ -56,6 +63,7 @@ function take(change, whole) {
   }
   for (const name of whole || begins ? PARTS : Object.keys(change)) dirty.add(name);
   if (dirty.has("faults") || dirty.has("boards") || dirty.has("curves")) dirty.add("totals");
+  if (["run", "boards", "links", "faults", "digests"].some((name) => dirty.has(name))) dirty.add("room");
   if (dirty.has("faults")) { dirty.add("curves"); dirty.add("links"); }
   if (change.newest && change.newest.received_unix_ms && !whole) arrived.push(change.newest);
   schedule();
@@ -106,6 +114,9 @@ function marks(told, what, voters) {
 function fit() {
   const decides = picture.votes.some((ballot) => ballot.decides), heights = picture.votes.some((ballot) => ballot.of === "height");
   for (const id of ["f-rate", "p-decisions"]) seen(id).hidden = !decides;
+  // One chart stands beside the drawing: that of convergence, if the boards' states converge.
+  const place = picture.run.converges ? seen("p-latency") : seen("p-digests");
+  if (place.previousElementSibling !== seen("p-decisions")) { place.before(seen("p-decisions")); dirty.add("curves"); }
   seen("f-height").hidden = !heights;
   for (const id of ["f-digests", "p-digests"]) seen(id).hidden = !picture.run.converges;
   seen("p-latency").querySelector("figcaption span").hidden = !picture.votes.some((ballot) => ballot.decides && ballot.proposes);
@@ -122,8 +133,7 @@ function ballotTable(ballot) {
     ...ballot.votes.map((name) => [title(name)]), ...(ballot.decides ? [["Decided"], [ballot.proposes ? "Took" : ""]] : [])];
   for (const [text, style] of columns) { const th = document.createElement("th"); th.scope = "col"; th.textContent = text; th.className = style || ""; head.append(th); }
   for (const told of ballot.rows) {
-    const row = body.insertRow(), values = new Set(Object.values(told.decided));
-    row.className = values.size > 1 ? "conflict" : "";
+    const row = body.insertRow();
     row.dataset.subject = told.subject;
     cell(row, told.subject, whole);
     if (ballot.rounds) cell(row, told.round, "number");
@@ -132,7 +142,7 @@ function ballotTable(ballot) {
     if (!ballot.decides) continue;
     cell(row, marks(told.decided, "decided", voters));
     const took = told.took_ms === null ? (ballot.proposes ? null : "") : told.took_ms + " ms";
-    cell(row, values.size > 1 ? "decided differently" : took, "tight", [...values].join(", "));
+    cell(row, took, "tight");
   }
   if (!ballot.rows.length) cell(body.insertRow(), "No votes yet.", "rest").colSpan = columns.length;
   return table;
@@ -148,11 +158,14 @@ const drawers = {
     const untested = run.checks.filter((check) => !check.tested).map((check) => check.name);
     const passed = untested.length ? `${run.checks.length - untested.length} checks are valid; not tested: ${untested.join(", ")}` : `all ${run.checks.length} checks are valid`;
     const brief = (check) => picture.firmware && check.verdict === "invalid" ? `${check.name}: violated, see below` : `${check.name}: ${check.detail}`;
+    const tellViolation = (one) => `${one.check} at ${one.at_s.toFixed(1)} s, ${one.when}: ${one.detail}`;
+    const later = broken.filter((check) => check.verdict === "invalid" && check.name !== run.violations[0]?.check).map((check) => check.name);
+    const others = later.length ? [`Also violated: ${later.join(", ")}`] : [];
     seen("summary").textContent = run.verdict
-      ? broken.length ? broken.map(brief).join("\n") : passed
+      ? run.violations.length ? [tellViolation(run.violations[0]), ...others].join("\n") : broken.length ? broken.map(brief).join("\n") : passed
       : run.reason ? run.reason : { starting: "the boards are starting", running: picture.firmware ? "faults are being injected" : "faults and load are being applied", judging: "the checks are running", abandoned: "the host process is gone; run brownout heal to restore the rig", interrupted: "stopped early", ended: "" }[run.state];
     if (!run.verdict && run.judged_s !== null && state === "going") {
-      const lines = run.violations.map((one) => `${one.check} at ${one.at_s.toFixed(1)} s, ${one.when}: ${one.detail}`);
+      const lines = run.violations.map(tellViolation);
       if (lines.length) { seen("state").className = "verdict invalid"; seen("verdict").textContent = "invalid so far"; }
       else if (run.why_not_valid) { seen("state").className = "verdict unknown"; seen("verdict").textContent = "unknown so far"; }
       seen("summary").textContent = [lines.join("\n") || run.why_not_valid || "valid so far", ...run.mishaps].join("\n");
@@ -188,7 +201,7 @@ const drawers = {
       const board = firmware.boards[name] || { state: "not heard", sign: "never", starts: 0, said: "" }, row = document.createElement("tr");
       row.dataset.board = name;
       cell(row, name, "tight");
-      cell(row, element("i", MARKS[board.state] || "away"), "state" + (board.state === "not working" ? " conflict" : "")).append(board.state);
+      cell(row, element("i", MARKS[board.state] || "away"), "state" + (board.state === "not working" ? " alarm" : "")).append(board.state);
       cell(row, board.sign, "number tight");
       cell(row, board.starts, "number");
       cell(row, board.said, "rest mono");
@@ -207,7 +220,6 @@ const drawers = {
     figure("f-rate", rate.toFixed(1));
     figure("f-digests", different || "–", different > 1 ? "warn" : "");
     figure("f-faults", inForce().length, inForce().length ? "warn" : "");
-    figure("f-conflicts", totals.conflicts, totals.conflicts ? "alarm" : "");
     figure("f-events", totals.received);
     figure("f-missing", totals.missing, totals.lost ? "alarm" : totals.missing ? "warn" : "");
     seen("operations").textContent = `${totals.operations} operations sent, ${totals.ok} done, ${totals.fail} refused, ${totals.info} without an answer.`;
@@ -264,7 +276,6 @@ const drawers = {
   // One table per protocol that has votes. The host defines the columns (subjects/protocols/votes.py).
   votes() {
     seen("no-votes").hidden = picture.votes.length > 0 || !picture.run.protocols;
-    seen("votes").closest("section").classList.toggle("whole", picture.votes.some((ballot) => ballot.votes.length > 2));
     seen("votes").replaceChildren(...picture.votes.map(ballotTable));
     fit();
   },
@@ -279,7 +290,7 @@ const drawers = {
       row.dataset.fault = fault.id;
       cell(row, fault.id);
       cell(row, fault.kind + (fault.support ? ", " + fault.support : ""), "tight");
-      cell(row, fault.boards && fault.boards.length ? fault.boards.join(", ") : fault.select || "–");
+      cell(row, fault.targets || fault.select || "–");
       cell(row, fault.stage, "stage " + fault.stage.replace(" ", "-"));
       cell(row, fault.planned_ns === undefined ? `${fault.planned_s.toFixed(3)} s` : seconds(fault.planned_ns), "number tight");
       for (const stage of ["applied", "proven", "healed"]) cell(row, seconds(fault.times[stage]), "number tight");
@@ -287,15 +298,23 @@ const drawers = {
       return row;
     }), "No fault is planned.");
   },
-  conflicts() {
-    seen("conflicting").hidden = !picture.conflicts.length;
-    fill("conflicts", picture.conflicts.map((conflict) => {
-      const row = document.createElement("tr");
-      cell(row, seconds(conflict.at_ns), "number tight");
-      cell(row, conflict.who, "tight");
-      cell(row, conflict.text);
-      return row;
-    }), "");
+  room() {
+    if (picture.firmware) return;
+    const boards = names().map((name) => picture.boards[name]), active = inForce();
+    const lags = findLags(boards, picture.digests || {}, () => { dirty.add("room"); schedule(); });
+    drawRoom(seen("room"), boards, picture.links, lags, picture.run.neighbours);
+    seen("in-force").textContent = active.map((fault) => nameFault(fault) + (fault.targets ? `: ${fault.targets}` : "")).join("; ") || "No fault is active.";
+    seen("in-force").className = active.length ? "active" : "";
+  },
+  news() {
+    const latest = picture.news.slice().sort((a, b) => b.at_ns - a.at_ns).slice(0, MOST_NEWS);
+    seen("news").replaceChildren(...(latest.length ? latest : [{ at_ns: null, what: "none" }]).map((line) => {
+      const item = document.createElement("li"), time = document.createElement("time");
+      time.textContent = line.at_ns === null || !begun() ? "" : elapsed(since(line.at_ns));
+      item.className = ["violation", "fault unproven"].includes(line.what) ? "alarm" : "";
+      item.append(time, tellNews(line));
+      return item;
+    }));
   },
   curves() {
     if (picture.firmware) return;
@@ -303,7 +322,7 @@ const drawers = {
     while (points.length > 1800) picture.curves.delete(points.shift().second);
     const now = points.length ? points.at(-1).second + 1 : 0;
     const shades = Object.values(picture.faults).filter((fault) => fault.times.applied !== undefined).map((fault) => ({
-      from: since(fault.times.applied), to: fault.times.healed === undefined ? now : since(fault.times.healed), style: fault.dark ? "power" : "link",
+      from: since(fault.times.applied), to: fault.times.healed === undefined ? now : since(fault.times.healed), style: fault.dark ? "power" : "link", name: nameFault(fault),
     }));
     const going = picture.run.state === "running";
     if (going) points.splice(0, points.length - NEWEST_S);
@@ -316,7 +335,7 @@ const drawers = {
   lines() {
     fill("lines", picture.lines.slice().reverse().map((line) => {
       const row = document.createElement("tr");
-      row.className = ["conflict", "gap", "crash", "violation"].includes(line.what) ? "conflict" : "";
+      row.className = ["gap", "crash", "violation"].includes(line.what) ? "alarm" : "";
       cell(row, seconds(line.at_ns), "number tight");
       cell(row, line.who, "tight");
       cell(row, line.what, "tight");
@@ -371,7 +390,7 @@ seen("pause").addEventListener("click", pause);
 addEventListener("keydown", (event) => {
   if (event.key === "p" && !event.ctrlKey && !event.metaKey && !event.altKey && !["INPUT", "SELECT"].includes(event.target.tagName)) pause();
 });
-for (const details of document.querySelectorAll("figure.curve details")) details.addEventListener("toggle", () => { dirty.add("curves"); schedule(); });
-new ResizeObserver(() => { if (picture) { dirty.add("curves"); schedule(); } }).observe(main);
+for (const details of document.querySelectorAll("details")) details.addEventListener("toggle", () => { dirty.add("curves"); schedule(); });
+new ResizeObserver(() => { if (picture) { dirty.add("curves").add("room"); schedule(); } }).observe(main);
 connect();
 if (document.hidden) source.addEventListener("snapshot", share, { once: true });

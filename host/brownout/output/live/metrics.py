@@ -33,7 +33,7 @@ METRIC_FAMILIES = (  # type, name, help text, and any labels in addition to RUN_
     (COUNTER, "events_lost", "Upper bound of the events overwritten in the boards' ring buffers"),
     (GAUGE, "events_missing", "Events that have not arrived although later ones of the same boot have"),
     (COUNTER, "decisions", "Heights, keys and transactions decided"),
-    (COUNTER, "conflicts", "Decisions and states that contradict an earlier one of the same height"),
+    (COUNTER, "conflicts", "Violated checks of decisions: `agreement`, or that of another protocol that votes"),
     (GAUGE, "violations", "Checks that have been violated so far"),
     (GAUGE, "check_violated", "1 for each of those checks", "check"),
     (GAUGE, "judging_lag_seconds", "How far the judging is behind the newest event"),
@@ -87,7 +87,7 @@ def _add_run_metrics(families: dict[str, Any], follower: RunFollower, live_state
         add_sample("board_up", board["state"] == "up", name)
         if board["height"] is not None:
             add_sample("board_height", board["height"], name)
-    for name in ("received", "lost", "missing", "decisions", "conflicts"):
+    for name in ("received", "lost", "missing", "decisions"):
         add_sample(METRIC_NAME_BY_TOTAL.get(name, name), totals[name])
     for outcome in ("ok", "fail", "info"):
         add_sample("operations", totals[outcome], outcome)
@@ -96,6 +96,7 @@ def _add_run_metrics(families: dict[str, Any], follower: RunFollower, live_state
     violated = violated if run["verdict"] else [violation["check"] for violation in run["violations"]]
     if run["verdict"] or run["judged_s"] is not None:
         add_sample("violations", len(violated))
+    add_sample("conflicts", len({"agreement", *live_state.votes.tables}.intersection(violated)))
     for name in violated:
         add_sample("check_violated", 1, name)
     if run["behind_s"] is not None and not run["verdict"]:

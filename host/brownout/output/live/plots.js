@@ -1,6 +1,6 @@
 // Time series of a run: small SVG plots in the report's style, each with a table of the same numbers.
 "use strict";
-const PLOT = { height: 150, left: 44, right: 14, top: 10, bottom: 24 }; // the width fills the available space
+const PLOT = { height: 150, left: 44, right: 14, top: 18, bottom: 24 }; // the width fills the available space
 const SVG = "http://www.w3.org/2000/svg";
 const svgNode = (name, attributes, text) => {
   const made = document.createElementNS(SVG, name);
@@ -30,9 +30,12 @@ function drawPlot(figure, points, series, { whole = false, least = 1, shades = [
   const ceiling = Math.ceil(high / step - 1e-9) * step;
   const x = (second) => left + (second - first) / (last - first) * (width - left - right);
   const y = (value) => height - bottom - value / ceiling * (height - top - bottom);
-  for (const { from, to, style } of shades) {
+  let freeX = 0; // a fault's name is left out where it would overlap the one before
+  for (const { from, to, style, name } of shades) {
     const start = Math.max(first, from), end = Math.min(last, to);
     if (end > start) svg.append(svgNode("rect", { x: x(start).toFixed(1), y: top, width: Math.max(1, x(end) - x(start)).toFixed(1), height: height - top - bottom, class: "shade " + style }));
+    const nameX = Math.min(x(start), width - 6.5 * name.length);
+    if (end > start && nameX >= freeX) { svg.append(svgNode("text", { x: nameX, y: top - 5, class: "fault" }, name)); freeX = nameX + 6.5 * name.length + 6; }
   }
   for (let value = 0; value <= ceiling * 1.0001; value += step) {
     svg.append(svgNode("line", { x1: left, x2: width - right, y1: y(value), y2: y(value), class: value ? "grid" : "rule" }));

@@ -1,7 +1,7 @@
 """A run's state so far: its boards, links, votes, faults and curves, built from the lines in its folder.
 
 Pure: takes lines as they are in the files, and returns a snapshot or the changes since the last call. Its size does not
-grow with the run. Must not judge: conflicting decisions are shown, but the verdict is left to the checkers.
+grow with the run. Must not judge: its findings are those that the judge has written to the folder.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import Any
 from brownout_node.core import schema
 
 from ...checkers.analysis.fault_summary import pick_headline_figures
+from ...checkers.analysis.first_violation import describe_affected_boards
 from ...checkers.analysis.store_holdings import StoreContents, read_item
 from ...config.faults.kinds import HOST, POWERS_OFF, SITE_KINDS, kinds_where
 from ...config.faults.kinds import KINDS as FAULT_KINDS
@@ -24,15 +25,24 @@ from ...history.types import DIGEST_CHANGES_KEY, NOT_TESTED, FaultStage, check_s
 from ...subjects.protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS, filter_protocols
 from ...subjects.protocols.votes import VoteStep
 from ..report.convergence import describe_headline_figures
+from ..story.words import ShortNames
 from .firmware import FirmwareStatus
 from .site_links import site_fault_rules
 from .time_series import LatencyHistogram, TimeSeries
 from .votes import VoteTracker
 
 MAX_MISHAPS = 5
-MAX_STORED_HEIGHTS = 512  # heights whose digests are kept, to compare with late reports
-MAX_LOG_LINES = 200
-MAX_CONFLICTS = 20
+MAX_LOG_LINES, MAX_NEWS_LINES = 200, 12
+NEWS_KINDS = (
+    "fault applied",
+    "fault unproven",
+    "fault healed",
+    "figures",
+    "violation",
+    "mishap",
+    "outlook",
+    "degraded",
+)
 ACTIVE_STAGES = (FaultStage.APPLIED, FaultStage.PROVEN, FaultStage.UNPROVEN)
 IMMEDIATE_POWER_LOSS_KINDS = kinds_where(lambda kind: kind.power_effect == POWERS_OFF and not kind.is_stop_delayed)
 MEMBER_STATES = {schema.ALIVE: "alive", schema.SUSPECT: "suspect", schema.DEAD: "dead"}
@@ -56,7 +66,7 @@ UNLOGGED_FIELDS = (
     *("implementation", "version", "firmware", "gossip_number", "locked", "locked_round"),
     *("prevoted", "prevote_round", "precommitted", "precommit_round"),
 )
-TOTAL_KEYS = ("received", "lost", "missing", "gaps", "decisions", "conflicts", "operations", "ok", "fail", "info")
+TOTAL_KEYS = ("received", "lost", "missing", "gaps", "decisions", "operations", "ok", "fail", "info")
 
 
 class LiveState:
@@ -75,9 +85,9 @@ class LiveState:
         self.votes = VoteTracker()
         self.firmware: FirmwareStatus | None = None  # set if the boards run the user's own firmware
         self.links: list[dict[str, Any]] = []
-        self.conflicts: list[dict[str, Any]] = []  # the first few, kept because their log lines scroll away
         self._states: dict[str, dict[str, str | None]] = {}
         self.log_lines: deque[dict[str, Any]] = deque(maxlen=MAX_LOG_LINES)
+        self.news: deque[dict[str, Any]] = deque(maxlen=MAX_NEWS_LINES)
         self.totals: dict[str, Any] = dict.fromkeys(TOTAL_KEYS, 0)
         self.newest_event: dict[str, Any] | None = None
         self.time_series = TimeSeries()
@@ -93,7 +103,6 @@ class LiveState:
         self._stores: dict[str, StoreContents] = {}  # board -> its gossip store, by the events that report changes
         self._digest_errors: dict[str, int] = {}  # board -> how its last own digest differed from that, by lost events
         self._own_converging_protocols: Sequence[str] = ()
-        self._digest_by_height: dict[tuple[str, int], str | None] = {}
         self._invoked_ns: dict[int, int] = {}
         self._evicted_missing_count = 0
         self.log_line_count = 0
@@ -134,6 +143,7 @@ class LiveState:
         self.votes.on_plan(plan)
         self._sites = Sites.from_json(plan["sites"]) if plan.get("sites") else None
         self.run["protocols"] = plan.get("protocols")
+        self.run["neighbours"] = (plan.get("network") or {}).get("neighbours") or None  # None in a full mesh
         self.run["converges"] = bool(
             filter_protocols(lambda protocol: protocol.changes, protocols) or self._own_converging_protocols
         )
@@ -147,6 +157,7 @@ class LiveState:
                     "id": fault.id,
                     "kind": fault.kind,
                     "boards": list(fault.boards),
+                    "targets": describe_affected_boards(entry, fault.boards, len(plan.get("boards", ()))),
                     "select": fault.select,
                     "stage": "to come",
                     "planned_s": fault.at_s,  # campaign time; later stages use the run's clock
@@ -165,6 +176,8 @@ class LiveState:
         ]
         self._dirty_sections.add("run")
         self.update_findings(verdict.get("checks", ()))
+        if (first := verdict.get("first")) and first["at_s"] is not None and self.firmware is None:
+            self.on_news({**first, "type": "violation"})  # a short run, or one that is over, has left no news
         for row in verdict.get("metrics", {}).get("faults", ()) if self.firmware is None else ():
             if "during" in row:  # earlier releases lack it
                 self._show_fault_figures(row["fault"], pick_headline_figures(row))
@@ -185,8 +198,9 @@ class LiveState:
             self.run["why_not_valid"] = None if news["can_be_valid"] else news["text"]
             self._add_log_line(at_ns, "", "outlook", news["text"])
         elif all(news["check"] != violation["check"] for violation in self.run["violations"]):
-            self.run["violations"].append({key: news[key] for key in ("check", "at_s", "when", "detail")})
-            self._add_log_line(at_ns, news["check"], "violation", news["detail"])
+            detail = ShortNames([news["detail"]], self.votes.board_names).shorten(news["detail"])
+            self.run["violations"].append({key: news[key] for key in ("check", "at_s", "when")} | {"detail": detail})
+            self._add_log_line(at_ns, news["check"], "violation", detail)
         self._dirty_sections.add("run")
 
     def _show_fault_figures(self, fault_id: str, figures: Mapping[str, Any]) -> None:
@@ -315,14 +329,6 @@ class LiveState:
             self._record_store(board["name"], line["received_ns"])
         elif protocol in self._own_converging_protocols or filter_protocols(lambda row: row.changes, (protocol,)):
             self._record_state(protocol, board["name"], digest, line["received_ns"])
-        elif fields["height"]:
-            first_digest = self._digest_by_height.setdefault((protocol, fields["height"]), digest)
-            if first_digest != digest:
-                self._record_conflict(
-                    line, f"{protocol} state at height {fields['height']} is {digest}, elsewhere {first_digest}"
-                )
-            if len(self._digest_by_height) > MAX_STORED_HEIGHTS:
-                del self._digest_by_height[next(iter(self._digest_by_height))]
 
     def _on_merged(self, board: dict[str, Any], line: Mapping[str, Any], fields: Mapping[str, Any]) -> None:
         if line["kind"] in ("written", "merged", "forgotten"):  # not a protocol's own NAME_merged
@@ -363,18 +369,9 @@ class LiveState:
         if decision.is_first:
             self.totals["decisions"] += 1
             self.time_series.count_decision(line["received_ns"])
-        if decision.conflict is not None:
-            self._record_conflict(line, decision.conflict)
         if decision.latency_ms is not None:
             self.decision_latency.add(decision.latency_ms)
             self.time_series.record_latency(line["received_ns"], "decision_ms", decision.latency_ms)
-
-    def _record_conflict(self, line: Mapping[str, Any], text: str) -> None:
-        self.totals["conflicts"] += 1
-        if len(self.conflicts) < MAX_CONFLICTS:
-            self.conflicts.append({"at_ns": line["received_ns"], "who": line["board"], "text": text})
-            self._dirty_sections.add("conflicts")
-        self._add_log_line(line["received_ns"], line["board"], "conflict", text)
 
     # Clients, faults, gaps.
 
@@ -394,6 +391,8 @@ class LiveState:
         fault_id, stage, at_ns = line["id"], line["stage"], line["at_ns"]
         entry = self.faults.setdefault(fault_id, {"id": fault_id, "kind": line["kind"], "select": None, "times": {}})
         entry |= {"stage": stage, "boards": list(line["boards"]), "support": line["support"]}
+        planned = vars(self._planned_faults[fault_id]) if fault_id in self._planned_faults else {}
+        entry["targets"] = describe_affected_boards(planned, line["boards"], len(self.boards))
         entry["planned_ns"] = line["planned_ns"]
         entry["times"] = {**entry["times"], stage: at_ns}
         self._dirty_faults.add(fault_id)
@@ -412,9 +411,7 @@ class LiveState:
         self.links = self._affected_links()
         self._dirty_sections.add("links")
         if self.firmware is None or stage in (FaultStage.APPLIED, FaultStage.UNPROVEN):  # an overnight run has hundreds
-            self._add_log_line(
-                at_ns, ", ".join(line["boards"]) or "rig", f"fault {stage}", f"{fault_id} {line['kind']}"
-            )
+            self._add_log_line(at_ns, entry["targets"] or "rig", f"fault {stage}", f"{fault_id} {line['kind']}")
 
     def _update_power_state(self, board: dict[str, Any], line: Mapping[str, Any]) -> None:
         """Updates a board's power state for one stage of a power fault."""
@@ -500,6 +497,9 @@ class LiveState:
 
     def _add_log_line(self, at_ns: int | None, source: str, kind: str, text: str) -> None:
         self.log_lines.append({"at_ns": at_ns, "who": source, "what": kind, "text": text})
+        if kind in NEWS_KINDS:  # kept apart, since the boards' own lines would soon push them out of the log
+            self.news.append(self.log_lines[-1])
+            self._dirty_sections.add("news")
         self._new_line_count += 1
         self.log_line_count += 1
 
@@ -522,7 +522,7 @@ class LiveState:
             "links": self.links,
             "digests": self.digests,
             "lines": list(self.log_lines),
-            "conflicts": self.conflicts,
+            "news": list(self.news),
             "totals": self.totals,
             "newest": self.newest_event,
             "curves": list(self.time_series.points.values()),

@@ -125,7 +125,6 @@ def _render_totals(live_state: LiveState) -> Text:
         f"{live_state.distinct_digest_count()} distinct digests   ",
         style="yellow" if live_state.distinct_digest_count() > 1 else "",
     )
-    text.append(f"{totals['conflicts']} conflicts   ", style="bold red" if totals["conflicts"] else "")
     text.append(f"{totals['received']} events, {totals['missing']} lost or late   ")
     text.append(f"{totals['ok']} of {totals['operations']} operations done")
     return text
@@ -186,9 +185,7 @@ def _votes_table(vote_table: Mapping[str, Any]) -> Table:
         cells += [str(len(row["votes"].get(name, ()))) for name in vote_table["votes"]]
         if decision_columns:
             duration = "" if row["took_ms"] is None else f"{row['took_ms']} ms"
-            has_conflict = len(set(row["decided"].values())) > 1
-            outcome = Text("decided differently", style="bold red") if has_conflict else Text(duration)
-            table.add_row(*map(Text, cells), str(len(row["decided"])), outcome)
+            table.add_row(*map(Text, cells), str(len(row["decided"])), duration)
         else:
             table.add_row(*map(Text, cells))
     return table
@@ -202,7 +199,7 @@ def _faults_table(live_state: LiveState) -> Table:
     for fault in faults if len(faults) <= MAX_FAULTS else faults[max(0, started_count - 5) : started_count + 3]:
         stage = Text(fault["stage"], style=STAGE_COLOURS.get(fault["stage"], ""))
         times = [_format_campaign_time(live_state, fault["times"].get(name)) for name in ("applied", "healed")]
-        boards = " ".join(fault["boards"]) or fault["select"] or ""
+        boards = fault["targets"] or fault["select"] or ""
         table.add_row(fault["id"], fault["kind"], Text(boards), stage, *times, fault.get("figures", ""))
     return table
 
@@ -212,7 +209,7 @@ def _event_log_table(live_state: LiveState) -> Table:
     for column, min_width in zip(table.columns, (10, 6, 14), strict=False):
         column.min_width = min_width  # so that only the last column shrinks
     for line in list(live_state.log_lines)[-MAX_LOG_LINES:]:
-        style = "red" if line["what"] in ("conflict", "gap", "violation") else ""
+        style = "red" if line["what"] in ("gap", "violation") else ""
         cells = (line["who"], line["what"], line["text"])
         table.add_row(_format_campaign_time(live_state, line["at_ns"]), *(Text(cell, style=style) for cell in cells))
     return table

@@ -24,7 +24,6 @@ class DecisionUpdate:
     """What one board's decision adds. latency_ms: the time since its own proposal in the same boot, if it made one."""
 
     is_first: bool
-    conflict: str | None = None
     latency_ms: int | None = None
 
 
@@ -44,7 +43,7 @@ class VoteTable:
         self.has_decisions = any(step.name == DECISION for step in steps)
         self.has_consecutive_subjects = self.subject_fields == HEIGHT_SUBJECT
         self._seen_vote_names: set[str] = set()  # vote names that include a field's value
-        self._decided_values: dict[VoteSubject, str | None] = {}
+        self._decided_subjects: dict[VoteSubject, None] = {}  # the latest, in their order
         self._proposals: dict[VoteSubject, tuple[str, int, int]] = {}
 
     def to_json(self) -> dict[str, Any]:
@@ -88,17 +87,10 @@ class VoteTable:
     def _record_decision(
         self, subject: VoteSubject, value: str | None, line: Mapping[str, Any], row: dict[str, Any] | None
     ) -> DecisionUpdate | None:
-        is_first = subject not in self._decided_values and not self._is_evicted(subject)
-        earlier_value = self._decided_values.get(subject, value)
-        conflict = None
-        if earlier_value != value:
-            conflict = (
-                f"decided {value} at {' '.join(self.subject_fields)} {self.format_subject(subject)},"
-                f" where {earlier_value} was decided"
-            )
+        is_first = subject not in self._decided_subjects and not self._is_evicted(subject)
         if is_first:
-            self._decided_values[subject] = value
-            _evict_oldest(self._decided_values)
+            self._decided_subjects[subject] = None
+            _evict_oldest(self._decided_subjects)
         if row is not None:
             row["decided"][line["board"]] = _abbreviate_value(value)
         proposal, latency_ms = self._proposals.get(subject), None
@@ -107,9 +99,7 @@ class VoteTable:
             del self._proposals[subject]
             if row is not None:
                 row["took_ms"] = latency_ms
-        return (
-            DecisionUpdate(is_first, conflict, latency_ms) if is_first or conflict or latency_ms is not None else None
-        )
+        return DecisionUpdate(is_first, latency_ms) if is_first or latency_ms is not None else None
 
     def format_subject(self, subject: VoteSubject) -> str:
         """Formats a subject for display, with board names instead of numbers."""
@@ -123,8 +113,8 @@ class VoteTable:
         """Whether a subject is older than those that are kept, and so was counted already."""
         return (
             self.has_consecutive_subjects
-            and len(self._decided_values) >= MAX_STORED_DECISIONS
-            and subject < next(iter(self._decided_values))
+            and len(self._decided_subjects) >= MAX_STORED_DECISIONS
+            and subject < next(iter(self._decided_subjects))
         )
 
     def _get_or_add_row(self, subject: VoteSubject) -> dict[str, Any] | None:
@@ -133,7 +123,7 @@ class VoteTable:
         if row is None:
             is_full = len(self.rows) >= MAX_ROWS
             if is_full and (
-                subject < min(self.rows) if self.has_consecutive_subjects else subject in self._decided_values
+                subject < min(self.rows) if self.has_consecutive_subjects else subject in self._decided_subjects
             ):
                 return None
             row = dict.fromkeys(("round", "proposer", "value", "took_ms"))

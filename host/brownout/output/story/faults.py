@@ -75,15 +75,19 @@ def find_fault_before(
     board: the one that broke the rule. boards: all in the proof. has_rebooted: the proof spans a boot of that board.
     """
 
+    board_count = max((len(span.boards) for span in spans), default=0)
+
     def rank(span: FaultSpan) -> tuple[bool, bool, bool, float, float]:
         last_s = at_s if span.until_s is None else min(at_s, span.until_s)
         is_recent = at_s - last_s < MAX_CAUSE_AGE_S
+        # A board needs about as long to get over its own fault as that lasted. This outweighs a later fault on all.
+        is_own = board in span.boards and len(span.boards) < board_count
         is_restart = span.kind in KINDS and bool(KINDS[span.kind].power_effect)
         return (
             has_rebooted and is_restart and board in span.boards,
             is_recent and (board in span.boards or not span.boards),
             is_recent and not set(boards).isdisjoint(span.boards),
-            last_s,
+            last_s + (last_s - span.from_s) * is_own,
             span.from_s,
         )
 

@@ -18,6 +18,7 @@ from typing import Any
 
 import pytest
 from brownout import plan
+from brownout.checkers import check_run_folder
 from brownout.cli import main
 from brownout.config.faults.kinds import KINDS as FAULT_KINDS
 from brownout.errors import UsageError
@@ -103,7 +104,7 @@ def test_live_state_matches_finished_run(tmp_path: Path) -> None:
     assert live_state.totals["received"] == len(history.events) and live_state.totals["missing"] == 0
     assert live_state.totals["operations"] == len(history.operations)
     assert live_state.totals["ok"] == sum(operation.outcome == "ok" for operation in history.operations)
-    assert live_state.totals["conflicts"] == 0
+    assert live_state.run["violations"] == []
     assert sum(point["decisions"] for point in live_state.time_series.points.values()) == len(heights)
     assert {fault_id: fault["stage"] for fault_id, fault in live_state.faults.items()} == {
         fault_id: [record.stage for record in history.faults if record.id == fault_id][-1]
@@ -140,7 +141,7 @@ def test_merged_changes_equal_fresh_snapshot(tmp_path: Path) -> None:
         follower.unsubscribe(client)
         client._loop.close()
     fresh = snapshot_copy(follower.state)
-    for name in ("boards", "faults", "votes", "links", "digests", "lines", "curves", "conflicts", "run"):
+    for name in ("boards", "faults", "votes", "links", "digests", "lines", "curves", "news", "run"):
         assert merged[name] == fresh[name], name
     follower.close()
 
@@ -264,15 +265,18 @@ def test_overwritten_events_are_shown_once(tmp_path):
     assert " 7 lost or late" in console.file.getvalue()
 
 
-def test_conflicts_and_missing_events_are_counted(tmp_path: Path) -> None:
+def test_findings_come_from_the_judge_and_missing_events_are_counted(tmp_path: Path) -> None:
     builder = build_eventful_history(operation_count=60)
     builder.alter_events(event_matcher("b4", "decided", height=20), value_id="f" * 16)
     history = builder.history()
     history.events.remove(next(event for event in history.events if event.board == "b1" and event.sequence == 9))
-    live_state = follow_to_end(write_run_folder(history, tmp_path)).state
-    assert live_state.totals["conflicts"] == 1 and live_state.totals["missing"] == 1
-    (conflict,) = live_state.conflicts
-    assert conflict["who"] == "b4" and "height 20" in conflict["text"]
+    folder = write_run_folder(history, tmp_path)
+    assert follow_to_end(folder).state.run["violations"] == []
+    check_run_folder(folder)
+    live_state = follow_to_end(folder).state
+    (violation,) = live_state.run["violations"]
+    assert violation["detail"] == "height 20 was decided differently: b1 A, b4 B" == live_state.news[-1]["text"]
+    assert live_state.totals["missing"] == 1
 
 
 def test_newest_event_is_sent_once(tmp_path: Path) -> None:
@@ -556,13 +560,14 @@ def test_terminal_view_shows_run(tmp_path: Path) -> None:
     builder = build_eventful_history(operation_count=60)
     builder.alter_events(event_matcher("b4", "decided", height=20), value_id="f" * 16)
     folder = write_run_folder(builder.history(), tmp_path)
+    check_run_folder(folder)
     page = StringIO()
     watch_run(RunFollower(folder), Console(file=page, width=150), once=True)
-    for expected in ("ENDED", "5 of 5 boards up", "1 conflicts", "f02", "blackout", "voter"):
+    for expected in ("INVALID", "5 of 5 boards up", "height 20 was decided differently", "f02", "blackout", "voter"):
         assert expected in page.getvalue(), expected
     lines = StringIO()
     watch_run(RunFollower(folder), Console(file=lines, width=150))
-    assert "fault applied" in lines.getvalue() and "conflict" in lines.getvalue()
+    assert "fault applied" in lines.getvalue() and "violation" in lines.getvalue()
 
 
 def test_invalid_live_arguments_are_rejected(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -34,7 +34,7 @@ def live_ballots(folder: Path) -> dict[str, dict[str, Any]]:
         pass
     follower.poll()
     assert follower.state.run["state"] != "unreadable"
-    assert follower.state.totals["conflicts"] == 0
+    assert follower.state.run["violations"] == []
     follower.close()
     return {ballot["protocol"]: ballot for ballot in follower.state.snapshot()["votes"]}
 
@@ -168,7 +168,7 @@ def test_unreadable_votes_in_plan_raise_error() -> None:
             vote_steps_by_event({"protocols": ["counter"], "sources": {"counter.py": text}})
 
 
-def test_commit_and_abort_count_as_conflict() -> None:
+def test_commit_and_abort_count_as_one_decision() -> None:
     live_state = LiveState()
     live_state.on_manifest({"roster": [[1, "b1", 1], [2, "b2", 1]]})
     live_state.on_plan({"protocols": ["commit"]})
@@ -177,6 +177,6 @@ def test_commit_and_abort_count_as_conflict() -> None:
     live_state.on_event({**header, "board": "b1", "kind": "commit_decided", "fields": decided})
     assert live_state.totals["decisions"] == 1
     live_state.on_event({**header, "board": "b2", "kind": "commit_aborted", "fields": {"coordinator": 1, "number": 5}})
-    assert live_state.totals["decisions"] == 1 and live_state.totals["conflicts"] == 1
-    (conflict,) = live_state.conflicts
-    assert conflict["text"] == "decided no at coordinator number b1 5, where yes was decided"
+    assert live_state.totals["decisions"] == 1
+    (row,) = live_state.votes.to_json()[0]["rows"]
+    assert row["decided"] == {"b1": "yes", "b2": "no"}
