@@ -11,8 +11,7 @@ import pytest
 from brownout.config.rig.sites import Sites
 from brownout.errors import RigError
 from brownout.labs import doctor
-from brownout.labs.virtual import lab as virtual_lab
-from brownout.labs.virtual.lab import LabOptions, VirtualLab
+from brownout.labs.virtual.lab import LabOptions, VirtualLab, _print_warning
 from brownout.util.mosquitto import describe_mosquitto_problem
 from mqtt_helpers import is_listening
 
@@ -47,7 +46,7 @@ def test_doctor_names_the_broker_that_labs_use(tmp_path, monkeypatch, case):
 
 def test_lab_falls_back_and_says_so(tmp_path, monkeypatch, capsys):
     install_mosquitto(tmp_path, monkeypatch, CONFINED)
-    virtual_lab._print_warning.cache_clear()
+    _print_warning.cache_clear()
     with closing(VirtualLab.start(tmp_path / "lab", LabOptions(("b1",), real=True, local_gateway=True))) as lab:
         assert lab.description["mqtt"]["broker"] == "iotcore"
         assert is_listening(lab.broker_address()[1])

@@ -217,3 +217,21 @@ def test_power_switch_enables_all_fault_kinds(ports_dir: Path, tmp_path: Path) -
     assert [(board["board"], board["verdict"]) for board in results] == [
         (f"b{number}", "proven") for number in (1, 2, 3)
     ]
+
+
+@pytest.mark.parametrize("b1_outlet", ["", 'outlet = "own/1"'], ids=["no outlet", "one outlet"])
+def test_jig_resets_boards_without_outlets_in_a_run(tmp_path: Path, b1_outlet: str) -> None:
+    with start_lab(tmp_path / "boards", "b1", "b2", "b3") as lab:
+        labctl = lab.description["labctl"]
+        text = f'jig.reset = ["sh", "-c", "echo $0 >> {tmp_path}/resets; {labctl} reset $0", "{{board}}"]\n'
+        text += '[power.own]\ndriver = "command"\ndevice = "b1"\n'
+        text += "".join(f'{verb} = ["{labctl}", "power", "{verb}", "b1"]\n' for verb in ("on", "off"))
+        for name, outlet in (("b1", b1_outlet), ("b2", ""), ("b3", "")):
+            text += f'[[board]]\nname = "{name}"\nmodel = "virtual"\nmesh = "serial"\n'
+            text += f'port = "{lab.serial_port(name)}"\n{outlet}\n'
+        (tmp_path / "rig.toml").write_text(text)
+        (tmp_path / "c.toml").write_text(
+            '[campaign]\nname = "c"\nvoters = 3\nduration_s = 3\n[[fault]]\nkind = "reset"\nselect = ["b2"]\nat_s = 1\n'
+        )
+        cli_runner.run_brownout("run", "c.toml", "--rig", "rig.toml", code=0, folder=tmp_path)
+    assert (tmp_path / "resets").read_text().split() == [*([] if b1_outlet else ["b1"]), "b2", "b3", "b2"]

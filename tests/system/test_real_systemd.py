@@ -70,3 +70,6 @@ def test_owner_script_grants_only_needed_permissions(root: Path, tmp_path: Path)
     assert results["restart"] == "no"
     assert (results["may_kill"], results["may_start"], results["may_kill_others"]) == (True, True, False)
     assert results["lives"] == 9, "systemd's limit of starts is no campaign's"
+    assert results["failure"] == [1, True, []], "a failed setup is taken back"
+    assert results["removal"] == [0, []]
+    assert results["owners_events"] == ["Success"], "the client of the owner's broker was never disconnected"

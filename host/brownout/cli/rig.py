@@ -101,7 +101,8 @@ def show(rig_name: str, as_json: bool, where: str | None = None) -> None:
 def doctor(rig_name: str, as_json: bool) -> None:
     """Check that rig NAME has everything it needs.
 
-    If something is missing, says what and exits with code 4.
+    If something is missing, says what and exits with code 4. Real boards with Wi-Fi are interrupted for a moment, to
+    try their way to the broker.
     """
     from ..config.rig.file import load_rig
     from ..labs.kinds import lab_kind_for
@@ -176,7 +177,12 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
             power.on(halted_boards)
             lab.wait_for_ports(halted_boards)
         outlets = {board.name: board.outlet for board in loaded_rig.boards if board.name in names}
-        boot_timeouts_s = {name: loaded_rig.boots_within_s(name) for name in loaded_rig.computers if name in names}
+        # A boot that is slower than the model's usual limit is measured too, so that runs can allow for it.
+        boot_timeouts_s = {
+            name: loaded_rig.boots_within_s(name, measured_s=loaded_rig.boots_within_s(name))
+            for name in loaded_rig.computers
+            if name in names
+        }
         try:
             boot_detector = PromptRebootDetector(
                 lab.serial_port, {board.name: board.console_baud_rate for board in loaded_rig.boards if not board.model}
@@ -206,6 +212,7 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
     for finding in findings:
         times_text = f"off {finding.off_ms} ms, on {finding.on_ms} ms" if finding.off_ms else ""
         times_text += f", boot {finding.boot_ms / 1000:.1f} s" if finding.off_ms and finding.boot_ms else ""
+        times_text += f", acts {finding.late_ms / 1000:.1f} s after its answer" if finding.late_ms else ""
         lines.append(
             f"{finding.board:12} {finding.outlet:{outlet_width}} {finding.verdict:8} {times_text} {finding.detail}"
         )

@@ -228,8 +228,9 @@ def _interview_for_bench(
     """Returns the text of the rig file."""
     from ..hardware.gateway.connection import open_gateway
     from ..labs.bench.new_rig import format_bench_rig_file
-    from .rig_new_bench import choose_connections, find_hub_ports
+    from .rig_new_bench import choose_broker_address, choose_connections, find_hub_ports
 
+    facts = choose_broker_address(facts, assume_yes=assume_yes)
     boards = choose_connections(identities, wifi, assume_yes=assume_yes)
     with closing(open_gateway(spec)) as gateway:
         hub_ports = find_hub_ports(gateway, spec, boards, assume_yes=assume_yes)

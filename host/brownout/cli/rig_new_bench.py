@@ -11,6 +11,7 @@ from ..config.rig.boards import BoardSpec, GatewaySpec
 from ..contracts import Gateway
 from ..hardware.gateway.sudo import Sudo
 from ..labs.bench.hub_discovery import HubFinder, HubPort
+from ..labs.bench.new_rig import GatewayFacts
 from ..labs.desk.ports import PortIdentity, is_networked
 from .printing import echo_line
 
@@ -22,6 +23,17 @@ Whoever can read their Wi-Fi traffic could then act as one of them. If you say n
 def open_sudo(gateway: Gateway, spec: GatewaySpec) -> Sudo:
     question = f"password {f'of {spec.user} ' if spec.user else ''}on {spec.host}, for sudo"
     return Sudo(gateway, lambda: str(click.prompt(question, hide_input=True, err=True)))
+
+
+def choose_broker_address(facts: GatewayFacts, *, assume_yes: bool) -> GatewayFacts:
+    """Asks which of the gateway's addresses the boards reach, if this machine comes by a VPN and there are several."""
+    if facts.is_address_in_doubt and not assume_yes:
+        question = "The gateway's address on the boards' network"
+        choices = click.Choice(facts.candidates)
+        facts = replace(facts, address=click.prompt(question, type=choices, default=facts.address, err=True))
+    if facts.ssh_address not in ("", facts.address):
+        echo_line(f"boards get the address {facts.address}, since {facts.ssh_address} belongs to a VPN", err=True)
+    return facts
 
 
 def choose_connections(

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from ..errors import RigError, UsageError
+from ..errors import UsageError
 from .common import bench_rig_option, load_hardware_rig, rig_argument
 from .printing import echo_line, format_shell_command
 
@@ -91,9 +91,15 @@ def _install_programs(loaded_rig: Rig, names: tuple[str, ...] = (), *, dry_run: 
 @click.option(
     "--install",
     is_flag=True,
-    help="Also run each gateway's setup script there with sudo, and then do what `rig setup-gateway` does.",
+    help="Also run each gateway's setup script there with sudo, and then do what `rig setup-gateway` does. If a "
+    "step fails, the changes are taken back.",
 )
-def setup(rig_name: str, install: bool = False) -> None:
+@click.option(
+    "--remove",
+    is_flag=True,
+    help="Remove from the gateways all that the setup has installed, with sudo. The secrets on this machine stay.",
+)
+def setup(rig_name: str, install: bool = False, remove: bool = False) -> None:
     """Create certificates and passwords.
 
     For a bench with its own MQTT broker, creates a certificate authority, the broker's certificate and a password for
@@ -103,7 +109,12 @@ def setup(rig_name: str, install: bool = False) -> None:
     from ..hardware.gateway import certificates
     from ..labs.bench.owner_script import write_owner_scripts
 
+    if install and remove:
+        raise UsageError("--install and --remove cannot be used together")
     loaded_rig, bench = _load_shared_bench(rig_name)
+    if remove:
+        _remove(loaded_rig)
+        return
     assert loaded_rig.broker is not None
     folder = Path(bench.broker.ca).parent
     actions = []
@@ -126,50 +137,30 @@ def setup(rig_name: str, install: bool = False) -> None:
     if not install:
         echo_line("\n".join(actions + script_changes) or NOTHING_TO_DO)
         return
-    from ..labs.doctor import check_bench_broker
-    from ..labs.shared_lock import hold_rig
-
     echo_line(f"secrets   {folder}: {'updated' if actions else 'unchanged'}")
-    with hold_rig(loaded_rig, "rig setup"):  # the broker and the proxy may restart
-        for name in loaded_rig.gateways:
-            if name not in loaded_rig.computers or not _is_computer_prepared(loaded_rig, name):
-                _run_setup_script(loaded_rig, bench, name, folder)
-        for action in _install_programs(loaded_rig):
-            echo_line(action)
+    _install(loaded_rig, rig_name, folder)
+
+
+def _install(loaded_rig: Rig, rig_name: str, secrets_folder: Path) -> None:
+    from ..labs import premises
+    from ..labs.bench.installation import BenchInstaller
+    from ..labs.doctor import check_bench_broker
+    from .rig_new_bench import open_sudo
+
+    with closing(BenchInstaller(loaded_rig, open_sudo, echo_line)) as installer:
+        installer.install(secrets_folder, lambda: _install_programs(loaded_rig))
     echo_line(f"broker    answers at {check_bench_broker(loaded_rig)}")
+    # These are no reason to take the setup back: the boards may not even be plugged in yet.
+    for line in premises.describe_failures(list(premises.list_checks(loaded_rig))):
+        echo_line(f"warning   {line}", err=True)
     next_command = ("rig", "qualify") if any(board.outlet for board in loaded_rig.boards) else ("run", "split-brain")
     echo_line(f"next      {format_shell_command(*next_command, '--rig', rig_name)}")
 
 
-def _is_computer_prepared(loaded_rig: Rig, name: str) -> bool:
-    """True if a Raspberry Pi needs nothing from root, so that its user needs no sudo."""
-    from ..hardware.gateway.connection import open_gateway
-
-    script = 'command -v micropython && test -e "/var/lib/systemd/linger/$(id -un)"'
-    with closing(open_gateway(loaded_rig.gateways[name])) as gateway:
-        return not gateway.run(["sh", "-c", script], check=False).exit_code
-
-
-def _run_setup_script(loaded_rig: Rig, bench: BenchSpec, name: str, secrets_folder: Path) -> None:
-    from ..hardware.gateway.connection import open_gateway
-    from ..hardware.gateway.setup import GatewayFile, install_files
-    from ..labs.bench.broker import BenchBroker
-    from ..labs.bench.owner_script import owner_script_path
+def _remove(loaded_rig: Rig) -> None:
+    from ..labs.bench.installation import BenchInstaller
     from .rig_new_bench import open_sudo
 
-    spec, path = loaded_rig.gateways[name], owner_script_path(secrets_folder, name)
-    script = GatewayFile(f"{spec.tools}/{path.name}", path.read_bytes(), "600", secret=True)
-    with closing(open_gateway(spec)) as gateway:
-        try:
-            install_files(gateway, [script])
-            output = open_sudo(gateway, spec).run(["sh", script.path])
-        except RigError as error:
-            raise RigError(
-                f"{error}; root can also run {path} there by hand, before `brownout rig setup-gateway`"
-            ) from error
-        finally:
-            gateway.run(["rm", "-f", "--", script.path], check=False)
-        for line in output.splitlines():
-            echo_line(f"gateway {name}: {line}")
-        if name == bench.broker.gateway:
-            BenchBroker(gateway, bench.broker.unit).start()  # an interrupted run may have left it stopped
+    with closing(BenchInstaller(loaded_rig, open_sudo, echo_line)) as installer:
+        installer.remove()
+    echo_line(f"removed   Brownout's files and services from {', '.join(loaded_rig.gateways)}")

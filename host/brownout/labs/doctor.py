@@ -15,7 +15,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import cast
 
-from ..config.rig.boards import RFC2217_PREFIX, BoardSpec, GatewaySpec
+from ..config.rig.boards import NETWORK_PORT_PREFIXES, BoardSpec, GatewaySpec
 from ..config.rig.file import Rig
 from ..config.rig.ledger import read_set_aside_boards
 from ..config.rig.outlets import OutletsSpec, open_outlets
@@ -100,7 +100,7 @@ def check_serial_port(board: BoardSpec) -> str:
 def check_port_at_gateway(rig: Rig, board: BoardSpec) -> str:
     """Checks that the serial port of a bench's board exists on its gateway."""
     with closing(open_gateway(rig.gateways[board.gateway])) as connection:
-        if board.port.startswith(RFC2217_PREFIX):
+        if board.port.startswith(NETWORK_PORT_PREFIXES):
             connection.run([f"{rig.gateways[board.gateway].tools}/{SERIAL_TOOL}", "look", board.port])
         elif connection.run(["test", "-c", board.port], check=False).exit_code:
             raise RigError(
@@ -225,7 +225,7 @@ def check_bench_broker(rig: Rig) -> str:
     assert rig.broker is not None
     if isinstance(rig.place, BenchSpec):
         with closing(open_gateway(rig.gateways[rig.place.broker.gateway])) as gateway:
-            if isinstance(gateway, SshGateway) and gateway.login.is_indirect:
+            if isinstance(gateway, SshGateway) and (gateway.login.is_indirect or rig.place.broker.through_ssh):
                 gateway.open_tcp_channel(rig.broker.host, rig.broker.port).close()
                 return f"{rig.broker.host}:{rig.broker.port}"
     return check_broker_reachable(rig.broker.host, rig.broker.port)

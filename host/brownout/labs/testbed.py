@@ -115,7 +115,9 @@ class Testbed(WatchedRig):
         computers = [name for name in self.names if name in self.rig.computers]  # their SD cards are spared a cut
         chips = [name for name in self.names if name not in computers]
         lab.stop_computers(computers)
-        self.power.off(chips)
+        # At a desk, some boards may have an outlet and others none. Those are reset below.
+        has_outlets = any(board.outlet for board in self.rig.boards)
+        self.power.off([name for name in chips if not has_outlets or self.rig.board(name).outlet])
         still_powered = [name for name, state in self.power.state(chips).items() if state.on]
         lab.discard_console_output()
         if self._network_rules:  # before the first message

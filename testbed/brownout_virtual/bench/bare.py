@@ -7,6 +7,8 @@ any of them can be made the gateway. `. DIRECTORY/env` points a shell at it. Mus
 
 from __future__ import annotations
 
+import asyncio
+import re
 import shlex
 import shutil
 import sys
@@ -21,7 +23,7 @@ from ..process import BoundedLog, CommandError
 from .machines import Bench
 from .namespaces import Node
 from .physics import Outlet, usb3_hub_halves
-from .servers import BROKER_PORT, MOSQUITTO, program
+from .servers import BROKER_PORT, program
 from .settings import Settings
 from .tool_io import ToolReply
 from .units import EXIT_NOT_RUNNING
@@ -48,19 +50,27 @@ class InstalledBroker(Broker):
         self._folder = root / "etc" / "mosquitto"
         self._loaded_files: list[bytes] = []
         self.kind, self.version = "mosquitto", mosquitto_version(program("mosquitto"))
-        (self._folder / "conf.d").mkdir(parents=True)
-        (self._folder / "mosquitto.conf").write_text(
-            f"{MOSQUITTO}include_dir {self._folder}/conf.d\n", encoding="utf-8"
-        )
-        self._command = [*node.inside, program("mosquitto"), "-c", str(self._folder / "mosquitto.conf")]
+        self._folder.mkdir(parents=True)
+        self._command = [*node.inside, program("mosquitto"), "-c", str(self._folder / "brownout.conf")]
 
     async def restart_if_changed(self) -> None:
         """Does what the setup script leaves out when it is given a ROOT."""
-        files = [path.read_bytes() for path in sorted(self._folder.glob("*/*"))]
+        files = [path.read_bytes() for path in sorted(self._folder.glob("brownout.*"))]
         if files != self._loaded_files:
             self._loaded_files = files
             self.kill()
-            await self.start()
+            if files:
+                self.port = int(re.findall(rb"^listener (\d+)$", b"\n".join(files), re.MULTILINE)[0])
+                await self.start()
+                self._watch_configuration()
+
+    def _watch_configuration(self) -> None:
+        """Ends the broker when its files have been removed, which is when the script would stop the service."""
+        if (self._folder / "brownout.conf").exists():
+            asyncio.get_running_loop().call_later(0.1, self._watch_configuration)
+        elif self._loaded_files:
+            self._loaded_files = []
+            self.kill()
 
 
 class BareBench(Bench):
@@ -172,8 +182,13 @@ class BareBench(Bench):
 
     def _install_packages(self, machine: str, args: Sequence[str]) -> ToolReply:
         verb, *names = [argument for argument in args if argument not in ("-y", "-q")] or [""]
-        if verb not in ("update", "install"):
-            raise CommandError("allowed: update, install PACKAGE...")
+        if verb not in ("update", "install", "purge"):
+            raise CommandError("allowed: update, install PACKAGE..., purge PACKAGE...")
+        if verb == "purge":
+            self._installed_packages[machine] -= set(names)
+            if "micropython" in names and machine in self.computers:
+                (self.gateway_folder(machine) / "bin" / "micropython").unlink(missing_ok=True)
+            return ToolReply()
         if unknown := [name for name in names if name not in PACKAGES]:
             return ToolReply(100, stderr=f"E: Unable to locate package {unknown[0]}\n")
         if "micropython" in set(names) - self._installed_packages[machine] and machine in self.computers:

@@ -67,7 +67,6 @@ def write_rig(bench: BenchComponents) -> None:
         "host": broker_gateway.address,
         "port": BROKER_PORT,
         "gateway": broker_gateway.name,
-        "unit": "mosquitto",
     }
     lines += _toml_table_lines("[broker]", **broker_keys, ca="secrets/ca.pem", passwords="secrets/passwords.json")
     link_keys = {"gateway": broker_gateway.name, "lease_s": 10.0, "isolate": "nftables", "bandwidth": "tc"}

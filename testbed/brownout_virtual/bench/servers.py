@@ -23,10 +23,9 @@ from .units import Units
 
 SSH_PORT = 22
 BROKER_PORT = 8883
-PLAIN_PORT = 1883  # on the gateway's loopback only, for the proxy
+PLAIN_PORT = 1884  # on the gateway's loopback only, for the proxy
 FIRST_LINK_PORT = 9001
 READY_WITHIN_S = 15.0
-UNIT = "mosquitto"
 
 SSHD = f"""\
 ListenAddress {{address}}
@@ -34,12 +33,6 @@ Port {{port}}
 MaxStartups 100
 DisableForwarding no
 {CONFIGURATION}"""
-
-MOSQUITTO = """\
-log_dest stderr
-log_type error
-user root
-"""
 
 
 def program(name: str) -> str:
@@ -116,9 +109,12 @@ class BenchBroker(Broker):
         self.kind, self.version = "mosquitto", mosquitto_version(mosquitto)
         certificates.write_private_file(secrets / "acl", acl.encode())
         certificates.write_password_file(secrets)
-        text = MOSQUITTO + owner_script.mosquitto_configuration(str(secrets), BROKER_PORT, PLAIN_PORT)
-        (directory / "mosquitto.conf").write_text(text, encoding="utf-8")
-        self._command = [*node.inside, mosquitto, "-c", str(directory / "mosquitto.conf")]
+        paths = {name: str(secrets / name) for name in owner_script.SECRET_FILES}
+        text = "user root\n" + owner_script.mosquitto_configuration(paths, BROKER_PORT, PLAIN_PORT)
+        path = directory.with_name("root") / "etc" / "mosquitto" / "brownout.conf"  # where a setup script puts it
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text, encoding="utf-8")
+        self._command = [*node.inside, mosquitto, "-c", str(path)]
 
 
 class LinkServer:

@@ -91,8 +91,8 @@ class Units:
         if verb == "show":
             state = {"MainPID": str(self.pid(name) or 0), "ActiveState": "active" if self.pid(name) else "inactive"}
             return 0, "".join(f"{key}={state.get(key, '')}\n" for key in properties or state)
-        if verb == "enable":
-            self._enabled_names.add(name)
+        if verb in ("enable", "disable"):
+            (self._enabled_names.add if verb == "enable" else self._enabled_names.discard)(name)
             return 0, ""
         if verb == "kill" and unit.process is not None:  # systemd restarts it
             if args[:-1] != ["--signal=KILL"]:
@@ -118,6 +118,8 @@ class Units:
                 reloaded = read_unit(path.read_text(encoding="utf-8"))
                 unit.argv, unit.environment = reloaded.argv, reloaded.environment
                 unit.notifies, unit.restarts = reloaded.notifies, reloaded.restarts
+            elif unit.process is None:
+                del self._units[name]
 
     async def _start_unit(self, name: str, unit: Unit) -> Answer:
         """Starts a unit; if it notifies, waits until it is ready."""
@@ -191,8 +193,8 @@ class Units:
                     asyncio.get_running_loop().call_later(RESTART_S, self._restart_unit, name)
 
     def _restart_unit(self, name: str) -> None:
-        unit = self._units[name]
-        if unit.should_run and unit.process is None:
+        unit = self._units.get(name)
+        if unit is not None and unit.should_run and unit.process is None:
             self._restart_task = asyncio.get_running_loop().create_task(self._start_unit(name, unit))
 
     def stop(self) -> None:

@@ -16,17 +16,18 @@ from ..process import CommandError
 from .standins import Answer
 
 MAX_STARTS, START_LIMIT_INTERVAL_S = 5, 10.0  # systemd's default start limit
+UNIT_NAMES = ("brownout-broker", "mosquitto")  # the second is what earlier releases ask for
 SIGNALS = ("SIGKILL", "KILL", "SIGSTOP", "STOP", "SIGCONT", "CONT")
 
 
 async def unit(broker: Broker, words: Sequence[str], starts: list[float] | None = None) -> Answer:
-    """systemctl kill -s SIGNAL mosquitto | start | reset-failed | show -p MainPID -p ActiveState mosquitto
+    """systemctl kill -s SIGNAL UNIT | start | reset-failed | show -p MainPID -p ActiveState UNIT
 
     starts: the times of starts since the last reset-failed. systemd's limit also applies to manual starts.
     """
     starts = [] if starts is None else starts
     words = [arg for arg in words if arg not in ("--no-pager", "--")]
-    if not words or words[-1].removesuffix(".service") != "mosquitto":
+    if not words or words[-1].removesuffix(".service") not in UNIT_NAMES:
         return 5, f"Unit {words[-1] if words else ''} not found.\n"
     verb, options = words[0], words[1:-1]
     if verb == "reset-failed":
@@ -36,7 +37,7 @@ async def unit(broker: Broker, words: Sequence[str], starts: list[float] | None 
         if (await broker.state())["pid"] is None:
             now = time.monotonic()
             if sum(now - started_s < START_LIMIT_INTERVAL_S for started_s in starts) >= MAX_STARTS:
-                return 1, "Job for mosquitto.service failed because start of the service was attempted too often.\n"
+                return 1, f"Job for {words[-1]} failed because start of the service was attempted too often.\n"
             starts.append(now)
         await broker.start()
         return 0, ""

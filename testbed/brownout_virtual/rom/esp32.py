@@ -190,6 +190,9 @@ class Esp32Socket(io.IOBase):
         for name in ("setblocking", "setsockopt", "connect"):
             setattr(self, name, getattr(self._host_socket, name))
 
+    def settimeout(self, timeout_s):
+        self._host_socket.settimeout(timeout_s)
+
     def readinto(self, buffer):
         """Received data waits in packets. Packets for which there is no memory are dropped and resent later."""
         global _min_free_bytes

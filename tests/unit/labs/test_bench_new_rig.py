@@ -88,6 +88,45 @@ def test_broker_address_is_one_that_boards_can_use(connection, expected):
     assert read_gateway_facts(Gateway()) == GatewayFacts(expected, "/home/pi", False)
 
 
+class AnsweringGateway:
+    name = "pi"
+
+    def __init__(self, *lines):
+        self.output = "\n".join(["/home/pi", *lines, ""])
+
+    def run(self, argv):
+        return CommandResult((), 0, self.output, "", 0.0, "pi")
+
+
+@pytest.mark.parametrize(
+    ("device", "address"),
+    [("tailscale0", "100.101.1.2"), ("wg0", "10.8.0.2"), ("tun0", "10.8.0.2"), ("vpn", "100.64.0.9")],
+)
+def test_boards_do_not_get_the_address_of_a_vpn(tmp_path, device, address):
+    facts = read_gateway_facts(
+        AnsweringGateway(
+            f"10.8.0.1 5 {address} 22\n",
+            "2: docker0    inet 172.17.0.1/16\n3: eth1    inet 198.51.100.1/24\n4: wlan0    inet 192.0.2.9/24",
+            f"5: {device}    inet {address}/32\ndefault via 192.0.2.1 dev wlan0 proto dhcp",
+        )
+    )
+    assert (facts.candidates, facts.is_address_in_doubt) == (("192.0.2.9", "198.51.100.1"), True)
+    (tmp_path / "rig.toml").write_text(format_bench_rig_file(GATEWAY, facts, [BoardSpec("b1", "pico", "/a")], {}, WIFI))
+    rig = read_rig(tmp_path / "rig.toml")
+    assert (rig.broker.host, rig.place.broker.through_ssh) == ("192.0.2.9", True)
+
+
+def test_ports_of_the_owner_are_left_alone(tmp_path):
+    sockets = [f"  0: 00000000:{port:04X} 00000000:0000 0A 0" for port in (8883, 8884, 9003)]
+    lines = ["192.0.2.2 5 192.0.2.7 22\n", *sockets, "listener 9001", "own listener 8884"]
+    boards = [BoardSpec(name, "pico", f"/{name}") for name in ("b1", "b2")]
+    text = format_bench_rig_file(GATEWAY, read_gateway_facts(AnsweringGateway(*lines)), boards, {}, WIFI)
+    (tmp_path / "rig.toml").write_text(text)
+    rig = read_rig(tmp_path / "rig.toml")
+    assert [rig.broker.port, *(board.mqtt_port for board in rig.boards)] == [8884, 9002, 9004]
+    assert not rig.place.broker.through_ssh
+
+
 def write_rig(folder, *, switched=5, tls=False, wifi=WIFI):
     boards = [BoardSpec(f"b{number}", "esp32", f"/dev/port{number}", tls=tls) for number in range(1, 6)]
     hub_ports = {board.name: HubPort("1-1.2", number) for number, board in enumerate(boards[:switched], 1)}

@@ -12,7 +12,19 @@ from typing import Self
 
 from ...contracts import Support
 from ...drivers.command import find_unknown_placeholder
-from ...util.toml_keys import PATH, RIG_FILE, TCP_PORT, TEXT, TEXTS, Key, TableKeys, integer_in, number_in, text_up_to
+from ...util.toml_keys import (
+    BOOLEAN,
+    PATH,
+    RIG_FILE,
+    TCP_PORT,
+    TEXT,
+    TEXTS,
+    Key,
+    TableKeys,
+    integer_in,
+    number_in,
+    text_up_to,
+)
 from ...util.toml_reader import TomlTable
 from ..faults.kinds import CHIP_ONLY_KINDS, CONDITION, DESK_KINDS, KINDS, PAUSE, SITES, SUPPLY, SUPPLY_KINDS, UPTIME
 from .boards import TXPOWER, BoardSpec, load_board_model, read_boards, read_computer_gateways, read_gateway
@@ -66,7 +78,12 @@ BROKER_KEYS = TableKeys(RIG_FILE, "[broker]",
     "port": Key(TCP_PORT,
         "the TCP port at which your computer connects to the broker, with TLS; usually 8883", 1883),
     "gateway": Key(TEXT, "the `[gateway.NAME]` that runs the broker"),
-    "unit": Key(text_up_to(64), "the broker's systemd unit, through which faults kill and start it", "mosquitto"),
+    "through_ssh": Key(BOOLEAN,
+        "whether your computer reaches the broker through the gateway's sshd, because `host` is on a network that only"
+        " the boards share with the gateway. Behind a jump host it always does", False),
+    "unit": Key(text_up_to(64),
+        "the systemd unit through which faults kill and start the broker, on a gateway that lacks the service"
+        " `brownout-broker` because an earlier release has set it up", "mosquitto"),
     "ca": Key(PATH,
         "the certificate of the bench's certificate authority, as `FOLDER/ca.pem`. `brownout rig setup` creates "
         "it, and puts the keys and passwords into the same folder"),

@@ -41,6 +41,9 @@ MEMORY_FILE_SYSTEMS = ("tmpfs", "ramfs")
 _OVERLAY_SCRIPT = r"""
 folder=$1
 until [ -e "$folder" ]; do folder=$(dirname "$folder"); done
+if grep -qE 'overlayroot=tmpfs|boot=overlay' /proc/cmdline && [ "$(stat -c %d "$folder")" = "$(stat -c %d /)" ]; then
+    echo tmpfs; exit
+fi
 upper=$(findmnt -n -o OPTIONS -T "$folder" | tail -n 1 | sed -n 's/.*upperdir=\([^,]*\).*/\1/p')
 case $upper in "") ;; /upper/data) echo tmpfs;; *) stat -f -c %T "$upper";; esac
 """
@@ -133,9 +136,7 @@ class ComputerBoards:
 
     def explain_missing_ports(self, boards: Sequence[str]) -> str:
         """Explains why ports are missing, for those of the boards that are computers."""
-        default_reason = (
-            f"its {SERVICE_NAME}.service opened no port: run `journalctl --user -u {SERVICE_NAME}` there to see why"
-        )
+        default_reason = f"its {SERVICE_NAME}.service opened no port: run `journalctl --user-unit {SERVICE_NAME}` there"
         return "; ".join(
             str(self._errors_by_unreachable_board.get(name, f"{name}: {default_reason}"))
             for name in boards
@@ -149,8 +150,8 @@ def require_lasting_files(gateway: Gateway, tools_folder: str) -> None:
     if file_system in MEMORY_FILE_SYSTEMS:
         raise RigError(
             f"board {gateway.name}: {tools_folder} lies in an overlay in memory, so after a power cut the board would"
-            " wake up with old firmware and an old journal; switch off the overlay file system (raspi-config,"
-            " Performance Options), or set `tools` in its [board.ssh] to a folder on a disk"
+            " wake up with old firmware and an old journal; set `tools` in its [board.ssh] to a folder on a disk, or"
+            " switch off the overlay file system there: sudo raspi-config nonint disable_overlayfs && sudo reboot"
         )
 
 

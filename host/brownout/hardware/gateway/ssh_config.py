@@ -195,11 +195,11 @@ def _known_hosts_files(options: Options, tokens: Mapping[str, str]) -> tuple[str
     """The user's files, then the system's. If the user's is /dev/null, the usual one is taken: hosts must be known."""
     user_files = _split_paths(_option(options, "userknownhostsfile"), tokens)
     # ssh has replaced ~ with the account's home, so the same file below $HOME is put before it.
-    account_folder = f"{_account_home() / '.ssh'}{os.sep}"
-    home_folder = f"{Path.home() / '.ssh'}{os.sep}"
-    moved_files = [
-        home_folder + path.removeprefix(account_folder) for path in user_files if path.startswith(account_folder)
-    ]
+    moved_files = []
+    for path in map(Path, user_files):
+        if path.is_relative_to(_account_home()):
+            moved_path = Path.home() / path.relative_to(_account_home())
+            moved_files += [str(moved_path)] if moved_path.exists() or moved_path.parent.name == ".ssh" else []
     user_files = [path for path in (*moved_files, *user_files) if path not in (os.devnull, "/dev/null")]
     system_files = _split_paths(_option(options, "globalknownhostsfile"), tokens)
     return tuple(dict.fromkeys([*(user_files or [_expand_path(DEFAULT_KNOWN_HOSTS, tokens)]), *system_files]))

@@ -42,7 +42,8 @@ LINK_KEYS = TableKeys(RIG_FILE, "[links]",
     "listen": Key(text_up_to(255), "the address that the proxy listens on; by default the broker's `host`", None),
     "plain_port": Key(TCP_PORT,
         "the TCP port on the gateway's loopback interface at which the proxy connects to mosquitto, without TLS; by"
-        " default 1883, or 1884 if `port` of `[broker]` is 1883", None),
+        " default 1883, or 1884 if `port` of `[broker]` is 1883. The setup takes the next free one if that is taken,"
+        " and always leaves 1883 to the gateway's own mosquitto", None),
 })  # fmt: skip
 ACCESS_POINT_KEYS = TableKeys(RIG_FILE, "[access_point.NAME]",
     "A Wi-Fi access point that a bench's gateway provides with the program hostapd. Faults can turn it off, or "
@@ -87,6 +88,7 @@ class BrokerUnit:
     unit: str
     ca: str
     passwords: str
+    through_ssh: bool = False  # the host reaches it through the gateway's sshd
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -118,6 +120,7 @@ class BenchSpec(WiredLabConfig):
                 unit=_read_unit_name(broker),
                 ca=BROKER_KEYS.get(broker, "ca"),
                 passwords=BROKER_KEYS.get(broker, "passwords"),
+                through_ssh=BROKER_KEYS.get(broker, "through_ssh"),
             ),
             jig=read_jig_commands(document),
             fits_campaigns=RIG_KEYS.get(document.get_table("rig", {}), "fit_campaigns"),

@@ -1,7 +1,7 @@
 """Kills, suspends and starts a bench's broker, which is a systemd service on its gateway.
 
-    systemctl kill -s SIGKILL|SIGSTOP|SIGCONT -- mosquitto    ... show -p MainPID -- mosquitto
-    systemctl reset-failed -- mosquitto    ... start -- mosquitto
+    systemctl kill -s SIGKILL|SIGSTOP|SIGCONT -- UNIT    ... show -p MainPID -- UNIT
+    systemctl reset-failed -- UNIT    ... start -- UNIT
 
 systemctl accepts unit patterns and, after -H, other hosts, so the unit's name is validated, not only quoted. The unit
 must not restart by itself (Restart=no), or a kill would be over before it is noticed.
@@ -9,12 +9,36 @@ must not restart by itself (Restart=no), or a kill would be over before it is no
 
 from __future__ import annotations
 
+import hashlib
+import re
 from collections.abc import Sequence
+from functools import cached_property
 from typing import Any
 
 from ...contracts import Gateway
 from ...errors import UsageError
 from . import is_unit_name
+
+OWN_UNIT = "brownout-broker"
+# ROOT is set on the gateways of a mock bench, whose setup script writes below that folder.
+READ_CONFIGURATION_SCRIPT = 'cat "${ROOT-}/etc/mosquitto/brownout.conf"'
+
+
+def find_plain_port(gateway: Gateway) -> int | None:
+    """The port on loopback that the setup script chose for Brownout's own broker; None if the gateway has none."""
+    configuration = gateway.run(["sh", "-c", READ_CONFIGURATION_SCRIPT], check=False).stdout
+    match = re.search(r"^listener (\d+) 127\.0\.0\.1$", configuration, re.MULTILINE)
+    return int(match[1]) if match else None
+
+
+def find_broker_unit(gateway: Gateway, rig_unit: str) -> str:
+    """Brownout's own service, or else the rig file's unit: earlier releases used the gateway's own mosquitto."""
+    return rig_unit if find_plain_port(gateway) is None else OWN_UNIT
+
+
+def guard_file(control: str) -> str:
+    """Where a gateway notes what to undo if the host of the bench with this `control` dies."""
+    return f".brownout/guard-{hashlib.sha256(control.encode()).hexdigest()[:16]}.json"
 
 
 def revival_commands(unit: str) -> list[Sequence[str]]:
@@ -25,11 +49,16 @@ def revival_commands(unit: str) -> list[Sequence[str]]:
 class BenchBroker:
     """Implements contracts.Broker."""
 
-    def __init__(self, gateway: Gateway, unit: str) -> None:
+    def __init__(self, gateway: Gateway, unit: str, *, prefers_own_unit: bool = False) -> None:
+        """prefers_own_unit: `unit` is only used if the gateway turns out not to have Brownout's own."""
         self._gateway = gateway
         if not is_unit_name(unit):
             raise UsageError(f"broker: {unit!r} is not a valid name for a systemd unit")
-        self._unit = unit
+        self._rig_unit, self._prefers_own_unit = unit, prefers_own_unit
+
+    @cached_property
+    def _unit(self) -> str:
+        return find_broker_unit(self._gateway, self._rig_unit) if self._prefers_own_unit else self._rig_unit
 
     def _send_signal(self, signal: str) -> None:
         self._gateway.run(["systemctl", "kill", "-s", signal, "--", self._unit])

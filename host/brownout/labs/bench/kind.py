@@ -42,9 +42,17 @@ class BenchKind(FlashedLabKind):
         with self.lock_boards(holder) as guard, closing(BenchLab(self.rig, guard)) as lab:
             if setup is not None:
                 lab.undo_faults_if_host_dies(setup.board_names)
+                self._warn_of_computers(setup)
             if setup is not None and setup.under_test is not None:
                 lab.prepare_for_devices()
             yield lab
+
+    def _warn_of_computers(self, setup: LabSetup) -> None:
+        """Names what is wrong with a Pi's disk or radio. One that does not answer yet is waited for later."""
+        from .. import premises
+
+        for line in premises.describe_failures(list(premises.list_computer_checks(self.rig, setup.board_names))):
+            setup.progress(f"warning: {line}", 1, 1)
 
     @contextmanager
     def open_board_port(self, board: str) -> Iterator[str]:

@@ -41,7 +41,7 @@ from ..lab import Lab, wait_until
 from ..virtual.switches import LabControlClient
 from . import BenchSpec, require_gateway
 from .access_points import AccessPointControl, Station
-from .broker import BenchBroker, revival_commands
+from .broker import BenchBroker, find_broker_unit, guard_file, revival_commands
 from .devices import DeviceBroker, DeviceEvents, is_device_login_refused, needs_device_proxy
 from .hub_discovery import open_wired_outlets
 from .jig import Jig, JigCable, JigStorage
@@ -178,7 +178,7 @@ class BenchLab(Lab):
 
     def _register_broker_user(self, user: str, host: str, port: int, has_tls: bool = True) -> None:
         gateway = self._gateways[self.spec.broker.gateway]
-        if isinstance(gateway, SshGateway) and gateway.login.is_indirect:  # behind a jump host
+        if isinstance(gateway, SshGateway) and (gateway.login.is_indirect or self.spec.broker.through_ssh):
             host, port = self._exit_stack.enter_context(closing(ForwardedPort(gateway, (host, port)))).address
         self._broker_addresses[user] = host, port
         ca_path = self.spec.broker.ca if has_tls else ""
@@ -321,13 +321,14 @@ class BenchLab(Lab):
 
     def undo_faults_if_host_dies(self, boards: Sequence[str]) -> None:
         """Makes the gateways switch these boards on and start the broker, if this process vanishes before `close`."""
-        commands: dict[str, list[Sequence[str]]] = {self.spec.broker.gateway: revival_commands(self.spec.broker.unit)}
+        unit = find_broker_unit(self._gateways[self.spec.broker.gateway], self.spec.broker.unit)
+        commands: dict[str, list[Sequence[str]]] = {self.spec.broker.gateway: revival_commands(unit)}
         feeds = PowerFeed.for_boards(map(self.rig.board, boards)).values()
         for name, spec in self.spec.outlets.items():
             if numbers := [feed.outlet for feed in feeds if feed.switch == name]:
                 outlets = open_wired_outlets(spec, self._gateways[spec.gateway], self.rig.boards)
                 commands.setdefault(spec.gateway, []).extend(outlets.switch(numbers, True))
-        path = f".brownout/guard-{hashlib.sha256(self.spec.links.control.encode()).hexdigest()[:16]}.json"
+        path = guard_file(self.spec.links.control)
         for name, undo_commands in commands.items():
             if isinstance(self._gateways[name], SshGateway):
                 # Its own connection: the others close with the switches, which would look like the host's death.
@@ -388,7 +389,7 @@ class BenchLab(Lab):
         links = self.spec.links
         link = BenchLink(self._gateways[links.gateway], links.control, links.lease_s, mechanisms, lease_holders)
         self._exit_stack.callback(link.close)
-        broker = BenchBroker(self._gateways[self.spec.broker.gateway], self.spec.broker.unit)
+        broker = BenchBroker(self._gateways[self.spec.broker.gateway], self.spec.broker.unit, prefers_own_unit=True)
         control = LabControlClient(self._gateways[links.gateway], links.control, PROXY_TIMEOUT_S)
         return Switches(
             gateway=GatewayGroup(self._gateways),

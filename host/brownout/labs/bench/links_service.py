@@ -18,6 +18,7 @@ from importlib import resources
 from pathlib import Path
 from typing import Any
 
+from ...config.rig.boards import FIRST_LINK_PORT
 from ...config.rig.file import Rig
 from ...contracts import Gateway
 from ...errors import RigError, UsageError
@@ -25,9 +26,25 @@ from ...hardware.gateway.service import SystemdService, find_python, start_servi
 from ...hardware.gateway.setup import GatewayFile, control_command_path, install_files
 from ...subjects.protocols.registry import MESSAGES, PROTOCOLS
 from . import BenchSpec
+from .broker import find_plain_port
 
 SERVICE_NAME = "brownout-links"
 ARCHIVE_FILE = f"{SERVICE_NAME}.pyz"
+PROXY_FILE_NAMES = ("bin/linkctl", ARCHIVE_FILE, "settings.json", "server.pem", "server.key")
+# Prints the ports at which nothing can listen, except those of the proxy itself. Arguments: its folder, address, ports.
+TAKEN_PORTS_PROGRAM = """\
+import errno, json, socket, sys
+try:
+    own_ports = json.load(open(sys.argv[1] + "/settings.json"))["ports"].values()
+except (OSError, ValueError):
+    own_ports = ()
+for port in set(map(int, sys.argv[3:])) - set(own_ports):
+    try:
+        socket.create_server((sys.argv[2], port)).close()
+    except OSError as error:
+        if error.errno == errno.EADDRINUSE:
+            print(port)
+"""
 PACKAGE_FOLDER = Path(__file__).parents[2]
 # the files of this package that the proxy imports
 PROXY_MODULES = (
@@ -115,6 +132,24 @@ def proxy_folder(rig: Rig) -> str:
     return folder
 
 
+def require_free_proxy_ports(gateway: Gateway, rig: Rig) -> None:
+    """Raises RigError if another program listens at a board's port, as mosquitto often does at 9001 for WebSocket."""
+    assert isinstance(rig.place, BenchSpec)
+    assert rig.broker is not None
+    ports = [board.mqtt_port for board in rig.boards]
+    spare_ports = [port for port in range(FIRST_LINK_PORT, FIRST_LINK_PORT + 2 * len(ports) + 20) if port not in ports]
+    arguments = [proxy_folder(rig), rig.place.links.listen or rig.broker.host, *map(str, (*ports, *spare_ports))]
+    output = gateway.run([find_python(gateway), "-IS", "-c", TAKEN_PORTS_PROGRAM, *arguments]).stdout
+    taken_ports = set(map(int, output.split()))
+    free_ports = (port for port in spare_ports if port not in taken_ports)
+    if remedies := [
+        f"port {board.mqtt_port} is taken; in the [[board]] of {board.name}, set: mqtt_port = {next(free_ports, 0)}"
+        for board in rig.boards
+        if board.mqtt_port in taken_ports
+    ]:
+        raise RigError(f"gateway {gateway.name}: nothing was changed, because {'; '.join(remedies)}")
+
+
 def install_link_proxy(gateway: Gateway, rig: Rig, *, dry_run: bool = False) -> list[str]:
     """Installs the proxy on its gateway and checks that it runs. Returns a sentence for each change made."""
     assert isinstance(rig.place, BenchSpec)
@@ -124,9 +159,9 @@ def install_link_proxy(gateway: Gateway, rig: Rig, *, dry_run: bool = False) -> 
     ports = {board.name: board.mqtt_port for board in rig.boards}
     if len(set(ports.values())) < len(ports):
         raise UsageError(f"{rig.source}: board.mqtt_port: each board needs a port of its own on the links' proxy")
-    configuration = proxy_settings(
-        rig.bed, ports, links.listen or rig.broker.host, links.plain_port, plain_board_names(rig)
-    )
+    require_free_proxy_ports(gateway, rig)
+    plain_port = find_plain_port(gateway) or links.plain_port
+    configuration = proxy_settings(rig.bed, ports, links.listen or rig.broker.host, plain_port, plain_board_names(rig))
     secrets_folder = Path(rig.place.broker.ca).parent
     changes = install_files(gateway, proxy_files(folder, configuration, secrets_folder), dry_run=dry_run)
     changes += start_service(

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import ipaddress
+import itertools
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ...config.faults.kinds import BROKER_FAULTS
 from ...config.rig.boards import COMPUTER_MODEL, FIRST_LINK_PORT, BoardSpec, GatewaySpec, load_board_model
@@ -30,26 +31,71 @@ PLAIN_COMMENT = """\
 """
 FAULTS_COMMENT = "# What this wiring can do. `brownout campaign list` shows which campaigns that allows.\n"
 BROKER_PORT = 8883
+# Interfaces of VPNs and containers, where no board is. Tailscale also shows by its range of addresses.
+TUNNEL_PATTERN = re.compile(
+    r"(tailscale|wg|tun|tap|zt|nebula|ppp|wt|nordlynx|docker|veth|virbr|podman|cni|br-[0-9a-f]{12})"
+)
+SHARED_ADDRESS_SPACE = ipaddress.ip_network("100.64.0.0/10")
+# Prints three lines of facts. Then come the addresses, the default route, the sockets, the ports in the configuration
+# of the owner's mosquitto, and those of an earlier setup, which are not in anybody's way.
+FACTS_SCRIPT = """
+printf "%s\\n" "$HOME" "$SSH_CONNECTION" "$(command -v nft)"
+ip -4 -o address show scope global; ip -4 -o route show default; cat /proc/net/tcp /proc/net/tcp6
+folder=${ROOT-}/etc/mosquitto
+grep -hE --exclude=brownout.conf '^ *(listener|port) ' "$folder"/mosquitto.conf "$folder"/conf.d/*.conf
+grep -h '^listener' "$folder"/brownout.conf "$folder"/conf.d/brownout.conf | sed 's/^/own /'
+python3 -IS -c 'import json, sys
+for port in json.load(open(sys.argv[1]))["ports"].values(): print("own listener", port)' ~/.brownout/links/settings.json
+true"""
 
 
 @dataclass(frozen=True)
 class GatewayFacts:
-    """address: its IPv4 address, since boards cannot look up names such as pi.local. home: that of its user."""
+    """What the rig file needs to know of a gateway."""
 
-    address: str
-    home: str
+    address: str  # for the boards: an IPv4 address, since they cannot look up names such as pi.local
+    home: str  # of its user
     has_nftables: bool
+    candidates: tuple[str, ...] = field(default=(), compare=False)  # addresses that boards might reach, the best first
+    ssh_address: str = field(default="", compare=False)  # where this machine has reached it, if that is IPv4
+    taken_ports: frozenset[int] = frozenset()  # by programs other than Brownout's
+
+    @property
+    def is_address_in_doubt(self) -> bool:
+        """Whether this machine comes by another way than the boards, and there are several that they might take."""
+        return self.ssh_address not in ("", *self.candidates) and len(self.candidates) > 1
 
 
 def read_gateway_facts(gateway: Gateway) -> GatewayFacts:
-    script = 'printf "%s\\n" "$HOME" "$SSH_CONNECTION" "$(command -v nft)"; ip -4 -o address show scope global || true'
-    home, connection, nft, *interfaces = gateway.run(["sh", "-c", script]).stdout.split("\n")
-    # First choice: the address at which this machine has reached it.
-    addresses = [*connection.split()[2:3], *re.findall(r"\binet ([\d.]+)", "\n".join(interfaces))]
-    usable = [address for address in addresses if ":" not in address and not ipaddress.ip_address(address).is_loopback]
-    if not usable:
+    home, connection, nft, details = gateway.run(["sh", "-c", FACTS_SCRIPT]).stdout.split("\n", 3)
+    devices = {address: device for device, address in re.findall(r"^\d+: (\S+)\s+inet ([\d.]+)", details, re.MULTILINE)}
+    default_devices = re.findall(r"^default .*?\bdev (\S+)", details, re.MULTILINE)
+    reached = [
+        text for text in connection.split()[2:3] if ":" not in text and not ipaddress.ip_address(text).is_loopback
+    ]
+    # First choice: the address at which this machine has reached it. Then the one that leads to the router.
+    addresses = list(
+        dict.fromkeys([*reached, *sorted(devices, key=lambda address: devices[address] not in default_devices)])
+    )
+    if not addresses:
         raise RigError(f"gateway {gateway.name}: it has no IPv4 address at which boards could reach it")
-    return GatewayFacts(usable[0], home.rstrip("/"), bool(nft))
+    candidates = tuple(address for address in addresses if not _is_tunnel(address, devices.get(address, "")))
+    best_address = (*candidates, *addresses)[0]
+    return GatewayFacts(best_address, home.rstrip("/"), bool(nft), candidates, "".join(reached), _taken_ports(details))
+
+
+def _is_tunnel(address: str, device: str) -> bool:
+    is_usual_device = device.startswith(("eth", "en", "wl"))
+    return bool(TUNNEL_PATTERN.match(device)) or (
+        not is_usual_device and ipaddress.ip_address(address) in SHARED_ADDRESS_SPACE
+    )
+
+
+def _taken_ports(details: str) -> frozenset[int]:
+    listening = {int(port, 16) for port in re.findall(r":([0-9A-F]{4}) [0-9A-F]+:0000 0A ", details)}
+    own = {int(port) for port in re.findall(r"^own listener (\d+)", details, re.MULTILINE)}
+    configured = {int(port) for port in re.findall(r"^ *(?:listener|port) +(\d+)", details, re.MULTILINE)}
+    return frozenset((listening - own) | configured)
 
 
 def format_bench_rig_file(
@@ -65,7 +111,10 @@ def format_bench_rig_file(
     hub_names = {hub: f"hub{number}" for number, hub in enumerate(hubs, 1)}
     outlets = {board: f"{hub_names[port.hub]}/{port.number}" for board, port in hub_ports.items()}
     uses_nftables = facts.has_nftables and bool(boards)  # a firewall would also cut the SSH connection to a Pi
-    broker = {"host": facts.address, "port": BROKER_PORT, "gateway": gateway.name}
+    broker_port = next(port for port in itertools.count(BROKER_PORT) if port not in facts.taken_ports)
+    link_ports = (port for port in itertools.count(FIRST_LINK_PORT) if port not in {*facts.taken_ports, broker_port})
+    broker = {"host": facts.address, "port": broker_port, "gateway": gateway.name}
+    broker["through_ssh"] = True if facts.ssh_address not in ("", facts.address) else None
     links = {"gateway": gateway.name, "control": f"{facts.home}/.brownout/links/bin/linkctl"}
     sections = [
         HEADER,
@@ -83,13 +132,13 @@ def format_bench_rig_file(
         sections.append(format_table("[jig]", {"reset": [f"{gateway.tools}/{SERIAL_TOOL}", "reset", "{port}"]}))
     if not all(board.tls for board in boards):
         sections.append(PLAIN_COMMENT)
-    for mqtt_port, board in enumerate(boards, FIRST_LINK_PORT):
+    for board, mqtt_port in zip(boards, link_ports, strict=False):
         keys = {"name": board.name, "model": board.model or None, "gateway": gateway.name, "port": board.port}
         options = {"mesh": None if board.mesh == "mqtt" else board.mesh, "tls": None if board.tls else False}
         sections.append(
             format_table("[[board]]", keys | {"outlet": outlets.get(board.name), "mqtt_port": mqtt_port} | options)
         )
-    for mqtt_port, pi in enumerate(pis, FIRST_LINK_PORT + len(boards)):
+    for pi, mqtt_port in zip(pis, link_ports, strict=False):
         sections.append(
             format_table("[[board]]", {"name": pi.name, "model": COMPUTER_MODEL, "mqtt_port": mqtt_port})
             + format_table("[board.ssh]", {**pi.login_keys, "tools": pi.tools})

@@ -1,11 +1,11 @@
 """Writes a script for each gateway, which its owner runs there once, as root.
 
-    sudo sh owner-east.sh
+    sudo sh owner-east.sh [--remove]
 
 The script gives the SSH user access to the switches and serial ports, with the udev rules of the power drivers, and to
-nft, tc and hostapd where the rig uses them. On the broker's gateway it installs mosquitto's listeners, certificate,
-passwords and access list, and lets that user kill and start the broker. A Raspberry Pi that is a board gets
-MicroPython. Each script contains all files that it installs, including secrets. Running it again changes nothing. This
+nft, tc and hostapd where the rig uses them. On the broker's gateway it installs a mosquitto service of Brownout's own,
+and lets that user kill and start it. A Raspberry Pi that is a board gets MicroPython. Each script contains all files
+that it installs, including secrets, and the functions of owner_functions.sh. Running it again changes nothing. This
 module must not connect to a gateway.
 """
 
@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import importlib
 import shlex
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from ... import drivers
@@ -26,40 +26,33 @@ from . import BenchSpec
 
 SERIAL_GROUP = "dialout"  # Debian's group for serial ports
 RULES_FILE = "95-brownout.rules"  # sorts after the rules of the tools' own packages
-SECRET_FILES = ("users", "acl", "server.pem", "server.key")
-# `put FILE` writes its input to FILE; `changed` is set if any file differs from before.
+RECORD_FILE = "/etc/brownout-setup.list"  # as in owner_functions.sh
+SECRET_FILES = {"users": "users", "acl": "acl", "server.pem": "pem", "server.key": "key"}  # -> brownout.SUFFIX
 HEADER_TEMPLATE = """\
 #!/bin/sh
-# Run it as root on gateway {name}. ROOT may name another folder than /, to look at what it lays down.
+# Run it as root on gateway {name}; --remove takes everything away again.
+# ROOT may name another folder than /, to look at what it lays down.
 set -eu
 umask 022
 ROOT=${{ROOT-}}
 user={user}
 user=${{user:-${{SUDO_USER-}}}} # who works at this very machine has no name in the rig file
-[ -n "$ROOT" ] || [ "$(id -u)" = 0 ] || {{ echo "run it as root: sudo sh $0" >&2; exit 1; }}
-[ -n "$ROOT" ] || [ -z "$user" ] || id "$user" >/dev/null
-changed=
-put() {{
-    mkdir -p "${{1%/*}}"
-    cat > "$1.new"
-    if cmp -s "$1.new" "$1"; then rm "$1.new"; else mv "$1.new" "$1"; changed=yes; echo "installed $1"; fi
-}}
+
+{functions}
 """
 PERMISSIONS_TEMPLATE = """\
 put "$ROOT/etc/udev/rules.d/{file}" <<'END'
 {rules}
 END
-if [ -z "$ROOT" ]; then
-    [ -z "$user" ] || usermod -a -G {group} "$user"
-    if [ -n "$changed" ]; then
-        udevadm control --reload
-        udevadm trigger --subsystem-match=usb --subsystem-match=hidraw --subsystem-match=gpio
-    fi
+join_group {group}
+if is_live && [ -n "$changed" ]; then
+    after_undo udevadm control --reload
+    reload_udev
 fi
 """
 # A file capability would serve every user, and be lost with the next update of the package.
 NET_ADMIN_TEMPLATE = """\
-put "$ROOT{folder}/{tool}" <<'END'
+put "$ROOT{folder}/{tool}" 755 <<'END'
 #!/bin/sh
 # Runs {tool} as the calling user, with CAP_NET_ADMIN and no other right of root.
 [ "$(id -u)" = 0 ] || ! command -v sudo >/dev/null || exec sudo -n "$0" "$@"
@@ -67,11 +60,9 @@ put "$ROOT{folder}/{tool}" <<'END'
 exec setpriv --reuid="$SUDO_UID" --regid="$SUDO_GID" --clear-groups \\
     --inh-caps=+net_admin --ambient-caps=+net_admin /usr/sbin/{tool} "$@"
 END
-chmod 755 "$ROOT{folder}/{tool}"
-[ -z "$user" ] || put "$ROOT/etc/sudoers.d/brownout-{tool}" <<END
+[ -z "$user" ] || put "$ROOT/etc/sudoers.d/brownout-{tool}" 440 <<END
 "$user" ALL=(root) NOPASSWD: {folder}/{tool}
 END
-[ -z "$user" ] || chmod 440 "$ROOT/etc/sudoers.d/brownout-{tool}"
 [ -n "$ROOT" ] || command -v sudo >/dev/null || echo "install sudo, too: without it campaigns may not use {tool}"
 """
 HOSTAPD_GRANT = """\
@@ -80,11 +71,11 @@ if [ -z "$ROOT" ] && [ -n "$user" ]; then
     if [ "$group" = root ]; then
         echo "set ctrl_interface=/var/run/hostapd and ctrl_interface_group=dialout in hostapd.conf, and restart hostapd"
     else
-        usermod -a -G "$group" "$user"
+        join_group "$group"
     fi
 fi
 """
-ENABLE_LINGER = '[ -n "$ROOT" ] || [ -z "$user" ] || loginctl enable-linger "$user"\n'
+ENABLE_LINGER = "enable_linger\n"
 # Lingering does not save what was started in a session. logind spares root only as long as the list is empty.
 OUTLIVE_SESSIONS = """\
 read_logind() {
@@ -99,6 +90,7 @@ if [ -z "$ROOT" ] && [ -n "$user" ] && ! read_logind KillExcludeUsers | grep -qF
 [Login]
 KillExcludeUsers=$spared
 END
+    after_undo systemctl kill -s HUP systemd-logind
     systemctl kill -s HUP systemd-logind
 fi
 """
@@ -108,57 +100,64 @@ if command -v micropython >/dev/null; then
 elif [ -x "$ROOT/usr/bin/apt-get" ]; then
     "$ROOT/usr/bin/apt-get" -q update >/dev/null
     DEBIAN_FRONTEND=noninteractive "$ROOT/usr/bin/apt-get" -q install -y micropython >/dev/null
+    on_undo "$ROOT/usr/bin/apt-get" -q purge -y micropython
+    remember package micropython
     echo "installed the package micropython"
 elif [ -z "$ROOT" ]; then
-    echo "install MicroPython 1.24 or later, and run this again" >&2; exit 1
+    fail "install MicroPython 1.24 or later, and run this again"
 fi
 """
 BROKER_TEMPLATE = """\
-[ -n "$ROOT" ] || [ -x /usr/sbin/mosquitto ] || {{ echo "install mosquitto, and run this again" >&2; exit 1; }}
+release_owners_broker
 changed=
-folder=$ROOT/etc/mosquitto/brownout
-put "$ROOT/etc/mosquitto/conf.d/brownout.conf" <<END
+put "$MOSQUITTO/brownout.conf" <<END
+user $broker_user
 {configuration}END
-put "$ROOT/etc/systemd/system/{unit}.service.d/brownout.conf" <<'END'
-# A broker that a campaign has killed stays away until the campaign starts it.
+{files}put "$ROOT/etc/systemd/system/$UNIT" <<END
+[Unit]
+Description=Brownout: the MQTT broker of a bench
+After=network.target
+
 [Service]
+Type=exec
+User=$broker_user
+ExecStart=$program -c $MOSQUITTO/brownout.conf
+# A broker that a campaign has killed stays away until the campaign starts it.
 Restart=no
+
+[Install]
+WantedBy=multi-user.target
 END
 [ -z "$user" ] || put "$ROOT/etc/polkit-1/rules.d/{polkit}" <<END
 // Campaigns kill, stop and start this one unit.
 polkit.addRule(function(action, subject) {{
     if (action.id == "org.freedesktop.systemd1.manage-units" &&
-        action.lookup("unit") == "{unit}.service" && subject.user == "$user") {{
+        action.lookup("unit") == "$UNIT" && subject.user == "$user") {{
         return polkit.Result.YES;
     }}
 }});
 END
-umask 077
-{files}if [ -z "$ROOT" ]; then
-    chown -R mosquitto: "$folder"
-    systemctl is-active --quiet {unit} || changed=yes
-    if [ -n "$changed" ]; then
-        systemctl daemon-reload
-        systemctl restart {unit}
-    fi
-    command -v pkaction >/dev/null || echo "install polkitd, too: without it campaigns may not stop the broker"
-fi
+start_broker
+! is_live || command -v pkaction >/dev/null || echo "install polkitd, too: without it campaigns may not stop the broker"
 """
 
 
-def mosquitto_configuration(folder: str, port: int, plain_port: int) -> str:
-    """mosquitto's configuration, with its files in `folder`. Boards and host use TLS; the link proxy uses loopback."""
+def mosquitto_configuration(paths: Mapping[str, str], port: int, plain_port: int | str) -> str:
+    """paths: where each of SECRET_FILES is. Boards and host use TLS; the link proxy uses loopback."""
     return f"""\
-# A killed broker has to come back without its state, and Debian turns persistence on.
+# A killed broker has to come back without its state.
 persistence false
+log_dest stderr
+log_type error
+log_type warning
 allow_anonymous false
-password_file {folder}/users
-acl_file {folder}/acl
+password_file {paths["users"]}
+acl_file {paths["acl"]}
 set_tcp_nodelay true
 max_queued_messages 10000
 listener {port}
-certfile {folder}/server.pem
-keyfile {folder}/server.key
+certfile {paths["server.pem"]}
+keyfile {paths["server.key"]}
 listener {plain_port} 127.0.0.1
 """
 
@@ -182,17 +181,27 @@ def network_tools_used(rig: Rig, gateway_name: str) -> list[str]:
     return [tool for tool in is_used if is_used[tool]]
 
 
+def _format_script(rig: Rig, gateway_name: str, look: str, install: str) -> str:
+    spec = rig.gateways[gateway_name]
+    user = resolve_login(spec).user if spec.transport == "ssh" else ""
+    functions = Path(__file__).with_name("owner_functions.sh").read_text(encoding="utf-8")
+    header = HEADER_TEMPLATE.format(name=gateway_name, user=shlex.quote(user), functions=functions)
+    return f'{header}look() {{\n{look}\n}}\n\ninstall() {{\n{install}}}\n\nmain "$@"\n'
+
+
+def build_removal_script(rig: Rig, gateway_name: str) -> str:
+    """A script that is only good for `--remove`, and so needs no secrets."""
+    return _format_script(rig, gateway_name, ":", ":\n")
+
+
 def build_owner_script(rig: Rig, gateway_name: str, secrets_folder: Path) -> str:
     """The script for one gateway. secrets_folder: where `brownout rig setup` keeps what mosquitto needs."""
     assert isinstance(rig.place, BenchSpec)
     assert rig.broker is not None
-    spec = rig.gateways[gateway_name]
-    user = resolve_login(spec).user if spec.transport == "ssh" else ""
-    text = HEADER_TEMPLATE.format(name=gateway_name, user=shlex.quote(user))
     if gateway_name in rig.computers:
-        return text + INSTALL_MICROPYTHON + ENABLE_LINGER
+        return _format_script(rig, gateway_name, ":", INSTALL_MICROPYTHON + ENABLE_LINGER)
     used_drivers = sorted({outlets.driver for outlets in rig.place.outlets.values() if outlets.gateway == gateway_name})
-    text += PERMISSIONS_TEMPLATE.format(file=RULES_FILE, rules="\n".join(udev_rules(used_drivers)), group=SERIAL_GROUP)
+    text = PERMISSIONS_TEMPLATE.format(file=RULES_FILE, rules="\n".join(udev_rules(used_drivers)), group=SERIAL_GROUP)
     text += OUTLIVE_SESSIONS
     for tool in network_tools_used(rig, gateway_name):
         text += NET_ADMIN_TEMPLATE.format(folder=GRANTS_FOLDER, tool=tool)
@@ -200,18 +209,17 @@ def build_owner_script(rig: Rig, gateway_name: str, secrets_folder: Path) -> str
         text += HOSTAPD_GRANT
     if rig.place.links.gateway == gateway_name:
         text += ENABLE_LINGER
-    if rig.place.broker.gateway == gateway_name:
-        files = "".join(
-            f"put \"$folder/{file}\" <<'END'\n{(secrets_folder / file).read_text(encoding='utf-8')}END\n"
-            for file in SECRET_FILES
-        )
-        text += BROKER_TEMPLATE.format(
-            files=files,
-            configuration=mosquitto_configuration("$folder", rig.broker.port, rig.place.links.plain_port),
-            unit=rig.place.broker.unit.removesuffix(".service"),
-            polkit=RULES_FILE,
-        )
-    return text
+    if rig.place.broker.gateway != gateway_name:
+        return _format_script(rig, gateway_name, ":", text)
+    paths = {file: f"$MOSQUITTO/brownout.{suffix}" for file, suffix in SECRET_FILES.items()}
+    files = "".join(
+        f"put \"{path}\" 600 mosquitto <<'END'\n{(secrets_folder / file).read_text(encoding='utf-8')}END\n"
+        for file, path in paths.items()
+    )
+    configuration = mosquitto_configuration(paths, rig.broker.port, "$plain_port")
+    text += BROKER_TEMPLATE.format(files=files, configuration=configuration, polkit=RULES_FILE)
+    ports = [rig.broker.port, rig.place.links.plain_port, *(board.mqtt_port for board in rig.boards)]
+    return _format_script(rig, gateway_name, f"look_at_broker {' '.join(map(str, ports))}", text)
 
 
 def owner_script_path(secrets_folder: Path, gateway_name: str) -> Path:

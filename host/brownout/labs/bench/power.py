@@ -8,6 +8,8 @@ is proven to stay without power (`self_powered_ports`).
 
 from __future__ import annotations
 
+import itertools
+import shlex
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -19,11 +21,15 @@ from ...config.rig.boards import BoardSpec
 from ...config.rig.ledger import WearLedger
 from ...contracts import CommandResult, Gateway, Outlets, PowerState
 from ...errors import GatewayToolError, RigError, UsageError, run_all_collecting_errors
+from ...hardware.gateway.debug_log import mask_secrets
 from ..lab import wait_until
 from .jig import Jig
-from .switch_times import SwitchWindow, watch_ports
+from .switch_times import LateSwitchWindow, SwitchWindow, watch_ports
 
-PORT_LOSS_TIMEOUT_S = 2.0  # for a port to disappear after its power is cut
+PORT_LOSS_TIMEOUT_S = 4.0  # for a port to disappear after its power is cut
+# Many power distribution units answer at once, and switch some seconds later. Their state is read again meanwhile.
+LATE_SWITCH_TIMEOUT_S, LATE_POLL_INTERVAL_S = 6.0, 0.1
+MAX_PORT_DELAY_NS = 500_000_000  # if a port goes later than this after its switch has answered, the switch was late
 # The same for a computer, whose port is a connection that has to time out. One that was opened while the computer
 # was booting has measured a long round trip, and TCP then takes several times as long to give it up.
 COMPUTER_LOSS_TIMEOUT_S = 30.0
@@ -152,11 +158,18 @@ class BenchPower:
         self._switch_and_verify(boards, False)
         computers = set(boards) & set(self._computers)
         timeout_s = COMPUTER_LOSS_TIMEOUT_S if computers else PORT_LOSS_TIMEOUT_S
-        wait_until(
-            lambda: not any(self.is_enumerated(board) for board in {*boards} - self.self_powered_ports),
-            timeout_s,
-            POLL_INTERVAL_S,
-        )
+        confirmed_ns = time.monotonic_ns()
+        remaining_boards = set(filter(self.is_enumerated, boards)) - self.self_powered_ports
+
+        def have_ports_gone() -> bool:
+            for board in [board for board in remaining_boards if not self.is_enumerated(board)]:
+                remaining_boards.discard(board)
+                # A switch that cannot be read back shows only by the port that it was late.
+                if board not in computers and (now_ns := time.monotonic_ns()) - confirmed_ns > MAX_PORT_DELAY_NS:
+                    self.switch_windows[board] = SwitchWindow(self.switch_windows[board].started_ns, now_ns, now_ns)
+            return not remaining_boards
+
+        wait_until(have_ports_gone, timeout_s, POLL_INTERVAL_S)
 
     def on(self, boards: Sequence[str]) -> None:
         """Switches boards on. If a board has powered itself down, its switch is still on and is switched off first."""
@@ -218,19 +231,42 @@ class BenchPower:
         with watch_ports(boards, self.is_enumerated, on) as ports_changed_ns:
             self._run_per_switch(boards, send_commands)
         self._last_set_states |= {board: None if board in errors_by_board else on for board in boards}
-        mismatched_boards = [board for board, state in self._read_switch_states(boards).items() if state is not on]
-        mismatched_boards = [
-            board for board, state in self._read_switch_states(mismatched_boards).items() if state is not on
-        ]  # a reading may be spurious
+        mismatched_boards = self._wait_for_states(boards, on, failed_boards=errors_by_board)
         if mismatched_boards:
             state_name = "on" if on else "off"
             tool_errors = dict.fromkeys(
                 str(errors_by_board[board]) for board in mismatched_boards if board in errors_by_board
             )
-            reason = "; ".join(
-                [f"the switch of {', '.join(mismatched_boards)} does not say {state_name}", *tool_errors]
-            )
+            details = list(tool_errors) or [self._suggest_query(mismatched_boards[0])]
+            reason = "; ".join([f"the switch of {', '.join(mismatched_boards)} does not say {state_name}", *details])
             raise RigError(f"power {state_name}: {reason}", definite=False)
+
+    def _wait_for_states(self, boards: Sequence[str], on: bool, failed_boards: Collection[str]) -> list[str]:
+        """Reads the switches until they agree, and dates the late ones by that. Returns the boards of the others."""
+        deadline_s, waiting_boards = time.monotonic() + LATE_SWITCH_TIMEOUT_S, list(boards)
+        for attempt in itertools.count(1):
+            states, now_ns = self._read_switch_states(waiting_boards), time.monotonic_ns()
+            for board in [board for board in waiting_boards if states[board] is on and attempt > 1]:
+                window = self.switch_windows[board]
+                late_window = self.switch_windows[board] = LateSwitchWindow(window.started_ns, now_ns)
+                late_window.late_ns = now_ns - window.ended_ns
+            waiting_boards = [board for board in waiting_boards if states[board] is not on]
+            # One reading may be spurious, so even a switch whose command has failed is read twice.
+            is_hopeless = time.monotonic() > deadline_s or set(waiting_boards) <= set(failed_boards)
+            if not waiting_boards or (attempt > 1 and is_hopeless):
+                break
+            time.sleep(LATE_POLL_INTERVAL_S if attempt > 1 else 0.0)
+        return waiting_boards
+
+    def _suggest_query(self, board: str) -> str:
+        feed = self._feeds[board]
+        switch = self._switches[feed.switch]
+        command = mask_secrets(shlex.join(next(iter(switch.outlets.query([feed.outlet])), ())))
+        advice = (
+            f"it had {LATE_SWITCH_TIMEOUT_S:g} s. Check the outlet's number, and shorten any delay that is set for it"
+        )
+        is_readable = 0 < len(command) < 200
+        return f"{advice}; on {switch.gateway.name}, this reads it: {command}" if is_readable else advice
 
     def _run_per_switch(self, boards: Sequence[str], work: Callable[[str, list[PowerFeed]], Result]) -> list[Result]:
         """Runs `work` on the switches of these boards in parallel. Raises one RigError with all failures."""

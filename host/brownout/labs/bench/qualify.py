@@ -33,9 +33,10 @@ from ...contracts import Progress
 from ...errors import RigError, join_with_cleanup_error
 from ...util.atomic_write import write_text
 from ..lab import wait_until
-from .power import BenchPower
+from .power import MAX_PORT_DELAY_NS, BenchPower
 from .reboot_detection import PromptRebootDetector as PromptRebootDetector
 from .reboot_detection import RebootDetector
+from .switch_times import LateSwitchWindow, SwitchWindow
 
 SETTLE_TIMEOUT_S = 4.0
 COMPUTER_LOSS_TIMEOUT_S = 8.0  # for a computer, whose connection has to time out
@@ -65,6 +66,7 @@ class OutletFinding:
     port_stays: bool = False  # its serial port stays while the board has no power
     switch_ms: float | None = None  # how long its switch takes to turn it off or on
     boot_ms: float | None = None  # from then until the board answers
+    late_ms: float | None = None  # the part of `switch_ms` that comes after the switch has answered
 
 
 def qualify_outlets(
@@ -105,6 +107,7 @@ class _BenchProbe:
     power: BenchPower
     is_enumerated: Callable[[str], bool]
     computer_boot_timeouts_s: Mapping[str, float]
+    answered_ns: dict[str, int] = field(default_factory=dict)  # board -> when its switch was last read back
 
     def has_all_ports(self, boards: Sequence[str]) -> bool:
         return all(self.is_enumerated(board) for board in boards)
@@ -122,6 +125,7 @@ class _BenchProbe:
         """Switches a board, and returns the milliseconds until `is_reached` is true; None on a timeout."""
         start_s = time.monotonic()
         self.power.switch_without_waiting(board, on)
+        self.answered_ns[board] = time.monotonic_ns()
         return (
             round((time.monotonic() - start_s) * 1000, 1)
             if wait_until(is_reached, timeout_s, POLL_INTERVAL_S)
@@ -143,6 +147,8 @@ def _test_outlet(
         off_timeout_s = COMPUTER_LOSS_TIMEOUT_S if board in probe.computer_boot_timeouts_s else SETTLE_TIMEOUT_S
         finding.off_ms = probe.switch_and_measure_ms(board, False, lambda: not is_enumerated(board), off_timeout_s)
         off_window = probe.power.switch_windows[board]
+        if finding.off_ms is not None and board not in probe.computer_boot_timeouts_s:
+            off_window = _extend_to_late_port_loss(off_window, probe.answered_ns[board])
         if reboot_detector is not None and finding.off_ms is None:
             reboot_detector.observe_while_off(board)
         if probe.computer_boot_timeouts_s.keys() - {board}:
@@ -157,6 +163,10 @@ def _test_outlet(
         )
         on_window = probe.power.switch_windows[board]
         finding.switch_ms = round(max(end - start for start, end, _ in (off_window, on_window)) / 1e6, 1)
+        late_ns = max(
+            window.late_ns if isinstance(window, LateSwitchWindow) else 0 for window in (off_window, on_window)
+        )
+        finding.late_ms = round(late_ns / 1e6, 1) if late_ns > MAX_PORT_DELAY_NS else None
         finding.boot_ms = round((time.monotonic_ns() - on_window.ended_ns) / 1e6, 1) if has_rebooted else None
     except RigError as error:
         finding.verdict, finding.detail = "failed", str(error)
@@ -174,6 +184,10 @@ def _test_outlet(
     elif finding.on_ms is None:
         finding.verdict = "dead"
         finding.detail = f"its port did not come back within {on_timeout_s:.0f} s of power"
+        if board in probe.computer_boot_timeouts_s:
+            finding.detail += (
+                f"; if it is just slow, set in its [[board]]: boots_within_s = {min(600, 2 * on_timeout_s):.0f}"
+            )
     elif has_rebooted is None:
         finding.verdict = "untried"
         finding.detail = "its port stays, and its console does not show whether it restarted; each run checks its cuts"
@@ -186,6 +200,16 @@ def _test_outlet(
             "its port vanished, but the board kept running: only its data lines are switched, or half of a USB 3 port"
         )
     return finding
+
+
+def _extend_to_late_port_loss(window: SwitchWindow, answered_ns: int) -> SwitchWindow:
+    """Called when a port has just gone. A switch that cannot be read back shows only by this that it was late."""
+    now_ns = time.monotonic_ns()
+    if now_ns - answered_ns <= MAX_PORT_DELAY_NS:
+        return window
+    late_window = LateSwitchWindow(window.started_ns, now_ns)
+    late_window.late_ns = now_ns - window.ended_ns + (window.late_ns if isinstance(window, LateSwitchWindow) else 0)
+    return late_window
 
 
 def _has_rebooted(board: str, reboot_detector: RebootDetector | None, *, port_disappeared: bool) -> bool | None:
@@ -313,7 +337,7 @@ def write_qualification(rig_file: str, findings: Sequence[OutletFinding]) -> Pat
     """Saves the findings. Boards that were not tried this time keep their earlier ones."""
     path = qualification_path(rig_file)
     try:
-        earlier_findings = _read_saved_findings(rig_file)
+        earlier_findings = read_saved_findings(rig_file)
     except RigError:
         earlier_findings = {}
     document = {
@@ -344,28 +368,26 @@ def unproven_outlets(rig_file: str) -> dict[str, str]:
     """board -> why its outlet must not be used, according to the last `rig qualify`; empty if that never ran."""
     return {
         board: f"{entry['verdict']}: {entry['detail']}"
-        for board, entry in _read_saved_findings(rig_file).items()
+        for board, entry in read_saved_findings(rig_file).items()
         if entry["verdict"] not in USABLE_VERDICTS
     }
 
 
 def boards_with_self_powered_ports(rig_file: str) -> set[str]:
     """The boards whose ports stayed while they had no power."""
-    return {board for board, entry in _read_saved_findings(rig_file).items() if entry.get("port_stays")}
+    return {board for board, entry in read_saved_findings(rig_file).items() if entry.get("port_stays")}
 
 
 def saved_benchmark_times(rig_file: str) -> dict[str, float]:
     """board -> its benchmark time in the last `rig qualify`, for the boards that reported one."""
     return {
-        board: float(entry["work_us"])
-        for board, entry in _read_saved_findings(rig_file).items()
-        if entry.get("work_us")
+        board: float(entry["work_us"]) for board, entry in read_saved_findings(rig_file).items() if entry.get("work_us")
     }
 
 
 def saved_hardware_times(rig: Rig, boards: Sequence[str]) -> tuple[float, dict[str, SwitchTime]]:
     """What the last `rig qualify` measured of these boards: (the longest boot in seconds, each one's switch)."""
-    entries = {board: entry for board, entry in _read_saved_findings(rig.source).items() if board in boards}
+    entries = {board: entry for board, entry in read_saved_findings(rig.source).items() if board in boards}
     stagger_s = rig.safety.stagger_s if rig.safety else 0.0
     return max((entry.get("boot_ms") or 0.0 for entry in entries.values()), default=0.0) / 1000, {
         board: SwitchTime(rig.board(board).outlet.rpartition("/")[0], entry["switch_ms"] / 1000 + stagger_s)
@@ -374,7 +396,7 @@ def saved_hardware_times(rig: Rig, boards: Sequence[str]) -> tuple[float, dict[s
     }
 
 
-def _read_saved_findings(rig_file: str) -> dict[str, Any]:
+def read_saved_findings(rig_file: str) -> dict[str, Any]:
     """board -> its entry in the result of the last `rig qualify`."""
     try:
         boards: dict[str, Any] = json.loads(qualification_path(rig_file).read_text(encoding="utf-8"))["boards"]

@@ -25,6 +25,12 @@ class SwitchWindow(NamedTuple):
     port_changed_ns: int | None = None
 
 
+class LateSwitchWindow(SwitchWindow):
+    """The window of a switch that acted only after its command had ended. It ends when the switch was seen to agree."""
+
+    late_ns = 0  # how long after the command that was
+
+
 @contextmanager
 def watch_ports(boards: Collection[str], is_enumerated: Callable[[str], bool], on: bool) -> Iterator[dict[str, int]]:
     """Yields board -> when its port came (if `on`) or went, which fills up while the block runs."""

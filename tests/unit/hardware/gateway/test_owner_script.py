@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+import itertools
 import json
+import os
 import re
+import shutil
+import signal
+import socket
 import ssl
 import subprocess
 import threading
@@ -15,9 +20,11 @@ import paho.mqtt.client as paho
 import pytest
 from brownout.cli import main
 from brownout.labs.bench.owner_script import RULES_FILE
+from file_trees import describe_tree
 from mqtt_helpers import SYSTEM_PATH, TIMEOUT_S, free_port, wait_until
 from owner_rig import TWO_GATEWAY_RIG
 from paho.mqtt import publish, subscribe
+from processes import child_pids
 
 
 class ConfiguredBench:
@@ -29,6 +36,11 @@ class ConfiguredBench:
         self.rig_file.write_text(TWO_GATEWAY_RIG.format(port=self.tls_port, plain=self.plaintext_port))
         assert main(["rig", "setup", "--rig", str(self.rig_file)]) == 0
         self.passwords: dict[str, str] = json.loads((folder / "keys/passwords.json").read_text())
+
+    def try_owner_script(self, *options: str, path: str = SYSTEM_PATH) -> subprocess.CompletedProcess[str]:
+        script = ["/bin/sh", str(self.folder / "keys/owner-east.sh"), *options]
+        environment = {"ROOT": str(self.folder / "east"), "PATH": path}
+        return subprocess.run(script, env=environment, capture_output=True, text=True, check=False)
 
     def run_owner_script(self, gateway: str) -> Path:
         root = self.folder / gateway
@@ -45,12 +57,9 @@ def bench(tmp_path: Path) -> ConfiguredBench:
 
 @contextmanager
 def running_mosquitto(root: Path) -> Iterator[subprocess.Popen[bytes]]:
-    """The real one, with a main file that turns persistence on and includes conf.d, as Debian's does."""
-    main_file = root / "mosquitto.conf"
-    main_file.write_text(
-        f"user root\npersistence true\npersistence_location {root}/\ninclude_dir {root}/etc/mosquitto/conf.d\n"
-    )
-    argv = ["mosquitto", "-c", str(main_file)]
+    """The real one, as the unit that the script has installed starts it."""
+    unit = (root / "etc/systemd/system/brownout-broker.service").read_text()
+    argv = re.search(r"^ExecStart=(.*)", unit, re.MULTILINE)[1].split()
     with subprocess.Popen(argv, env={"PATH": SYSTEM_PATH}, stderr=subprocess.DEVNULL) as process:
         try:
             yield process
@@ -159,7 +168,7 @@ def test_adding_board_keeps_existing_passwords(bench: ConfiguredBench, capsys: p
 def test_secret_files_have_private_permissions(bench: ConfiguredBench) -> None:
     root = bench.run_owner_script("east")
     modes = {path.name: path.stat().st_mode & 0o777 for path in root.rglob("*")}
-    secret_modes = {"brownout": 0o700, "users": 0o600, "acl": 0o600, "server.pem": 0o600, "server.key": 0o600}
+    secret_modes = {f"brownout.{suffix}": 0o600 for suffix in ("users", "acl", "pem", "key")}
     assert {name: modes[name] for name in secret_modes} == secret_modes
     assert {mode for name, mode in modes.items() if name not in secret_modes} == {0o755, 0o644}
 
@@ -176,3 +185,106 @@ def test_udev_rules_match_each_gateways_switches(bench: ConfiguredBench) -> None
     pair_pattern = r'[A-Z]+(\{\w+\})?(==|!=|=|\+=)"[^"]*"'
     for text in rules.values():
         assert all(re.fullmatch(rf"{pair_pattern}(, {pair_pattern})*", rule) for rule in text.splitlines()), text
+
+
+def lay_down(root, files):
+    for name, text in files.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(text)
+
+
+OWNERS_FILES = {
+    "etc/mosquitto/mosquitto.conf": "include_dir /etc/mosquitto/conf.d\n",
+    "etc/mosquitto/conf.d/mine.conf": "listener 1883\npassword_file /etc/mosquitto/passwd\n",
+}
+FILES_OF_EARLIER_RELEASES = {
+    "etc/mosquitto/conf.d/brownout.conf": "listener 8883\nlistener 1883 127.0.0.1\n",
+    "etc/mosquitto/brownout/users": "host:secret\n",
+    "etc/systemd/system/mosquitto.service.d/brownout.conf": "[Service]\nRestart=no\n",
+    "etc/udev/rules.d/95-brownout.rules": "# earlier rules\n",
+}
+# What mosquitto may read under the AppArmor project's profile, as on Ubuntu 26.04.
+APPARMOR_PATTERN = r"/etc/mosquitto/((conf\.d|certs|ca_certificates)/)?[^/]+"
+
+
+@pytest.mark.needs("mosquitto", "strace")
+def test_broker_reads_only_what_apparmor_allows(bench: ConfiguredBench) -> None:
+    root, log = bench.run_owner_script("east"), bench.folder / "trace"
+    command = re.search(r"ExecStart=(.*)", (root / "etc/systemd/system/brownout-broker.service").read_text())[1]
+    with subprocess.Popen(["strace", "-I", "1", "-e", "trace=%file", "-o", log, *command.split()]) as tracer:
+        try:
+            login = (bench.tls_port, "host", bench.passwords["host"], bench.folder / "keys/ca.pem")
+            assert mqtt_login_result(*login) == "Success"
+        finally:
+            for pid in child_pids(tracer.pid):
+                os.kill(pid, signal.SIGKILL)
+    paths = set(re.findall(f'"{bench.folder}(?:/east)?(/[^"]*)"', log.read_text()))
+    assert len(paths) >= 5
+    assert [path for path in paths if not re.fullmatch(APPARMOR_PATTERN, path)] == []
+
+
+@pytest.mark.parametrize("files", [{}, OWNERS_FILES], ids=["empty", "owner's mosquitto"])
+def test_removal_leaves_the_files_as_before(bench: ConfiguredBench, files: dict[str, str]) -> None:
+    root = bench.folder / "east"
+    root.mkdir()
+    lay_down(root, files)
+    before = describe_tree(root)
+    bench.run_owner_script("east")
+    assert before.items() < describe_tree(root).items()
+    for _ in range(2):
+        assert bench.try_owner_script("--remove").returncode == 0
+        assert describe_tree(root) == before
+
+
+@pytest.mark.parametrize("options", [(), ("--remove",)])
+def test_owners_mosquitto_is_given_back(bench: ConfiguredBench, options: tuple[str, ...]) -> None:
+    lay_down(bench.folder / "east", OWNERS_FILES | FILES_OF_EARLIER_RELEASES)
+    assert bench.try_owner_script(*options).returncode == 0
+    names = describe_tree(bench.folder / "east")
+    assert OWNERS_FILES.keys() <= names.keys()
+    assert not {*list(FILES_OF_EARLIER_RELEASES)[:3], "etc/mosquitto/brownout"} & names.keys()
+
+
+@pytest.mark.parametrize("earlier", ["nothing", "earlier release", "other passwords"])
+@pytest.mark.rest
+@pytest.mark.parametrize("tool", ["mv", pytest.param("mkdir", marks=pytest.mark.long)])
+def test_failure_at_any_step_is_taken_back(bench: ConfiguredBench, earlier: str, tool: str) -> None:
+    root, tools = bench.folder / "east", bench.folder / "tools"
+    lay_down(root, OWNERS_FILES | (FILES_OF_EARLIER_RELEASES if earlier == "earlier release" else {}))
+    if earlier == "other passwords":
+        bench.run_owner_script("east")
+        lay_down(root, {f"etc/mosquitto/brownout.{suffix}": "earlier" for suffix in ("users", "key")})
+        shutil.rmtree(root / "etc/polkit-1")
+    before = describe_tree(root)
+    for failing_call in itertools.count(1):
+        counting = f"echo >> {tools}/calls; [ $(wc -l < {tools}/calls) != {failing_call} ] || exit 1"
+        lay_down(tools, {tool: f'#!/bin/sh\n{counting}\nexec /bin/{tool} "$@"\n', "calls": ""})
+        (tools / tool).chmod(0o755)
+        result = bench.try_owner_script(path=f"{tools}:{SYSTEM_PATH}")
+        if result.returncode == 0:
+            break
+        assert "taken back" in result.stderr
+        assert describe_tree(root) == before, failing_call
+    assert failing_call > 2
+
+
+def test_taken_ports_are_refused_or_avoided(bench: ConfiguredBench) -> None:
+    root = bench.folder / "east"
+    with socket.create_server(("127.0.0.1", bench.tls_port)):
+        result = bench.try_owner_script()
+    assert (result.returncode, root.exists()) == (1, False)
+    assert re.search(r"is taken, so nothing was changed.*port = \d+", result.stderr)
+    lay_down(root, {"etc/mosquitto/conf.d/stopped.conf": f"listener {bench.plaintext_port}\n"})
+    configuration = (bench.run_owner_script("east") / "etc/mosquitto/brownout.conf").read_text()
+    assert int(re.search(r"listener (\d+) 127", configuration)[1]) > bench.plaintext_port
+    assert bench.try_owner_script().stdout == ""
+
+
+def test_finished_setup_can_still_be_taken_back(bench: ConfiguredBench) -> None:
+    root, notes = bench.folder / "east", bench.folder / "notes"
+    lay_down(root, OWNERS_FILES | FILES_OF_EARLIER_RELEASES)
+    before = describe_tree(root)
+    assert bench.try_owner_script("--keep", str(notes)).returncode == 0
+    assert describe_tree(root) != before
+    assert bench.try_owner_script("--undo", str(notes)).returncode == 0
+    assert (describe_tree(root), notes.exists()) == (before, False)
