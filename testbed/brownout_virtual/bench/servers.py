@@ -26,6 +26,8 @@ BROKER_PORT = 8883
 PLAIN_PORT = 1884  # on the gateway's loopback only, for the proxy
 FIRST_LINK_PORT = 9001
 READY_WITHIN_S = 15.0
+UNIT = "mosquitto"  # the unit that earlier releases ask for
+MOSQUITTO = "user root\n"  # what the mock adds to the configuration
 
 SSHD = f"""\
 ListenAddress {{address}}
@@ -110,7 +112,7 @@ class BenchBroker(Broker):
         certificates.write_private_file(secrets / "acl", acl.encode())
         certificates.write_password_file(secrets)
         paths = {name: str(secrets / name) for name in owner_script.SECRET_FILES}
-        text = "user root\n" + owner_script.mosquitto_configuration(paths, BROKER_PORT, PLAIN_PORT)
+        text = MOSQUITTO + owner_script.mosquitto_configuration(paths, BROKER_PORT, PLAIN_PORT)
         path = directory.with_name("root") / "etc" / "mosquitto" / "brownout.conf"  # where a setup script puts it
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text, encoding="utf-8")

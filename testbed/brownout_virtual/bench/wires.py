@@ -10,13 +10,16 @@ import json
 import time
 from collections.abc import Mapping, Sequence
 
+from brownout.labs.bench.broker import OWN_UNIT
+
 from ..broker import Broker
 from ..chip import Chip
 from ..process import CommandError
+from .servers import UNIT
 from .standins import Answer
 
 MAX_STARTS, START_LIMIT_INTERVAL_S = 5, 10.0  # systemd's default start limit
-UNIT_NAMES = ("brownout-broker", "mosquitto")  # the second is what earlier releases ask for
+UNIT_NAMES = (OWN_UNIT, UNIT)
 SIGNALS = ("SIGKILL", "KILL", "SIGSTOP", "STOP", "SIGCONT", "CONT")
 
 
