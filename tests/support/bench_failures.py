@@ -81,7 +81,7 @@ def run_with_bench_failure(
         wait_until(lambda: run.count_faults_at_stage("applied") == FAULT_COUNT, "all faults stand", 60.0)
         try:
             break_bench()
-            completed = run.wait_for_exit()
+            completed = run.wait_for_exit(300.0)  # a run waits two minutes for its gateway
         finally:
             repair_bench()
     return BrokenBenchRun(completed.returncode, completed.stdout, completed.stderr, run.run_folder)

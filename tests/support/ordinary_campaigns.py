@@ -15,6 +15,8 @@ from sim_runner import SIM_RIG
 SITE_KINDS = ("broker", "bridge", "uplink")
 SIM_KINDS = [kind for kind in KINDS if SIM_RIG.support[kind] is not Support.ABSENT]
 RISKY_KINDS = (*JOURNAL_LOSS_KINDS, "worn", "sag")  # after these a journal may be gone
+# 52, 165: membership alone, and no fault. 131: clients fill the sessions of one protocol after they began with another.
+HARD_SEEDS = (52, 131, 165)
 STORES = ("gossip", "mirror", "sampling", "commit", "work", "byzantine")
 
 
@@ -34,9 +36,14 @@ def generate_campaign_text(seed: int) -> str:
     voter_count = random.choice((4, 4, 5) if "byzantine" in protocols else (3, 3, 4, 5, 5))
     names = [f"b{number}" for number in range(1, voter_count + random.choice((0, 0, 0, 1, 2)) + 1)]
     duration_s = random.choice((4, 6, 9))
+    # In some, the faults and the times between them outlast the limits of the checks.
+    extras = Random(f"ordinary extras {seed}")
+    stretch = 5 if extras.random() < 0.3 and "work" not in protocols and seed not in HARD_SEEDS else 1
+    duration_s *= stretch
     text = f'[campaign]\nname = "ordinary"\nduration_s = {duration_s}\nprotocols = {protocols}\n'
     text += f"voters = {voter_count}\nlearners = {len(names) - voter_count}\n"
-    text += f"[workload]\noperations_per_s = {random.choice((5, 5, 10, 20))}\nodd = {random.choice((0, 0, 0.1))}\n"
+    text += f"[workload]\noperations_per_s = {random.choice((5, 5, 10, 20)) / min(stretch, 2)}\n"
+    text += f"odd = {random.choice((0, 0, 0.1))}\n"
     if "commit" in protocols and {"vote", "stake"} & set(protocols) and random.random() < 0.5:
         text += "[protocol.commit]\nnon_blocking = 1\n"
     if random.random() < 0.1:
@@ -51,10 +58,23 @@ def generate_campaign_text(seed: int) -> str:
     weak_board = random.choice(names[:voter_count])
     for _ in range(random.choice((0, 1, 1, 2, 2, 3))):
         kind, at_s = random.choice(kinds), round(random.uniform(0.3, duration_s - 2.5), 2)
-        for_s = min(random.choice((0.5, 1.0, 2.0, 5.0)), round(duration_s - at_s - 0.3, 2))
+        for_s = min(random.choice((0.5, 1.0, 2.0, 5.0)) * stretch, round(duration_s - at_s - 0.3, 2))
         text += f'[[fault]]\nkind = "{kind}"\nat_s = {at_s}\n'
         text += f"for_s = {min(for_s, 2.0) if 'work' in protocols else for_s}\n" if KINDS[kind].has_duration else ""
         text += _draw_parameters(random, kind, names, weak_board, protocols)
+    if seed not in HARD_SEEDS and not has_sites:
+        text += _draw_lasting_trouble(extras, weak_board, duration_s, protocols)
+    return text
+
+
+def _draw_lasting_trouble(random: Random, weak_board: str, duration_s: int, protocols: list[str]) -> str:
+    """Sometimes a lossy network, and sometimes a board that goes for good."""
+    text = ""
+    if random.random() < 0.12 and "work" not in protocols:
+        text += f'[[fault]]\nkind = "{random.choice(("cut", "isolate"))}"\nselect = ["{weak_board}"]\n'
+        text += f"at_s = {round(random.uniform(0.3, duration_s - 2.5), 2)}\nfor_good = true\n"
+    if random.random() < 0.12:
+        text += f"[network]\nloss_percent = {random.choice((0.5, 2, 5))}\ndelay_ms = {random.choice((0, 3, 10))}\n"
     return text
 
 

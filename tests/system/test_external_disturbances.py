@@ -66,10 +66,9 @@ EXPECTED_MESSAGES = {
     "board stopped": "b2 was at a standstill from",
     "host stopped": "the host was at a standstill from",
     "lab stopped": "the lab was at a standstill from",
-    "all stopped": "the host was at a standstill from",
+    "all stopped": "the host was at a standstill from|this computer stood still for",
 }
 HARMLESS_ACTIONS = ("board killed", "recorder killed")  # the run may still show all that it is meant to
-LASTING_ACTIONS = ("broker killed",)
 QUICK_CASES = [(VOTING_CAMPAIGN, "broker killed"), (CUSTOM_FIRMWARE_CAMPAIGN, "host stopped")]
 # Only runs of Brownout's own firmware have a recorder.
 ALL_CASES = [
@@ -127,7 +126,6 @@ def test_external_disturbance_is_reported_without_violation(campaign: str, actio
     assert re.search(EXPECTED_MESSAGES[action], json.dumps([checks["faults"], verdict.get("mishaps")]))
     assert "while it had no network" not in json.dumps(checks)
     if verdict["verdict"] == "valid" and action not in HARMLESS_ACTIONS:
-        assert action not in LASTING_ACTIONS
         assert verdict["judged"]["seconds"] < verdict["judged"]["of_seconds"] - 1
 
 

@@ -10,8 +10,10 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Any
 
+from brownout.checkers.analysis.gossip_spread import SpreadMeter
+from brownout.checkers.analysis.mirror_holdings import build_mirror_holdings
 from brownout.checkers.analysis.run import Run
-from brownout.checkers.convergence import check_convergence, last_boot_digests
+from brownout.checkers.convergence import check_convergence, check_every_stretch, last_boot_digests
 from brownout.checkers.evidence import Findings
 from brownout.history.types import BoardEvent, Check, Operation, Outcome
 from brownout_node.core import codec
@@ -50,6 +52,8 @@ def check(run: Run) -> Check:
         digest = check_convergence(run, findings, "mirror", (*ROW_TYPE_BY_EVENT, "removed"), "hold something else than")
         if digest is not None:
             _check_digest_matches_merge(run, updates, digest, findings)
+        if not findings.invalid and (holdings := build_mirror_holdings(run, run.timeline)) is not None:
+            check_every_stretch(run, findings, SpreadMeter(holdings, run.timeline, run.ended_ns))
     counter_count = _check_counters(run, updates, findings)
     _check_sets(run, updates, findings)
     _check_registers(run, updates, findings)

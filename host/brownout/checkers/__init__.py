@@ -1,26 +1,24 @@
 """Runs every check on a history and combines the results: `invalid` outranks `unknown`, which outranks `valid`.
 
-Each check is a module. It reads only the History, through the index `Run`, and has no side effects.
+Each check is a module, and has a row in config/campaign/check_table.py. It reads only the History, through the index
+`Run`, and has no side effects.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
-from functools import cache
 from importlib import import_module
 from operator import or_
 from pathlib import Path
 from types import ModuleType
 from typing import Any
 
+from ..config.campaign.check_table import RUN_HEALTH_CHECKS, CheckRow, Needs, select_protocol_rows, select_rows
 from ..history.folder import TRIALS_KEY, VERDICT, RunFolder, load_history
 from ..history.gc_tuning import disable_gc
 from ..history.integrity import read_verdict
-from ..history.types import EXAMINATION_KEY, Check, History, Verdict
-from ..subjects.protocols.operations import LOG_OPERATIONS
-from ..subjects.protocols.registry import PROTOCOLS
-from ..util import resources
+from ..history.types import Check, History, Verdict
 from . import crashes, telemetry, workload
 from .analysis import compute_coverage, compute_metrics
 from .analysis.figures import RunFigures
@@ -29,93 +27,46 @@ from .analysis.run import Run
 from .analysis.timebase import CAMPAIGN_CLOCK, CLOCK_KEY, TimeConverter
 from .second_opinion import run_excusing_surroundings
 
-# The check modules, in the order in which the verdict lists them. Each runs if the boards have loaded one of the
-# protocols, or served one of the operations, listed with it; if none is listed it always runs. They load on demand.
-LEADING_CHECKS = {
-    "agreement": ("vote",),
-    "promises": ("vote", "membership"),
-    "voting": ("vote",),
-    "validity": ("vote", "gossip"),
-    "durability": ("vote", "gossip", *LOG_OPERATIONS),
-    "register": ("vote", *LOG_OPERATIONS),
-    "gossip": ("gossip",),
-    "membership": ("membership",),
-}
-# The checks in protocols' own folders (check_NAME.py) come between these two tables, sorted by their PLACE.
-TRAILING_CHECKS = {
-    "liveness": (),
-    "majority": ("vote",),
-    "recovery": ("vote",),
-    "crashes": (),
-    "faults": (),
-    "telemetry": (),
-}
-# These watch the run itself. That they pass says nothing yet about the system under test.
-RUN_HEALTH_CHECKS = ("crashes", "faults", "telemetry")
-# Outage tests run these checks instead of all those above.
-OUTAGE_CHECKS = (
-    *RUN_HEALTH_CHECKS,
-    *("outage.comes_back", "outage.remembers", "outage.reconnects", "outage.works_alone", "outage.reset_reasons"),
-    *("outage.still_listens", "outage.presence", "outage.retained_commands"),
-)
-
 
 def select_checks(protocols: Iterable[str], operation_names: Iterable[str] = ()) -> list[Callable[[Run], Check]]:
     """The checks for boards that have loaded these protocols, in the order in which verdict.json lists them.
 
     operation_names: the names of the operations that clients issued.
     """
-    protocol_names = tuple(protocols)
-    protocols_and_operations = {
-        *protocol_names,
-        *(PROTOCOLS[name].acts_as for name in protocol_names if name in PROTOCOLS),
-    }
-    # Only the log's operations count: another could have a protocol's name, and wrongly enable its checks.
-    protocols_and_operations |= set(operation_names).intersection(LOG_OPERATIONS)
-    leading_modules, trailing_modules = (
-        [
-            _import_check_module(name)
-            for name, requirements in table.items()
-            if not requirements or protocols_and_operations.intersection(requirements)
-        ]
-        for table in (LEADING_CHECKS, TRAILING_CHECKS)
-    )
-    protocol_modules = [
-        import_module(f"..subjects.protocols.check_{name}", __name__)
-        for name in sorted(protocols_and_operations & _protocols_with_checks())
-    ]
-    return [
-        module.check
-        for module in (*leading_modules, *sorted(protocol_modules, key=lambda module: module.PLACE), *trailing_modules)
-    ]
+    return [_import_module_of(row).check for row in _sort_rows(select_protocol_rows(protocols, operation_names))]
 
 
-def _import_check_module(name: str) -> ModuleType:
-    return import_module(f"{__name__}.{name}")
+def _import_module_of(row: CheckRow) -> ModuleType:
+    """Checks load on demand."""
+    if row.is_of_protocol:
+        return import_module(f"..subjects.protocols.check_{row.name}", __name__)
+    return import_module(f"{__name__}.{row.module or row.name}")
 
 
-@cache
-def _protocols_with_checks() -> set[str]:
-    """The protocols that have a check in their folder."""
-    return {folder.name for folder in resources.protocol_folders() if (folder / f"check_{folder.name}.py").exists()}
+def _sort_rows(rows: Sequence[CheckRow]) -> list[CheckRow]:
+    """Puts the checks in the protocols' own folders into the order of their PLACE. The others stay where they are."""
+    protocol_rows = (row for row in rows if row.is_of_protocol)
+    in_place = iter(sorted(protocol_rows, key=lambda row: _import_module_of(row).PLACE))
+    return [next(in_place) if row.is_of_protocol else row for row in rows]
 
 
-def _run_protocol_or_outage_checks(history: History, run: Run) -> list[Check]:
-    """Runs the checks of the boards' protocols, or those of an outage test."""
-    if history.plan.get("under_test"):
-        search_checks = ["outage.power_cuts"] if history.plan["under_test"].get("search_s") else []
-        return [_import_check_module(name).check(run) for name in (*OUTAGE_CHECKS, *search_checks)]
-    # crashes were not monitored, so we cannot claim that there were none
-    crashes_unmonitored = "crashes" not in history.manifest
-    operation_names = run.piece.add_up(
-        "operation names", {operation.operation for operation in history.operations}, or_
-    )
-    return [
-        check(run)
-        for check in select_checks(run.protocols, operation_names)
-        if not (crashes_unmonitored and check is crashes.check)
-        and (run.piece.is_whole or check.__module__.startswith(__name__))  # those in protocols' folders need it all
-    ]
+def find_rows(run: Run) -> list[CheckRow]:
+    """The rows of the table of checks that apply to this run."""
+    history = run.history
+    operation_names = run.piece.add_up("operation names", {one.operation for one in history.operations}, or_)
+    rows = select_rows(history.plan, history.manifest, operation_names)
+    # `register` is a data model too, but its check is `linearizability`.
+    return _sort_rows([row for row in rows if row.name != "workload" or workload.checkable_model(history) is not None])
+
+
+def run_rows(rows: Iterable[CheckRow], run: Run) -> list[Check]:
+    """Runs the checks of these rows."""
+    checks = []
+    for row in rows:
+        check = _import_module_of(row).check
+        is_users_check = row.module == "custom"
+        checks.append(check(run, row.name, run.history.plan["sources"][row.name]) if is_users_check else check(run))
+    return checks
 
 
 @disable_gc()  # pauses Python's garbage collector, for speed
@@ -147,44 +98,7 @@ def downgrade_if_nothing_tested(checks: list[Check]) -> list[Check]:
 
 
 def _run_applicable_checks(run: Run) -> list[Check]:
-    history = run.history
-    checks = _run_protocol_or_outage_checks(history, run)
-    if (examination := history.manifest.get(EXAMINATION_KEY)) is not None:
-        names = ["answers"] * bool(examination["cluster"]["models"]) + ["examination"] * examination["is_due"]
-        position = next((index for index, check in enumerate(checks) if check.name == "liveness"), len(checks))
-        checks[position:position] = [_import_check_module(name).check(run) for name in names]
-    if history.manifest.get("checks", {}).get("progress_needs") and not run.has_log:
-        checks.append(_import_check_module("majority").check(run))
-    if history.plan.get("sites") and run.piece.is_whole:
-        from . import sites
-
-        checks.append(sites.check(run))
-    if history.manifest.get("digests"):
-        from . import digests
-
-        checks.append(digests.check(run))
-    return [*checks, *run_operation_checks(run), *run_own_check(run)] if run.piece.is_whole else checks
-
-
-def run_operation_checks(run: Run) -> list[Check]:
-    """The checks that need all operations of the run at once, but none of its events."""
-    history, checks = run.history, []
-    if workload.checkable_model(history) is not None:
-        checks.append(workload.check(run))
-    if history.plan.get("workload", {}).get("availability"):
-        from . import availability
-
-        checks.append(availability.check(run))
-    return checks
-
-
-def run_own_check(run: Run) -> list[Check]:
-    """The campaign's own check, if it has one. It gets the whole run."""
-    if (checker_file := run.history.plan.get("checker")) is None:
-        return []
-    from . import custom
-
-    return [custom.check(run, checker_file, run.history.plan["sources"][checker_file])]
+    return run_rows((row for row in find_rows(run) if run.piece.is_whole or row.needs is Needs.PIECE), run)
 
 
 @disable_gc()
@@ -302,5 +216,5 @@ def check_run_folder(folder: Path) -> dict[str, Any]:
 
 
 def _judge_folder(folder: Path) -> dict[str, Any]:
-    document: dict[str, Any] = _import_check_module("streaming.stored").judge_folder(folder)
+    document: dict[str, Any] = import_module(f"{__name__}.streaming.stored").judge_folder(folder)
     return document

@@ -19,10 +19,12 @@ from .analysis.circumstances import RunCircumstances
 from .analysis.run import Run
 from .evidence import Findings
 from .gossip_reads import compare_reads_with_events
+from .service import report_silent_boards
 
 WRONG = (
     "a client got an answer that the rules of the protocol do not explain: a wrong value, an `ok` without its effect, "
-    "or a refusal for which neither the other requests nor a fault give a reason"
+    "or a refusal for which neither the other requests nor a fault give a reason. Or a board that no fault kept "
+    "from it left most requests of some kind unanswered for `progress_within_s`"
 )
 
 
@@ -67,6 +69,7 @@ def check(run: Run) -> Check:
     findings, cluster = Findings("answers", run.piece), Cluster(**run.history.manifest[EXAMINATION_KEY]["cluster"])
     operations = [operation for operation in run.whole.history.operations if run.piece.has(operation.invoked_ns)]
     models = _follow_answers(run.whole, cluster, lambda problem: findings.wrong(problem.detail, *problem.evidence))
+    report_silent_boards(run.whole, models.model_by_operation, findings)
     counts = sum((model.answer_counts for model in models.models), Counter[str]())
     refusal_count = counts.total() - counts["ok"] - counts["mismatch"]
     findings.metrics |= {"answers": counts.total(), "refusals": refusal_count}

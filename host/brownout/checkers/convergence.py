@@ -1,21 +1,27 @@
-"""Checks that all boards reach the same state within the bound.
+"""Checks that connected boards reach the same state within the bound: in every stretch, and at the end.
 
-Whether they did is decided by their last digests. When they did is read from the timeline of what they held, if the
-protocol has one, and otherwise from their periodic digests.
+Whether they did at the end is decided by their last digests. When they did is read from the timeline of what they held,
+if the protocol has one, and otherwise from their periodic digests.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from itertools import takewhile
 
 from ..history.types import BoardEvent
+from .analysis.board_lives import NEVER_NS
 from .analysis.gossip_spread import SpreadMeter
+from .analysis.holdings import Update
 from .analysis.run import Run
-from .evidence import EvidenceSource, Findings
+from .analysis.store_holdings import read_item
+from .analysis.stretches import overlaps_of
+from .evidence import EvidenceSource, Findings, deadline
 
 DIGEST_KINDS = frozenset({"digest"})
+SYNC_LAPS = 2
+DELIVERY_NS = 2_000_000_000  # the last events of a run may not have arrived
 
 
 def last_boot_digests(run: Run, board: str, protocol: str) -> list[BoardEvent]:
@@ -70,6 +76,69 @@ def check_convergence(
     else:
         check_spread_deadline(run, findings, meter)
     return None if silent_boards else common_digest
+
+
+def pair_bound_ns(run: Run) -> int:
+    """The limit for two boards while others are out of reach. Each may try all of those before it comes to its peer."""
+    return run.converge_ns + SYNC_LAPS * (len(run.boards) - 1) * run.setting("sync_period_ms") * 1_000_000
+
+
+def check_every_stretch(run: Run, findings: Findings, meter: SpreadMeter, *, needs_all_boards: bool = False) -> None:
+    """Checks that a board gets in time each update that a board within its reach has, whatever the faults elsewhere.
+
+    needs_all_boards: the protocol promises that only while all boards and links are untouched.
+    """
+    if not run.outages or not run.has_examination or run.ended_ns - run.zero_ns < run.converge_ns:
+        return
+    for board in run.boards:
+        has_lost_journal = _has_lost_journal(run, board)
+        for update in meter.holdings.updates:
+            # Nearly every update arrives in time, and needs no look at the timeline.
+            arrival_ns = NEVER_NS if has_lost_journal else meter.latest_arrival_ns(board, update, update.at_ns)
+            if arrival_ns - update.at_ns <= run.converge_ns:
+                continue
+            if not overlaps_of(run.stretches.of_boards(board), update.at_ns, arrival_ns, run.converge_ns):
+                continue
+            for peer, from_ns, limit_ns in _iter_deadlines(run, meter, board, update, arrival_ns, needs_all_boards):
+                if run.piece.has(from_ns + limit_ns) and meter.surely_lacks(board, update, from_ns, from_ns + limit_ns):
+                    findings.wrong(
+                        f"{board} did not get the update of {update.key!r} from {run.moment(update.at_ns, 2)} within"
+                        f" {limit_ns / 1e9:g} s, although {peer} had it and was within its reach from"
+                        f" {run.moment(from_ns)}",
+                        *_find_update_event(run, peer, update),
+                        deadline(from_ns, limit_ns),
+                    )
+                    return
+
+
+def _has_lost_journal(run: Run, board: str) -> bool:
+    return board in run.past.wiped_boards or run.lost_journal_after(board, 0)
+
+
+def _iter_deadlines(
+    run: Run, meter: SpreadMeter, board: str, update: Update, until_ns: int, needs_all_boards: bool
+) -> Iterator[tuple[str, int, int]]:
+    """Yields (a board that had the update, from when, the limit) for each deadline that ends before `until_ns`."""
+    for peer in (other for other in run.boards if other != board):
+        cases = [(run.stretches.of_cluster, run.converge_ns)]
+        # A board that refills a lost journal may need others than this peer for that.
+        if not (needs_all_boards or _has_lost_journal(run, board) or _has_lost_journal(run, peer)):
+            cases.append((run.stretches.of_boards(board, peer), pair_bound_ns(run)))
+        for stretches, limit_ns in cases:
+            for start_ns, end_ns in overlaps_of(stretches, update.at_ns, until_ns, limit_ns):
+                from_ns = meter.latest_arrival_ns(peer, update, start_ns)
+                if from_ns + limit_ns + DELIVERY_NS * (end_ns == run.ended_ns) <= end_ns:
+                    yield peer, from_ns, limit_ns
+
+
+def _find_update_event(run: Run, board: str, update: Update) -> list[BoardEvent]:
+    """The board's report of an update of the gossip store; none for the updates of other protocols."""
+    events = (event for event in run.of("written", "merged") if event.board == board)
+    return [
+        event
+        for event in events
+        if event.fields["key"] == update.key and read_item(event.fields, run.ids[board]).version == update.version
+    ][:1]
 
 
 def check_spread_deadline(run: Run, findings: Findings, meter: SpreadMeter) -> None:
@@ -130,7 +199,9 @@ def _check_digest_deadline(
     quiet_since_ns: int,
 ) -> None:
     converged_ns_by_board = {
-        board: _digest_stable_since_ns(events, common_digest) for board, events in digests_by_board.items() if events
+        board: _digest_stable_since_ns(run, events, common_digest)
+        for board, events in digests_by_board.items()
+        if events
     }
     slowest_board = max(converged_ns_by_board, key=lambda board: converged_ns_by_board[board])
     elapsed_ns = max(0, converged_ns_by_board[slowest_board] - quiet_since_ns)
@@ -144,7 +215,7 @@ def _check_digest_deadline(
         )
 
 
-def _digest_stable_since_ns(events: list[BoardEvent], digest: object) -> int:
-    """When the board last changed to that digest; earlier periods with the same digest do not count."""
+def _digest_stable_since_ns(run: Run, events: list[BoardEvent], digest: object) -> int:
+    """The earliest time at which the board may last have changed to that digest. It reports that within one period."""
     trailing_events = takewhile(lambda event: event.fields["digest"] == digest, reversed(events))
-    return list(trailing_events)[-1].received_ns
+    return list(trailing_events)[-1].received_ns - run.setting("digest_period_ms") * 1_000_000

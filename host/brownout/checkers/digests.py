@@ -1,4 +1,4 @@
-"""Compares the boards' final states in a user's own protocols, by their digests.
+"""Compares the boards' states in a user's own protocols, by their digests: in every stretch, and at the end.
 
 Correct boards may differ: a register that a majority keeps can be stale on the rest. So a difference is a violation
 only if the protocol declares that all boards converge.
@@ -10,11 +10,15 @@ from collections import Counter
 
 from ..config.campaign.network import abbreviate_boards
 from ..consistency.workloads.model import end_time_ns
-from ..history.types import Check
+from ..history.types import CONVERGING_KEY, Check
 from ..subjects.programs.protocol import PROGRAM
 from .analysis.divergence import Divergence
+from .analysis.interval_index import subtract_spans
+from .analysis.reported_holdings import HELD_KIND
 from .analysis.run import Run
-from .evidence import Findings
+from .analysis.stretches import overlaps_of
+from .convergence import DELIVERY_NS, check_every_stretch
+from .evidence import Findings, deadline
 
 WRONG = (
     "your own protocol or program declares that all boards reach the same state, but the hashes (digests) of their "
@@ -23,22 +27,32 @@ WRONG = (
 
 
 def check(run: Run) -> Check:
-    findings = Findings("digests")
+    findings, final_states = Findings("digests"), run.history.manifest.get("digests", {})
+    converging = {
+        *run.history.manifest.get(CONVERGING_KEY, ()),
+        *(name for name, row in final_states.items() if row["same"]),
+    }
+    for protocol in sorted(converging):
+        _check_every_stretch(run, findings, protocol)
+    # What a protocol says that it holds shows each update, so a steady load cannot hide a board that stays behind.
+    if len(converging) == 1 and not findings.invalid and run.by_kind.get(HELD_KIND) and run.own_store is not None:
+        check_every_stretch(run, findings, run.own_store, needs_all_boards=True)
+    if not final_states:
+        return findings.not_tested("the run ended before the boards' states were compared")
     quiet_since_ns = max([run.healed_ns, *map(end_time_ns, run.history.operations)])
     summaries = []
-    for protocol, final_state in run.history.manifest["digests"].items():
+    for protocol, final_state in final_states.items():
         digests = final_state["boards"]
         if not digests:
             findings.open("no board gave a digest, so their states cannot be compared")
             continue
-        state_label = "state" if protocol == PROGRAM else f"state of {protocol}"
+        state_label = _name_state(protocol)
         (common_digest, _), *_ = Counter(digests.values()).most_common(1)
         reference_board, *matching_boards = (board for board in sorted(digests) if digests[board] == common_digest)
         divergent_boards = [board for board in sorted(digests) if digests[board] != common_digest]
         if not divergent_boards:
             summaries.append(f"{1 + len(matching_boards)} boards hold the same {state_label}")
             if final_state["same"]:
-                _check_quiet_time(run, findings, protocol, state_label)
                 _check_deadline(run, findings, protocol, state_label)
             continue
         detail = (
@@ -52,29 +66,35 @@ def check(run: Run) -> Check:
             ]
             findings.overdue(run, quiet_since_ns, run.converge_ns, detail, *evidence)
         summaries.append(f"{detail}, which the protocol allows")
-    is_tested = any(
-        final_state["same"] and len(final_state["boards"]) > 1
-        for final_state in run.history.manifest["digests"].values()
-    )
+    is_tested = any(final_state["same"] and len(final_state["boards"]) > 1 for final_state in final_states.values())
     return findings.check("; ".join(summaries)) if is_tested else findings.not_tested("; ".join(summaries))
 
 
-def _check_quiet_time(run: Run, findings: Findings, protocol: str, state_label: str) -> None:
-    """Checks that the boards agreed during the load's quiet time. The writes after it may repair what they missed."""
-    workload, meter = run.history.plan.get("workload", {}), run.own_state(protocol)
-    if meter is None or not run.finished or not workload.get("full_s") or not workload.get("quiet_s"):
+def _check_every_stretch(run: Run, findings: Findings, protocol: str) -> None:
+    """Checks that the boards came to agree whenever they were untouched, and nothing changed, for the whole limit.
+
+    Later writes may repair what they missed, so the end of the run does not show this.
+    """
+    if (meter := run.own_state(protocol)) is None:
         return
-    until_ns = run.zero_ns + int((workload["full_s"] + workload["quiet_s"]) * 1e9)
-    from_ns = until_ns - run.converge_ns
-    is_quiet = workload["quiet_s"] * 1e9 >= run.converge_ns and not any(run.outages_in(from_ns, until_ns))
-    is_changing = any(from_ns < update.at_ns < until_ns for update in meter.holdings.updates)
-    divergence = Divergence(meter.holdings, run.timeline.without(run.lost_boards), run.ended_ns)
-    if not is_quiet or is_changing or divergence.is_blind(from_ns, until_ns):
-        return
-    if any(start_ns <= from_ns and until_ns <= end_ns for start_ns, end_ns in divergence.periods_ns):
-        detail = f"the boards did not reach the same {state_label} in {run.converge_ns / 1e9:g} s"
-        detail += f" without load or faults, from {run.moment(from_ns)}"
-        findings.overdue(run, from_ns, run.converge_ns, detail, until_ns=until_ns)
+    divergence = Divergence(meter.holdings, run.timeline, run.ended_ns)
+    long_periods = [period for period in divergence.periods_ns if period[1] - period[0] >= run.converge_ns]
+    writes = (operation for operation in run.history.operations if operation.value is not None)
+    changes = [(write.invoked_ns, end_time_ns(write)) for write in writes]
+    changes += [(update.at_ns, update.at_ns) for update in meter.holdings.updates]
+    for period in subtract_spans(long_periods, changes):
+        for from_ns, _until_ns in overlaps_of(run.stretches.of_cluster, *period, run.converge_ns):
+            due_ns = from_ns + run.converge_ns
+            is_recorded = due_ns + DELIVERY_NS <= run.ended_ns and not divergence.is_blind(from_ns, due_ns)
+            if is_recorded and run.piece.has(due_ns):
+                detail = f"the boards did not reach the same {_name_state(protocol)} in {run.converge_ns / 1e9:g} s"
+                detail += f" without writes or faults, from {run.moment(from_ns)}"
+                findings.wrong(detail, deadline(from_ns, run.converge_ns))
+                return
+
+
+def _name_state(protocol: str) -> str:
+    return "state" if protocol == PROGRAM else f"state of {protocol}"
 
 
 def _check_deadline(run: Run, findings: Findings, protocol: str, state_label: str) -> None:

@@ -1,9 +1,9 @@
 """Checks that no acknowledged write is lost.
 
 A write to the log must stay in every log that reached its height; liveness.py checks that all voters get there. A
-gossip write must stay, or be replaced by one with a greater stamp. A user's own protocol has no such log, so there the
-last read of each key must return the last write, or one that may have followed it. A write is excused if it existed
-only on a board whose journal a fault destroyed.
+gossip write must stay, or be replaced by one with a greater stamp, both in the boards' events and in their answers
+(ledger.py). A user's own protocol has no such log, so there the last read of each key must return the last write, or
+one that may have followed it. A write is excused if it existed only on a board whose journal a fault destroyed.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 from typing import Any
 
-from ..history.types import BoardEvent, Check, Operation, Outcome
+from ..history.types import EXAMINATION_KEY, BoardEvent, Check, Operation, Outcome
 from ..subjects.protocols.operations import GOSSIP_OPERATIONS
 from .analysis.run import STATUS_NAMES, Run, implied_next_height
 from .evidence import Findings, operation
@@ -25,6 +25,7 @@ from .gossip_store import (
     replay_updates_after_digest,
     store_at_digest,
 )
+from .ledger import check_reads_against_ledger
 
 WRONG = "an acknowledged write is lost. A gossip write is excused if all boards that had it lost their journals"
 EVENT_DELIVERY_NS = 2_000_000_000  # the last events of a run may not have arrived
@@ -43,6 +44,8 @@ def check(run: Run) -> Check:
     elif run.piece.is_last:
         _check_final_reads(run, log_writes, findings)
     lost_count = run.piece.add_up("durability.lost", _check_gossip_writes_survive(run, gossip_writes, findings))
+    if "gossip" in run.history.manifest.get(EXAMINATION_KEY, {}).get("cluster", {}).get("models", ()):
+        findings.count("reads_held_to_ledger", check_reads_against_ledger(run.whole, findings))
     log_count = findings.count("acknowledged_in_the_log", len(log_writes))
     gossip_count = findings.count("acknowledged_by_gossip", len(gossip_writes))
     if not (log_count or gossip_count):

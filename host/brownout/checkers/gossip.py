@@ -1,4 +1,4 @@
-"""Checks the gossip store: deleted keys stay deleted, no key reverts, and all boards converge after the last heal.
+"""Checks the gossip store: deleted keys stay deleted, no key reverts, and connected boards converge.
 
 durability.py checks that the common state includes every acknowledged write.
 """
@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from ..history.types import Check
 from .analysis.run import Run
-from .convergence import check_convergence, check_spread_deadline
+from .convergence import check_convergence, check_every_stretch, check_spread_deadline
 from .evidence import Findings, step
 from .gossip_store import GossipItem, gossip_digests, iter_board_updates, reconstruct_store
 
@@ -30,6 +30,8 @@ def check(run: Run) -> Check:
     elif changes or any(gossip_digests(run, board) for board in run.live_boards()):
         phrase = "hold a different gossip store from"
         check_convergence(run, findings, "gossip", ("written",), phrase, _find_differing_updates, meter)
+    if not findings.invalid and run.store is not None and _fits_in_store(run):
+        check_every_stretch(run, findings, run.store)
     converged_after_s = findings.metrics.get("converged_after_s")
     if converged_after_s is None or not changes:
         return findings.not_tested("nothing was gossiped")
@@ -37,6 +39,11 @@ def check(run: Run) -> Check:
     if (caught_up_s := findings.metrics.get("caught_up_after_s")) is not None:
         detail = f"all boards caught up {caught_up_s:.3f} s after the last heal"
     return findings.check(detail)
+
+
+def _fits_in_store(run: Run) -> bool:
+    """Whether the boards have room for all keys that were written. A full store takes no new key from its peers."""
+    return 2 * len({event.fields["key"] for event in run.of("written")}) <= 3 * run.setting("store_keys")
 
 
 def _check_updates_never_regress(run: Run, board: str, findings: Findings) -> int:

@@ -1,4 +1,4 @@
-"""Finds voters that stay behind although they belong to a quorum, even if no client asks for anything.
+"""Finds boards that stay behind although they are linked to a quorum, even if no client asks for anything.
 
 It is part of the check `majority`. An idle voter polls rarely, so its bound is longer by one such period.
 """
@@ -21,13 +21,13 @@ def catch_up_bound_ns(run: Run) -> int:
 
 
 def report_lagging_voters(run: Run, quorums: QuorumTimeline, findings: Findings) -> None:
-    """Reports each voter that lacked, for a whole bound, a decision that its neighbour in a quorum had."""
+    """Reports each board that lacked, for a whole bound, a decision that its neighbour in a quorum had."""
     bound_ns = catch_up_bound_ns(run)
     first_ns, step_ns = max(run.zero_ns, run.piece.from_ns - bound_ns), bound_ns // STARTS_PER_BOUND
     last_ns = min(run.ended_ns if run.finished else run.healed_ns, run.piece.until_ns) - bound_ns
     samples_ns = range(first_ns + (run.zero_ns - first_ns) % step_ns, last_ns, step_ns)
     starts_ns = sorted({*samples_ns, *quorums.changes_between(first_ns, last_ns)})
-    for board in run.voters:
+    for board in run.boards if run.has_examination else run.voters:
         for from_ns in starts_ns:
             may_lag = run.reached(board, from_ns + bound_ns) < run.highest(from_ns)
             if may_lag and _report_lag(run, quorums, findings, board, from_ns, from_ns + bound_ns):

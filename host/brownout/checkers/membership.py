@@ -1,8 +1,7 @@
 """Checks failure detection: no running board stays marked as dead, and a missing board is detected.
 
-SWIM may be wrong for a while, so the first (accuracy) is checked at the end of the run, after the bound for
-convergence. The second (completeness) is checked for outages that outlast the protocol's own periods, on observers that
-no fault affected. A suspected board must also get the full suspicion time to refute; with Lifeguard, that time is
+SWIM may be wrong for a while, so both are checked in stretches that outlast its own periods (wrong_views.py), and at
+the end of the run. A suspected board must also get the full suspicion time to refute; with Lifeguard, that time is
 longer the fewer boards confirm the suspicion.
 """
 
@@ -17,18 +16,19 @@ from brownout_node.core import schema
 from ..config.faults.kinds import kinds_where
 from ..execution.cluster_state import probe_periods
 from ..history.types import IN_PROGRESS_KEY, BoardEvent, Check, FaultStage
+from . import wrong_views
 from .analysis.boots import Outage
 from .analysis.distribution import Duration
 from .analysis.run import Run
 from .analysis.run_index import BROKER_KINDS, POWER_OFF_KINDS
+from .analysis.stretches import find_noise_end_ns
 from .analysis.totals import gather_durations
 from .analysis.views import RESEND_NS
 from .evidence import Findings
-from .quorums import find_noise_end_ns
 
 WRONG = (
-    "a running board is still considered dead at the end, a board failed to notice another's long absence, or a board "
-    "was declared dead without a suspicion, or before its time to answer was over"
+    "a board stayed considered dead, or was suspected again and again, by one with which it had a link; a board failed "
+    "to notice another's long absence; or a board was declared dead without a suspicion, or before its time was over"
 )
 PROBE_SLACK_NS = 500_000_000  # allows for late ticks and a slow switch
 INTERMITTENT_KINDS = kinds_where(lambda kind: kind.is_intermittent)  # a board may run during part of these
@@ -51,9 +51,9 @@ def check(run: Run) -> Check:
     if not run.has_lasting_noise:
         accuracy_summary = "no live board is considered dead"
         _check_no_live_board_marked_dead(run, views, findings)
-        _check_deaths_are_revoked(run, views, findings)
     _check_outages_detected(run, views, findings)
     _check_time_to_refute_suspicion(run, views, findings)
+    _check_views_in_every_stretch(run, views, findings)
     checked_count = findings.metrics["outages_checked"]
     detection_summary = "no outage was long enough to require detection"
     if checked_count:
@@ -76,6 +76,11 @@ def max_probe_interval_ns(run: Run) -> int:
     """The longest time between two probes of one board by another. A probe also corrects a wrong `dead`."""
     periods = probe_periods(len(run.boards), bool(run.setting("random_order"))) * _lifeguard_multipliers(run)[0]
     return periods * run.setting("probe_period_ms") * 1_000_000 + PROBE_SLACK_NS
+
+
+def revival_bound_ns(run: Run) -> int:
+    """The time within which a board must be seen as alive by one with which it has a link."""
+    return max(run.converge_ns, max_probe_interval_ns(run)) + PROBE_SLACK_NS
 
 
 def _lifeguard_multipliers(run: Run) -> tuple[int, int]:
@@ -167,40 +172,14 @@ def _is_judged_strictly(run: Run, event: BoardEvent, since_ns: int) -> bool:
     return is_recorded and not run.is_time_unsure_between(since_ns, event.received_ns) and run.has_examination
 
 
-def _check_deaths_are_revoked(run: Run, views: dict[tuple[str, str], list[BoardEvent]], findings: Findings) -> None:
-    """Checks that no board stayed marked as dead through a long time without any fault."""
-    bound_ns = max(run.converge_ns, max_probe_interval_ns(run))
-    for (observer, observed), changes in sorted(views.items()):
-        for death, revival in pairwise(changes):
-            if (
-                death.fields["state"] != schema.DEAD
-                or death.boot != revival.boot
-                or not run.piece.has(revival.received_ns)
-            ):
-                continue
-            boot = run.life_of(death)
-            from_ns, until_ns = boot.done_ns(death), boot.done_ns(revival)
-            if until_ns - from_ns < bound_ns or not _is_judged_strictly(run, revival, until_ns - bound_ns):
-                continue
-            calm_from_ns = max(
-                (
-                    from_ns,
-                    run.past.horizon_ns,
-                    find_noise_end_ns(run),
-                    *(outage.until_ns or run.ended_ns for outage in run.outages_in(from_ns, until_ns)),
-                    *(
-                        up.joined_ns
-                        for board in (observer, observed)
-                        for up in run.timeline.uptimes[board]
-                        if up.from_ns <= until_ns
-                    ),
-                    *(until_ns for event in run.of("degraded") if event.board == observed),
-                )
-            )
-            if run.seen_ns(calm_from_ns, until_ns) >= bound_ns + PROBE_SLACK_NS:
-                duration_text = f"{(until_ns - calm_from_ns) / 1e9:.1f} s in which no fault was in force"
-                findings.wrong(f"{observer} considered {observed} dead for {duration_text}", death, revival)
-                return
+def _check_views_in_every_stretch(run: Run, views: dict[tuple[str, str], list[BoardEvent]], findings: Findings) -> None:
+    if not run.has_examination:  # stored runs of earlier releases keep their verdict
+        return
+    if not run.has_lasting_noise:
+        wrong_views.report_live_boards_kept_dead(run, views, revival_bound_ns(run), findings)
+        wrong_views.report_repeated_suspicions(run, views, detection_bound_ns(run), findings)
+    if not findings.invalid:
+        wrong_views.report_absent_boards_kept_alive(run, views, detection_bound_ns(run), findings)
 
 
 def _find_death_without_suspicion(run: Run, changes: list[BoardEvent]) -> list[BoardEvent] | None:

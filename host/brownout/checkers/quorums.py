@@ -5,27 +5,18 @@ Gives no verdicts. Where the record leaves a doubt, a board or a link does not c
 
 from __future__ import annotations
 
-import math
 from bisect import bisect_left, bisect_right
-from collections import defaultdict
 from collections.abc import Mapping
 from functools import cache
 from itertools import permutations
 
-from ..config.faults.kinds import kinds_where
 from ..subjects.protocols.registry import ALL_VOTERS, HUB
-from .analysis.board_lives import NEVER_NS
 from .analysis.boots import Boot
 from .analysis.interval_index import IntervalIndex
-from .analysis.link_faults import CUT, DOUBTFUL, HOST, SLOWED, Link, LinkFault
+from .analysis.link_faults import HOST, Link
 from .analysis.run import Run, implied_next_height
+from .analysis.stretches import overlaps_of
 
-# A board that one of these affects may run, but is not expected to keep up. The other kinds show in the timeline.
-IMPAIRING_KINDS = frozenset(kinds_where(lambda kind: kind.group not in ("link", "broker", "message", "serial")))
-# A link that is no slower or lossier than this still counts. The timeouts of a user's protocol are not known.
-MAX_DELAY_IN_TIMEOUTS, MAX_LOSS = 0.1, 0.05
-OWN_MAX_DELAY_MS, OWN_MAX_LOSS = 5.0, 0.01
-NOISE_KEYS = ("loss_percent", "late_percent", "lasting", "unheard_percent")
 Neighbours = Mapping[str, frozenset[str]]  # board -> itself, and those with which it has a link in both directions
 
 
@@ -34,20 +25,12 @@ class QuorumTimeline:
 
     def __init__(self, run: Run, needs: str) -> None:
         self._run, self._needs = run, needs
-        # (board, from, until)
-        absences = [
-            (board, outage.from_ns, run.undone_ns(outage))
-            for outage in run.outages
-            if outage.kind in IMPAIRING_KINDS
-            for board in outage.applied.boards
-        ]
-        absences += [(board, *lapse) for board in run.voters for lapse in _find_voting_lapses(run, board)]
-        if noise_end_ns := find_noise_end_ns(run):
-            absences += [(board, 0, noise_end_ns) for board in run.voters]
+        lapses = [(board, *lapse) for board in run.voters for lapse in _find_voting_lapses(run, board)]
+        absences = [*run.stretches.impairments, *lapses]
         self._absences = IntervalIndex(absences, lambda absence: absence[1:])
         period_starts_ns = (period.from_ns for period in run.timeline.periods)
         self._changes_ns = sorted({*period_starts_ns, *(until_ns for _, _, until_ns in absences)})
-        self._links_impaired_by = cache(self._find_impaired_links)
+        self._poor_links = frozenset(filter(run.stretches.is_link_poor, permutations(run.voters, 2)))
         self._find_members = cache(self._find_members_uncached)
 
     def changes_between(self, from_ns: int, until_ns: int) -> list[int]:
@@ -69,8 +52,15 @@ class QuorumTimeline:
         return members if is_aware else frozenset()
 
     def peers(self, board: str, from_ns: int, until_ns: int) -> list[str]:
-        """The other members with which a member had a link in both directions for this whole span."""
+        """The members with which a member, or an untouched learner, had a link in both directions for this span."""
+        run = self._run
         members, faulty_links = self.members(from_ns, until_ns), self._faulty_links(from_ns, until_ns)
+        if board not in run.voters:
+            return [
+                other
+                for other in members
+                if overlaps_of(run.stretches.of_boards(board, other), from_ns, until_ns, until_ns - from_ns)
+            ]
         others = members - {board} if board in members else ()
         return [other for other in others if faulty_links.isdisjoint(((board, other), (other, board)))]
 
@@ -84,31 +74,7 @@ class QuorumTimeline:
 
     def _faulty_links(self, from_ns: int, until_ns: int) -> frozenset[Link]:
         periods = self._run.timeline.periods_between(from_ns, until_ns - 1)
-        return frozenset().union(*(self._links_impaired_by(period.link_faults) for period in periods))
-
-    def _find_impaired_links(self, faults: tuple[LinkFault, ...]) -> frozenset[Link]:
-        """The links that these faults together make more than a little slow or lossy."""
-        run = self._run
-        max_delay_ms, max_loss = OWN_MAX_DELAY_MS, OWN_MAX_LOSS
-        if run.has_log:
-            shortest_timeout_ms = min(run.setting(name) for name in ("propose_timeout_ms", "vote_timeout_ms"))
-            max_delay_ms, max_loss = shortest_timeout_ms * MAX_DELAY_IN_TIMEOUTS, MAX_LOSS
-        strains: dict[Link, float] = defaultdict(float)  # 1 is as much as a link may have
-        for link in permutations(run.voters, 2):
-            delay_ms, loss_percent = run.network.conditions(*link)
-            strains[link] = (
-                delay_ms / max_delay_ms + loss_percent / 100 / max_loss if run.network.has_link(*link) else math.inf
-            )
-        for fault in faults:
-            planned = run.planned_faults.get(fault.fault, {})
-            strain = math.inf if fault.effect in (CUT, DOUBTFUL, SLOWED) else 0.0
-            if planned.get("kind") == "delay" and "ms" in planned.get("parameters", ()):
-                strain = planned["parameters"]["ms"] / max_delay_ms
-            elif planned.get("kind") == "loss" and fault.loss:
-                strain = fault.loss / max_loss
-            for link in fault.links:
-                strains[link] += strain
-        return frozenset(link for link, strain in strains.items() if strain > 1)
+        return self._poor_links.union(*(self._run.stretches.links_impaired_by(one.link_faults) for one in periods))
 
     def _find_members_uncached(
         self, boards: frozenset[str], faulty_links: frozenset[Link], weight_rows: tuple[tuple[str, int], ...]
@@ -146,15 +112,6 @@ def find_quorum_members(neighbours: Neighbours, weights: Mapping[str, int], need
         if board not in members and (clique := find_clique(near)):
             members |= clique | {board}
     return members
-
-
-def find_noise_end_ns(run: Run) -> int:
-    """When the simulated network's random losses and delays were over; 0 if it had none."""
-    noise = run.history.manifest.get("weather") or {}
-    if not any(noise.get(key) for key in NOISE_KEYS):
-        return 0
-    late_s = noise["late_ms"] / 1e3 if noise.get("late_percent") else 0.0
-    return NEVER_NS if noise["until_s"] is None else int((noise["until_s"] + late_s) * 1e9)
 
 
 def _find_voting_lapses(run: Run, board: str) -> list[tuple[int, int]]:

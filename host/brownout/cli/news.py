@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from ..config.campaign.file import Campaign
+from ..output.live.state import describe_waiting_checks
 from ..output.report.convergence import describe_headline_figures
 from . import series
 
@@ -43,7 +44,8 @@ class NewsPrinter:
                 self._notify(news, run, "invalid", found)
         elif news["type"] == "fault":
             label = f"{news['fault']} {news['kind']} {news['boards']}"
-            status = self._outlooks.get(run, "valid so far") if news.get("is_judged", True) else "not judged"
+            so_far = f"valid so far{describe_waiting_checks(news.get('waiting_checks', ()))}"
+            status = self._outlooks.get(run, so_far) if news.get("is_judged", True) else "not judged"
             parts = (
                 f"{label:{LABEL_WIDTH}}",
                 describe_headline_figures(news),

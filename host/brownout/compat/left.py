@@ -12,7 +12,7 @@ import click
 from brownout_node.core.schema import VOTERS
 from brownout_node.replica import MAINTAIN_TICKS as MAINTAIN_TICKS
 
-from ..checkers import LEADING_CHECKS, TRAILING_CHECKS, select_checks
+from ..checkers import select_checks
 from ..checkers.analysis.failover import ClientWaitIndex
 from ..checkers.analysis.run import Run
 from ..checkers.gossip_store import GossipItem, iter_board_updates
@@ -20,6 +20,7 @@ from ..cli import main
 from ..cli.benchmarks.workbench import Workbench
 from ..cli.common import combine_options
 from ..config.campaign.board_settings import TIMING_KEYS
+from ..config.campaign.check_table import LEADING_ROWS, TRAILING_ROWS, WithAny
 from ..config.campaign.planner import Plan
 from ..config.faults import kinds
 from ..config.faults.kinds import kinds_where
@@ -62,7 +63,12 @@ STORAGE_BY_JIG = kinds_where(lambda kind: kind.name in STORAGE and kind.handler 
 TRAP_POINTS, TRAP_ACTIONS = tuple(kinds.TRAP_POINTS), tuple(kinds.TRAP_ACTIONS)  # the names without their numbers
 CONDITIONS = kinds_where(lambda kind: kind.handler == kinds.CONDITION)
 CHECKERS = tuple(select_checks(PROTOCOLS))
-_PROTOCOLS_BY_CHECK_NAME = LEADING_CHECKS | TRAILING_CHECKS  # a check in a protocol's folder needs that protocol
+# A check in a protocol's folder needs that protocol.
+_PROTOCOLS_BY_CHECK_NAME = {
+    row.module or row.name: row.applies.names
+    for row in (*LEADING_ROWS, *TRAILING_ROWS)
+    if isinstance(row.applies, WithAny)
+}
 _NAME_BY_CHECK = {check: check.__module__.rpartition(".")[2].removeprefix("check_") for check in CHECKERS}
 NEEDS = {check: frozenset(_PROTOCOLS_BY_CHECK_NAME.get(name, (name,))) for check, name in _NAME_BY_CHECK.items()}
 NAMING = client_request_event_names()

@@ -45,7 +45,7 @@ from ..subjects.protocols.operations import (
 )
 from ..subjects.protocols.registry import DEFAULT_PROTOCOLS
 from ..util.clock import Clock, Inbox, Task, WallClock
-from . import edge_cases
+from . import edge_cases, kept_keys
 from .load_pattern import LoadPattern
 from .silent_boards import SilentBoards
 from .spare_clients import Patience
@@ -197,6 +197,8 @@ class Workload:
                 self._schedule_next_operation(slot)
         if self.plan.rumours_per_s > 0 and not self.plan.operations:
             self._schedule_next_rumour(now_s)
+        for script in kept_keys.plan_scripts(self.plan, self._protocols):
+            self._schedule_at(now_s + kept_keys.FIRST_AT_S, partial(self._keep_keys, script, None, None))
         self._task = self._clock.start(self._run_event_loop, "workload")
 
     def stop(self) -> list[Operation]:
@@ -566,6 +568,17 @@ class Workload:
         slot.purpose = WITNESS
         pending = self._start_operation(slot, ("read", key, None, None), [board], self._attempt_timeout_s)
         pending.on_done = lambda: self._idle_witness_slots.append(slot)
+
+    def _keep_keys(self, script: kept_keys.Script, slot: ClientSlot | None, last: Operation | None) -> None:
+        """Makes the next request of a client that writes keys, leaves them alone, and reads them much later."""
+        if self._is_draining:
+            return
+        slot = slot or self._create_slot("kept keys", is_gossip=True)
+        name, key, value = next(script) if last is None else script.send(last)
+        boards = slot.random.sample(self._boards, len(self._boards))
+        pending = self._start_operation(slot, (name, key, value, None), boards, self.plan.operation_timeout_s)
+        go_on = partial(self._keep_keys, script, slot, pending.operation)
+        pending.on_done = lambda: self._schedule_at(self._now_s() + kept_keys.INTERVAL_S, go_on)
 
     def _start_final_reads(
         self, reads: Sequence[tuple[str, str, str | None, list[str]]], timeout_s: float, results: Inbox

@@ -48,15 +48,24 @@ def describe_cluster(plan: Plan) -> Cluster:
         own_operations |= {spec.name for spec in model.operations}
     loaded = {protocol.acts_as for protocol in built_in if own_operations.isdisjoint(protocol.operations)}
     config, workload = single_board_config(plan.timing), plan.workload
+    settings = {name: getattr(config, name, FIXED_BOUNDS.get(name, 0)) for name in SETTINGS}
+    if _syncs_in_laps(plan):
+        settings["sync_period_ms"] = config.sync_period_ms
     return Cluster(
         {board.name: board.board for board in plan.boards},
         {board.name: board.weight for board in plan.boards},
         [name for name in MODEL_CLASSES if name in loaded],
-        {name: getattr(config, name, FIXED_BOUNDS.get(name, 0)) for name in SETTINGS},
+        settings,
         {protocol.name: option_values(protocol.name, plan.options) for protocol in built_in},
         bool(own_protocols),
         bool(workload.get("odd")) or any(entry.get("again") for entry in workload.get("operations", ())),
     )
+
+
+def _syncs_in_laps(plan: Plan) -> bool:
+    """Whether each board syncs its gossip store with every other in turn. Only then are deleted keys forgotten."""
+    is_full_mesh = not plan.network and not any(fault.parameters.get(FOR_GOOD) for fault in plan.faults)
+    return is_full_mesh and not plan.timing.get("random_order")
 
 
 def _find_data_model(plan: Plan, cluster: Cluster) -> WorkloadModel | None:
@@ -135,9 +144,8 @@ class ClosingExamination:
         self.is_brief, self.seed = workload.plan.is_brief, plan.seed
         self.wiped_boards = roles.wiped_boards.difference(cluster.lost_boards)
         self.has_converged = False
-        is_full_mesh = not plan.network and not any(fault.parameters.get(FOR_GOOD) for fault in plan.faults)
         lap_s = (len(plan.boards) - 1) * single_board_config(plan.timing).sync_period_ms / 1e3
-        self.sync_lap_s: float | None = lap_s if is_full_mesh and not plan.timing.get("random_order") else None
+        self.sync_lap_s: float | None = lap_s if _syncs_in_laps(plan) else None
 
     def examine_protocols(self, models: ProtocolModels, has_converged: bool) -> None:
         """models: they have seen the operations that the workload no longer holds."""

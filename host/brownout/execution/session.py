@@ -33,6 +33,7 @@ from ..hardware.transport.mqtt import Connector
 from ..history.absences import BEGAN_AT_KEY, BOOT_LIMITS_KEY
 from ..history.types import (
     CLOSING,
+    CONVERGING_KEY,
     DIGEST_CHANGES_KEY,
     EXAMINATION_KEY,
     BoardEvent,
@@ -185,6 +186,7 @@ class RunSession:
         plan = self.plan
         has_program_digests = plan.program is not None and plan.program.same is not False
         digest_protocols = plan.protocols if has_program_digests else protocols_reporting_digests(plan.protocols)
+        converging = list(filter_protocols(lambda row: row.same, digest_protocols))
         return {
             "campaign": plan.campaign,
             "seed": plan.seed,
@@ -199,6 +201,7 @@ class RunSession:
             "protocols": list(plan.protocols),
             "checks": dict(plan.checks),
             **({DIGEST_CHANGES_KEY: list(digest_protocols)} if digest_protocols else {}),
+            **({CONVERGING_KEY: converging} if converging else {}),
             "finished": False,
         }
 

@@ -7,14 +7,12 @@ import re
 import pytest
 from brownout.history.types import NOTHING_TO_ACT_ON
 from brownout.subjects.protocols.registry import PROTOCOLS, custom_protocols
-from ordinary_campaigns import SIM_KINDS, generate_campaign_text
+from ordinary_campaigns import HARD_SEEDS, SIM_KINDS, generate_campaign_text
 from sim_runner import parse_campaign_text, run_on_sim
 
 CAMPAIGN_COUNT = 1000
 BATCH_SIZE = 250
 MAX_UNKNOWN_SHARE = 0.02
-# 52, 165: membership alone, and no fault. 131: clients fill the sessions of one protocol after they began with another.
-HARD_SEEDS = (52, 131, 165)
 
 
 def find_unknown_seeds(seeds: range) -> list[int]:

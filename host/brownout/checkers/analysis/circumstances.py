@@ -85,7 +85,7 @@ class RunCircumstances(Circumstances):
         return _overlaps(self._disturbances, from_ns - self._settle_ns, until_ns)
 
     def was_quiet_since(self, from_ns: int, until_ns: int) -> bool:
-        return not _overlaps(self._disturbances, from_ns, until_ns)
+        return from_ns >= self.run.past.horizon_ns and not _overlaps(self._disturbances, from_ns, until_ns)
 
     @cached_property
     def _failures(self) -> dict[str, list[Span]]:

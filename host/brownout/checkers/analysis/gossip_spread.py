@@ -53,6 +53,15 @@ class SpreadMeter:
         """Whether changes in that period may be missing from the timeline."""
         return self._blind_periods.has_overlap(from_ns, until_ns)
 
+    def latest_arrival_ns(self, board: str, update: Update, from_ns: int) -> int:
+        """From that time on, when the board surely had this update."""
+        return self.holdings.arrival_ns(board, update.key, update.version, from_ns)
+
+    def surely_lacks(self, board: str, update: Update, from_ns: int, until_ns: int) -> bool:
+        """Whether the board lacked this update for that whole time, whatever its lost events may hide."""
+        arrival_ns = (self._best_case or self).latest_arrival_ns(board, update, from_ns)
+        return arrival_ns > until_ns and not self.is_blind(from_ns, until_ns)
+
     def updates_between(self, from_ns: int, until_ns: int) -> range:
         """The indexes of the updates from from_ns on, and before until_ns."""
         return range(bisect_left(self._update_times_ns, from_ns), bisect_left(self._update_times_ns, until_ns))

@@ -30,6 +30,7 @@ from .mirror_holdings import build_mirror_holdings
 from .reported_holdings import build_reported_holdings
 from .run_index import BROKER_KINDS, RunIndex
 from .store_holdings import build_store_holdings
+from .stretches import Stretches
 from .timeline import Timeline
 from .views import Views
 from .waiting import Waits, find_requests
@@ -110,6 +111,11 @@ class Run(RunIndex):
     def timeline(self) -> Timeline:
         """Who could work when."""
         return Timeline(self)
+
+    @cached_property
+    def stretches(self) -> Stretches:
+        """When which boards owed work."""
+        return Stretches(self, self.timeline, self.has_log)
 
     @property
     def connectivity(self) -> Timeline:

@@ -89,6 +89,10 @@ class Views:
         """Whether changes of views in that period may be missing."""
         return self._blind_periods.has_overlap(from_ns, until_ns)
 
+    def is_blind_to(self, observer: str, from_ns: int, until_ns: int) -> bool:
+        """The same for the views of one board."""
+        return any(start <= until_ns and end >= from_ns for start, end in self._blind_periods_by_observer[observer])
+
     @cached_property
     def false_suspicions(self) -> list[Suspicion]:
         return self._find_false_alarms({pair: changes_ns[::2] for pair, changes_ns in self._changes_ns.items()})

@@ -23,9 +23,10 @@ from .. import build_verdict, run_checks
 from ..analysis.run import Run
 from ..analysis.unplanned import SELF_RECOVERY_GRACE_NS
 from ..analysis.waiting import DEFAULT_TIMEOUT_S
+from ..convergence import pair_bound_ns
 from ..evidence import MAX_EVIDENCE_ENTRIES, summarise_details
 from ..lagging import catch_up_bound_ns
-from ..membership import max_probe_interval_ns
+from ..membership import detection_bound_ns, revival_bound_ns
 from .window import RunWindow
 
 SLACK_NS = 3_000_000_000
@@ -47,7 +48,13 @@ class PieceCutter:
         timeout_ns = round(plan.get("workload", {}).get("operation_timeout_s", DEFAULT_TIMEOUT_S) * 1e9)
         self._look_ahead_ns = SLACK_NS + max(limits.converge_ns, limits.progress_ns, timeout_ns, MAX_RESEND_NS)
         self._look_back_ns = SLACK_NS + max(
-            self._look_ahead_ns, catch_up_bound_ns(limits), max_probe_interval_ns(limits), SELF_RECOVERY_GRACE_NS
+            self._look_ahead_ns,
+            limits.progress_ns + timeout_ns,
+            catch_up_bound_ns(limits),
+            pair_bound_ns(limits),
+            revival_bound_ns(limits),
+            2 * detection_bound_ns(limits),
+            SELF_RECOVERY_GRACE_NS,
         )
 
     def _build_history(self, until_ns: int, now_ns: int) -> History:

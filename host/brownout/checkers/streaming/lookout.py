@@ -2,7 +2,7 @@
 
 It does not wait for a fault to end, as the judge does. Instead it asks whether the record is complete so far. While a
 board's events are held up, it reports only violations that no further event could undo, and looks at the same time
-again later. Its findings are news, not the verdict.
+again later. The table of checks says which those are. Its findings are news, not the verdict.
 """
 
 from __future__ import annotations
@@ -10,38 +10,63 @@ from __future__ import annotations
 import gc
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
+from functools import partial
 from itertools import pairwise
 from typing import Any
 
+from ...config.campaign.check_table import RUN_HEALTH_CHECKS, CheckRow, Holds, Needs, select_rows
 from ...config.campaign.record_size import WINDOW_EVENTS, can_judge_in_pieces, has_lasting_faults
 from ...history.gc_tuning import disable_gc
-from ...history.piece import STATE_PREFIX
-from ...history.types import FaultStage, Verdict
-from .. import check_to_json, run_checks
+from ...history.piece import STATE_PREFIX, Piece
+from ...history.types import Check, FaultStage, Verdict
+from ...subjects.protocols.operations import LOG_OPERATIONS
+from .. import check_to_json, run_checks, run_rows
 from ..analysis.boots import Boot
 from ..analysis.fault_summary import pick_headline_figures
 from ..analysis.figures import DURING, RunFigures
 from ..analysis.first_violation import describe_affected_boards, describe_first_violation, violation_time_s
 from ..analysis.mishaps import STALL_KINDS
 from ..analysis.run import Run
+from ..second_opinion import run_excusing_surroundings
 from .judge import MAX_RESEND_NS, PieceCutter
 from .mishap_news import MishapNews
 
 DELIVERY_NS = 2_000_000_000  # how long an event may take, and the longest that a running board stays silent
 MAX_WAIT_NS = 60_000_000_000  # for events that are held up; after that, it leaves that time to the judge
-# Their findings rest on events that have arrived, never on the absence of one.
-SAFETY_CHECKS = frozenset(("agreement", "promises", "voting", "validity", "linearizability", "recovery", "crashes"))
-COMPLETE_RECORD_CHECKS = SAFETY_CHECKS | {"answers", "gossip", "membership", "majority"}
+MIN_GROWTH = 1.1  # a check that needs the whole run looks again when the record has grown by this factor
 
 
 class Lookout(PieceCutter):
     def __init__(self, manifest: Mapping[str, Any], plan: Mapping[str, Any]) -> None:
         super().__init__(manifest, plan)
-        self.may_forget = can_judge_in_pieces(plan)
+        self._rows = select_rows(plan, {"crashes": (), **manifest}, LOG_OPERATIONS)
+        self._whole_run_rows = [
+            row for row in self._rows if row.needs is not Needs.PIECE and row.holds is not Holds.AT_END
+        ]
+        self._can_judge_in_pieces = can_judge_in_pieces(plan)
+        self._whole_run_event_count = 0  # when those last looked
         self._has_lasting_faults = has_lasting_faults(plan)
         self._reported_checks: set[str] = set()
         self._reported_faults: set[str] = set()
         self._mishap_news = MishapNews()
+
+    @property
+    def may_forget(self) -> bool:
+        return self._can_judge_in_pieces and not self._whole_run_rows
+
+    @property
+    def waiting_checks(self) -> list[str]:
+        """The checks of the system under test that say nothing until the run has ended."""
+
+        def is_waiting(row: CheckRow) -> bool:
+            has_look = row.needs is Needs.PIECE or row in self._whole_run_rows
+            return (
+                not has_look
+                or row.holds is Holds.AT_END
+                or (self._has_lasting_faults and row.holds is not Holds.AT_ONCE)
+            )
+
+        return [row.name for row in self._rows if is_waiting(row) and row.name not in RUN_HEALTH_CHECKS]
 
     def look(self, now_ns: int, knows_surroundings: bool = True) -> list[dict[str, Any]]:
         """Returns the news: each check's first violation, mishaps, and the figures of each fault that is over.
@@ -60,14 +85,17 @@ class Lookout(PieceCutter):
         is_complete = run is full_run and not any(_may_be_held_up(run, board) for board in silent_boards)
         is_complete &= all(records[-1].stage is not FaultStage.PLANNED for records in self.window.faults.values())
         is_settled = is_complete and knows_surroundings and not self._has_lasting_faults
-        trusted_checks = SAFETY_CHECKS
+        trusted = {Holds.AT_ONCE}
         if is_settled and all(outage.from_ns > run.past.horizon_ns for outage in run.outages_in_piece):
-            trusted_checks = COMPLETE_RECORD_CHECKS | (set() if silent_boards else {"durability"})
+            trusted |= {Holds.IF_COMPLETE} if silent_boards else {Holds.IF_COMPLETE, Holds.IF_ALL_HEARD}
+        trusted_names = {row.name for row in self._rows if row.holds in trusted}
         checks = run_checks(run.history, run)
+        final_checks = [check for check in checks if check.name in trusted_names]
+        final_checks += self._check_whole_run(run) if Holds.IF_COMPLETE in trusted else ()
         violated = [
             check
-            for check in checks
-            if check.verdict is Verdict.INVALID and check.name in trusted_checks - self._reported_checks
+            for check in final_checks
+            if check.verdict is Verdict.INVALID and check.name not in self._reported_checks
         ]
         self._reported_checks.update(check.name for check in violated)
         news = [*describe_violations(run, run.times.convert_times(list(map(check_to_json, violated))))]
@@ -79,6 +107,17 @@ class Lookout(PieceCutter):
             self.judged_until_ns = until_ns
             self._forget_before(full_run, until_ns)
         return news
+
+    def _check_whole_run(self, run: Run) -> list[Check]:
+        """Runs the checks that need all that has happened so far, as on a run that was interrupted now."""
+        event_count = len(self.window.events)
+        if self._can_judge_in_pieces and event_count > WINDOW_EVENTS:
+            self._whole_run_rows = []  # memory has to stay flat, so a user's check waits for the end from now on
+        if not self._whole_run_rows or event_count < MIN_GROWTH * self._whole_run_event_count:
+            return []
+        self._whole_run_event_count = event_count
+        whole_run = Run(replace(run.history, piece=Piece()))
+        return run_excusing_surroundings(whole_run, partial(run_rows, self._whole_run_rows))
 
     def _forget_before(self, run: Run, from_ns: int) -> None:
         if self.may_forget:
@@ -105,6 +144,7 @@ class Lookout(PieceCutter):
                     "fault": outage.fault,
                     "kind": outage.kind,
                     "boards": describe_affected_boards(planned, outage.applied.boards, len(run.boards)),
+                    "waiting_checks": self.waiting_checks,
                     "is_proven": outage.fault in run.effective,
                     "is_judged": not run.timeline.mishaps_touching(outage.fault),
                     **(pick_headline_figures(row) if is_all_known else {}),

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
+from ...config.campaign.check_table import Needs
 from ...config.campaign.record_size import WINDOW_EVENTS, WINDOW_FAULTS, can_judge_in_pieces
 from ...contracts import Progress, quiet
 from ...history.folder import (
@@ -26,15 +28,14 @@ from .. import (
     check_history,
     check_to_json,
     downgrade_if_nothing_tested,
+    find_rows,
     overall_verdict,
-    run_operation_checks,
-    run_own_check,
+    run_rows,
 )
 from ..analysis.first_violation import describe_first_violation
 from ..analysis.node_traffic import node_metrics
 from ..analysis.run import Run
 from ..second_opinion import run_excusing_surroundings
-from ..workload import checkable_model
 from .judge import Judge, choose_first, is_piece_full
 from .window import RunWindow
 
@@ -99,12 +100,14 @@ def finish_judging(folder: Path, plan: Mapping[str, Any], judge: Judge, reader: 
         return document
     manifest = {"ended_ns": last_run.ended_ns, **judge.manifest}
     run = Run(open_history(folder, manifest, plan, list(judge.gaps), list(document["coverage"]["events"])))
-    checks = []
-    if checkable_model(run.history) is not None or plan.get("workload", {}).get("availability") or plan.get("program"):
+    checks, rows = [], find_rows(last_run)
+    operation_rows = [row for row in rows if row.needs is Needs.OPERATIONS]
+    if operation_rows or plan.get("program"):
         with_operations = load_history(folder, kinds=("boot",))
-        checks += run_excusing_surroundings(Run(with_operations), run_operation_checks)
+        checks += run_excusing_surroundings(Run(with_operations), partial(run_rows, operation_rows))
         document["metrics"] |= node_metrics(with_operations)
-    checks += run_excusing_surroundings(run, run_own_check) if plan.get("checker") else ()
+    if folder_rows := [row for row in rows if row.needs is Needs.FOLDER]:
+        checks += run_excusing_surroundings(run, partial(run_rows, folder_rows))
     entries = last_run.times.convert_times(list(map(check_to_json, checks)))
     first = choose_first(document["first"], describe_first_violation(lambda: run, entries))
     entries = [*document["checks"], *entries]

@@ -60,7 +60,9 @@ def keep_lookout(folder: Path, is_closed: threading.Event) -> None:
             event_count += len(recorded.events)
             if now_ns == progress.recorded_ns or (lookout.may_forget and event_count >= MAX_EVENTS_PER_LOOK):
                 news, event_count = lookout.look(now_ns, progress.surveyed_ns >= now_ns - DELIVERY_NS), 0
-                _append_news(folder, [*news, {"type": "judged", "at_s": (now_ns - DELIVERY_NS - began_ns) / 1e9}])
+                judged_s = (now_ns - DELIVERY_NS - began_ns) / 1e9
+                news.append({"type": "judged", "at_s": judged_s, "waiting_checks": lookout.waiting_checks})
+                _append_news(folder, news)
         rest_s = 2 * (time.process_time() - started_s)
         is_closed.wait(min(MAX_REST_S, rest_s) if lookout.may_forget else rest_s)  # otherwise each look takes longer
 

@@ -13,14 +13,14 @@ from pathlib import Path
 from typing import Any
 
 from ...errors import UsageError
-from ...subjects.protocols.registry import DEFAULT_PROTOCOLS, filter_protocols
+from ...subjects.protocols.registry import filter_protocols
 from ...util.operating_system import IS_WINDOWS
 from ..faults.kinds import FOR_GOOD
+from .check_table import Needs, select_rows
 from .planner import Plan
 
 # A long run is judged in pieces. The judge holds about so many events, or faults, at a time.
 WINDOW_EVENTS, WINDOW_FAULTS = 150_000, 200
-PIECEWISE_PROTOCOLS = (*DEFAULT_PROTOCOLS, "recovery")  # and users' own
 MARGINS_S = 60  # what the judge holds around a fault
 
 BYTES_PER_EVENT, BYTES_PER_OPERATION = 1100, 1000  # of memory, while they are judged
@@ -34,10 +34,8 @@ CONTAINER_MEMORY_LIMIT = Path("/sys/fs/cgroup/memory.max")
 
 
 def can_judge_in_pieces(plan: Mapping[str, Any]) -> bool:
-    """plan: as in plan.json. The checks of other runs need all events at once."""
-    built_in = filter_protocols(lambda protocol: protocol.source is None, plan.get("protocols", DEFAULT_PROTOCOLS))
-    needs_everything = plan.get("under_test") or plan.get("sites") or plan.get("workload", {}).get("quiet_s")
-    return set(built_in) <= set(PIECEWISE_PROTOCOLS) and not needs_everything and not has_lasting_faults(plan)
+    """plan: as in plan.json."""
+    return all(row.needs is not Needs.EVERYTHING for row in select_rows(plan, {})) and not has_lasting_faults(plan)
 
 
 def has_lasting_faults(plan: Mapping[str, Any]) -> bool:
@@ -76,10 +74,9 @@ def estimate_memory_bytes(plan: Plan, *, is_held_whole: bool = False) -> float:
         return event_count * BYTES_PER_EVENT
     window_s = 2 * (max((fault.for_s for fault in plan.faults), default=0.0) + MARGINS_S)
     window_count = max(WINDOW_EVENTS, event_count * min(1.0, window_s / plan.duration_s))
-    needs_operations = plan.workload.get("model") or plan.workload.get("availability") or plan.checker
-    return window_count * BYTES_PER_EVENT + sum(_estimate_request_counts(plan)) * BYTES_PER_OPERATION * bool(
-        needs_operations
-    )
+    needs_operations = any(row.needs is not Needs.PIECE for row in select_rows(plan.to_document(), {}))
+    operation_count = sum(_estimate_request_counts(plan)) if needs_operations else 0
+    return window_count * BYTES_PER_EVENT + operation_count * BYTES_PER_OPERATION
 
 
 def estimate_disk_bytes(plan: Plan) -> float:

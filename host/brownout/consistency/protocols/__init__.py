@@ -34,14 +34,14 @@ class ProtocolModels:
 
     def __init__(self, cluster: Cluster, circumstances: Circumstances, report: Report) -> None:
         self.models = [MODEL_CLASSES[name](cluster, circumstances, report) for name in cluster.models]
-        self._model_by_operation = {name: model for model in self.models for name in model.operations}
+        self.model_by_operation = {name: model for model in self.models for name in model.operations}
 
     def on_request(self, operation: Operation) -> None:
-        if (model := self._model_by_operation.get(operation.operation)) is not None:
+        if (model := self.model_by_operation.get(operation.operation)) is not None:
             model.on_request(operation)
 
     def on_end(self, operation: Operation, at_ns: int) -> None:
-        if (model := self._model_by_operation.get(operation.operation)) is not None:
+        if (model := self.model_by_operation.get(operation.operation)) is not None:
             model.on_end(operation, at_ns)
 
     def pause_at(self, at_ns: int) -> None:

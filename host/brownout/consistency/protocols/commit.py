@@ -7,14 +7,26 @@ from hashlib import sha256
 from itertools import count
 
 from ...history.types import Operation, Outcome
-from .model import Circumstances, Cluster, ProtocolModel, Report
-from .steps import Examiner, Script, Step, has_status, is_answered, own_key, sample, send_malformed
+from .model import Circumstances, Cluster, Needs, ProtocolModel, Report
+from .steps import (
+    LONGEST_KEYS,
+    MAX_AMOUNT,
+    MAX_KEY_BYTES,
+    Examiner,
+    Script,
+    Step,
+    has_status,
+    is_answered,
+    own_key,
+    pick_limit_board,
+    sample,
+    send_malformed,
+)
 from .values import Tally, describe_range, parse_amount, parse_integer
 
 MAX_ACCOUNTS = 64  # per board
 MAX_PREPARED = 16
 MAX_SESSIONS = 32
-MAX_KEY_BYTES = 32
 MAX_RECENT_TRANSFERS = 64
 EXAMINED_AMOUNT = 17
 START_UP_RESENDS = 16  # in non-blocking mode a board first prepares the log, which may take this many times `resend_ms`
@@ -37,6 +49,7 @@ class CommitModel(ProtocolModel):
     name = "commit"
     operations = ("transfer", "balance")
     served_statuses = {"transfer": ("ok", "mismatch")}
+    is_slow = True
 
     def __init__(self, cluster: Cluster, circumstances: Circumstances, report: Report) -> None:
         super().__init__(cluster, circumstances, report)
@@ -73,6 +86,16 @@ class CommitModel(ProtocolModel):
             self.wrong(operation, f"{operation.status}, although {operation.value!r} is no transfer")
         elif highest < transfer[1] if operation.outcome is Outcome.OK else lowest >= transfer[1]:
             self.wrong(operation, f"{operation.status} for an amount of {transfer[1]}; {holding}")
+
+    def find_needs(self, operation: Operation) -> Needs | None:
+        """A board that has lost its journal has lost its accounts, and may block others for good."""
+        shards = tuple(self._shard_of(account) for account in sorted(_accounts_of(operation)))
+        return None if self.journal_lost_ns else Needs(1 / 2 if self._options["non_blocking"] else 0.0, shards)
+
+    def _shard_of(self, account: str) -> str:
+        """The board that keeps this account."""
+        boards = sorted(self.cluster.numbers, key=self.cluster.numbers.__getitem__)
+        return boards[int.from_bytes(sha256(account.encode()).digest()[:4], "big") % len(boards)]
 
     def can_refuse(self, operation: Operation) -> bool:
         is_transfer = operation.operation == "transfer"
@@ -111,6 +134,16 @@ class CommitModel(ProtocolModel):
         boards = sample(examiner, self.cluster.boards)
         examiner.run(self._read_and_transfer(board, keys, has_room, bool(examiner.wiped_boards)) for board in boards)
         send_malformed(examiner, boards[0], "transfer", "account:1x")
+        if len(self._accounts) + 3 * len(self.cluster.boards) + 2 <= MAX_ACCOUNTS and not examiner.wiped_boards:
+            examiner.run(map(self._reach_limits, pick_limit_board(examiner, boards)))
+
+    def _reach_limits(self, board: str) -> Script:
+        """Asks for the largest amount, and moves all that one account with the longest name has to another."""
+        (source, target), accepts = LONGEST_KEYS, has_status("ok", "mismatch")
+        for amount in (MAX_AMOUNT, min(MAX_AMOUNT, max(1, self._options["initial"]))):
+            yield Step(board, "transfer", source, f"{target}:{amount}", accepts=accepts, spreads=True)
+        for key in LONGEST_KEYS:
+            yield Step(board, "balance", key, spreads=True)
 
     def _read_and_transfer(self, board: str, keys: list[str], has_room: bool, has_lost_accounts: bool) -> Script:
         """A board that has lost its journal has lost its accounts, and may block others for good."""
@@ -128,8 +161,6 @@ class CommitModel(ProtocolModel):
 
     def _find_account_beside(self, key: str) -> str:
         """Another account on the same board, which makes a transfer between the two alone."""
-
-        def shard_of(account: str) -> int:
-            return int.from_bytes(sha256(account.encode()).digest()[:4], "big") % len(self.cluster.boards)
-
-        return next(other for number in count() if shard_of(other := f"{key[:26]}+{number}") == shard_of(key))
+        return next(
+            other for number in count() if self._shard_of(other := f"{key[:26]}+{number}") == self._shard_of(key)
+        )

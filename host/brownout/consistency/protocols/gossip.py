@@ -4,11 +4,60 @@ from __future__ import annotations
 
 from ...history.types import Operation, Outcome
 from .model import Circumstances, Cluster, ProtocolModel, Report, answerer
-from .steps import Examiner, Script, Step, has_status, next_board, own_key, sample, send_malformed
+from .steps import (
+    LONGEST_KEYS,
+    LONGEST_VALUES,
+    Examiner,
+    Script,
+    Step,
+    has_status,
+    next_board,
+    own_key,
+    pick_limit_board,
+    sample,
+    send_malformed,
+)
 from .values import EventualRegister
 
 MAX_FILLED_KEYS = 32  # a larger store takes too long to fill in an examination
 TOMBSTONE_LAPS = 6  # one to spread it, one to hear that all have it, and lost messages; each lap has another order
+
+
+class StoreRooms:
+    """Which keys may take room in a board's store. A deleted key does, until all boards have heard of its deletion."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        lap_ms = max(1, len(cluster.weights) - 1) * cluster.settings.get("sync_period_ms", 0)
+        self._forget_ns = TOMBSTONE_LAPS * lap_ms * 1_000_000  # 0 if it is unknown whether boards ever forget one
+        self._writers: dict[str, dict[str, int]] = {}  # key -> board -> when it was last asked to write it
+        self._deleted_ns: dict[str, int] = {}  # key -> since when its deletion has been spreading; the oldest first
+        self._doubtful_keys: set[str] = set()  # a write without an answer may take effect at any time
+
+    def begin_write(self, write: Operation) -> None:
+        self._writers.setdefault(write.key, {})[write.board] = write.invoked_ns
+        self._deleted_ns.pop(write.key, None)
+
+    def end_write(self, write: Operation, now_ns: int) -> None:
+        writers = self._writers[write.key]
+        if write.outcome is Outcome.INFO or write.repeated:
+            self._doubtful_keys.add(write.key)
+        # The deletion wins for sure only if no other board has written that key, and nobody has written it since.
+        is_last = writers == {write.board: write.invoked_ns} and write.key not in self._doubtful_keys
+        if write.operation == "delete" and write.outcome is Outcome.OK and is_last and self._forget_ns:
+            self._deleted_ns[write.key] = now_ns
+
+    def free_forgotten_keys(self, circumstances: Circumstances, at_ns: int) -> None:
+        for key, deleted_ns in list(self._deleted_ns.items()):
+            if deleted_ns + self._forget_ns > at_ns:
+                break
+            del self._deleted_ns[key]
+            if circumstances.was_quiet_since(at_ns - self._forget_ns, at_ns):
+                del self._writers[key]
+            else:
+                self._deleted_ns[key] = at_ns
+
+    def count_other_keys(self, key: str) -> int:
+        return len(self._writers) - (key in self._writers)
 
 
 class GossipModel(ProtocolModel):
@@ -18,7 +67,8 @@ class GossipModel(ProtocolModel):
     def __init__(self, cluster: Cluster, circumstances: Circumstances, report: Report) -> None:
         super().__init__(cluster, circumstances, report)
         self._registers: dict[str, EventualRegister] = {}
-        self._written_keys: set[str] = set()  # a deleted key takes room too
+        self._written_keys: set[str] = set()  # for the examination
+        self._rooms = StoreRooms(cluster)
         self._refilled_ns: dict[str, int] = {}  # board -> its first write since it lost its journal
 
     def _register(self, key: str) -> EventualRegister:
@@ -26,13 +76,21 @@ class GossipModel(ProtocolModel):
             self._registers[key] = EventualRegister(list(self.cluster.weights))
         return self._registers[key]
 
+    def _advance_to(self, at_ns: int) -> None:
+        super()._advance_to(at_ns)
+        if not self.journal_lost_ns:  # a board that lost its journal may bring deleted keys back
+            self._rooms.free_forgotten_keys(self.circumstances, self.horizon_ns)
+
     def begin(self, operation: Operation) -> None:
         if operation.operation != "read":
             self._written_keys.add(operation.key)
+            self._rooms.begin_write(operation)
             self._register(operation.key).begin_write(operation, operation.value)
 
     def end(self, operation: Operation) -> None:
         register, is_kept = self._register(operation.key), self.is_kept(operation)
+        if operation.operation != "read":
+            self._rooms.end_write(operation, self.now_ns)
         if operation.operation == "write" and operation.value is None and operation.outcome is Outcome.OK:
             self.wrong(operation, "ok, although it has no value")
         if operation.operation != "read":
@@ -54,7 +112,7 @@ class GossipModel(ProtocolModel):
         if operation.operation == "read":
             return False
         if operation.status == "full":
-            return self._may_be_full(len(self._written_keys - {operation.key}))
+            return self._may_be_full(self._rooms.count_other_keys(operation.key))
         board = answerer(operation)
         is_refilling = (
             board in self.journal_lost_ns and self._refilled_ns.get(board, self.now_ns) >= operation.invoked_ns
@@ -73,9 +131,22 @@ class GossipModel(ProtocolModel):
         boards = sorted({*sample(examiner, self.cluster.boards), *examiner.wiped_boards})
         examiner.run(self._write_and_delete(board, has_room, examiner.is_brief) for board in boards)
         send_malformed(examiner, boards[0], "write", None)
+        if not self._may_be_full(len(keys) + len(self.cluster.boards) + len(LONGEST_KEYS)):
+            examiner.run(map(self._reach_limits, pick_limit_board(examiner, boards)))
         is_small = self.cluster.settings["store_keys"] <= MAX_FILLED_KEYS
         if is_small and has_room and not examiner.is_brief and examiner.sync_lap_s is not None:
             examiner.run([self._reuse_room(boards[examiner.seed % len(boards)], examiner.sync_lap_s)])
+
+    def _reach_limits(self, board: str) -> Script:
+        """The longest keys and values must stay apart, and must fit into the messages between boards."""
+        neighbour, must = next_board(self.cluster.boards, board), f"return what was written at {board}"
+        for key, value in zip(LONGEST_KEYS, LONGEST_VALUES, strict=True):
+            yield Step(board, "write", key, value, spreads=True)
+        for key in LONGEST_KEYS:
+            yield Step(board, "read", key)
+            yield Step(neighbour, "read", key, accepts=lambda read: bool(read.result), must=must, spreads=True)
+        for key in LONGEST_KEYS:
+            yield Step(board, "delete", key)
 
     def _reuse_room(self, board: str, sync_lap_s: float) -> Script:
         """Writes and deletes more keys than the store holds."""

@@ -11,12 +11,24 @@ from collections.abc import Sequence
 
 from ...history.types import Operation, Outcome
 from .gates import Breakers, HandOvers
-from .model import Circumstances, Cluster, ProtocolModel, Report
+from .model import Circumstances, Cluster, Needs, ProtocolModel, Report
 from .stakes import STAKE_PREFIX, Stakes
-from .steps import Examiner, Script, Step, own_key, sample, send_malformed
+from .steps import (
+    LONGEST_KEYS,
+    LONGEST_VALUES,
+    MAX_VALUE_BYTES,
+    Examiner,
+    Script,
+    Step,
+    own_key,
+    pick_limit_board,
+    sample,
+    send_malformed,
+)
 from .values import StrongRegister
 
 COMMIT_PREFIX = "txn/"  # the keys in which `commit` records its outcomes
+GATE_OPERATIONS = ("trip", "reset", "hand_over")  # these do not go through the log
 BYZANTINE_POOL = 12
 BYZANTINE_SPARE_SESSIONS = 8
 
@@ -61,6 +73,7 @@ class StoreModel(ProtocolModel):
 class LogModel(StoreModel):
     name = "vote"
     writes = ("put", "cas")
+    needs = Needs(share=1 / 2)
     served_statuses = dict.fromkeys(("cas", "bond", "unbond"), ("ok", "mismatch"))
 
     def __init__(self, cluster: Cluster, circumstances: Circumstances, report: Report) -> None:
@@ -87,13 +100,21 @@ class LogModel(StoreModel):
         for part in self._parts:
             part.end(operation)
 
+    def is_queued(self, operation: Operation) -> bool:
+        return operation.operation not in GATE_OPERATIONS
+
+    def find_needs(self, operation: Operation) -> Needs | None:
+        if operation.operation == "hand_over":  # it takes as long as the board's patience
+            return None
+        return self.needs if self.is_queued(operation) else Needs()
+
     def forget_board(self, board: str) -> None:
         if self._breakers is not None:
             self._breakers.forget_board(board)
 
     def can_refuse(self, operation: Operation) -> bool:
         settings = self.cluster.settings
-        if operation.operation in ("trip", "reset", "hand_over") or operation.status in ("refused", "stale"):
+        if operation.operation in GATE_OPERATIONS or operation.status in ("refused", "stale"):
             return any(part.can_refuse(operation) for part in self._parts)
         if operation.status == "full":
             return bool(operation.height) and self.may_be_full(operation)
@@ -112,6 +133,8 @@ class LogModel(StoreModel):
         else:
             keys = [*sorted(self.registers), *(self._stakes.keys if self._stakes else ())]
             examiner.run(self._read_and_write(board, keys, extra_s) for board in boards)
+        values = self._values if self._has_range else LONGEST_VALUES
+        examiner.run(self._reach_limits(board, values, extra_s) for board in pick_limit_board(examiner, boards))
         if self._stakes is not None:
             examiner.run([self._stakes.move_stake(sample(examiner, boards))])
             send_malformed(examiner, boards[0], "bond", "1x", "1")
@@ -122,10 +145,25 @@ class LogModel(StoreModel):
             hand_overs.examine(examiner, self._values[0])
 
     @property
+    def _has_range(self) -> bool:
+        limits = self.cluster.options.get("breaker")
+        return limits is not None and limits["least"] <= limits["most"]
+
+    @property
     def _values(self) -> tuple[str, str]:
         """Two values that open no breaker."""
-        limits = self.cluster.options.get("breaker", {"least": 1, "most": 0})
-        return (str(limits["least"]), str(limits["most"])) if limits["least"] <= limits["most"] else ("first", "second")
+        limits = self.cluster.options.get("breaker", {})
+        return (str(limits["least"]), str(limits["most"])) if self._has_range else ("first", "second")
+
+    @staticmethod
+    def _reach_limits(board: str, values: tuple[str, str], extra_s: float) -> Script:
+        """A board that cuts keys or values short confuses the two, in a `get` or in what a `cas` expects."""
+        for key, value in zip(LONGEST_KEYS, values, strict=True):
+            yield Step(board, "put", key, value, accepts=is_decided, extra_s=extra_s)
+        yield Step(board, "cas", LONGEST_KEYS[1], values[0], values[0], accepts=is_decided, extra_s=extra_s)
+        for key in LONGEST_KEYS:
+            yield Step(board, "get", key, extra_s=extra_s)
+            yield Step(board, "put", key, None, accepts=is_decided, extra_s=extra_s)
 
     def _write_once(self, board: str, extra_s: float) -> Script:
         yield Step(board, "put", own_key("all"), self._values[0], accepts=is_decided, extra_s=extra_s)
@@ -150,12 +188,16 @@ class ByzantineModel(StoreModel):
     name = "byzantine"
     operations = ("bput", "bget")
     writes = ("bput",)
+    needs = Needs(share=2 / 3)
+    is_slow = True  # a view change takes seconds
 
     def end(self, operation: Operation) -> None:
         super().end(operation)
         if operation.operation == "bget" and operation.outcome is Outcome.OK:
             is_possible = self.registers[operation.key].can_hold(operation.result, operation.invoked_ns)
-            if not is_possible and (operation.key == own_key(operation.board) or not self._has_met_malice()):
+            if not is_possible and (
+                operation.key in (own_key(operation.board), *LONGEST_KEYS) or not self._has_met_malice()
+            ):
                 self.wrong(operation, f"{operation.result!r}, which is not what clients wrote there last")
 
     def _has_met_malice(self) -> bool:
@@ -176,11 +218,19 @@ class ByzantineModel(StoreModel):
         examiner.run(self._read_and_write(board, keys, examiner.is_brief) for board in boards)
         if not examiner.is_brief:
             examiner.run(self._write_longest(boards[0], number) for number in range(BYZANTINE_POOL // 2))
+        examiner.run(map(self._reach_limits, pick_limit_board(examiner, self.cluster.boards)))
 
     @staticmethod
     def _write_longest(board: str, number: int) -> Script:
         """Several of these at once are more than one batch holds."""
-        yield Step(board, "bput", own_key("long").ljust(32, "."), str(number).ljust(64, "."), accepts=is_decided)
+        yield Step(board, "bput", LONGEST_KEYS[0], str(number).ljust(MAX_VALUE_BYTES, "."), accepts=is_decided)
+
+    @staticmethod
+    def _reach_limits(board: str) -> Script:
+        for key, value in zip(LONGEST_KEYS, LONGEST_VALUES, strict=True):
+            yield Step(board, "bput", key, value, accepts=is_decided)
+        for key in LONGEST_KEYS:
+            yield Step(board, "bget", key)
 
     @staticmethod
     def _read_and_write(board: str, keys: list[str], is_brief: bool) -> Script:

@@ -7,12 +7,27 @@ from dataclasses import dataclass, field
 
 from ...history.types import Operation, Outcome
 from .model import NEVER_NS, Circumstances, Cluster, ProtocolModel, Report, answerer
-from .steps import Examiner, Script, Step, has_status, next_board, own_key, sample, send_malformed
+from .steps import (
+    LONGEST_KEYS,
+    LONGEST_VALUES,
+    MAX_AMOUNT,
+    Examiner,
+    Script,
+    Step,
+    has_status,
+    next_board,
+    own_key,
+    pick_limit_board,
+    sample,
+    send_malformed,
+)
 from .values import EventualRegister, Sums, Tally, describe_range, parse_amount, parse_integer
 
 READ_BY_WRITE = {"increment": "count", "add": "members", "remove": "members", "assign": "recall"}
 MAX_ELEMENTS = 256  # per set; beyond that, its reads go unjudged
 MAX_ANSWER_BYTES = 64
+LIMIT_ROWS = 6  # what going to the limits adds
+LARGE_INCREMENTS = 5
 EXAMINED_ROWS = 3  # what the examination of one board adds
 
 
@@ -212,6 +227,24 @@ class MirrorModel(ProtocolModel):
         boards = sorted({*sample(examiner, self.cluster.boards), *examiner.wiped_boards})
         examiner.run(self._use_each_type(board, has_room, examiner.is_brief) for board in boards)
         send_malformed(examiner, boards[0], "increment", "1x")
+        if not self._may_have_rows(self._max_rows - EXAMINED_ROWS * len(self.cluster.boards) - LIMIT_ROWS):
+            examiner.run(map(self._reach_limits, pick_limit_board(examiner, boards)))
+
+    def _reach_limits(self, board: str) -> Script:
+        """The longest keys and values must stay apart, and a counter must count beyond 32 bits, in both directions."""
+        neighbour, must = next_board(self.cluster.boards, board), f"return what was counted at {board}"
+        for key, value, amount in zip(LONGEST_KEYS, LONGEST_VALUES, (MAX_AMOUNT, -MAX_AMOUNT), strict=True):
+            for _ in range(LARGE_INCREMENTS):
+                yield Step(board, "increment", key, str(amount), spreads=True)
+            yield Step(board, "assign", key, value)
+            yield Step(board, "add", key, value)
+        for key in LONGEST_KEYS:
+            for name in ("count", "recall", "members"):
+                yield Step(board, name, key)
+        total = str(LARGE_INCREMENTS * MAX_AMOUNT)
+        yield Step(
+            neighbour, "count", LONGEST_KEYS[0], accepts=lambda read: read.result == total, must=must, spreads=True
+        )
 
     def _keys(self) -> list[str]:
         return sorted({key for _name, key in self._reads})

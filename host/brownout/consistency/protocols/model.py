@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import ClassVar
@@ -14,6 +14,7 @@ from .steps import CLOSING, Examiner
 Report = Callable[[WorkloadProblem], None]
 RequestId = tuple[int, int]  # client, request
 NEVER_NS = 1 << 62
+MAX_COUNTED_REQUESTS = 256  # more than half of any board's queue
 MAX_COUNTED_CLIENTS = 256  # more than any board keeps sessions for
 
 
@@ -40,6 +41,15 @@ class Cluster:
     @property
     def boards(self) -> list[str]:
         return [board for board in self.weights if board not in self.lost_boards]
+
+
+@dataclass(frozen=True)
+class Needs:
+    """What a board needs to answer a request: links to these boards, and to voters with more than this share of the
+    weight. A share of 1 stands for all voters, and 0 for none."""
+
+    share: float = 0.0
+    boards: tuple[str, ...] = ()
 
 
 class Circumstances:
@@ -88,12 +98,17 @@ class ProtocolModel:
 
     name: ClassVar[str]
     operations: tuple[str, ...]
+    needs: ClassVar[Needs] = Needs()
+    is_slow: ClassVar[bool] = False  # a sound board may take seconds for an answer
     served_statuses: ClassVar[Mapping[str, Sequence[str]]] = {}  # operation -> its results, if there is more than `ok`
 
     def __init__(self, cluster: Cluster, circumstances: Circumstances, report: Report) -> None:
         self.cluster, self.circumstances, self._report = cluster, circumstances, report
         self.pending: dict[RequestId, Operation] = {}  # oldest first
-        self.abandoned_count = 0  # requests that a board may still hold although no client waits for them there
+        # When the latest requests ended that a board may have queued, and when the last one that each board served was
+        # made. A board works off its queue in order, so it no longer holds what had ended by then.
+        self._queued_until_ns: deque[int] = deque(maxlen=MAX_COUNTED_REQUESTS)
+        self._last_served_ns: dict[str, int] = {}
         self._clients: set[int] = set()
         self.journal_lost_ns: dict[str, int] = {}  # board -> the latest time at which it may have lost its journal
         self.answer_counts: Counter[str] = Counter()  # by status
@@ -114,7 +129,10 @@ class ProtocolModel:
             if not self.is_served(operation) and not self._is_refusal_explained(operation):
                 self.wrong(operation, f"{operation.status}, and neither the clients' requests nor a fault explain that")
         self.end(operation)
-        self.abandoned_count += operation.outcome is Outcome.INFO or not went_to_one_board(operation)
+        if self.is_served(operation) and self.is_queued(operation):
+            self._last_served_ns[answerer(operation)] = operation.invoked_ns
+        if self.is_queued(operation) and (self.is_served(operation) or operation.outcome is not Outcome.FAIL):
+            self._queued_until_ns.append(at_ns)
         del self.pending[request_id(operation)]
 
     def pause_at(self, at_ns: int) -> None:
@@ -153,12 +171,16 @@ class ProtocolModel:
         lost_ns = self.journal_lost_ns.get(answerer(operation), -1)
         return operation.outcome is Outcome.OK and lost_ns < operation.invoked_ns
 
+    def is_queued(self, operation: Operation) -> bool:
+        """Whether such a request waits in the boards' queues."""
+        return True
+
     def may_be_crowded(self, operation: Operation, limit: int) -> bool:
-        """Whether `limit` requests may have been waiting at a board."""
-        in_flight_count = len(self.pending) + self.abandoned_count
-        has_copies = self.cluster.has_repeats or self.cluster.has_own_protocols
-        # Requests that were answered while the refusal was on its way count too, so half the limit is enough.
-        return 2 * in_flight_count >= limit or has_copies or self.was_disturbed(operation)
+        """Whether `limit` requests may have been waiting at the board. A fault alone is no reason to think so."""
+        last_served_ns = self._last_served_ns.get(answerer(operation), -1)
+        held_count = len(self.pending) + sum(ended_ns > last_served_ns for ended_ns in self._queued_until_ns)
+        # Boards queue some commands of their own, and old requests that come again. So half the limit is enough.
+        return 2 * held_count >= limit or self.cluster.has_own_protocols
 
     def was_disturbed(self, operation: Operation) -> bool:
         return self.circumstances.was_disturbed(operation.invoked_ns, self.now_ns)
@@ -189,6 +211,10 @@ class ProtocolModel:
     def can_refuse(self, operation: Operation) -> bool:
         """Whether there is a reason for this status, which is not one of the operation's results."""
         return False
+
+    def find_needs(self, operation: Operation) -> Needs | None:
+        """What the board needs to answer this request; None if it never has to."""
+        return self.needs
 
     def forget_board(self, board: str) -> None:
         """Stops relying on what this board has stored."""

@@ -6,8 +6,20 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 
 from ...history.types import Operation, Outcome
-from .model import Circumstances, Cluster, ProtocolModel, Report, answerer
-from .steps import Examiner, Script, Step, has_status, is_answered, own_key, sample, send_malformed
+from .model import Circumstances, Cluster, Needs, ProtocolModel, Report, answerer
+from .steps import (
+    LONGEST_KEYS,
+    LONGEST_VALUES,
+    Examiner,
+    Script,
+    Step,
+    has_status,
+    is_answered,
+    own_key,
+    pick_limit_board,
+    sample,
+    send_malformed,
+)
 
 MAX_WAITING = 16  # requests per board
 MAX_DIVIDED_BOARDS = 3  # with more, a poll can do without some boards, and rivals make an error likelier
@@ -27,6 +39,7 @@ class SamplingModel(ProtocolModel):
     name = "sampling"
     operations = ("choose", "chosen")
     served_statuses = {"choose": ("ok", "mismatch")}
+    is_slow = True
 
     def __init__(self, cluster: Cluster, circumstances: Circumstances, report: Report) -> None:
         super().__init__(cluster, circumstances, report)
@@ -71,6 +84,15 @@ class SamplingModel(ProtocolModel):
             if self.journal_lost_ns.keys() >= self.cluster.weights.keys():
                 choice.first = None  # no board may be left that knows it
 
+    def is_queued(self, operation: Operation) -> bool:
+        return operation.operation == "choose"
+
+    def find_needs(self, operation: Operation) -> Needs | None:
+        """A poll may ask any board. Boards that have filled up with different keys decide none of them."""
+        if operation.operation == "chosen":
+            return Needs()
+        return None if len(self._proposed_keys()) > self._max_keys else Needs(1.0, tuple(self.cluster.weights))
+
     def can_refuse(self, operation: Operation) -> bool:
         if operation.operation != "choose":
             return False
@@ -96,6 +118,14 @@ class SamplingModel(ProtocolModel):
             examiner.run(self._choose_own_value(board, key) for board in boards)
         examiner.run(self._choose_twice(board, key) for board in sample(examiner, boards) if key)
         send_malformed(examiner, boards[0], "choose", None)
+        if len(keys) + 1 + len(LONGEST_KEYS) <= self._max_keys:
+            examiner.run(map(self._reach_limits, pick_limit_board(examiner, boards)))
+
+    @staticmethod
+    def _reach_limits(board: str) -> Script:
+        for key, value in zip(LONGEST_KEYS, LONGEST_VALUES, strict=True):
+            yield Step(board, "choose", key, value, accepts=has_status("ok", "mismatch"), spreads=True)
+        yield Step(board, "chosen", LONGEST_KEYS[0])
 
     def _can_win_polls(self) -> bool:
         """Whether a poll that asks all the lost boards can still get enough answers."""

@@ -10,6 +10,9 @@ from ...history.types import CLOSING as CLOSING
 from ...history.types import Operation
 
 Acceptance = Callable[[Operation], bool]
+MAX_KEY_BYTES, MAX_VALUE_BYTES = 32, 64
+MAX_AMOUNT = 999_999_999
+LIMIT_TURNS = 3  # one in so many brief examinations goes to the limits
 
 
 def is_ok(operation: Operation) -> bool:
@@ -75,6 +78,21 @@ class Examiner(Protocol):
 def own_key(board: str) -> str:
     """A key that only the examination of this board uses."""
     return f"exam-{board}"[:28]
+
+
+def pick_limit_board(examiner: Examiner, boards: Sequence[str]) -> list[str]:
+    """The one board that gets the longest keys and values, and the largest amounts. A search picks one now and then."""
+    turn, is_skipped = divmod(examiner.seed, LIMIT_TURNS) if examiner.is_brief else (examiner.seed, 0)
+    return [] if is_skipped else [boards[turn % len(boards)]]
+
+
+def longest_texts(size: int) -> tuple[str, str]:
+    """Two texts of that many bytes, which differ only in the last. One of their characters takes two bytes."""
+    stem = "exam-µ".ljust(size - 2, ".")
+    return f"{stem}1", f"{stem}2"
+
+
+LONGEST_KEYS, LONGEST_VALUES = longest_texts(MAX_KEY_BYTES), longest_texts(MAX_VALUE_BYTES)
 
 
 def send_malformed(examiner: Examiner, board: str, operation: str, value: str | None, key: str = "") -> None:

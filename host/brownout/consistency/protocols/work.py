@@ -6,8 +6,8 @@ from collections import deque
 from collections.abc import Mapping
 
 from ...history.types import Operation, Outcome
-from .model import Circumstances, Cluster, ProtocolModel, Report
-from .steps import Examiner, Script, Step, own_key, send_malformed
+from .model import Circumstances, Cluster, Needs, ProtocolModel, Report
+from .steps import LONGEST_KEYS, LONGEST_VALUES, MAX_VALUE_BYTES, Examiner, Script, Step, own_key, send_malformed
 
 MAX_PENDING_POSTS = 16  # per board, including those of other boards' clients
 MAX_REMEMBERED_ANSWERS = 64
@@ -23,6 +23,8 @@ def slowest_answer_s(options: Mapping[str, int]) -> float:
 class WorkModel(ProtocolModel):
     name = "work"
     operations = ("post",)
+    needs = Needs(share=2 / 3)  # fewer boards would find blocks too, but too slowly for a client's timeout
+    is_slow = True
 
     def __init__(self, cluster: Cluster, circumstances: Circumstances, report: Report) -> None:
         super().__init__(cluster, circumstances, report)
@@ -55,5 +57,7 @@ class WorkModel(ProtocolModel):
         send_malformed(examiner, self.cluster.boards[0], "post", None)
 
     def _post(self, board: str) -> Script:
-        text = f"posted at {board}"[:64]
-        yield Step(board, "post", own_key(board), text, extra_s=slowest_answer_s(self._options), is_doubled=True)
+        key, text = own_key(board), f"posted at {board}"[:MAX_VALUE_BYTES]
+        if board == self.cluster.boards[0]:
+            key, text = LONGEST_KEYS[0], LONGEST_VALUES[0]
+        yield Step(board, "post", key, text, extra_s=slowest_answer_s(self._options), is_doubled=True)

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from ...history.gc_tuning import disable_gc
-from ..linearizability.edn import format_edn, to_json_value
+from ..linearizability.edn import SYMBOL, EdnAtom, format_edn, to_json_value
 from ..linearizability.formats import RecordedEvent
 from ..linearizability.histories import check_history_file, format_columns, single_check_verdict_json
 from ..linearizability.recorded import parse_client_events
@@ -21,11 +21,12 @@ from .cycles import find_cycles
 from .findings import MAX_SHOWN_ELEMENTS, AnomalyFinding, find_list_anomalies, format_list
 from .fractured_reads import find_fractured_reads
 from .graph import DependencyGraph, build_graph, explain_cycle, explain_edge
-from .recorded import LIST_APPEND, READ, Transaction, parse_transactions
+from .recorded import LIST_APPEND, READ, WRITE, Transaction, parse_transactions
 from .version_order import find_register_cycles
 from .versions import index_lists
 
 MAX_FINDINGS_PER_ANOMALY = 10
+LATER_NIL = EdnAtom(SYMBOL, "nil")  # None stands for the initial value, even if that is not nil
 
 
 @dataclass
@@ -80,8 +81,14 @@ def check_file(
 
 
 def _replace_initial_with_nil(transaction: Transaction, initial: Any) -> Transaction:
-    """The transaction as it would be if registers were initially nil."""
-    steps = tuple((function, key, None if value == initial else value) for function, key, value in transaction.steps)
+    """The transaction as it would be if registers were initially nil. A real nil is then a value like any other."""
+
+    def convert(function: Any, value: Any) -> Any:
+        if value is None and (function is WRITE or transaction.outcome == "ok"):  # other reads have no result
+            return LATER_NIL
+        return None if value == initial else value
+
+    steps = tuple((function, key, convert(function, value)) for function, key, value in transaction.steps)
     return transaction._replace(steps=steps)
 
 

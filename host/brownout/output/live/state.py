@@ -76,6 +76,7 @@ class LiveState:
         self.run: dict[str, Any] = {"name": name, "state": "starting", "verdict": None, "checks": []}
         self.run["report"] = False
         self.run["violations"] = []  # the first of each check, found while the run goes on
+        self.run["waiting_note"] = ""  # names the checks that wait for the end
         self.run["mishaps"], self.run["why_not_valid"] = [], None  # the latest, and why the run cannot end valid
         self.run["judged_s"] = self.run["behind_s"] = None  # how far the judging has got, and how long ago that was
         self.last_fault_figures: Mapping[str, Any] = {}
@@ -185,6 +186,7 @@ class LiveState:
     def on_news(self, news: Mapping[str, Any]) -> None:
         at_ns = self.run.get("began_ns", 0) + round(news["at_s"] * 1e9)
         if news["type"] == "judged":
+            self.run["waiting_note"] = describe_waiting_checks(news.get("waiting_checks", ()))
             self.run["judged_s"] = news["at_s"]
         elif news["type"] == "fault":
             self._show_fault_figures(news["fault"], news)
@@ -551,6 +553,11 @@ class LiveState:
         self._dirty_faults.clear()
         self._new_line_count = 0
         return changed
+
+
+def describe_waiting_checks(names: Sequence[str]) -> str:
+    """What follows "so far", to name the checks that say nothing until the run has ended."""
+    return f" (not yet checked: {', '.join(names)})" if names else ""
 
 
 def _shows_power_off(evidence: Any) -> bool:

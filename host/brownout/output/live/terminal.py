@@ -101,7 +101,9 @@ def _render_heading(live_state: LiveState) -> Text:
     if not run["verdict"] and run["judged_s"] is not None:
         so_far = "invalid" if run["violations"] else "unknown" if run["why_not_valid"] else "valid"
         text.append(f"\n{so_far.upper()} so far", style=f"bold {VERDICT_COLOURS[so_far]}")
-        text.append(f"; judged until {max(0, run['judged_s']):.0f} s, {run['behind_s']} s behind the run")
+        text.append(
+            f"{run['waiting_note']}; judged until {max(0, run['judged_s']):.0f} s, {run['behind_s']} s behind the run"
+        )
         for violation in run["violations"]:
             text.append("\n{check} at {at_s:.1f} s, {when}: {detail}".format_map(violation), style="red")
         for line in filter(None, (*run["mishaps"], run["why_not_valid"])):

@@ -1,0 +1,142 @@
+"""Checks that a board answers its clients whenever it, and what its protocol needs for an answer, are untouched.
+
+This is part of the check `answers`. One request may be lost on any real network. So the rule is broken only by a
+silence that goes on: for `progress_within_s`, at least half of the requests that were owed an answer got none. Requests
+are counted for each board, for each kind of operation, and for each kind at each board, so that reads cannot hide lost
+writes, nor sound boards a silent one. Refusals are for the protocols' models to judge.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from itertools import permutations
+
+from ..consistency.protocols.model import ProtocolModel, answerer
+from ..history.piece import STATE_PREFIX
+from ..history.types import CLOSING, Operation
+from ..subjects.protocols.registry import MAJORITY
+from .analysis.link_faults import HOST
+from .analysis.run import Run
+from .evidence import Findings, deadline
+from .quorums import QuorumTimeline
+
+STATE_KEY = f"{STATE_PREFIX}service"
+MIN_UNANSWERED = 3
+MAX_EVIDENCE_OPERATIONS = 6
+MIN_WAIT_NS = 1_000_000_000  # a client that gives up sooner has not shown that there was no answer
+ATTEMPT_NS = 1_500_000_000  # after this time, a client asks another board
+MAX_REQUESTS_PER_S = 20  # a chip may drop some of a higher load
+Group = tuple[str, str, str]  # model, board, kind of operation; the last two are empty for "any"
+
+
+@dataclass(frozen=True)
+class Silence:
+    """A series of requests, of which at least half got no answer. It begins with one of those."""
+
+    examples: tuple[Operation, ...]
+    unanswered_count: int = 0
+    request_count: int = 0
+
+
+def report_silent_boards(run: Run, models: Mapping[str, ProtocolModel], findings: Findings) -> None:
+    """models: kind of operation -> the model of its protocol."""
+    silences, slow_models = run.piece.earlier_totals.get(STATE_KEY, ({}, frozenset()))
+    watch = _SilenceWatch(run, findings, dict(silences), set(slow_models))
+    ended = ((operation.finished_ns or operation.gave_up_ns, operation) for operation in run.history.operations)
+    for ended_ns, operation in sorted((row for row in ended if row[0]), key=lambda row: row[0] or 0):
+        model = models.get(operation.operation)
+        if model is not None and ended_ns and run.piece.has(ended_ns) and operation.purpose != CLOSING:
+            watch.follow(model, operation, ended_ns)
+    if not run.piece.is_last:
+        run.piece.totals.setdefault(STATE_KEY, (watch.silences, frozenset(watch.slow_models)))
+
+
+class _SilenceWatch:
+    """slow_models: those whose latest answer came late. Their boards are overloaded, which explains a timeout."""
+
+    def __init__(self, run: Run, findings: Findings, silences: dict[Group, Silence], slow_models: set[str]) -> None:
+        self._run, self._findings = run, findings
+        self.silences, self.slow_models = silences, slow_models
+        self._timeout_ns = round(run.history.plan["workload"]["operation_timeout_s"] * 1e9)
+        self._has_reported = False
+
+    def follow(self, model: ProtocolModel, operation: Operation, ended_ns: int) -> None:
+        board = operation.tried[0] if operation.tried else operation.board
+        groups = [
+            (model.name, board, operation.operation),
+            (model.name, "", operation.operation),
+            (model.name, board, ""),
+        ]
+        if operation.answered is not None and (answerer(operation) == board or len(operation.tried) <= 1):
+            self._note_answer(model, groups, ended_ns - operation.invoked_ns)
+        elif self._is_unanswered(model, operation, ended_ns) and self._was_owed(model, operation, board, ended_ns):
+            for group in groups:
+                self._note_silence(group, operation, ended_ns)
+
+    def _note_answer(self, model: ProtocolModel, groups: list[Group], latency_ns: int) -> None:
+        patience_ns = self._timeout_ns if model.is_slow else min(self._timeout_ns, ATTEMPT_NS)
+        if 2 * latency_ns > patience_ns:
+            self.slow_models.add(model.name)
+            self.silences = {group: one for group, one in self.silences.items() if group[0] != model.name}
+            return
+        self.slow_models.discard(model.name)
+        for group in filter(self.silences.__contains__, groups):
+            silence = self.silences.pop(group)
+            if 2 * silence.unanswered_count > silence.request_count:
+                self.silences[group] = Silence(silence.examples, silence.unanswered_count, silence.request_count + 1)
+
+    def _is_unanswered(self, model: ProtocolModel, operation: Operation, ended_ns: int) -> bool:
+        """Whether the first board that was asked let its client wait in vain, although answers were coming quickly."""
+        was_overtaken = operation.answered is not None and not model.is_slow
+        has_waited = (operation.status == "timeout" or was_overtaken) and ended_ns - operation.invoked_ns >= MIN_WAIT_NS
+        return has_waited and model.name not in self.slow_models
+
+    def _note_silence(self, group: Group, operation: Operation, ended_ns: int) -> None:
+        before, limit_ns = self.silences.get(group, Silence(())), self._run.progress_ns
+        examples = (*before.examples[: MAX_EVIDENCE_OPERATIONS - 1], operation)
+        silence = self.silences[group] = Silence(examples, before.unanswered_count + 1, before.request_count + 1)
+        from_ns = examples[0].invoked_ns
+        if silence.unanswered_count < MIN_UNANSWERED or operation.invoked_ns - from_ns < limit_ns - ATTEMPT_NS:
+            return
+        if self._has_reported or silence.request_count > MAX_REQUESTS_PER_S * (ended_ns - from_ns) / 1e9:
+            return
+        self._has_reported = True
+        _, board, name = group
+        self._findings.wrong(
+            f"{board or 'the boards'} did not answer {silence.unanswered_count} of {silence.request_count}"
+            f" {name + ' ' if name else ''}requests from {self._run.moment(from_ns)} to {self._run.moment(ended_ns)},"
+            f" although no fault kept {'it' if board else 'them'} from that; the limit is {limit_ns / 1e9:g} s",
+            *examples,
+            causes=[deadline(from_ns, limit_ns)],
+        )
+
+    # What is owed.
+
+    def _was_owed(self, model: ProtocolModel, operation: Operation, board: str, ended_ns: int) -> bool:
+        run, needs = self._run, model.find_needs(operation)
+        if needs is None or board not in run.timeline.uptimes:
+            return False
+        # Boards that depend on each other get the time limit to recover from what came before the request.
+        from_ns = max(run.zero_ns, operation.invoked_ns - (run.progress_ns if needs.share else MIN_WAIT_NS))
+        if not run.stretches.were_untouched([board], [(HOST, board), (board, HOST)], from_ns, ended_ns):
+            return False
+        voters = self._find_voters(needs.share, from_ns, ended_ns) if needs.share else frozenset[str]()
+        if needs.share and not voters:
+            return False
+        boards = {board, *voters, *needs.boards}
+        links = set(permutations(boards, 2))
+        has_links = not any(map(run.stretches.is_link_poor, links))
+        return has_links and run.stretches.were_untouched(boards, links, from_ns, ended_ns)
+
+    def _find_voters(self, share: float, from_ns: int, until_ns: int) -> frozenset[str]:
+        """The voters that were connected, if they had more than that share of the weight, or all of it."""
+        weights = self._run.weights_at(max(1, self._run.highest(from_ns))) or {}
+        voters = self._quorums.members(from_ns, until_ns)
+        weight, total_weight = sum(weights[voter] for voter in voters), sum(weights.values())
+        return voters if weight == total_weight or weight > share * total_weight else frozenset()
+
+    @cached_property
+    def _quorums(self) -> QuorumTimeline:
+        return QuorumTimeline(self._run, MAJORITY)
