@@ -140,7 +140,7 @@ def write_campaign(case: TimedCase) -> str:
     elif names := _own_operations(case.protocol):
         weights = dict.fromkeys(names, 1) | {case.operation or names[0]: 3}
         text += f"mix = {{ {', '.join(f'{name} = {weight}' for name, weight in weights.items())} }}\n"
-        text += f"operations_per_s = {2 if case.protocol == 'work' else 5}\n"
+        text += f"operations_per_s = {1 if case.protocol == 'work' else 5}\n"
         text += "ebb = 0.5\n" * (case.harm == LOST_DELETION)
     for kind, board, at_s, for_s in faults:
         text += f'[[fault]]\nkind = "{kind}"\nselect = ["b{board}"]\nat_s = {at_s}\nfor_s = {for_s}\n'

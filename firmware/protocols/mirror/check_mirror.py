@@ -15,6 +15,7 @@ from brownout.checkers.analysis.mirror_holdings import build_mirror_holdings
 from brownout.checkers.analysis.run import Run
 from brownout.checkers.convergence import check_convergence, check_every_stretch, last_boot_digests
 from brownout.checkers.evidence import Findings
+from brownout.checkers.gossip_reads import CLOCK_ERROR_NS
 from brownout.history.types import BoardEvent, Check, Operation, Outcome
 from brownout_node.core import codec
 
@@ -42,6 +43,7 @@ def check(run: Run) -> Check:
     findings = Findings("mirror")
     updates = _collect_updates(run, findings)
     _check_applied_once(run.whole, findings)
+    _check_acknowledged_writes_happened(run, updates, findings)
     if overfull := _overfull_boards(run):
         description = (
             f"{2 * run.option('mirror', 'rows')} rows, and accept no more from others until something is removed"
@@ -99,6 +101,21 @@ def _check_own_update_was_kept(
             findings.wrong(
                 f"{merge.board} lost its own update of {origin.fields['key']!r}, and got it back", origin, merge
             )
+
+
+def _check_acknowledged_writes_happened(run: Run, updates: RecordedUpdates, findings: Findings) -> None:
+    """Checks that a board has reported each write that it acknowledged. A later write may hide it from all reads."""
+    for write in run.acknowledged(("assign", "add")) if run.has_examination else ():
+        if (write.client, write.request) in updates.by_request or write.finished_ns is None:
+            continue
+        for boot in run.boots.get(write.answered or write.board, ()):
+            has_answered = boot.events[0].received_ns <= write.invoked_ns
+            has_gone_on = run.times.happened_ns(boot.events[-1]) > write.finished_ns + CLOCK_ERROR_NS
+            if has_answered and has_gone_on and boot.is_whole and not boot.left_out:
+                findings.wrong(
+                    f"{boot.board} acknowledged {write.operation} of {write.key!r}, but did not do it", write
+                )
+                return
 
 
 def _check_applied_once(run: Run, findings: Findings) -> None:

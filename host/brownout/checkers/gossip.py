@@ -5,16 +5,22 @@ durability.py checks that the common state includes every acknowledged write.
 
 from __future__ import annotations
 
+from itertools import pairwise, product
+
 from ..history.types import Check
+from .analysis.gossip_spread import SpreadMeter
 from .analysis.run import Run
-from .convergence import check_convergence, check_every_stretch, check_spread_deadline
-from .evidence import Findings, step
+from .analysis.stretches import overlaps_of
+from .convergence import DELIVERY_NS, check_convergence, check_every_stretch, check_spread_deadline, pair_bound_ns
+from .evidence import Findings, deadline, step
 from .gossip_store import GossipItem, gossip_digests, iter_board_updates, reconstruct_store
 
 WRONG = (
     "in the gossip store, a deleted key came back, a key reverted to an older value, or the boards did not converge "
     "within `converge_within_s`"
 )
+MERGE_KINDS = frozenset(("merged",))
+MIN_MISSED_UPDATES = 8  # fewer may all have been replaced on their way
 
 
 def check(run: Run) -> Check:
@@ -32,6 +38,7 @@ def check(run: Run) -> Check:
         check_convergence(run, findings, "gossip", ("written",), phrase, _find_differing_updates, meter)
     if not findings.invalid and run.store is not None and _fits_in_store(run):
         check_every_stretch(run, findings, run.store)
+        _check_boards_listen(run, findings, run.store)
     converged_after_s = findings.metrics.get("converged_after_s")
     if converged_after_s is None or not changes:
         return findings.not_tested("nothing was gossiped")
@@ -39,6 +46,38 @@ def check(run: Run) -> Check:
     if (caught_up_s := findings.metrics.get("caught_up_after_s")) is not None:
         detail = f"all boards caught up {caught_up_s:.3f} s after the last heal"
     return findings.check(detail)
+
+
+def _check_boards_listen(run: Run, findings: Findings, meter: SpreadMeter) -> None:
+    """Checks that no board stays deaf to a neighbour. Under load its own writes may replace all that it has missed."""
+    limit_ns = pair_bound_ns(run)
+    if findings.invalid or not run.has_examination or run.ended_ns - run.zero_ns < limit_ns:
+        return
+    for board, boots in run.boots.items():
+        merges_ns = sorted(run.times.happened_ns(event) for boot in boots for event in boot.of(MERGE_KINDS))
+        pauses = pairwise([run.zero_ns, *merges_ns, run.ended_ns - DELIVERY_NS])
+        for pause, peer in product(
+            [pause for pause in pauses if pause[1] - pause[0] >= limit_ns], run.neighbours(board)
+        ):
+            for from_ns, _until_ns in overlaps_of(run.stretches.of_boards(board, peer), *pause, limit_ns):
+                updates = (
+                    meter.holdings.updates[index]
+                    for index in meter.updates_between(from_ns, from_ns + limit_ns - run.converge_ns // 2)
+                )
+                missed = [
+                    update
+                    for update in updates
+                    if update.version[1] == run.ids[peer]
+                    and meter.surely_lacks(board, update, update.at_ns, update.at_ns)
+                ]
+                is_known = run.piece.has(from_ns + limit_ns) and not meter.is_blind(from_ns, from_ns + limit_ns)
+                if len(missed) >= MIN_MISSED_UPDATES and is_known and not run.lost_journal_after(peer, 0):
+                    findings.wrong(
+                        f"{board} took no update from any board for {limit_ns / 1e9:g} s from {run.moment(from_ns)},"
+                        f" although {peer} was within its reach, and wrote {len(missed)} that it lacked",
+                        deadline(from_ns, limit_ns),
+                    )
+                    return
 
 
 def _fits_in_store(run: Run) -> bool:

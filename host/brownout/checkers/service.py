@@ -3,15 +3,17 @@
 This is part of the check `answers`. One request may be lost on any real network. So the rule is broken only by a
 silence that goes on: for `progress_within_s`, at least half of the requests that were owed an answer got none. Requests
 are counted for each board, for each kind of operation, and for each kind at each board, so that reads cannot hide lost
-writes, nor sound boards a silent one. Refusals are for the protocols' models to judge.
+writes, nor sound boards a silent one. The reasons for refusals are for the protocols' models to judge.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import permutations
+from typing import NamedTuple
 
 from ..consistency.protocols.model import ProtocolModel, answerer
 from ..history.piece import STATE_PREFIX
@@ -27,7 +29,7 @@ MIN_UNANSWERED = 3
 MAX_EVIDENCE_OPERATIONS = 6
 MIN_WAIT_NS = 1_000_000_000  # a client that gives up sooner has not shown that there was no answer
 ATTEMPT_NS = 1_500_000_000  # after this time, a client asks another board
-MAX_REQUESTS_PER_S = 20  # a chip may drop some of a higher load
+MAX_REQUESTS_PER_S = 50  # of all clients; a chip may drop some of a higher load
 Group = tuple[str, str, str]  # model, board, kind of operation; the last two are empty for "any"
 
 
@@ -40,25 +42,31 @@ class Silence:
     request_count: int = 0
 
 
+class ServiceState(NamedTuple):
+    """What one piece of a run passes on to the next."""
+
+    silences: dict[Group, Silence]
+    slow_answers_ns: dict[str, int]  # model -> its latest answer, if that came late; its boards may be overloaded
+    served_ns: dict[str, int]  # model -> when any board last served one of its requests
+
+
 def report_silent_boards(run: Run, models: Mapping[str, ProtocolModel], findings: Findings) -> None:
     """models: kind of operation -> the model of its protocol."""
-    silences, slow_models = run.piece.earlier_totals.get(STATE_KEY, ({}, frozenset()))
-    watch = _SilenceWatch(run, findings, dict(silences), set(slow_models))
+    state = ServiceState(*map(dict, run.piece.earlier_totals.get(STATE_KEY, ({}, {}, {}))))
+    watch = _SilenceWatch(run, findings, state)
     ended = ((operation.finished_ns or operation.gave_up_ns, operation) for operation in run.history.operations)
     for ended_ns, operation in sorted((row for row in ended if row[0]), key=lambda row: row[0] or 0):
         model = models.get(operation.operation)
         if model is not None and ended_ns and run.piece.has(ended_ns) and operation.purpose != CLOSING:
             watch.follow(model, operation, ended_ns)
     if not run.piece.is_last:
-        run.piece.totals.setdefault(STATE_KEY, (watch.silences, frozenset(watch.slow_models)))
+        run.piece.totals.setdefault(STATE_KEY, state)
 
 
 class _SilenceWatch:
-    """slow_models: those whose latest answer came late. Their boards are overloaded, which explains a timeout."""
-
-    def __init__(self, run: Run, findings: Findings, silences: dict[Group, Silence], slow_models: set[str]) -> None:
+    def __init__(self, run: Run, findings: Findings, state: ServiceState) -> None:
         self._run, self._findings = run, findings
-        self.silences, self.slow_models = silences, slow_models
+        self._silences, self._slow_answers_ns, self._served_ns = state
         self._timeout_ns = round(run.history.plan["workload"]["operation_timeout_s"] * 1e9)
         self._has_reported = False
 
@@ -69,48 +77,67 @@ class _SilenceWatch:
             (model.name, "", operation.operation),
             (model.name, board, ""),
         ]
-        if operation.answered is not None and (answerer(operation) == board or len(operation.tried) <= 1):
-            self._note_answer(model, groups, ended_ns - operation.invoked_ns)
-        elif self._is_unanswered(model, operation, ended_ns) and self._was_owed(model, operation, board, ended_ns):
+        if model.is_served(operation) and model.is_queued(operation):
+            self._served_ns[model.name] = ended_ns
+        if operation.status == "busy" and model.is_queued(operation):
+            # A full queue is a reason to refuse. But a queue that nobody works off is a silence too.
+            is_silent = ended_ns - self._served_ns.get(model.name, self._run.zero_ns) > self._timeout_ns
+        elif operation.answered is not None and (answerer(operation) == board or len(operation.tried) <= 1):
+            self._note_answer(model, groups, operation.invoked_ns, ended_ns)
+            is_silent = False
+        else:
+            is_silent = self._is_unanswered(model, operation, ended_ns)
+        if is_silent and self._was_owed(model, operation, board, ended_ns):
             for group in groups:
                 self._note_silence(group, operation, ended_ns)
 
-    def _note_answer(self, model: ProtocolModel, groups: list[Group], latency_ns: int) -> None:
+    def _note_answer(self, model: ProtocolModel, groups: list[Group], invoked_ns: int, ended_ns: int) -> None:
         patience_ns = self._timeout_ns if model.is_slow else min(self._timeout_ns, ATTEMPT_NS)
-        if 2 * latency_ns > patience_ns:
-            self.slow_models.add(model.name)
-            self.silences = {group: one for group, one in self.silences.items() if group[0] != model.name}
+        if 2 * (ended_ns - invoked_ns) > patience_ns:
+            self._slow_answers_ns[model.name] = ended_ns
+            for group in [group for group in self._silences if group[0] == model.name]:
+                del self._silences[group]
             return
-        self.slow_models.discard(model.name)
-        for group in filter(self.silences.__contains__, groups):
-            silence = self.silences.pop(group)
+        self._slow_answers_ns.pop(model.name, None)
+        for group in filter(self._silences.__contains__, groups):
+            silence = self._silences.pop(group)
             if 2 * silence.unanswered_count > silence.request_count:
-                self.silences[group] = Silence(silence.examples, silence.unanswered_count, silence.request_count + 1)
+                self._silences[group] = Silence(silence.examples, silence.unanswered_count, silence.request_count + 1)
 
     def _is_unanswered(self, model: ProtocolModel, operation: Operation, ended_ns: int) -> bool:
         """Whether the first board that was asked let its client wait in vain, although answers were coming quickly."""
         was_overtaken = operation.answered is not None and not model.is_slow
         has_waited = (operation.status == "timeout" or was_overtaken) and ended_ns - operation.invoked_ns >= MIN_WAIT_NS
-        return has_waited and model.name not in self.slow_models
+        slow_ns = self._slow_answers_ns.get(model.name)
+        return has_waited and (slow_ns is None or operation.invoked_ns - slow_ns > self._run.progress_ns)
 
     def _note_silence(self, group: Group, operation: Operation, ended_ns: int) -> None:
-        before, limit_ns = self.silences.get(group, Silence(())), self._run.progress_ns
+        before, limit_ns = self._silences.get(group, Silence(())), self._run.progress_ns
         examples = (*before.examples[: MAX_EVIDENCE_OPERATIONS - 1], operation)
-        silence = self.silences[group] = Silence(examples, before.unanswered_count + 1, before.request_count + 1)
+        silence = self._silences[group] = Silence(examples, before.unanswered_count + 1, before.request_count + 1)
         from_ns = examples[0].invoked_ns
         if silence.unanswered_count < MIN_UNANSWERED or operation.invoked_ns - from_ns < limit_ns - ATTEMPT_NS:
             return
-        if self._has_reported or silence.request_count > MAX_REQUESTS_PER_S * (ended_ns - from_ns) / 1e9:
+        if self._has_reported or self._is_load_high(from_ns, ended_ns):
             return
         self._has_reported = True
         _, board, name = group
         self._findings.wrong(
-            f"{board or 'the boards'} did not answer {silence.unanswered_count} of {silence.request_count}"
+            f"{board or 'the boards'} did not serve {silence.unanswered_count} of {silence.request_count}"
             f" {name + ' ' if name else ''}requests from {self._run.moment(from_ns)} to {self._run.moment(ended_ns)},"
             f" although no fault kept {'it' if board else 'them'} from that; the limit is {limit_ns / 1e9:g} s",
             *examples,
             causes=[deadline(from_ns, limit_ns)],
         )
+
+    def _is_load_high(self, from_ns: int, until_ns: int) -> bool:
+        from_ns = max(from_ns, until_ns - self._run.progress_ns)
+        count = bisect_right(self._request_times_ns, until_ns) - bisect_right(self._request_times_ns, from_ns)
+        return count > MAX_REQUESTS_PER_S * (until_ns - from_ns) / 1e9
+
+    @cached_property
+    def _request_times_ns(self) -> list[int]:
+        return sorted(operation.invoked_ns for operation in self._run.history.operations)
 
     # What is owed.
 

@@ -108,9 +108,9 @@ def _is_groundless(run: Run, suspicion: BoardEvent, subject: str, settle_ns: int
     """Whether all boards that could have raised this suspicion had a link to its subject, and kept their time."""
     until_ns = suspicion.received_ns
     from_ns = max(run.zero_ns, run.times.happened_ns(suspicion) - settle_ns)
-    periods = run.timeline.periods_between(from_ns, until_ns)
-    boards = frozenset((subject,)).union(*(period.running for period in periods))
-    if from_ns >= until_ns or not run.stretches.were_untouched(boards, set(permutations(boards, 2)), from_ns, until_ns):
+    boards = run.timeline.period_at(until_ns).running | {subject}
+    links = set(permutations(run.boards, 2))  # a board that has stopped since may have begun a rumour too
+    if from_ns >= until_ns or not run.stretches.were_untouched(boards, links, from_ns, until_ns):
         return False
     return not any(
         2 * event.fields["late_worst_ms"] >= run.setting("probe_timeout_ms")
@@ -126,11 +126,11 @@ def report_absent_boards_kept_alive(run: Run, views: ViewChanges, detection_ns: 
     """
     limit_ns = 2 * detection_ns
     for subject in run.boards:
-        for absence in _iter_absences(run, subject, detection_ns):
+        for absence in _iter_absences(run, subject, run.setting("suspicion_ms") * 1_000_000):
             for observer in (board for board in run.boards if board != subject):
                 beliefs = list(_iter_beliefs(run, observer, views.get((observer, subject), ())))
                 for from_ns, until_ns in overlaps_of(run.stretches.of_boards(observer), *absence):
-                    if revival := _find_groundless_revival(run, beliefs, from_ns + detection_ns, until_ns):
+                    if revival := _find_groundless_revival(run, beliefs, from_ns, until_ns):
                         findings.wrong(f"{observer} took {subject} for alive again while it was off", *revival)
                         return
                     for start_ns, belief in _iter_long_doubts(beliefs, from_ns, until_ns, limit_ns):

@@ -6,13 +6,15 @@ Where the record leaves a doubt, it answers in the boards' favour. Gives no verd
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import cached_property
+from itertools import permutations
 
 from brownout_node.core import schema
 
 from ...config.faults.kinds import BYZANTINE_KINDS, CONDITION, SUPPLY, kinds_where
 from ...consistency.protocols.model import NEVER_NS, Circumstances
+from . import stretches
 from .boots import Boot
 from .interval_index import IntervalIndex
 from .run import JOURNAL_FAULT_KINDS, Run
@@ -20,7 +22,7 @@ from .run import JOURNAL_FAULT_KINDS, Run
 Span = tuple[int, int]
 # The faults under which a board's flash or heap may fail.
 CRAMPING_KINDS = kinds_where(lambda kind: kind.handler in (CONDITION, SUPPLY) and not kind.clock_effect)
-NOISE_KEYS = ("loss_percent", "late_percent", "duplicate_percent", "lasting", "unheard_percent")
+NOISE_KEYS = (*stretches.NOISE_KEYS, "duplicate_percent")
 # A board's report of a failure, or of a new boot, may come this much later than its first answer that shows it.
 REPORT_DELAY_NS = 2_000_000_000
 
@@ -83,6 +85,14 @@ class RunCircumstances(Circumstances):
 
     def was_disturbed(self, from_ns: int, until_ns: int) -> bool:
         return _overlaps(self._disturbances, from_ns - self._settle_ns, until_ns)
+
+    def were_touched(self, boards: Collection[str], from_ns: int, until_ns: int) -> bool:
+        run, links = self.run, set(permutations(boards, 2))
+        if not self.was_disturbed(from_ns, until_ns):
+            return False
+        if any(run.network.worst_conditions) or run.history.plan.get("sim") or not run.outages:
+            return True
+        return not run.stretches.were_untouched(boards, links, max(run.zero_ns, from_ns - self._settle_ns), until_ns)
 
     def was_quiet_since(self, from_ns: int, until_ns: int) -> bool:
         return from_ns >= self.run.past.horizon_ns and not _overlaps(self._disturbances, from_ns, until_ns)

@@ -7,7 +7,7 @@ from hashlib import sha256
 from itertools import count
 
 from ...history.types import Operation, Outcome
-from .model import Circumstances, Cluster, Needs, ProtocolModel, Report
+from .model import NEVER_NS, Circumstances, Cluster, Needs, ProtocolModel, Report, went_to_one_board
 from .steps import (
     LONGEST_KEYS,
     MAX_AMOUNT,
@@ -49,7 +49,6 @@ class CommitModel(ProtocolModel):
     name = "commit"
     operations = ("transfer", "balance")
     served_statuses = {"transfer": ("ok", "mismatch")}
-    is_slow = True
 
     def __init__(self, cluster: Cluster, circumstances: Circumstances, report: Report) -> None:
         super().__init__(cluster, circumstances, report)
@@ -57,6 +56,8 @@ class CommitModel(ProtocolModel):
         self._accounts: dict[str, Tally] = defaultdict(lambda: Tally(self._options["initial"]))
         self._recent_transfers: deque[tuple[int, Operation]] = deque(maxlen=MAX_RECENT_TRANSFERS)  # with their ends
         self._first_request_ns: int | None = None
+        # account -> board -> when the last transfer ended that it took part in, since which it may hold a lock there
+        self._lock_holders: dict[str, dict[str, int]] = defaultdict(dict)
 
     def begin(self, operation: Operation) -> None:
         if self._first_request_ns is None:
@@ -69,9 +70,16 @@ class CommitModel(ProtocolModel):
         transfer = parse_transfer(operation)
         if self.is_served(operation):
             self._judge_result(operation, transfer)
+            holders = self._lock_holders[operation.key]  # the account was free when this request came
+            self._lock_holders[operation.key] = {
+                board: at_ns for board, at_ns in holders.items() if at_ns >= operation.invoked_ns
+            }
         if transfer is not None:
             for key in (operation.key, transfer[0]):
                 self._accounts[key].end_change(operation, self.now_ns, self.horizon_ns)
+                ended_ns = self.now_ns if operation.finished_ns and went_to_one_board(operation) else NEVER_NS
+                for board in self._boards_of(operation):
+                    self._lock_holders[key][board] = max(ended_ns, self._lock_holders[key].get(board, 0))
             self._recent_transfers.append((self.now_ns, operation))
 
     def _judge_result(self, operation: Operation, transfer: tuple[str, int] | None) -> None:
@@ -86,6 +94,9 @@ class CommitModel(ProtocolModel):
             self.wrong(operation, f"{operation.status}, although {operation.value!r} is no transfer")
         elif highest < transfer[1] if operation.outcome is Outcome.OK else lowest >= transfer[1]:
             self.wrong(operation, f"{operation.status} for an amount of {transfer[1]}; {holding}")
+
+    def is_queued(self, operation: Operation) -> bool:
+        return False  # `busy` means a lock here
 
     def find_needs(self, operation: Operation) -> Needs | None:
         """A board that has lost its journal has lost its accounts, and may block others for good."""
@@ -107,9 +118,20 @@ class CommitModel(ProtocolModel):
             return is_transfer and len(self._accounts) > MAX_ACCOUNTS
         return operation.status == "busy" and self._may_be_busy(operation)
 
+    def _boards_of(self, operation: Operation) -> set[str]:
+        """The boards that took part in it."""
+        return {operation.board, *operation.tried, *map(self._shard_of, _accounts_of(operation))}
+
+    def _may_wait_for_fault(self, operation: Operation) -> bool:
+        """A read waits only for the lock on its account. A coordinator's slots can be held up by any board."""
+        if operation.operation == "transfer" or self._options["non_blocking"]:
+            return self.was_disturbed(operation)
+        boards = {*self._boards_of(operation), *self._lock_holders[operation.key]}
+        return self.circumstances.were_touched(boards, operation.invoked_ns, self.now_ns)
+
     def _may_be_busy(self, operation: Operation) -> bool:
         """Whether another transfer may have held one of its accounts or its coordinator's slots, or votes were late."""
-        if self.journal_lost_ns or self.cluster.has_repeats or self.was_disturbed(operation):
+        if self.journal_lost_ns or self.cluster.has_repeats or self._may_wait_for_fault(operation):
             return True
         if self.now_ns - operation.invoked_ns >= self._options["vote_timeout_ms"] * 900_000:
             return True

@@ -189,7 +189,6 @@ class ByzantineModel(StoreModel):
     operations = ("bput", "bget")
     writes = ("bput",)
     needs = Needs(share=2 / 3)
-    is_slow = True  # a view change takes seconds
 
     def end(self, operation: Operation) -> None:
         super().end(operation)

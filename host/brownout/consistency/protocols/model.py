@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
@@ -57,6 +57,10 @@ class Circumstances:
 
     def was_disturbed(self, from_ns: int, until_ns: int) -> bool:
         """Whether a fault or a slow host, in that period or shortly before, may have held up any board."""
+        return False
+
+    def were_touched(self, boards: Collection[str], from_ns: int, until_ns: int) -> bool:
+        """The same for these boards and the links between them."""
         return False
 
     def was_quiet_since(self, from_ns: int, until_ns: int) -> bool:

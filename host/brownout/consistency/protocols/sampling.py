@@ -39,7 +39,6 @@ class SamplingModel(ProtocolModel):
     name = "sampling"
     operations = ("choose", "chosen")
     served_statuses = {"choose": ("ok", "mismatch")}
-    is_slow = True
 
     def __init__(self, cluster: Cluster, circumstances: Circumstances, report: Report) -> None:
         super().__init__(cluster, circumstances, report)

@@ -182,6 +182,7 @@ def test_initial_option_sets_register_value(tmp_path: Path) -> None:
     assert run_check_command(tmp_path, values) == 1
     assert run_check_command(tmp_path, values, "--initial", "0") == 0
     assert run_check_command(tmp_path, values[::-1], "--initial", "0") == 1
+    assert run_check_command(tmp_path, ["[[:r :x nil] [:w :x 1]]"], "--initial", "0") == 1, "nothing has deleted it"
 
 
 @pytest.mark.parametrize(
