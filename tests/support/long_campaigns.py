@@ -55,7 +55,7 @@ def generate_campaign_text(seed):
     return text
 
 
-def record_run(text, seed, parent_folder, firmware=None):
+def record_run(text, seed, parent_folder, firmware=None, factories=None):
     """Returns the folder of a run that has not been judged. text: of a campaign, or the name of a shipped one."""
     if firmware is not None:
         paths = os.pathsep.join(map(str, (firmware, *sys.path)))
@@ -65,7 +65,7 @@ def record_run(text, seed, parent_folder, firmware=None):
     campaign = parse_campaign_text(text) if "\n" in text else load_campaign(text)
     run_plan, folder = plan(campaign, SIM_RIG, seed), RunFolder.create(parent_folder, "", seed, name=f"run-{seed}")
     folder.write_plan(run_plan.to_document())
-    RunSession(run_plan, SIM_RIG, folder, SimTestbed(run_plan, SIM_RIG)).run()
+    RunSession(run_plan, SIM_RIG, folder, SimTestbed(run_plan, SIM_RIG, factories=factories)).run()
     return folder.path
 
 

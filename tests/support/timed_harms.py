@@ -142,14 +142,17 @@ def write_campaign(case: TimedCase) -> str:
         text += f"mix = {{ {', '.join(f'{name} = {weight}' for name, weight in weights.items())} }}\n"
         text += f"operations_per_s = {1 if case.protocol == 'work' else 5}\n"
         text += "ebb = 0.5\n" * (case.harm == LOST_DELETION)
+    if case.protocol == "lifeguard":  # by default its limits are as long as the harm
+        text += "[protocol.lifeguard]\nhealth_most = 2\nsuspicion_most = 3\n"
     for kind, board, at_s, for_s in faults:
         text += f'[[fault]]\nkind = "{kind}"\nselect = ["b{board}"]\nat_s = {at_s}\nfor_s = {for_s}\n'
     return text
 
 
-def run_timed_case(case: TimedCase, **options):
-    def make_factories(config):
-        is_harmful = config["board"] == HARMFUL_BOARD
-        return BoardFactories(node=partial(HarmfulNode, case)) if is_harmful else BoardFactories()
+def make_factories(case: TimedCase, config) -> BoardFactories:
+    is_harmful = config["board"] == HARMFUL_BOARD
+    return BoardFactories(node=partial(HarmfulNode, case)) if is_harmful else BoardFactories()
 
-    return run_on_sim(parse_campaign_text(write_campaign(case)), parts=make_factories, traced=False, **options)
+
+def run_timed_case(case: TimedCase):
+    return run_on_sim(parse_campaign_text(write_campaign(case)), parts=partial(make_factories, case), traced=False)

@@ -177,7 +177,7 @@ def _check_views_in_every_stretch(run: Run, views: dict[tuple[str, str], list[Bo
         return
     if not run.has_lasting_noise:
         wrong_views.report_live_boards_kept_dead(run, views, revival_bound_ns(run), findings)
-        wrong_views.report_repeated_suspicions(run, views, detection_bound_ns(run), findings)
+        wrong_views.report_repeated_suspicions(run, views, run.converge_ns, findings)
     if not findings.invalid:
         wrong_views.report_absent_boards_kept_alive(run, views, detection_bound_ns(run), findings)
 

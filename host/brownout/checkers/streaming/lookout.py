@@ -27,6 +27,7 @@ from ..analysis.figures import DURING, RunFigures
 from ..analysis.first_violation import describe_affected_boards, describe_first_violation, violation_time_s
 from ..analysis.mishaps import STALL_KINDS
 from ..analysis.run import Run
+from ..convergence import last_heard_ns
 from ..second_opinion import run_excusing_surroundings
 from .judge import MAX_RESEND_NS, PieceCutter
 from .mishap_news import MishapNews
@@ -81,7 +82,7 @@ class Lookout(PieceCutter):
     def _look_at_piece(self, until_ns: int, now_ns: int, knows_surroundings: bool) -> list[dict[str, Any]]:
         full_run = Run(self._build_history(until_ns, now_ns))
         run = _end_boots_at_holes(full_run)
-        silent_boards = [board for board in run.boards if _last_heard_ns(run, board) < until_ns]
+        silent_boards = [board for board in run.boards if last_heard_ns(run, board) < until_ns]
         is_complete = run is full_run and not any(_may_be_held_up(run, board) for board in silent_boards)
         is_complete &= all(records[-1].stage is not FaultStage.PLANNED for records in self.window.faults.values())
         is_settled = is_complete and knows_surroundings and not self._has_lasting_faults
@@ -159,15 +160,9 @@ def describe_violations(run: Run, checks: list[dict[str, Any]]) -> Iterator[dict
             yield {"type": "violation", **first, "at_s": at_s}
 
 
-def _last_heard_ns(run: Run, board: str) -> int:
-    """When the board's latest event happened. Events that were held up arrive long after that."""
-    boot = run.last_boot(board)
-    return 0 if boot is None else run.times.happened_ns(boot.events[-1])
-
-
 def _may_be_held_up(run: Run, board: str) -> bool:
     """Whether a silent board may have events that it could not deliver."""
-    from_ns = max(_last_heard_ns(run, board), run.ended_ns - MAX_RESEND_NS)
+    from_ns = max(last_heard_ns(run, board), run.ended_ns - MAX_RESEND_NS)
     has_stall = any(mishap.kind in STALL_KINDS for mishap in run.timeline.mishaps_between(from_ns, run.ended_ns))
     is_disturbed = has_stall or run.disturbed(board, from_ns, run.ended_ns)
     return is_disturbed and not run.is_dark_at_end(board)

@@ -541,7 +541,7 @@ def test_deadline_holds_for_a_digest_that_recurs(tmp_path):
     split = SPLIT_CAMPAIGN.replace('"gossip"', '"toggle.py"').replace("4.0", "8.0")
     campaign.write_text(f"{split}{writes}[checks]\nconverge_within_s = 0.5\n")
     check = find_check(run_on_sim(campaign, 1), "digests")
-    assert check["verdict"] == "invalid" and "after the last change or heal" in check["detail"]
+    assert check["verdict"] == "invalid" and "did not reach the same state of toggle" in check["detail"]
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
