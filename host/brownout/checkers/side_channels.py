@@ -66,7 +66,8 @@ class _MessagePaths:
         return has_silent_board or bool(self._cut_links(self._run.timeline.period_at(read.invoked_ns)))
 
     def period_start_ns(self, read: Operation) -> int:
-        return self._run.timeline.period_at(read.invoked_ns).from_ns
+        """The start of the period of the timeline in which a read has surely ended."""
+        return self._run.timeline.period_at((read.finished_ns or 0) + SLACK_NS).from_ns
 
     def can_explain(self, write: Operation, read: Operation) -> bool:
         assert read.finished_ns is not None

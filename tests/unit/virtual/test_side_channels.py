@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 from brownout import load_rig, read_campaign, run
 
+pytestmark = pytest.mark.system
+
 NODE_SCRIPT = Path(__file__).parents[2] / "support" / "file_sharing_node.py"
 SPLIT = 'kind = "split"\ngroups = [["b1"], ["b2", "b3"]]'
 

@@ -18,7 +18,7 @@ from brownout.config.campaign.file import load_campaign
 from brownout.config.campaign.planner import plan
 from brownout.config.rig.file import load_rig
 from brownout.execution.session import RunSession
-from brownout.history.types import BoardEvent, History, Operation, Outcome
+from brownout.history.types import BOOT_TIMES_KEY, BoardEvent, History, Operation, Outcome
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.labs.simulated.testbed import SimTestbed
 from eventful_runs import write_run_folder
@@ -31,12 +31,14 @@ NS_PER_MS = 1_000_000
 
 
 def simulate_and_save(base: Path, name: str) -> tuple[Path, SimTestbed]:
-    """A run's folder, and the testbed that it ran on."""
+    """A run's folder without the true times of its boots, which are then estimated; and its testbed."""
     run_plan = plan(load_campaign(name), RIG, 1)
     testbed = SimTestbed(run_plan, RIG)
     record = InMemoryRunRecorder(run_plan)
     RunSession(run_plan, RIG, record, testbed).run()
-    return write_run_folder(record.history(), base), testbed
+    history = record.history()
+    del history.manifest[BOOT_TIMES_KEY]
+    return write_run_folder(history, base), testbed
 
 
 def test_simulated_clock_offset_is_within_bound(tmp_path: Path) -> None:
