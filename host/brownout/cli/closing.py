@@ -172,6 +172,8 @@ def _fold_checks(document: Document, story: Story | None, layout: Layout) -> lis
         parts.append(f"{len(names[NOT_TESTED]) if story else _join_names(names[NOT_TESTED])} had nothing to test")
     if count := document.get("metrics", {}).get("anomalies", {}).get("count"):
         parts.append(f"{count} anomal{'y' if count == 1 else 'ies'}")
+    if count := sum(check.get("metrics", {}).get("lost_frames", 0) for check in document["checks"]):
+        parts.append(f"serial cables lost {count} frame{'s' * (count > 1)}")
     return layout.wrap("", f"{'; '.join(parts)} (--all-checks lists them)")
 
 

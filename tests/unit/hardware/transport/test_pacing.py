@@ -6,6 +6,7 @@ import random
 from collections import deque
 
 import pytest
+from brownout.cli.closing import Layout, _fold_checks
 from brownout.hardware.transport.outbox import Outbox
 from brownout.hardware.transport.pacing import Pacer
 from brownout_node.transport import serial
@@ -156,3 +157,12 @@ def test_board_with_flow_control_sends_no_receipts():
     link.push()
     assert console.output == b""
     assert Pacer().room_bytes > 1 << 20
+
+
+def test_lost_frames_are_named_where_the_checks_are_folded():
+    document = {
+        "verdict": "valid",
+        "checks": [{"name": "telemetry", "verdict": "valid", "metrics": {"lost_frames": 7}}],
+    }
+    ((line, _style),) = _fold_checks(document, None, Layout(None))
+    assert "serial cables lost 7 frames" in line
