@@ -71,7 +71,7 @@ def test_event_time_is_identical_in_all_outputs(run: Path, capsys: pytest.Captur
         assert main(argv) == code
         return capsys.readouterr().out
 
-    assert re.search(rf"^ +{formatted_time}  b2  decided: ", run_cli("check", str(run), code=1), re.MULTILINE)
+    assert re.search(rf"^> +{formatted_time}  b2  ", run_cli("check", str(run), code=1), re.MULTILINE)
     page = (run / "report.html").read_text()
     finding = page[page.index('id="finding-told"') :]
     assert formatted_time in finding[: finding.index("</table>")]
