@@ -162,7 +162,7 @@ def test_board_with_flow_control_sends_no_receipts():
 def test_lost_frames_are_named_where_the_checks_are_folded():
     document = {
         "verdict": "valid",
-        "checks": [{"name": "telemetry", "verdict": "valid", "metrics": {"lost_frames": 7}}],
+        "checks": [{"name": "telemetry", "detail": "", "verdict": "valid", "metrics": {"lost_frames": 7}}],
     }
     ((line, _style),) = _fold_checks(document, None, Layout(None))
     assert "serial cables lost 7 frames" in line
