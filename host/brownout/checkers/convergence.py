@@ -21,6 +21,7 @@ from .evidence import EvidenceSource, Findings, deadline
 
 DIGEST_KINDS = frozenset({"digest"})
 SYNC_LAPS = 2
+DELIVERY_NS = 2_000_000_000  # the last events of a run may not have arrived
 
 
 def last_boot_digests(run: Run, board: str, protocol: str) -> list[BoardEvent]:
@@ -111,9 +112,15 @@ def check_every_stretch(run: Run, findings: Findings, meter: SpreadMeter, *, nee
 
 
 def last_heard_ns(run: Run, board: str) -> int:
-    """When the board's latest event happened. What it did after that may be missing from the record."""
+    """When the board's latest event happened. Events that were held up arrive long after that."""
     boot = run.last_boot(board)
     return 0 if boot is None else run.times.happened_ns(boot.events[-1])
+
+
+def recorded_until_ns(run: Run, board: str) -> int:
+    """Until when the record has all that the board did. A run that was cut off may have lost its last events."""
+    is_cut_off = run.piece.is_last and not run.finished
+    return last_heard_ns(run, board) if is_cut_off else run.ended_ns - DELIVERY_NS
 
 
 def _has_lost_journal(run: Run, board: str) -> bool:
@@ -132,7 +139,7 @@ def _iter_deadlines(
         for stretches, limit_ns in cases:
             for start_ns, end_ns in overlaps_of(stretches, update.at_ns, until_ns, limit_ns):
                 from_ns = meter.latest_arrival_ns(peer, update, start_ns)
-                if from_ns + limit_ns <= min(end_ns, last_heard_ns(run, board)):
+                if from_ns + limit_ns <= min(end_ns, recorded_until_ns(run, board)):
                     yield peer, from_ns, limit_ns
 
 

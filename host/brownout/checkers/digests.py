@@ -17,7 +17,7 @@ from .analysis.interval_index import subtract_spans
 from .analysis.reported_holdings import HELD_KIND
 from .analysis.run import Run
 from .analysis.stretches import overlaps_of
-from .convergence import check_every_stretch, last_heard_ns
+from .convergence import check_every_stretch, recorded_until_ns
 from .evidence import Findings, deadline
 
 WRONG = (
@@ -85,7 +85,7 @@ def _check_every_stretch(run: Run, findings: Findings, protocol: str) -> None:
     for period in subtract_spans(long_periods, changes):
         for from_ns, _until_ns in overlaps_of(run.stretches.of_cluster, *period, run.converge_ns):
             due_ns = from_ns + run.converge_ns
-            is_recorded = all(due_ns <= last_heard_ns(run, board) for board in run.boards)
+            is_recorded = all(due_ns <= recorded_until_ns(run, board) for board in run.boards)
             if is_recorded and run.piece.has(due_ns) and not divergence.is_blind(from_ns, due_ns):
                 detail = f"the boards did not reach the same {_name_state(protocol)} in {run.converge_ns / 1e9:g} s"
                 detail += f" without writes or faults, from {run.moment(from_ns)}"

@@ -11,7 +11,7 @@ from ..history.types import Check
 from .analysis.gossip_spread import SpreadMeter
 from .analysis.run import Run
 from .analysis.stretches import overlaps_of
-from .convergence import check_convergence, check_every_stretch, check_spread_deadline, last_heard_ns, pair_bound_ns
+from .convergence import check_convergence, check_every_stretch, check_spread_deadline, pair_bound_ns, recorded_until_ns
 from .evidence import Findings, deadline, step
 from .gossip_store import GossipItem, gossip_digests, iter_board_updates, reconstruct_store
 
@@ -55,7 +55,7 @@ def _check_boards_listen(run: Run, findings: Findings, meter: SpreadMeter) -> No
         return
     for board, boots in run.boots.items():
         merges_ns = sorted(run.times.happened_ns(event) for boot in boots for event in boot.of(MERGE_KINDS))
-        pauses = pairwise([run.zero_ns, *merges_ns, last_heard_ns(run, board)])
+        pauses = pairwise([run.zero_ns, *merges_ns, recorded_until_ns(run, board)])
         for pause, peer in product(
             [pause for pause in pauses if pause[1] - pause[0] >= limit_ns], run.neighbours(board)
         ):
