@@ -141,6 +141,7 @@ def write_campaign(case: TimedCase) -> str:
         weights = dict.fromkeys(names, 1) | {case.operation or names[0]: 3}
         text += f"mix = {{ {', '.join(f'{name} = {weight}' for name, weight in weights.items())} }}\n"
         text += f"operations_per_s = {1 if case.protocol == 'work' else 5}\n"
+        text += "keys = 40\n" * (case.protocol == "commit")  # with few accounts, locks explain most refusals
         text += "ebb = 0.5\n" * (case.harm == LOST_DELETION)
     if case.protocol == "lifeguard":  # by default its limits are as long as the harm
         text += "[protocol.lifeguard]\nhealth_most = 2\nsuspicion_most = 3\n"

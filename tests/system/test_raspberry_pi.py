@@ -87,8 +87,8 @@ def test_pi_is_flashed_once_and_reports_version(bench: NamespaceBench) -> None:
 @pytest.mark.parametrize("upper_layer", ["mount -t tmpfs memory upper", "true"], ids=["in memory", "on a disk"])
 def test_pi_whose_overlay_is_in_memory_is_refused(upper_layer: str, tmp_path: Path) -> None:
     mount = (
-        f"cd {tmp_path} && mkdir -p lower upper root && {upper_layer} && mkdir -p upper/data upper/work && "
-        'mount -t overlay overlay -o "lowerdir=lower,upperdir=$PWD/upper/data,workdir=upper/work" root && exec "$@"'
+        f"cd {tmp_path} && mkdir -p lower upper merged && {upper_layer} && mkdir -p upper/data upper/work && "
+        'mount -t overlay overlay -o "lowerdir=lower,upperdir=$PWD/upper/data,workdir=upper/work" merged && exec "$@"'
     )
 
     class OverlaidComputer:
@@ -101,7 +101,7 @@ def test_pi_whose_overlay_is_in_memory_is_refused(upper_layer: str, tmp_path: Pa
     folder_type = subprocess.check_output(["stat", "-f", "-c", "%T", tmp_path], text=True).strip()
     is_in_memory = "tmpfs" in (folder_type, *upper_layer.split())
     with pytest.raises(RigError, match="overlay in memory") if is_in_memory else contextlib.nullcontext():
-        require_lasting_files(OverlaidComputer(), f"{tmp_path}/root/home/.brownout/bin")
+        require_lasting_files(OverlaidComputer(), f"{tmp_path}/merged/pi/.brownout/bin")
 
 
 def test_pi_is_discovered_by_mac_address(lab: BenchLab, bench: NamespaceBench) -> None:

@@ -46,7 +46,7 @@ class ServiceState(NamedTuple):
     """What one piece of a run passes on to the next."""
 
     silences: dict[Group, Silence]
-    slow_answers_ns: dict[str, int]  # model -> its latest answer, if that came late; its boards may be overloaded
+    slow_answers_ns: dict[tuple[str, int], int]  # (model, a wait) -> its latest answer that took half as long
     served_ns: dict[str, int]  # model -> when any board last served one of its requests
 
 
@@ -92,13 +92,9 @@ class _SilenceWatch:
                 self._note_silence(group, operation, ended_ns)
 
     def _note_answer(self, model: ProtocolModel, groups: list[Group], invoked_ns: int, ended_ns: int) -> None:
-        patience_ns = self._timeout_ns if model.is_slow else min(self._timeout_ns, ATTEMPT_NS)
-        if 2 * (ended_ns - invoked_ns) > patience_ns:
-            self._slow_answers_ns[model.name] = ended_ns
-            for group in [group for group in self._silences if group[0] == model.name]:
-                del self._silences[group]
-            return
-        self._slow_answers_ns.pop(model.name, None)
+        for wait_ns in (ATTEMPT_NS, self._timeout_ns):
+            if 2 * (ended_ns - invoked_ns) > wait_ns:
+                self._slow_answers_ns[model.name, wait_ns] = ended_ns
         for group in filter(self._silences.__contains__, groups):
             silence = self._silences.pop(group)
             if 2 * silence.unanswered_count > silence.request_count:
@@ -106,10 +102,14 @@ class _SilenceWatch:
 
     def _is_unanswered(self, model: ProtocolModel, operation: Operation, ended_ns: int) -> bool:
         """Whether the first board that was asked let its client wait in vain, although answers were coming quickly."""
+        waited_ns = ended_ns - operation.invoked_ns
         was_overtaken = operation.answered is not None and not model.is_slow
-        has_waited = (operation.status == "timeout" or was_overtaken) and ended_ns - operation.invoked_ns >= MIN_WAIT_NS
-        slow_ns = self._slow_answers_ns.get(model.name)
-        return has_waited and (slow_ns is None or operation.invoked_ns - slow_ns > self._run.progress_ns)
+        if waited_ns < MIN_WAIT_NS or not (was_overtaken or operation.status == "timeout"):
+            return False
+        # If an answer has lately taken half as long as this board was given, the boards may be overloaded.
+        has_timed_out = not was_overtaken and waited_ns > ATTEMPT_NS + MIN_WAIT_NS
+        slow_ns = self._slow_answers_ns.get((model.name, self._timeout_ns if has_timed_out else ATTEMPT_NS))
+        return slow_ns is None or operation.invoked_ns - slow_ns > self._run.progress_ns
 
     def _note_silence(self, group: Group, operation: Operation, ended_ns: int) -> None:
         before, limit_ns = self._silences.get(group, Silence(())), self._run.progress_ns
@@ -145,8 +145,8 @@ class _SilenceWatch:
         run, needs = self._run, model.find_needs(operation)
         if needs is None or board not in run.timeline.uptimes:
             return False
-        # Boards that depend on each other get the time limit to recover from what came before the request.
-        from_ns = max(run.zero_ns, operation.invoked_ns - (run.progress_ns if needs.share else MIN_WAIT_NS))
+        # Boards that depend on each other get some time to recover from what came before the request.
+        from_ns = max(run.zero_ns, operation.invoked_ns - (run.progress_ns // 2 if needs.share else MIN_WAIT_NS))
         if not run.stretches.were_untouched([board], [(HOST, board), (board, HOST)], from_ns, ended_ns):
             return False
         voters = self._find_voters(needs.share, from_ns, ended_ns) if needs.share else frozenset[str]()
@@ -159,10 +159,13 @@ class _SilenceWatch:
 
     def _find_voters(self, share: float, from_ns: int, until_ns: int) -> frozenset[str]:
         """The voters that were connected, if they had more than that share of the weight, or all of it."""
-        weights = self._run.weights_at(max(1, self._run.highest(from_ns))) or {}
         voters = self._quorums.members(from_ns, until_ns)
-        weight, total_weight = sum(weights[voter] for voter in voters), sum(weights.values())
-        return voters if weight == total_weight or weight > share * total_weight else frozenset()
+        for at_ns in (from_ns, until_ns):  # the log may have changed the weights meanwhile
+            weights = self._run.weights_at(max(1, self._run.highest(at_ns))) or {}
+            weight, total_weight = sum(weights.get(voter, 0) for voter in voters), sum(weights.values())
+            if not weight or (weight < total_weight and weight <= share * total_weight):
+                return frozenset()
+        return voters
 
     @cached_property
     def _quorums(self) -> QuorumTimeline:

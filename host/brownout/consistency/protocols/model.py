@@ -15,6 +15,7 @@ Report = Callable[[WorkloadProblem], None]
 RequestId = tuple[int, int]  # client, request
 NEVER_NS = 1 << 62
 MAX_COUNTED_REQUESTS = 256  # more than half of any board's queue
+MAX_LAG_NS = 2_000_000_000  # how much later than the first an undisturbed board may learn of a result
 MAX_COUNTED_CLIENTS = 256  # more than any board keeps sessions for
 
 
@@ -91,6 +92,10 @@ def request_id(operation: Operation) -> RequestId:
     return operation.client, operation.request
 
 
+def _boards_asked(operation: Operation) -> set[str]:
+    return {operation.board, *operation.tried, *(board for _at_ns, board in operation.repeated)}
+
+
 def went_to_one_board(operation: Operation) -> bool:
     """Whether it was sent once, so that the board that answered cannot have known it from another."""
     ended_ns = operation.finished_ns or NEVER_NS
@@ -103,15 +108,16 @@ class ProtocolModel:
     name: ClassVar[str]
     operations: tuple[str, ...]
     needs: ClassVar[Needs] = Needs()
+    shares_queues: ClassVar[bool] = True  # boards pass their clients' requests on to each other's queues
     is_slow: ClassVar[bool] = False  # a sound board may take seconds for an answer
     served_statuses: ClassVar[Mapping[str, Sequence[str]]] = {}  # operation -> its results, if there is more than `ok`
 
     def __init__(self, cluster: Cluster, circumstances: Circumstances, report: Report) -> None:
         self.cluster, self.circumstances, self._report = cluster, circumstances, report
         self.pending: dict[RequestId, Operation] = {}  # oldest first
-        # When the latest requests ended that a board may have queued, and when the last one that each board served was
-        # made. A board works off its queue in order, so it no longer holds what had ended by then.
-        self._queued_until_ns: deque[int] = deque(maxlen=MAX_COUNTED_REQUESTS)
+        # The latest requests that a board may have queued, with their ends, and when the last one that each board
+        # served was made. A board works off its queue in order, so it no longer holds what had ended by then.
+        self._queued: deque[tuple[int, Operation]] = deque(maxlen=MAX_COUNTED_REQUESTS)
         self._last_served_ns: dict[str, int] = {}
         self._clients: set[int] = set()
         self.journal_lost_ns: dict[str, int] = {}  # board -> the latest time at which it may have lost its journal
@@ -136,7 +142,7 @@ class ProtocolModel:
         if self.is_served(operation) and self.is_queued(operation):
             self._last_served_ns[answerer(operation)] = operation.invoked_ns
         if self.is_queued(operation) and (self.is_served(operation) or operation.outcome is not Outcome.FAIL):
-            self._queued_until_ns.append(at_ns)
+            self._queued.append((at_ns, operation))
         del self.pending[request_id(operation)]
 
     def pause_at(self, at_ns: int) -> None:
@@ -181,8 +187,17 @@ class ProtocolModel:
 
     def may_be_crowded(self, operation: Operation, limit: int) -> bool:
         """Whether `limit` requests may have been waiting at the board. A fault alone is no reason to think so."""
-        last_served_ns = self._last_served_ns.get(answerer(operation), -1)
-        held_count = len(self.pending) + sum(ended_ns > last_served_ns for ended_ns in self._queued_until_ns)
+        board = answerer(operation)
+        last_served_ns = self._last_served_ns.get(board, -1)
+        # A board also lets go of a request soon after another has served it, unless a fault keeps that news from it.
+        known_ns = -1 if self.was_disturbed(operation) else operation.invoked_ns - MAX_LAG_NS
+        held = [
+            other
+            for ended_ns, other in self._queued
+            if ended_ns > last_served_ns and (ended_ns > known_ns or not self.is_served(other))
+        ]
+        held += self.pending.values()
+        held_count = sum(self.shares_queues or board in _boards_asked(other) for other in held)
         # Boards queue some commands of their own, and old requests that come again. So half the limit is enough.
         return 2 * held_count >= limit or self.cluster.has_own_protocols
 

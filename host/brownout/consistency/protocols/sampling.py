@@ -39,6 +39,7 @@ class SamplingModel(ProtocolModel):
     name = "sampling"
     operations = ("choose", "chosen")
     served_statuses = {"choose": ("ok", "mismatch")}
+    shares_queues = False
 
     def __init__(self, cluster: Cluster, circumstances: Circumstances, report: Report) -> None:
         super().__init__(cluster, circumstances, report)

@@ -109,6 +109,10 @@ def test_old_verdict_is_converted_to_campaign_time(run: Path) -> None:
     current = json.loads(path.read_text())
     legacy = {**current, "checks": [checkers.check_to_json(check) for check in checkers.run_checks(load_history(run))]}
     del legacy["clock"]
+    for check in legacy["checks"]:  # they stand beside the checks now, and earlier releases had none
+        check["metrics"] = {
+            name: value for name, value in check["metrics"].items() if name not in ("judged", "mishaps")
+        }
     assert evidence_entry(legacy)["at_s"] > evidence_entry(current)["at_s"] + 0.1
     try:
         path.write_text(json.dumps(legacy))

@@ -62,7 +62,7 @@ FILES = {
 }
 # Tried in turn for a key whose declaration has no range or choices.
 VALUES = (
-    *(True, False, "a", "b", "b.csv", "mine.py", "..", "put", "counter", "strong", "ring", "192.0.2.1"),
+    *(True, False, "a", "b", "b.csv", "mine.py", "..", "put", "counter", "strong", "ring", "192.0.2.1", "minority"),
     *("(?P<key>a)(?P<value>b)(?P<reason>c)", ["b2"], ["b3"], ["w", "x"], ["a", "b"], ["b", "c"], ["gossip"]),
     ["proposal"],
     *(["reset"], ["cat"], [["b1"], ["b2"]], [["b1"], ["b3"]], {"put": 1}, {"b1": 1}, {"k": [1, 2]}, {"line": "x"}),
