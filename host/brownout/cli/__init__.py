@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import io
 import os
+import shutil
 import signal
 import sys
 import traceback
@@ -179,7 +180,7 @@ def _run_command_for_exit_code(arguments: Sequence[str] | None) -> int:
         if isinstance(exception.__cause__, BrokenPipeError):
             return _handle_closed_pipe()
         detail = str(exception.__cause__ or exception)  # an interrupt may carry a message about what is left
-        _print_error(f"interrupted; {detail}" if detail else "interrupted", prefix="\n")
+        _print_interruption(detail)
         return EXIT_INTERRUPTED
     except click.ClickException as error:
         message = io.StringIO()
@@ -243,6 +244,15 @@ def _handle_closed_pipe() -> int:
     """Keeps Python from complaining about a closed stdout at exit. The code is not 0, as a verdict may be lost."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     return EXIT_CLOSED_PIPE
+
+
+def _print_interruption(detail: str) -> None:
+    """Further lines of the detail may hold a command, so only the first is fitted to a terminal."""
+    from .progress import fit_line
+
+    first, *others = f"brownout: interrupted{'; ' * bool(detail)}{detail}".split("\n")
+    first = fit_line(first, shutil.get_terminal_size().columns) if sys.stderr.isatty() else first
+    echo_line("\n".join(["", first, *others]), err=True)
 
 
 def _print_error(text: str, prefix: str = "") -> None:

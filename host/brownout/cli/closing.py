@@ -145,13 +145,16 @@ def _list_steps(story: Story, steps: Sequence[Step], layout: Layout) -> list[Lin
     return lines
 
 
+def _list_unknown_checks(document: Document) -> list[Document]:
+    """A run that was cut short leaves many checks open, so the check of the record, which says so, comes first."""
+    unknown = (check for check in document["checks"] if check["verdict"] == "unknown")
+    return sorted(unknown, key=lambda check: check["name"] != "telemetry")
+
+
 def _explain_unknown(document: Document, layout: Layout) -> list[Line]:
-    unknown = [check for check in document["checks"] if check["verdict"] == "unknown"]
-    # A run that was cut short leaves many checks open, so the check of the record, which says so, comes first.
-    unknown.sort(key=lambda check: check["name"] != "telemetry")
     return [
         line
-        for check in unknown[:MAX_UNKNOWNS_SHOWN]
+        for check in _list_unknown_checks(document)[:MAX_UNKNOWNS_SHOWN]
         for line in layout.wrap("", f"{check['name']}: {check['detail']}", "yellow", MAX_HEADLINE_LINES - 1)
     ]
 
@@ -196,9 +199,8 @@ def _describe_verdict(document: Document, layout: Layout, is_folded: bool) -> li
     if (first := document.get("first")) and not is_folded:
         time_text = "" if first["at_s"] is None else f" at {first['at_s']:.3f} s, {first['when']}"
         lines += layout.label("first", f"{first['check']}{time_text}: {first['detail']}")
-    if verdict == "unknown":
-        unknown = [check for check in document["checks"] if check["verdict"] == "unknown"]
-        lines += layout.label("to do", suggest_remedy(min(unknown, key=lambda check: check["name"] != "telemetry")))
+    if verdict == "unknown" and (unknown := _list_unknown_checks(document)):
+        lines += layout.label("to do", suggest_remedy(unknown[0]))
     return lines
 
 

@@ -167,7 +167,9 @@ def fit_line(text: str, width: int) -> str:
     if len(text) <= width:
         return text
     text = re.sub(" {3,}", "  ", text)
-    return textwrap.fill(text, width, subsequent_indent=" " * min(10, width // 4), break_on_hyphens=False)
+    return textwrap.fill(
+        text, width, subsequent_indent=" " * min(10, width // 4), break_on_hyphens=False, break_long_words=False
+    )
 
 
 @contextmanager

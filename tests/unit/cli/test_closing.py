@@ -10,6 +10,7 @@ import pytest
 from brownout.cli.closing import Layout
 from brownout.cli.progress import fit_line
 from brownout.output.report.convergence import explain_marks
+from brownout.output.story import read_story
 from cli_runner import run_brownout
 from terminal_screen import closing_lines, run_on_terminal
 
@@ -124,3 +125,24 @@ def test_news_line_breaks_between_words() -> None:
 def test_only_marks_that_occur_are_explained() -> None:
     assert explain_marks(["f01 cut   1.20 s   300 ms"]) == ""
     assert [part[0] for part in explain_marks(["f01 cut   > 1.20 s   300 ms?"]).split("; ")] == [">", "?"]
+
+
+def test_story_of_an_earlier_release_leaves_out_other_findings() -> None:
+    def decide(board: str, height: int, at_s: float) -> dict:
+        location = {"board": board, "boot": 1, "sequence": height, "step": "decided", "at_s": at_s}
+        return location | {"height": height, "round": 0, "value_id": board * 8, "weight": 2, "caught_up": False}
+
+    evidence = [decide("b1", 5, 1.0), decide("b2", 5, 2.0), decide("b1", 6, 1.5), decide("b2", 6, 2.5)]
+    first = {"detail": "height 5 was decided differently", "at_s": 2.0, "board": "b2", "boot": 1, "sequence": 5}
+    check = {
+        "name": "agreement",
+        "verdict": "invalid",
+        "detail": "x (and 1 more)",
+        "evidence": evidence,
+        "first": first,
+    }
+    story = read_story({"checks": [check]}, None)
+    assert [(step.boards, step.at_s, step.is_offence) for step in story.steps] == [
+        (("b1",), 1, False),
+        (("b2",), 2, True),
+    ]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import subprocess
 from collections import Counter
 from pathlib import Path
 
@@ -102,3 +103,19 @@ def test_metrics_from_a_verdict_are_those_of_the_whole_run(folder: Path) -> None
     for name, figure in picked.items():
         assert figure.value == pytest.approx(computed[name].value, rel=0.01, abs=0.01), name
         assert figure.is_lower_bound == computed[name].is_lower_bound, name
+
+
+def test_recordings_that_arrived_as_events_are_the_same_from_disk(root: Path, tmp_path: Path, monkeypatch) -> None:
+    """Real and virtual boards send theirs as events, which simulated ones do not."""
+    subprocess.run(["tar", "-xzf", root / "tests/released/data/68cec10/run-demo-1.tar.gz"], cwd=tmp_path, check=True)
+    (path,) = tmp_path.rglob("flight/boards.json")
+    assert json.loads(path.read_text())["by_events"]
+
+    def list_boots(recorded: recording.Recording) -> list[tuple]:
+        boots = [boot for board in recorded.boards.values() for boot in board.boots]
+        return [
+            (boot.number, boot.stream, boot.gap_offset, boot.offset_ns, boot.last_ms, [*boot.steps]) for boot in boots
+        ]
+
+    loaded, stored = map(list_boots, read_both_ways(path.parents[1], monkeypatch))
+    assert loaded == stored and any(boot[1] for boot in loaded)

@@ -63,14 +63,14 @@ class CommandResult(NamedTuple):
 
 def measure(workbench: Workbench) -> list[Measurement]:
     workbench.progress("a violation after an hour", 0, 1)
-    run, shrunk = run_and_shrink(workbench.folder / "late", LATE_BUG)
+    run, shrunk = run_and_shrink(workbench.folder / "late", LATE_BUG, "1h")  # a limit would flatter a busy machine
     note = f"violated at {run.document['first']['at_s']:.0f} s; {shrunk.document['tries']} simulations"
     measurements = [
         Measurement.from_values("CPU of shrink", shrunk.cpu_s, "s", MAX_CPU_RATIO, ("the run", run.cpu_s), note=note),
         Measurement.from_values("faults after shrinking", shrunk.document["after"]["faults"], "", MAX_FAULTS),
     ]
     workbench.progress("a bug that needs a long history", 0, 1)
-    _, shrunk = run_and_shrink(workbench.folder / "history", LONG_HISTORY_BUG, "--for", "10m")
+    _, shrunk = run_and_shrink(workbench.folder / "history", LONG_HISTORY_BUG, "5m", "--for", "10m")
     name, note = "the same if it needs 200 heights", f"{shrunk.document['after']['operations']} operations are left"
     measurements.append(Measurement.from_values(name, shrunk.document["after"]["faults"], "", MAX_FAULTS, note=note))
     workbench.progress("a replay at the end of eight hours", 0, 1)
@@ -88,11 +88,11 @@ def write_buggy_firmware(folder: Path, bug: str) -> None:
         (folder / PACKAGE / name).write_bytes(content)
 
 
-def run_and_shrink(folder: Path, bug: str, *options: str) -> tuple[CommandResult, CommandResult]:
+def run_and_shrink(folder: Path, bug: str, time_limit: str, *options: str) -> tuple[CommandResult, CommandResult]:
     write_buggy_firmware(folder / "bug", bug)
     (folder / "c.toml").write_text(CAMPAIGN, encoding="utf-8")
     run = _run_command(folder, 1, "run", "c.toml", "--rig", "sim", "--seed", "3", "--firmware", "bug", *options)
-    return run, _run_command(folder, 1, "shrink")
+    return run, _run_command(folder, 1, "shrink", "--time-limit", time_limit)
 
 
 def measure_replay_mib(folder: Path, duration_s: int) -> float:

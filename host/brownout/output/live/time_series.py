@@ -87,11 +87,14 @@ class TimeSeries:
             point[series_name] = round(median(values), 3)
 
     def record_digest_count(self, at_ns: int, digest_count: int) -> None:
-        """Sets the number of distinct states from now on. Each second keeps its maximum."""
+        """Sets the number of distinct states from now on. Each second keeps its last number.
+
+        Its maximum would hardly ever be 1, since stores differ for a moment after every write.
+        """
         self._digest_count = digest_count
         point = self._point_for_update(at_ns)
         if point is not None:
-            point["digests"] = max(point["digests"], digest_count)
+            point["digests"] = digest_count
         for second in range(self._campaign_second(at_ns) + 1, self.last_second + 1):  # later seconds that already exist
             if second in self.points:
                 self.points[second]["digests"] = digest_count

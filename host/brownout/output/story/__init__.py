@@ -66,8 +66,7 @@ def tell_story(verdict: Mapping[str, Any], history: History) -> Story | None:
     sentence = str(summary.get("detail") or first.get("detail") or check["detail"])
     board_names, clock = history.board_names(), RunClock.for_run(history.manifest, history.plan)
 
-    # Verdicts of earlier releases have no proof, and a user's check need not have a first finding.
-    proof = [entry for entry in first.get("proof") or check["evidence"] if isinstance(entry, Mapping)]
+    proof = first.get("proof") or _guess_proof(check)
     cited_faults = [entry["fault"] for entry in proof if "fault" in entry and "stage" in entry]
     steps = [build_step(entry, board_names) for entry in proof if not ("fault" in entry and "stage" in entry)]
     named_boards = [word for word in re.findall(r"[\w-]+", sentence) if word in board_names.values()]
@@ -107,6 +106,27 @@ def tell_story(verdict: Mapping[str, Any], history: History) -> Story | None:
         names,
         clock,
     )
+
+
+def _guess_proof(check: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+    """For verdicts of earlier releases, and for a user's check that makes its own result.
+
+    Their evidence is that of all findings. What concerns another height or key than the first finding, or came after
+    it, is left out.
+    """
+    entries, first = [entry for entry in check["evidence"] if isinstance(entry, Mapping)], check.get("first") or {}
+    if "sequence" not in first or check["detail"] == first["detail"]:
+        return entries
+    location = [(key, first[key]) for key in ("board", "boot", "sequence")]
+    last = next((entry for entry in entries if all(entry.get(key) == value for key, value in location)), None)
+    if last is None:
+        return []
+    return [
+        entry
+        for entry in entries
+        if (entry.get("at_s") or entry.get("invoked_s") or 0) <= last["at_s"]
+        and all(entry[key] == last[key] for key in ("height", "key") if key in entry and key in last)
+    ]
 
 
 def _mark_offence(steps: Sequence[Step], sentence: str, named_boards: Sequence[str]) -> tuple[list[Step], str]:

@@ -9,6 +9,7 @@ from ...checkers.analysis.first_violation import describe_affected_boards
 from ...config.faults.kinds import KINDS, OFF_WHEN_TRIGGERED, POWERS_OFF
 from ...history.types import UNDONE_NS, FaultStage, History
 
+MIN_LINGERING_S = 1.0  # a shorter fault leaves a board nothing to get over
 MAX_CAUSE_AGE_S = 60.0  # a fault on the offending board is preferred to later ones on others only for so long
 
 
@@ -81,7 +82,7 @@ def find_fault_before(
         last_s = at_s if span.until_s is None else min(at_s, span.until_s)
         is_recent = at_s - last_s < MAX_CAUSE_AGE_S
         # A board needs about as long to get over its own fault as that lasted. This outweighs a later fault on all.
-        is_own = board in span.boards and len(span.boards) < board_count
+        is_own = board in span.boards and len(span.boards) < board_count and last_s - span.from_s >= MIN_LINGERING_S
         is_restart = span.kind in KINDS and bool(KINDS[span.kind].power_effect)
         return (
             has_rebooted and is_restart and board in span.boards,
