@@ -77,12 +77,13 @@ class _SilenceWatch:
             (model.name, "", operation.operation),
             (model.name, board, ""),
         ]
+        is_from_first_board = answerer(operation) == board and not model.passes_requests_on
         if model.is_served(operation) and model.is_queued(operation):
             self._served_ns[model.name] = ended_ns
         if operation.status == "busy" and model.is_queued(operation):
             # A full queue is a reason to refuse. But a queue that nobody works off is a silence too.
             is_silent = ended_ns - self._served_ns.get(model.name, self._run.zero_ns) > self._timeout_ns
-        elif operation.answered is not None and (answerer(operation) == board or len(operation.tried) <= 1):
+        elif operation.answered is not None and (is_from_first_board or len(operation.tried) <= 1):
             self._note_answer(model, groups, operation.invoked_ns, ended_ns)
             is_silent = False
         else:

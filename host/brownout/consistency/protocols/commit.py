@@ -49,6 +49,7 @@ class CommitModel(ProtocolModel):
     name = "commit"
     operations = ("transfer", "balance")
     served_statuses = {"transfer": ("ok", "mismatch")}
+    passes_requests_on = True
 
     def __init__(self, cluster: Cluster, circumstances: Circumstances, report: Report) -> None:
         super().__init__(cluster, circumstances, report)

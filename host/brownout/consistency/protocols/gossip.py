@@ -145,6 +145,8 @@ class GossipModel(ProtocolModel):
         for key in LONGEST_KEYS:
             yield Step(board, "read", key)
             yield Step(neighbour, "read", key, accepts=lambda read: bool(read.result), must=must, spreads=True)
+        yield Step(board, "write", LONGEST_KEYS[0], "")  # the empty text is a value too, and no deletion
+        yield Step(board, "read", LONGEST_KEYS[0])
         for key in LONGEST_KEYS:
             yield Step(board, "delete", key)
 

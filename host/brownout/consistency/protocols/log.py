@@ -161,6 +161,9 @@ class LogModel(StoreModel):
         for key, value in zip(LONGEST_KEYS, values, strict=True):
             yield Step(board, "put", key, value, accepts=is_decided, extra_s=extra_s)
         yield Step(board, "cas", LONGEST_KEYS[1], values[0], values[0], accepts=is_decided, extra_s=extra_s)
+        if values == LONGEST_VALUES:  # the empty text is a value too, and no deletion
+            yield Step(board, "get", LONGEST_KEYS[0], extra_s=extra_s)
+            yield Step(board, "put", LONGEST_KEYS[0], "", accepts=is_decided, extra_s=extra_s)
         for key in LONGEST_KEYS:
             yield Step(board, "get", key, extra_s=extra_s)
             yield Step(board, "put", key, None, accepts=is_decided, extra_s=extra_s)

@@ -109,6 +109,7 @@ class ProtocolModel:
     operations: tuple[str, ...]
     needs: ClassVar[Needs] = Needs()
     shares_queues: ClassVar[bool] = True  # boards pass their clients' requests on to each other's queues
+    passes_requests_on: ClassVar[bool] = False  # the answer may come from another board than the one that was asked
     is_slow: ClassVar[bool] = False  # a sound board may take seconds for an answer
     served_statuses: ClassVar[Mapping[str, Sequence[str]]] = {}  # operation -> its results, if there is more than `ok`
 

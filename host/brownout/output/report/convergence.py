@@ -226,8 +226,10 @@ def lag_lines(run: Run) -> list[tuple[str, str, Holdings]]:
 def lag_chart(run: Run) -> Markup | None:
     """One lane for each board: the age of the oldest update that it lacks, over time."""
     scale = run_time_scale(run)
+    # The lag of a board that has gone for good would grow without end, and flatten the lines of all others.
+    ends_ns = {absence.board: absence.from_ns for absence in run.absences if absence.until_ns is None}
     lines = [
-        (index, style, name, find_lags_by_column(holdings, board, scale, run.ended_ns))
+        (index, style, name, find_lags_by_column(holdings, board, scale, ends_ns.get(board, run.ended_ns)))
         for style, name, holdings in lag_lines(run)
         for index, board in enumerate(run.boards)
     ]
