@@ -31,9 +31,8 @@ def test_known_bug_explains_itself_on_one_screen(name: str, tmp_path: Path) -> N
     assert len(lines) < 24 and max(map(len, lines)) <= 80, text
     assert lines[0].startswith(f"{verdict['first']['check']}: "), text
     assert not RAW_CODE_PATTERN.search(text), text
-    # The last words of two wrapped steps may be the same, so steps are compared whole.
+    assert len(set(lines)) == len(lines), text
     entries = re.split(r"\n(?! {9,}\S)", text)
-    assert len(set(entries)) == len(entries), text
     assert sum(line.startswith(">") for line in lines) <= 1, text
     for label, command in (("smaller", "shrink"), ("replay", "replay")):
         (entry,) = (entry for entry in entries if entry.startswith(f"{label:10}"))

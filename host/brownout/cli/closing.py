@@ -136,12 +136,21 @@ def _list_steps(story: Story, steps: Sequence[Step], layout: Layout) -> list[Lin
     time_width = max(map(len, times))
     # A list of boards would push all other lines to the right, so only single names make a column.
     actor_width = max((len(actor) for actor in actors if " " not in actor), default=0)
-    lines = []
+    lines: list[Line] = []
     for step, time, actor in zip(steps, times, actors, strict=True):
         mark, style = (OFFENCE_MARK, "red") if step.is_offence else (" ", "yellow" if step.fault else "")
         column, text = ("", f"{actor} {step.text}") if " " in actor else (actor, step.text)
         head = f"{mark} " + "".join(f"{cell}  " for cell in (time.rjust(time_width), column.ljust(actor_width)) if cell)
-        lines += layout.wrap(head, text, style, MAX_STEP_LINES)
+        lines += _wrap_unlike(lines, layout, head, text, style)
+    return lines
+
+
+def _wrap_unlike(earlier: Sequence[Line], layout: Layout, head: str, text: str, style: str) -> list[Line]:
+    """Similar steps can end in the same words. Such a step is broken earlier, so that no line seems to be repeated."""
+    lines = layout.wrap(head, text, style, MAX_STEP_LINES)
+    is_repeated = any(line == other for line, _ in lines[1:] for other, _ in earlier)
+    if is_repeated and layout.width is not None and layout.width > len(head) + 2 * LABEL_WIDTH:
+        return _wrap_unlike(earlier, Layout(layout.width - LABEL_WIDTH), head, text, style)
     return lines
 
 
