@@ -413,7 +413,7 @@ def test_link_service_stall_and_crash_are_reported(lab: BenchLab) -> None:
     wait_until(
         lambda: east.run([lab.spec.links.control, "link", "state"], check=False).exit_code == 0, "it answers", 5.0
     )
-    assert infrastructure_failures() == ["gone at some time"]
+    assert infrastructure_failures() == ["at a standstill", "gone at some time"]
 
 
 def test_down_removes_namespaces_after_daemon_kill(tmp_path: Path) -> None:

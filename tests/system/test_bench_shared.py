@@ -191,7 +191,7 @@ def test_dead_board_leaves_a_report_with_advice(tmp_path, death):
         else:
             inject_bench_failure(bench, "east", "die", "b3")
         completed = run.wait_for_exit()
-    assert completed.returncode in ((1, 3) if death == "frozen" else (4,))
+    assert completed.returncode in ((1, 3) if death == "frozen" else (3,))
     assert "report.html" in completed.stdout + completed.stderr
     for text in (completed.stderr, (run.run_folder / "report.html").read_text(encoding="utf-8")):
         assert "brownout rig set-aside b3" in text

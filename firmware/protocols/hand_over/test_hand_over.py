@@ -230,12 +230,21 @@ def test_hand_over_without_quorum_times_out() -> None:
 
 def test_hand_over_needs_up_to_date_successor() -> None:
     cluster = HandOverCluster(hand_over={"patience_ms": 600})
-    cluster.isolate(3)
+    cluster.drop = lambda sent, target: target == 3 and sent.kind != PASS  # so it promises, but stays behind
     cluster.wait_for_reply(cluster.send_request(1))
     assert cluster.hand_over(2).status == schema.REFUSED
     assert len([event for event in cluster.find_events("promised") if event.fields["board"] == 2]) >= 3, (
         "though a quorum had promised"
     )
+
+
+def test_silent_successor_is_replaced() -> None:
+    cluster = HandOverCluster(hand_over={"patience_ms": 600})
+    cluster.isolate(3)
+    cluster.wait_for_reply(cluster.send_request(1))
+    assert cluster.hand_over(2).status == schema.OK
+    (passing,), (handed_over,) = cluster.find_events("passing"), cluster.find_events("handed_over")
+    assert passing.fields["successor"] == 3 != handed_over.fields["successor"]
 
 
 def test_lost_messages_are_resent() -> None:

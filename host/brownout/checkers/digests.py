@@ -28,17 +28,6 @@ WRONG = (
 
 def check(run: Run) -> Check:
     findings, final_states = Findings("digests"), run.history.manifest.get("digests", {})
-    converging = {
-        *run.history.manifest.get(CONVERGING_KEY, ()),
-        *(name for name, row in final_states.items() if row["same"]),
-    }
-    for protocol in sorted(converging):
-        _check_every_stretch(run, findings, protocol)
-    # What a protocol says that it holds shows each update, so a steady load cannot hide a board that stays behind.
-    if len(converging) == 1 and not findings.invalid and run.by_kind.get(HELD_KIND) and run.own_store is not None:
-        check_every_stretch(run, findings, run.own_store, needs_all_boards=True)
-    if not final_states:
-        return findings.not_tested("the run ended before the boards' states were compared")
     quiet_since_ns = max([run.healed_ns, *map(end_time_ns, run.history.operations)])
     summaries = []
     for protocol, final_state in final_states.items():
@@ -66,6 +55,17 @@ def check(run: Run) -> Check:
             ]
             findings.overdue(run, quiet_since_ns, run.converge_ns, detail, *evidence)
         summaries.append(f"{detail}, which the protocol allows")
+    converging = {
+        *run.history.manifest.get(CONVERGING_KEY, ()),
+        *(name for name, row in final_states.items() if row["same"]),
+    }
+    for protocol in () if findings.invalid else sorted(converging):
+        _check_every_stretch(run, findings, protocol)
+    # What a protocol says that it holds shows each update, so a steady load cannot hide a board that stays behind.
+    if len(converging) == 1 and not findings.invalid and run.by_kind.get(HELD_KIND) and run.own_store is not None:
+        check_every_stretch(run, findings, run.own_store, needs_all_boards=True)
+    if not final_states:
+        return findings.not_tested("the run ended before the boards' states were compared")
     is_tested = any(final_state["same"] and len(final_state["boards"]) > 1 for final_state in final_states.values())
     return findings.check("; ".join(summaries)) if is_tested else findings.not_tested("; ".join(summaries))
 

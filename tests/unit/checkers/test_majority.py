@@ -92,9 +92,9 @@ def check_without_progress(history: History, needs: str, bound_s: float) -> Chec
         fields = {"client": client, "request": 1, "operation": "put"}
         events += [boot, replace(boot, kind="submitted", sequence=boot.sequence + 1, fields=fields)]
         operations.append(Operation(client, client, 1, "put", "k", "v", None, boot.board, boot.received_ns))
-    began_ns = history.manifest["began_ns"]
+    began_ns, times = history.manifest["began_ns"], Run(history).times
     for event in events[1::2]:  # the first boots come before the campaign
-        late_ns = max(0, began_ns - event.received_ns) + 5_000_000
+        late_ns = max(0, began_ns - times.happened_ns(event)) + 5_000_000
         event.received_ns, event.now_ms = event.received_ns + late_ns, event.now_ms + late_ns // 1_000_000
     manifest = history.manifest | {"checks": {"progress_within_s": bound_s, "progress_needs": needs}}
     return majority.check(Run(replace(history, events=events, operations=operations, manifest=manifest)))

@@ -123,6 +123,12 @@ MISTAKES = {
 }
 
 
+def test_comment_may_speak_of_a_spreadsheets_error(tmp_path):
+    (tmp_path / "file").write_text("#N/A means unmeasured\na,b\n")
+    (link,), _ = read_link_file(tmp_path / "file", None)
+    assert (link.first, link.second) == ("a", "b")
+
+
 @pytest.mark.parametrize("message", MISTAKES)
 def test_a_mistake_gets_its_line_and_cause(tmp_path, message):
     read, text = MISTAKES[message]

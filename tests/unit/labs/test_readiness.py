@@ -21,6 +21,7 @@ def not_ready_message(folder: Path, last_log_line: str) -> str:
         rig=SimpleNamespace(wifi={"ssid": "home"}, boards=(), for_campaigns=()),
         boards=[SimpleNamespace(mesh="mqtt")],
         endpoints={"b1": endpoint},
+        lab=SimpleNamespace(is_remote=True),
     )
     message = str(not_ready_error(testbed, "no connection to the broker within 30 s from: b1", ["b1"]))
     assert last_log_line in message

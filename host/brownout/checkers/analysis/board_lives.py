@@ -81,7 +81,7 @@ def iter_power_returns(outage: Outage, records: Sequence[FaultRecord]) -> Iterat
     """Yields (board, time, its error in milliseconds) for each time that this fault made a board start."""
     # In real time each change has an observed interval. Power starts a board when it returns, a reset when it strikes.
     for change in outage.changes:
-        is_reset = change.resource == "firmware" and outage.kind == "reset"
+        is_reset = change.resource == "firmware" and not kinds.kind_named(outage.kind).journal_effect
         if change.is_taken == is_reset and (is_reset or change.resource == "power"):
             yield change.board, change.latest_ns, change.width_ms
     for board, entry in () if outage.changes else records[-1].evidence.items():

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from itertools import pairwise
 from typing import Any
 
+from ...config.faults.kinds import kinds_where
 from ..analysis.run import Run
 from ..evidence import Findings
 from .causes import advise
@@ -20,6 +21,7 @@ SETTLING_LOGINS = 2  # the first reconnects may load modules, or fill caches for
 GROUP_COUNT, MIN_GROUP_SIZE = 4, 2
 MIN_LEAK_BYTES = 200  # per reconnect
 MIN_CONNECTION_MS = 2000  # a shorter one does not show what the program loses per second
+RECONNECTING_KINDS = kinds_where(lambda kind: kind.group == "broker" and kind.is_intermittent)
 
 
 def report_leak(run: Run, board: str, findings: Findings) -> None:
@@ -28,7 +30,7 @@ def report_leak(run: Run, board: str, findings: Findings) -> None:
     if leak_bytes is None:
         return
     (_, first_bytes), *_, (_, last_bytes) = logins = memory["logins"]
-    drops = [outage for outage in run.outages if outage.kind == "broker_drop"]
+    drops = [outage for outage in run.outages if outage.kind in RECONNECTING_KINDS]
     findings.wrong(
         f"the free memory of {board} fell with each reconnect, from {first_bytes / 1024:.0f} to {last_bytes / 1024:.0f}"
         f" KB in {len(logins) - 1}"

@@ -33,6 +33,7 @@ _SPREADSHEET_ERROR_PATTERN = re.compile(
     r"#(?:DIV/0!|N/A\b|NAME\?|NULL!|NUM!|REF!|VALUE!)"
     r'|(?<=[,;|\t"])#(?:[¡¿]?[^\W\da-z][^\sa-z,;|]*[!?]|N/?[BDV]|#{2,})(?="?\s*(?:[,;|\t]|$))'
 )
+_SENTENCE_PATTERN = re.compile(r"[:=]?( +[^\W\d]\w*){2}")  # after it, two words make a comment: #N/A means unmeasured
 LinkRow = tuple[int, list[str], dict[str, str]]  # line, the two ends, attributes
 
 
@@ -80,7 +81,8 @@ def _iter_link_rows(path: Path) -> Iterator[LinkRow]:
     lines, dictionaries = [], {}
     for number, text in text_table.read_table_lines(path, MAX_LINES):
         start, brace, rest = _TUPLE_PATTERN.sub(lambda match: re.sub(", ?", "_", match[1]), text).partition("{")
-        if error := _SPREADSHEET_ERROR_PATTERN.match(start, max(0, start.find("#"))):
+        error = _SPREADSHEET_ERROR_PATTERN.match(start, max(0, start.find("#")))
+        if error and not _SENTENCE_PATTERN.match(start, error.end()):
             raise UsageError(f"{path}:{number}: the cell {error[0]!r} is a spreadsheet's error; correct it there")
         start, comment_sign, _ = start.partition("#")
         if brace and not comment_sign:

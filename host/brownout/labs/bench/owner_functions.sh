@@ -166,7 +166,14 @@ release_owners_broker() {
             after_undo systemctl daemon-reload
             after_undo systemctl restart "$earlier_unit"
             systemctl daemon-reload
-            systemctl restart "$earlier_unit" || echo "$earlier_unit does not start with its own configuration"
+            if [ "${port-}" = 1883 ] && ! names_port '[0-9]+' "$MOSQUITTO/mosquitto.conf" "$MOSQUITTO"/conf.d/*.conf; then
+                # It has served only the bench, and without a listener it would take the bench's port.
+                on_undo systemctl enable --quiet "$earlier_unit"
+                systemctl disable --quiet --now "$earlier_unit"
+                remember unit "$earlier_unit"
+            else
+                systemctl restart "$earlier_unit" || echo "$earlier_unit does not start with its own configuration"
+            fi
         fi
     done
 }
@@ -224,6 +231,7 @@ remove_all() {
         case $kind in
         folder) ! rmdir "$ROOT$what" 2>/dev/null || on_undo mkdir "$ROOT$what" ;;
         group) gpasswd -d "${what#* }" "${what%% *}" >/dev/null && echo "removed ${what#* } from the group ${what%% *}" ;;
+        unit) systemctl enable --quiet --now "$what" ;;
         linger) loginctl disable-linger "$what" ;;
         package) "$ROOT/usr/bin/apt-get" -q purge -y "$what" </dev/null >/dev/null && echo "removed the package $what" ;;
         esac || echo "could not take back: $kind $what"

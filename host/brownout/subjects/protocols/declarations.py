@@ -39,7 +39,7 @@ def check_declarations(file: str, source: str, module: ModuleType) -> None:
     """Raises UsageError for what would fail during a run. Stored runs are opened without this check."""
     for table, row in _iter_rows(module):
         for field in row[2].split():
-            if not _has_known_type(field, is_event=table == "EVENTS"):
+            if not _has_known_type(field, is_event=table == "EVENTS") and _may_be_used(row[0], source):
                 raise UsageError(
                     f"{file}:{_find_line(source, table, row[2])}: {table}: {row[1]}: the field {field!r} has an unknown"
                     f" type; allowed: NAME:TYPE with {_ALLOWED_TYPES}"
@@ -53,6 +53,16 @@ def check_declarations(file: str, source: str, module: ModuleType) -> None:
 
 def _iter_rows(module: ModuleType) -> Iterator[tuple[str, Any]]:
     return ((table, row) for table in ("MESSAGES", "EVENTS") for row in getattr(module, table, ()))
+
+
+def _may_be_used(number: object, source: str) -> bool:
+    """A row does no harm if its number is written in the tables, and nowhere else."""
+    is_in_table = set()
+    for statement in parse_or_empty(source).body:
+        if any(isinstance(node, ast.Constant) and node.value == number for node in ast.walk(statement)):
+            targets = map(ast.unparse, statement.targets) if isinstance(statement, ast.Assign) else ()
+            is_in_table.add(not {"MESSAGES", "EVENTS"}.isdisjoint(targets))
+    return is_in_table != {True}
 
 
 def _has_known_type(field: str, *, is_event: bool) -> bool:

@@ -541,7 +541,21 @@ def test_deadline_holds_for_a_digest_that_recurs(tmp_path):
     split = SPLIT_CAMPAIGN.replace('"gossip"', '"toggle.py"').replace("4.0", "8.0")
     campaign.write_text(f"{split}{writes}[checks]\nconverge_within_s = 0.5\n")
     check = find_check(run_on_sim(campaign, 1), "digests")
-    assert check["verdict"] == "invalid" and "did not reach the same state of toggle" in check["detail"]
+    assert check["verdict"] == "invalid" and "after the last change or heal" in check["detail"]
+
+
+def test_own_protocol_owes_equal_states_between_faults(tmp_path):
+    """Its boards tell each other of a write too seldom. The end of the run, long after the write, shows nothing."""
+    create_digest_only_protocol("lever", tmp_path / "lever")
+    source, campaign = tmp_path / "lever/lever.py", tmp_path / "lever/lever.toml"
+    source.write_text(source.read_text().replace("period_ms:200:", "period_ms:6000:"))
+    campaign.write_text(
+        '[campaign]\nname = "c"\nduration_s = 20\nvoters = 2\nprotocols = ["lever.py"]\n'
+        '[[operation]]\nat_s = 0.2\noperation = "lever_set"\nkey = "k0"\nvalue = "on"\nboards = ["b1"]\n'
+        '[[fault]]\nkind = "isolate"\nselect = ["b2"]\nat_s = 0.1\nfor_s = 6.5\n'
+        '[[fault]]\nkind = "isolate"\nselect = ["b2"]\nat_s = 18\nfor_s = 1\n[checks]\nconverge_within_s = 0.5\n'
+    )
+    assert "in 0.5 s without writes or faults" in find_check(run_on_sim(campaign), "digests")["detail"]
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])

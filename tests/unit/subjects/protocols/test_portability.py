@@ -279,6 +279,12 @@ def test_wrong_declaration_is_refused_with_its_line(tmp_path, old, new, message)
         read_campaign(write_campaign(tmp_path, FLOAT_PROTOCOL.replace(old, new)))
 
 
+def test_unused_row_with_unknown_type_still_loads(tmp_path):
+    source = FLOAT_PROTOCOL.replace('second:f"),)', 'second:f"), (201, "spare", "pair:uu"))')
+    assert source != FLOAT_PROTOCOL
+    assert read_campaign(write_campaign(tmp_path, source)).protocols
+
+
 @pytest.mark.parametrize(("model", "is_explained"), [("esp32", True), ("virtual", False)])
 def test_replay_blames_floats_only_on_microcontrollers(tmp_path, model, is_explained):
     source = FLOAT_PROTOCOL.replace("fields[0] * 1e9 - 1e8", "fields[0] * 1e9 - 1e8 + 0")
