@@ -60,7 +60,7 @@ class ClusterState:
         # board -> its view of the others: board number -> (sequence of the reporting event, state)
         self._membership_views: dict[str, dict[int, tuple[int, int]]] = {}
         self._newest_events: dict[str, BoardEvent] = {}  # board -> its newest event
-        # (board, boot) -> the events in which it rejected a message of this host as one of another run
+        # (board, boot) -> the events in which it rejected a message as one of another run
         self._foreign_rejections: dict[tuple[str, int], list[BoardEvent]] = {}
         self.decided_height = 0
 
@@ -94,7 +94,7 @@ class ClusterState:
         elif event.kind == "file":
             self._file_hashes.setdefault(event.board, {})[fields["name"]] = fields["hash"]
         elif event.kind == "rejected":
-            if (fields["source"], fields["reason"]) == (schema.HOST, FOREIGN_CLUSTER):
+            if fields["reason"] == FOREIGN_CLUSTER:
                 self._foreign_rejections.setdefault((event.board, event.boot), []).append(event)
         elif category == PROPOSAL:
             self._last_proposal = event
@@ -171,12 +171,14 @@ class ClusterState:
     def find_foreign_board(self, since_ns: int) -> tuple[str, int] | None:
         """Returns (a board that has booted since then and takes this run for another, when that boot was reported).
 
-        One rejected message may be a stray one of an earlier run, so it takes several.
+        One rejected message may be a stray one of an earlier run, so it takes several. One must be from this host,
+        since the other boards reject the foreign board's messages too. A board reports only its first rejections.
         """
         with self._changed:
             for (board, number), rejections in self._foreign_rejections.items():
                 boot = self._boot_events.get(board)
-                if len(rejections) > 1 and boot is not None and boot.boot == number and boot.received_ns > since_ns:
+                is_foreign = len(rejections) > 1 and any(event.fields["source"] == schema.HOST for event in rejections)
+                if is_foreign and boot is not None and boot.boot == number and boot.received_ns > since_ns:
                     return board, min(boot.received_ns, rejections[0].received_ns)
         return None
 

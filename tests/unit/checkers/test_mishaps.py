@@ -15,10 +15,14 @@ from brownout.checkers.analysis.timeline import BoardState
 from brownout.checkers.streaming.lookout import Lookout
 from brownout.checkers.streaming.stored import judge_in_pieces
 from brownout.errors import RigError, UsageError
+from brownout.execution.cluster_state import ClusterState
 from brownout.execution.session import RunSession
 from brownout.history.folder import RunFolder, load_history, read_manifest_and_plan
 from brownout.history.reader import RecordReader
+from brownout.history.types import BoardEvent
 from brownout.labs.simulated.runs import InMemoryRunRecorder
+from brownout.util.clock import WallClock
+from brownout_node.core import schema
 from patched_firmware import copy_and_patch_firmware, copy_firmware_with_bug
 from sim_runner import SIM_RIG
 from simulated_mishaps import (
@@ -305,3 +309,18 @@ def test_news_name_each_mishap_at_once(checks, tmp_path):
 def test_wrong_limit_of_lost_boards_is_refused(value):
     with pytest.raises(UsageError, match="minority"):
         make_plan(write_campaign(checks=f"[checks]\nlost_boards_at_most = {value}"))
+
+
+def test_foreign_board_is_known_although_its_peers_use_up_its_reports():
+    def event(board, sequence, kind, **fields):
+        return BoardEvent(board, 2, sequence, sequence, sequence, kind, fields, SECOND + sequence, "serial")
+
+    state = ClusterState(WallClock())
+    for board, sources in (("b1", [3] * 32), ("b3", [1, 2] * 15 + [schema.HOST, 1])):
+        assert state.find_foreign_board(0) is None
+        rejections = [
+            event(board, 2 + index, "rejected", source=source, reason="foreign cluster")
+            for index, source in enumerate(sources)
+        ]
+        state.on_events([event(board, 1, "boot", next_height=1), *rejections])
+    assert state.find_foreign_board(0)[0] == "b3"
