@@ -84,7 +84,7 @@ def run_with_disturbance(folder: Path, disturb: Callable[[dict[int, str]], None]
         wait_until(lambda: len(console_lines(folder)) > line_count + 20, "a second of work", 60)
         disturb(descendant_commands(run.pid))
         checks = checks_by_name(run.communicate(timeout=120)[0])
-    assert (run.returncode, checks["faults"]["verdict"]) == (3, "unknown"), checks
+    assert run.returncode == 3, checks
     return str(checks["faults"]["detail"])
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from itertools import pairwise, product
 
-from ..history.types import Check
+from ..history.types import EXAMINATION_KEY, Check
 from .analysis.gossip_spread import SpreadMeter
 from .analysis.run import Run
 from .analysis.stretches import overlaps_of
@@ -36,7 +36,7 @@ def check(run: Run) -> Check:
     elif changes or any(gossip_digests(run, board) for board in run.live_boards()):
         phrase = "hold a different gossip store from"
         check_convergence(run, findings, "gossip", ("written",), phrase, _find_differing_updates, meter)
-    if not findings.invalid and run.store is not None and _fits_in_store(run):
+    if not findings.invalid and run.has_examination and run.store is not None and _fits_in_store(run):
         check_every_stretch(run, findings, run.store)
         _check_boards_listen(run, findings, run.store)
     converged_after_s = findings.metrics.get("converged_after_s")
@@ -51,7 +51,7 @@ def check(run: Run) -> Check:
 def _check_boards_listen(run: Run, findings: Findings, meter: SpreadMeter) -> None:
     """Checks that no board stays deaf to a neighbour. Under load its own writes may replace all that it has missed."""
     limit_ns = pair_bound_ns(run)
-    if findings.invalid or not run.has_examination or run.ended_ns - run.zero_ns < limit_ns:
+    if findings.invalid or run.ended_ns - run.zero_ns < limit_ns:
         return
     for board, boots in run.boots.items():
         merges_ns = sorted(run.times.happened_ns(event) for boot in boots for event in boot.of(MERGE_KINDS))
@@ -82,7 +82,8 @@ def _check_boards_listen(run: Run, findings: Findings, meter: SpreadMeter) -> No
 
 def _fits_in_store(run: Run) -> bool:
     """Whether the boards have room for all keys that were written. A full store takes no new key from its peers."""
-    return 2 * len({event.fields["key"] for event in run.of("written")}) <= 3 * run.setting("store_keys")
+    store_keys: int = run.history.manifest[EXAMINATION_KEY]["cluster"]["settings"]["store_keys"]
+    return 2 * len({event.fields["key"] for event in run.of("written")}) <= 3 * store_keys
 
 
 def _check_updates_never_regress(run: Run, board: str, findings: Findings) -> int:

@@ -8,7 +8,6 @@ has seen goes into the manifest, from which the checks' timeline reads it. Must 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
 from dataclasses import asdict, replace
 from typing import Any
 
@@ -209,8 +208,13 @@ class MishapWatch:
             return ""
         self._note_stall(outage.from_ns, now_ns)
         if outage.until_ns - outage.from_ns >= BROKER_RESTART_AFTER_NS and not self._gateways_away_ns:
-            with suppress(RigError):  # the next look shows whether it has worked
-                self._testbed.broker.start()
+            try:
+                self._testbed.broker.start()  # the next look shows whether it has worked
+            except RigError:
+                # A broker that is not ours to start may come back by itself. A rig that has ended as a whole does not.
+                if not any(map(self._testbed.has_port, self._testbed.names)):
+                    problem = "the broker and all boards ended in mid-run; is the rig still up?"
+                    self.error = RigError(problem, definite=False)
         self._give_up_if_too_long("the broker does not answer", outage.from_ns)
         return "the broker does not answer"
 

@@ -212,7 +212,12 @@ def _write_esp32(target: ImageTarget, skip_mac: str, progress: Progress) -> tupl
     facts: dict[str, Any] = {"step": "connect"}
     output = ""
     with subprocess.Popen(
-        argv, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace"
+        argv,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        encoding="utf-8",
+        errors="replace",
     ) as process:
         timer = threading.Timer(TOOL_TIMEOUT_S, process.kill)
         timer.start()

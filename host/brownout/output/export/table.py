@@ -7,7 +7,7 @@ never pass through Python. This module must not judge a run.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -21,10 +21,11 @@ COLUMNS = "at_ns, bound_ns, board, boot, sequence, now_ms, kind, fields, receive
 @contextmanager
 def open_frugal_database(run_folder: Path) -> Iterator[RunDatabase]:
     """For one pass over a run of any length. What does not fit into its little memory is sorted on disk."""
-    with (
-        TemporaryDirectory(prefix="brownout-export-") as spill_folder,
-        table_files.create_database(*table_files.FRUGAL_SETTINGS) as connection,
-    ):
+    with ExitStack() as stack:
+        spill_folder = ""  # on a full disk there is none, and a short run needs none
+        with suppress(OSError):
+            spill_folder = stack.enter_context(TemporaryDirectory(prefix="brownout-export-"))
+        connection = stack.enter_context(table_files.create_database(*table_files.FRUGAL_SETTINGS))
         connection.execute("SET temp_directory = ?", [spill_folder])
         yield RunDatabase(run_folder, connection)
 

@@ -156,7 +156,7 @@ def run_cluster(scenario):
 
 def main():
     builtins.brownout_note, builtins.brownout_note_each = note, note_each
-    with open("scenario.json") as file:
+    with open("scenario.json", encoding="utf-8") as file:
         scenario = json.load(file)
     try:
         run_cluster(scenario)
