@@ -252,19 +252,21 @@ def record_destinations(folder):
     sniffer = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(0x0800))
     sniffer.setblocking(False)
 
-    def read_destinations():
-        destinations = set()
+    def read_destinations(after_port=None):
+        destinations = []
         with contextlib.suppress(BlockingIOError):
             while packet := sniffer.recv(100):
                 if packet[9] != socket.IPPROTO_TCP or packet[33] == 0x02:  # or a SYN
-                    destinations.add(f"{socket.inet_ntoa(packet[16:20])}:{int.from_bytes(packet[22:24])}")
+                    destinations.append(f"{socket.inet_ntoa(packet[16:20])}:{int.from_bytes(packet[22:24])}")
+        if after_port:  # before it starts its broker, and so before any board, the lab tries whether mosquitto runs
+            del destinations[: destinations.index(f"127.0.0.1:{after_port}")]
         rows = [line.split() for line in Path("/proc/net/snmp").read_text().splitlines() if line.startswith("Ip:")]
-        return {"sent_to": sorted(destinations), "unroutable": int(dict(zip(*rows, strict=True))["OutNoRoutes"])}
+        return {"sent_to": sorted(set(destinations)), "unroutable": int(dict(zip(*rows, strict=True))["OutNoRoutes"])}
 
     with run_program(Path(folder), ESCAPES) as (board,):
         said, description = board.next_said(), board.lab.description
         ports = (description["mqtt"]["port"], description["boards"]["b1"]["mqtt_port"])
-        of_board = read_destinations() | {"has_server": ":1F90 " in Path("/proc/net/tcp").read_text()}
+        of_board = read_destinations(ports[0]) | {"has_server": ":1F90 " in Path("/proc/net/tcp").read_text()}
     for address in (("127.0.0.9", 1883), ("203.0.113.5", 1883)):  # this is how an escape would look
         with socket.socket() as probe:
             probe.connect_ex(address)

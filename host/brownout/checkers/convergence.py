@@ -120,7 +120,7 @@ def last_heard_ns(run: Run, board: str) -> int:
 def recorded_until_ns(run: Run, board: str) -> int:
     """Until when the record has all that the board did. A run that was cut off may have lost its last events."""
     is_cut_off = run.piece.is_last and not run.finished
-    return last_heard_ns(run, board) if is_cut_off else run.ended_ns - DELIVERY_NS
+    return max(last_heard_ns(run, board), 0 if is_cut_off else run.ended_ns - DELIVERY_NS)
 
 
 def _has_lost_journal(run: Run, board: str) -> bool:

@@ -64,7 +64,7 @@ def test_own_protocol_must_converge_without_load(tmp_path: Path, condition: str,
     runs = (plan_seed(campaign, SIM_RIG, turn * endings.QUIET_PERIOD) for turn in (1, 2, 3))
     checks = [find_check(simulate(plan, SIM_RIG, weather=noise), "digests") for plan, noise in runs]
     details = [check["detail"] for check in checks if check["verdict"] != "valid"]
-    assert bool(details) == is_found and all("without load or faults" in detail for detail in details)
+    assert bool(details) == is_found and all("without writes or faults" in detail for detail in details)
 
 
 def test_quiet_ending_has_no_load_and_the_load_comes_back() -> None:
